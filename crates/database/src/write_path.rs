@@ -82,7 +82,7 @@ pub async fn write_one(
     }
 }
 
-/// An upsert that replaces the document with this `_id`.
+/// An upsert that replaces the document with this `_id`, or applies update operators to it.
 pub fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
     Operation::Update {
         filter: rawdoc! { "_id": id },

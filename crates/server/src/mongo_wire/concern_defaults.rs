@@ -161,8 +161,9 @@ impl ConcernDefaults {
         if self.read_since.load(Ordering::Acquire) == since {
             return Ok(());
         }
-        let concerns = Concerns::read(&database.local_snapshot())?;
+        // Read under the lock, so that a slow thread cannot overwrite newer defaults.
         let mut known = self.known.lock();
+        let concerns = Concerns::read(&database.local_snapshot())?;
         let is_set = concerns.read.is_some() || concerns.write.is_some();
         self.is_set.store(is_set, Ordering::Relaxed);
         if *known.0 != concerns {

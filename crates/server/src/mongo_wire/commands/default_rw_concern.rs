@@ -1,6 +1,7 @@
 //! `getDefaultRWConcern` and `setDefaultRWConcern`: the cluster-wide default concerns.
 
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument, cstr};
+use bson::rawdoc;
 use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
 use document::raw::DocumentWriter;
 use node::FEATURE_LEVEL_NON_VOTING;
@@ -91,19 +92,24 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present",
             ));
         }
-        // A default that the request omits keeps its current value, so first wait until this member
-        // has applied any change that an earlier leader made.
+        // The check of a write concern must see any change that an earlier leader made.
         read_point::leader_snapshot(&server.database).await?;
-        let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.database)?.0);
+        let mut changed = Concerns::default();
         if let Some(read) = read {
-            concerns.read = read_concern(read)?;
+            changed.read = read_concern(read)?;
         }
         if let Some(write) = write {
-            concerns.write = changed_write_concern(invocation, write, concerns.write)?;
+            let current = server.concern_defaults.current(&server.database)?.0;
+            changed.write = changed_write_concern(invocation, write, current.write.clone())?;
         }
         let time = server.database.applied_time();
-        concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
-        let operation = write_path::replacement(ID, concerns.to_document()?);
+        changed.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
+        // Write only the given defaults, so that a concurrent change of the other one survives.
+        let mut update = rawdoc! { "$set": changed.to_document()? };
+        if read.is_some() && changed.read.is_none() {
+            update.append(cstr!("$unset"), rawdoc! { "defaultReadConcern": 1 });
+        }
+        let operation = write_path::replacement(ID, update);
         write_path::write_one(&invocation.context, Namespace::settings(), operation).await?;
         answer(invocation, false).map(Into::into)
     })

@@ -323,3 +323,23 @@ async fn compact_logs_that_a_cursor_blocks_it_and_resumes_when_the_cursor_closes
     assert_eq!(number(&status, &["metrics", "cursor", "open", "total"]), 0);
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_changes_of_the_two_default_concerns_both_take_effect() {
+    let server = TestServer::start().await;
+    let (mut one, mut other) = (server.connect().await, server.connect().await);
+    let set =
+        |name: &str, value: Document| doc! {"setDefaultRWConcern": 1, name: value, "$db": "admin"};
+    for (timeout, level) in (60_000..60_020_i64).zip(["majority", "local"].into_iter().cycle()) {
+        let read = set("defaultReadConcern", doc! {"level": level});
+        let write = set("defaultWriteConcern", doc! {"w": 1, "wtimeout": timeout});
+        tokio::join!(run(&mut one, read), run(&mut other, write));
+        let both = run(&mut one, doc! {"getDefaultRWConcern": 1, "$db": "admin"}).await;
+        assert_eq!(
+            at(&both, &["defaultReadConcern", "level"]).as_str(),
+            Some(level)
+        );
+        assert_eq!(number(&both, &["defaultWriteConcern", "wtimeout"]), timeout);
+    }
+    server.stop().await;
+}

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use node::Part;
+use parking_lot::Mutex;
 use state_machine::{ExpiredBatch, Reply};
 use tokio::sync::watch;
 
@@ -36,6 +37,9 @@ const BATCHES_PER_PASS_MAX: u32 = 10_000;
 /// The TTL monitor's settings, and its counters for `serverStatus`.
 pub struct TtlMonitor {
     pace: watch::Sender<Pace>,
+    /// By collection id, the position at which the last pass reached its limit. The next pass
+    /// continues there, or the first series of a large collection could use up every pass.
+    unfinished: Mutex<BTreeMap<u32, Vec<u8>>>,
     /// Completed passes.
     pub passes: AtomicU64,
     /// The number of rounds. A round deletes one batch from each index, and a pass repeats rounds
@@ -62,6 +66,7 @@ impl TtlMonitor {
         };
         TtlMonitor {
             pace: watch::Sender::new(pace),
+            unfinished: Mutex::default(),
             passes: AtomicU64::new(0),
             rounds: AtomicU64::new(0),
             deleted: AtomicU64::new(0),
@@ -113,15 +118,19 @@ fn log_failure(database: &Database, failure: &Error) {
 
 /// Deletes the expired documents, one batch of each index in turn.
 pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
+    limited_pass(database, BATCHES_PER_PASS_MAX).await
+}
+
+async fn limited_pass(database: &Arc<Database>, batches_max: u32) -> Result<(), Error> {
     let monitor = &database.ttl;
     // The resume position in each index, so that deleted entries are not scanned again.
     let mut places: BTreeMap<u32, Option<Vec<u8>>> = indexes(database)
         .into_iter()
         .map(|index_id| (index_id, None))
         .collect();
-    let mut series = Expiry::of_all(database)?;
+    let mut series = Expiry::of_all(database, &monitor.unfinished.lock())?;
     let mut batches = 0;
-    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
+    while !(places.is_empty() && series.is_empty()) && batches < batches_max {
         batches += 1;
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
@@ -154,6 +163,7 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         }
         monitor.rounds.fetch_add(1, Ordering::Relaxed);
     }
+    *monitor.unfinished.lock() = series.into_iter().filter_map(Expiry::position).collect();
     monitor.passes.fetch_add(1, Ordering::Relaxed);
     Ok(())
 }
@@ -188,5 +198,50 @@ async fn find(
         Ok(found) => Ok(found?),
         // The panic has already been logged.
         Err(_) => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::Poll;
+
+    use bson::{DateTime, rawdoc};
+    use query::FindRequest;
+    use query::write::{InsertRequest, WriteOptions, WritePlanner};
+    use state_machine::{Command, Namespace};
+
+    use super::*;
+    use crate::tests_cluster::with_cluster;
+
+    #[test]
+    fn the_last_series_expires_although_earlier_ones_fill_every_pass() {
+        with_cluster(|members| {
+            let database = members.all[0].database.clone();
+            let namespace = Namespace::new("test", "series");
+            let series = rawdoc! { "timeField": "t", "metaField": "m" };
+            let create = Command::CreateCollection {
+                namespace: namespace.clone(),
+                options: rawdoc! { "timeseries": series, "expireAfterSeconds": 1_i64 },
+            };
+            assert!(members.drive(pin!(propose(&database, &create))).is_ready());
+            // One batch covers about 400 series that also have a current measurement.
+            for count in [600, 599] {
+                let at = |m: i32, ms| rawdoc! { "m": m, "t": DateTime::from_millis(ms) };
+                let documents = (0..count)
+                    .flat_map(|m| [at(m, -5_000), at(m, 5_000)])
+                    .collect();
+                let options = WriteOptions::new(namespace.clone());
+                members.write(
+                    0,
+                    WritePlanner::insert(options, InsertRequest { documents }),
+                );
+                let passed = members.drive(pin!(limited_pass(&database, 1)));
+                assert!(matches!(passed, Poll::Ready(Ok(()))));
+            }
+            let last = FindRequest::new(namespace, rawdoc! { "m": 599 });
+            let rows = query::find(&database.local_snapshot(), last).expect("a valid query");
+            assert_eq!(rows.count(), 1);
+        });
     }
 }

@@ -3,6 +3,8 @@
 //! The leader searches a snapshot with one seek per series, and proposes a command that deletes key
 //! ranges (see [`SeriesSearch`]). A pass in which nothing has expired writes nothing.
 
+use std::collections::BTreeMap;
+
 use state_machine::{FEATURE_LEVEL_RESULTS, Reply, SeriesSearch};
 
 use super::legacy_measurements;
@@ -23,8 +25,12 @@ pub(super) enum Expiry {
 }
 
 impl Expiry {
-    /// Returns an `Expiry` for each collection whose documents expire.
-    pub fn of_all(database: &Database) -> Result<Vec<Expiry>, Error> {
+    /// Returns an `Expiry` for each collection whose documents expire. It begins at the
+    /// collection's position in `unfinished`, if there is one.
+    pub fn of_all(
+        database: &Database,
+        unfinished: &BTreeMap<u32, Vec<u8>>,
+    ) -> Result<Vec<Expiry>, Error> {
         let (snapshot, now_ms) = (database.local_snapshot(), database.runtime.wall_ms());
         let has_ranges = database.feature_level() >= FEATURE_LEVEL_RESULTS;
         let expiring = snapshot.catalog().collections().filter(|collection| {
@@ -37,12 +43,24 @@ impl Expiry {
             true => Ok(Expiry::Ranges {
                 collection_id: collection.id,
                 now_ms,
-                position: Some(Vec::new()),
+                position: Some(unfinished.get(&collection.id).cloned().unwrap_or_default()),
             }),
             false => legacy_measurements::Expiry::new(&snapshot, collection, now_ms)
                 .map(|it| Expiry::Legacy(Box::new(it))),
         });
         all.collect()
+    }
+
+    /// The collection's id and the key at which a later pass can continue.
+    pub fn position(self) -> Option<(u32, Vec<u8>)> {
+        match self {
+            Expiry::Ranges {
+                collection_id,
+                position,
+                ..
+            } => Some((collection_id, position?)),
+            Expiry::Legacy(_) => None,
+        }
     }
 
     /// Deletes a batch and returns the number of deleted measurements; `None` when this pass is

@@ -33,6 +33,12 @@ const POSIX: &str = "en_US_POSIX";
 /// The spelling of the same locale that does select the POSIX tailoring, in every release.
 const TAILORED_POSIX: &str = "en_US_posix";
 
+/// Languages that sort upper case first by default. A stored `caseFirst: "off"` selects that
+/// default, because it adds nothing to the language tag.
+const UPPER_FIRST: [&str; 2] = ["da", "mt"];
+/// A suffix of the locale that does turn `caseFirst` off, in every release.
+const CASE_FIRST_OFF: &str = "@collation=standard-kf-false";
+
 /// Languages that MongoDB has collations for.
 const LANGUAGES: &[&str] = &[
     "af", "sq", "am", "ar", "hy", "as", "az", "be", "bn", "bs", "bg", "my", "ca", "chr", "zh",
@@ -141,10 +147,19 @@ pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
         (cstr!("alternate"), RawBsonRef::String("shifted")),
         (cstr!("normalization"), RawBsonRef::Boolean(true)),
     ];
+    let upper = [(cstr!("caseFirst"), RawBsonRef::String("upper"))];
+    let suffixed;
     let (locale, defaults): (_, &[_]) = match given.get_str("locale").ok()? {
         _ if raw::field(given, "version").is_some() => return None,
         POSIX => (TAILORED_POSIX, &[]),
         "th" => ("th", &thai),
+        locale if is_implicitly_upper_first(given) => match raw::field(given, "caseFirst") {
+            None => (locale, &upper),
+            Some(_) => {
+                suffixed = format!("{locale}{CASE_FIRST_OFF}");
+                (suffixed.as_str(), &[])
+            }
+        },
         _ => return None,
     };
     let mut respelled = RawDocumentBuf::new();
@@ -167,15 +182,33 @@ pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
     Some(respelled)
 }
 
+/// Whether the parsed collation would report `caseFirst: "off"`, but sort upper case first.
+fn is_implicitly_upper_first(specification: &RawDocument) -> bool {
+    let locale = specification.get_str("locale").unwrap_or_default();
+    locale
+        .split('_')
+        .next()
+        .is_some_and(|language| UPPER_FIRST.contains(&language))
+        && !locale.contains('@')
+        && Options::parse(specification)
+            .is_ok_and(|it| it.case_first == "off" && (it.case_level || it.strength >= 3))
+}
+
 /// Makes a collation from a listing such as `listIndexes` acceptable to other servers: removes the
-/// `version`, which differs there, and restores MongoDB's name for the locale.
+/// `version`, which differs there, and restores MongoDB's spelling of the locale and `caseFirst`.
 pub fn make_portable(listed: &mut bson::Document) {
-    listed.remove("version");
-    if listed
-        .get_str("locale")
-        .is_ok_and(|it| it == TAILORED_POSIX)
+    let is_ours = listed
+        .remove("version")
+        .is_some_and(|it| it.as_str() == Some(VERSION));
+    if is_ours && RawDocumentBuf::try_from(&*listed).is_ok_and(|it| is_implicitly_upper_first(&it))
     {
-        listed.insert("locale", POSIX);
+        listed.insert("caseFirst", "upper");
+    }
+    if let Some(bson::Bson::String(locale)) = listed.get_mut("locale") {
+        *locale = match locale.as_str() {
+            TAILORED_POSIX => POSIX.to_owned(),
+            other => other.trim_end_matches(CASE_FIRST_OFF).to_owned(),
+        };
     }
 }
 

@@ -64,9 +64,20 @@ fn locale_and_options_determine_the_sort_order() {
 /// A respelled collation must sort as in MongoDB 8.0. The original spelling must keep its order,
 /// because existing indexes depend on it.
 #[test]
-fn respelled_thai_and_posix_collations_sort_as_in_mongodb() {
+fn respelled_collations_sort_as_in_mongodb() {
     for (given, stored, mongodb) in [
         (doc! { "locale": "th" }, "ก ข|กก|a b|aa", "กก|ก ข|aa|a b"),
+        (doc! { "locale": "da" }, "A|a|B|AA|aa", "A|a|B|AA|aa"),
+        (
+            doc! { "locale": "da", "caseFirst": "off" },
+            "A|a|B|AA|aa",
+            "a|A|B|aa|AA",
+        ),
+        (
+            doc! { "locale": "mt", "caseFirst": "off" },
+            "A|a|AA|aa|B",
+            "a|A|aa|AA|B",
+        ),
         (
             doc! { "locale": "th", "alternate": "non-ignorable" },
             "a b|aa",
@@ -99,6 +110,25 @@ fn a_portable_collation_uses_the_mongodb_locale_name() {
     assert_eq!(listed.get("locale"), Some(&bson!("en_US_POSIX")));
     let restored = respelled(&raw(listed)).expect("it has no version");
     assert_eq!(Collation::parse(&restored).expect("acceptable"), Some(new));
+}
+
+#[test]
+fn a_portable_collation_states_the_case_order_that_is_in_effect() {
+    let off = doc! { "locale": "da", "caseFirst": "off" };
+    let new = respelled(&raw(off.clone())).expect("respelled");
+    let listing = |given| Document::try_from(collation(given).document()).expect("sound");
+    let mut of_mongodb = listing(off.clone());
+    of_mongodb.insert("version", "57.1");
+    for (mut listed, expected) in [
+        (listing(off), "upper"),
+        (listing(Document::try_from(new).expect("sound")), "off"),
+        (listing(doc! { "locale": "da", "strength": 2 }), "off"),
+        (of_mongodb, "off"),
+    ] {
+        make_portable(&mut listed);
+        assert_eq!(listed.get("locale"), Some(&bson!("da")));
+        assert_eq!(listed.get("caseFirst"), Some(&bson!(expected)));
+    }
 }
 
 #[test]

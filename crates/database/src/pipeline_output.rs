@@ -193,11 +193,14 @@ struct TargetErrors {
     /// The code for a collection name that contains `$`.
     reserved_character: i32,
     system_collection: i32,
+    /// The code for `local.oplog.rs`, where the server's oplog would hide the results.
+    oplog: i32,
 }
 
 const OUT: TargetErrors = TargetErrors {
     reserved_character: 20,
     system_collection: 17385,
+    oplog: 31321,
 };
 
 /// Checks that `namespace` is a valid target.
@@ -208,6 +211,7 @@ fn checked(namespace: Namespace, errors: TargetErrors) -> Result<Namespace, Erro
             return Err(CommandError::InvalidNamespace { namespace, reason }.into());
         }
         name if name.starts_with("system.") => errors.system_collection,
+        "oplog.rs" if namespace.database == "local" => errors.oplog,
         name if name.contains('$') => errors.reserved_character,
         _ => return Ok(namespace),
     };

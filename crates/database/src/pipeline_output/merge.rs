@@ -16,6 +16,7 @@ use crate::{Error, Runtime, values};
 const MERGE: TargetErrors = TargetErrors {
     reserved_character: 73,
     system_collection: 31319,
+    oplog: 31320,
 };
 
 #[derive(Clone, Copy, PartialEq)]
@@ -151,11 +152,8 @@ impl Merge {
                 "Combination of $merge modes 'whenMatched' and 'whenNotMatched' is not supported",
             ));
         }
-        let mut unknown = RawDocumentBuf::new();
-        for variable in &self.variables {
-            unknown.append(variable?.0, RawBsonRef::Null);
-        }
-        let context = context.clone().with_constants(&unknown);
+        let names = raw::elements(&self.variables).map(|it| it.name);
+        let context = context.clone().with_placeholders(names);
         Update::parse_in(RawBsonRef::Array(&self.pipeline), &[], &context)?;
         Ok(())
     }

@@ -179,8 +179,9 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
     }
 }
 
-/// Rejects a write to the oplog. Needed because the write commands that `applyOps` runs skip
-/// [`check`].
+/// Rejects the oplog as a destination that [`check`] does not see: one in an argument, or in a
+/// command that `applyOps` runs. The oplog would hide a stored collection of its name. The other
+/// virtual collections have reserved names, which the catalog rejects.
 pub(crate) fn refuse_oplog_write(namespace: &Namespace) -> Result<(), Failure> {
     if is_oplog(&namespace.database, &namespace.collection) {
         return Err(read_only(Kind::Oplog, "local.oplog.rs"));

@@ -25,6 +25,7 @@ use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::member_collections::refuse_oplog_write;
 use crate::mongo_wire::query_options::resolve_statement_collation;
 use crate::request::{Fields, Request, Type, unknown_field};
 use crate::security::Need;
@@ -95,6 +96,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let runs = runs(&operations, &namespaces(request)?)?;
     let need = need(&runs, options.terms.bypass_validation);
     Ok(Prepared::new(need, async move {
+        runs.iter()
+            .try_for_each(|run| refuse_oplog_write(&run.namespace))?;
         let mut totals = Totals::default();
         let mut first = 0;
         for run in runs {

@@ -11,6 +11,7 @@ use super::{Command, CommandFuture, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::member_collections::refuse_oplog_write;
 use crate::request::Request;
 use crate::security::{Need, Needs, actions};
 
@@ -63,6 +64,8 @@ fn prepare_clone<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Fai
             validate_namespace(&source)?;
         }
         let size = size_of_copy(request)?;
+        refuse_oplog_write(&target)
+            .map_err(|it| Failure::new(Code::NamespaceExists, it.message))?;
         capped::clone_as_capped(&invocation.context, &source, target, size).await?;
         Ok(DocumentWriter::new().into())
     }))

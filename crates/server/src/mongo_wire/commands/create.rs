@@ -46,6 +46,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         None => create.or(Need::collection(&namespace, actions!("insert"))),
     };
     Ok(Prepared::new(need, async move {
+        member_collections::refuse_oplog_write(&namespace)?;
         if member_collections::is_profile(&namespace.collection) {
             if request.field("timeseries")?.is_some() {
                 let message = "system.profile cannot be a time series";

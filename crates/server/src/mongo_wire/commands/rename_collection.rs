@@ -10,6 +10,7 @@ use super::{Command, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::member_collections::refuse_oplog_write;
 use crate::mongo_wire::read_point;
 use crate::request::{Fields, Type};
 use crate::security::{Need, actions};
@@ -48,6 +49,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         check_name(&from)?;
         check_name(&to)?;
+        // The oplog's name is a valid source, to recover documents that earlier releases put there.
+        refuse_oplog_write(&to).map_err(|it| Failure::new(Code::IllegalOperation, it.message))?;
         // Reject a time series as the source or the target here: the state machine allows both,
         // because `$out` needs that.
         let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;

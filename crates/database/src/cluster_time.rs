@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bson::Timestamp;
 use node::{NodeId, Part};
-use state_machine::{CLOCK_STEP_SECONDS_MAX, Command, Edition};
+use state_machine::{CLOCK_STEP_SECONDS_MAX, Command, Edition, Timing};
 use tokio::sync::Mutex;
 
 use crate::Database;
@@ -84,6 +84,34 @@ pub(crate) async fn mark(database: &Database) {
     let is_behind = is_supported(database) && i64::from(now(database).time) < now_ms / 1_000;
     if is_behind || !database.node.written_ms().is_some_and(is_recent) {
         propose(database, &Command::time_mark(now_ms)).await;
+    }
+}
+
+/// Adds a [`Timing`] to an encoded command, unless it would only repeat the planning time.
+/// Call directly before the proposal, after all waiting.
+pub(crate) fn timed(
+    database: &Database,
+    encoded: Vec<u8>,
+    last_timestamp: Option<Timestamp>,
+) -> Vec<u8> {
+    let appended_ms = database.runtime.wall_ms();
+    let is_redundant =
+        last_timestamp.is_none() && Command::planned_ms(&encoded) == Some(appended_ms);
+    // Statements were encoded before the feature level rose, and the node edits their bytes.
+    if is_redundant || Command::has_statements(&encoded) {
+        return encoded;
+    }
+    let timing = Timing {
+        appended_ms,
+        last_timestamp,
+    };
+    timing.wrap(encoded, database.feature_level())
+}
+
+/// [`catch_up`] for a write that may fill in timestamps before it has passed `fsyncLock`.
+pub(crate) async fn catch_up_unless_locked(database: &Database) {
+    if let Some(_admitted) = database.fsync_lock.try_admit() {
+        catch_up(database).await;
     }
 }
 

@@ -19,7 +19,7 @@ use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::index_build::IndexReservations;
 use crate::overdraft::OverdraftQueue;
-use crate::proposals::{BlockedWriters, CatalogGate, ClaimQueues, RandomSeeds, Timestamps};
+use crate::proposals::{BlockedWriters, CatalogGate, ClaimQueues, RandomSeeds};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
@@ -79,7 +79,6 @@ pub struct Database {
     pub(crate) pending_writes: PendingWrites,
     pub(crate) random_seeds: RandomSeeds,
     pub(crate) search: Arc<SearchService>,
-    pub(crate) timestamps: Timestamps,
 }
 
 impl Database {
@@ -124,7 +123,6 @@ impl Database {
             pending_writes: PendingWrites::default(),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices)),
-            timestamps: Timestamps::default(),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),
             query_memory,
             config,

@@ -257,6 +257,7 @@ pub async fn run<E: From<Error>>(
             let terms = WriteTerms {
                 variables: evaluation.constants(context.database.edition()),
                 supplied: true,
+                empty_timestamps: merge.empty_timestamps(),
                 ..terms
             };
             let check = |outcome: &StatementOutcome| merge.check(outcome);

@@ -25,10 +25,11 @@ pub(crate) use proposal::Proposal;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bson::{RawBson, Timestamp};
+use bson::RawBson;
 use node::{BlockedWrite, ProposeOutcome, Term, TransactionId};
 use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, NoOp, Operation, Reply, WriteCommand, WriteSet,
+    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Operation, Reply, WriteCommand,
+    WriteSet,
 };
 
 use self::claim_queue::ClaimTurn;
@@ -56,30 +57,6 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 pub(crate) const LOCK_RECHECK_PERIOD: Duration = Duration::from_millis(100);
 /// How long a write is retried while the node rejects it but the topology still shows a primary.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Generates BSON timestamps for writes that request the current time.
-#[derive(Debug, Default)]
-pub(crate) struct Timestamps(AtomicU64);
-
-impl Timestamps {
-    /// Returns a timestamp made of the current second and a counter within that second. Successive
-    /// timestamps increase strictly.
-    pub(crate) fn next(&self, now_ms: i64) -> Timestamp {
-        let second = u32::try_from(now_ms / 1_000).unwrap_or_default();
-        let least = u64::from(second) << 32 | 1;
-        let after = |last: u64| least.max(last + 1);
-        let last = self
-            .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
-                Some(after(last))
-            });
-        let next = after(last.unwrap_or_else(|last| last));
-        Timestamp {
-            time: (next >> 32) as u32,
-            increment: next as u32,
-        }
-    }
-}
 
 /// The progress of one request's writes.
 #[derive(Debug, Default)]
@@ -232,6 +209,18 @@ pub(crate) async fn propose_noting(
 ) -> Result<Attempt, Error> {
     await_announcements(database).await;
     let feature_level = database.feature_level();
+    let filled = match command {
+        Command::Write(write) if feature_level < FEATURE_LEVEL_RESULTS => {
+            cluster_time::catch_up_unless_locked(database).await;
+            database
+                .node
+                .reader()
+                .fill_timestamps(write)
+                .map(Command::Write)
+        }
+        _ => None,
+    };
+    let command = filled.as_ref().unwrap_or(command);
     let (mut start, mut last_applied, mut overloads) = (None, None, 0);
     let mut term = match on_lock {
         OnLock::Return { term } => term,
@@ -261,7 +250,7 @@ pub(crate) async fn propose_noting(
         apply_backpressure(database, bytes).await;
         let passed = gates.pass().await?;
         cluster_time::catch_up(database).await;
-        if changes_catalog(command) {
+        if changes_catalog(command) && feature_level < FEATURE_LEVEL_TIMING {
             cluster_time::mark(database).await;
         }
         let (asked_in, outcome) = if let Some(evaluation) = &mut evaluation {
@@ -282,6 +271,7 @@ pub(crate) async fn propose_noting(
                 Err(error) => return Ok(Attempt::Applied(Reply::Failed(error))),
             };
             let asked_in = database.topology.view();
+            let encoded = cluster_time::timed(database, encoded, None);
             let proposing = propose_once(database, command, encoded, blocked, term);
             (asked_in, propose_in_time(context, proposing).await)
         };
@@ -361,8 +351,7 @@ fn blocked_write(
     }))
 }
 
-/// Whether the command changes collections or indexes. Such commands do not carry the leader's
-/// wall-clock time.
+/// Whether the command changes collections or indexes. Such commands have no planning time.
 fn changes_catalog(command: &Command) -> bool {
     matches!(
         command,

@@ -361,7 +361,7 @@ pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
     (first..=applied.0).rev().find_map(|index| {
         let record = log.read(GROUP.0, index, 0).ok()?.into_iter().next()?;
         match decode_entry(record.index, &record.payload).ok()?.kind {
-            EntryKind::Command(command) => Command::planned_ms(&command),
+            EntryKind::Command(command) => Command::time_ms(&command),
             EntryKind::Noop | EntryKind::Membership(_) => None,
         }
     })

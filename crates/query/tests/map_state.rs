@@ -269,7 +269,6 @@ fn writes_are_planned_over_a_map() {
     let mut environment = Environment {
         now_ms: 0,
         generate_id: &mut || unreachable!("nothing is put in"),
-        next_timestamp: &mut || unreachable!("nothing is stamped"),
     };
     let step = planner.next(&mut environment).unwrap();
     assert!(matches!(step, Step::NeedSnapshot));

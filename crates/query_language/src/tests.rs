@@ -17,8 +17,9 @@ use crate::filter::Filter;
 use crate::pattern::Pattern;
 use crate::update::{Update, UpdateContext};
 
-const UPDATING: UpdateContext = UpdateContext {
+const UPDATING: UpdateContext<'_> = UpdateContext {
     now_ms: 0,
+    timestamps: None,
     inserting: false,
     matched_element: None,
 };

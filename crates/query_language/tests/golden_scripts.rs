@@ -93,7 +93,7 @@ struct Script {
 }
 
 impl Script {
-    fn context(&self) -> UpdateContext {
+    fn context(&self) -> UpdateContext<'static> {
         let document = &self.documents[0];
         let matched_element = match self.edition {
             Edition::First => matched_element_of_first_edition(&self.filter, document),
@@ -104,6 +104,7 @@ impl Script {
         };
         UpdateContext {
             now_ms: NOW_MS,
+            timestamps: None,
             inserting: false,
             matched_element,
         }

@@ -10,6 +10,9 @@
 //! An ordinary command moves the clock by at most [`CLOCK_STEP_SECONDS_MAX`], so a leader whose
 //! wall clock is far ahead cannot pull the cluster time into the future. A larger step requires a
 //! [`crate::Command::SetClock`].
+//!
+//! From feature level 10 on, an entry's [`crate::Timing`] takes the place of its planning time, and
+//! also advances the clock to the timestamps in its documents (see `timestamps`).
 
 use bson::Timestamp;
 use storage_engine::{Engine, StorageFault};
@@ -24,7 +27,7 @@ pub const CLOCK_STEP_SECONDS_MAX: u32 = 60;
 
 /// The seconds that count as wall-clock time; smaller values encode log indexes. The range ends
 /// below `u32::MAX`, so that an overflowing increment can carry into the seconds.
-const WALL_SECONDS: std::ops::Range<u32> = 1_000_000_000..u32::MAX - 1_000_000;
+pub(crate) const WALL_SECONDS: std::ops::Range<u32> = 1_000_000_000..u32::MAX - 1_000_000;
 const VERSION: u8 = 1;
 
 /// A log index as a timestamp. `time` is never 0, which drivers read as "none".
@@ -73,6 +76,8 @@ pub(crate) struct PlannedTime {
     pub ms: i64,
     pub may_start: bool,
     pub may_jump: bool,
+    /// See [`crate::Timing::last_timestamp`].
+    pub last_timestamp: Option<Timestamp>,
 }
 
 /// The stored clock: the latest reading that could not be extrapolated from its predecessor; `None`
@@ -157,13 +162,18 @@ impl Clock {
     ) -> Option<ChangeTimes> {
         let before = self.at(index - 1);
         let second = planned.and_then(|planned| self.next_second(before.time, planned));
+        let filled = planned.and_then(|planned| planned.last_timestamp);
+        let filled = filled.filter(|it| WALL_SECONDS.contains(&it.time));
         let (base, previous) = match self.0 {
             Some(_) => (second.unwrap_or(before.time), before.last_change),
-            None => (second?, second?),
+            None => {
+                let start = second.or(filled.map(|it| Timestamp { increment: 0, ..it }))?;
+                (start, start)
+            }
         };
         let times = ChangeTimes {
             previous,
-            first: plus(base, 1),
+            first: plus(base, 1).max(filled.unwrap_or(base)),
             count: u32::try_from(changes).unwrap_or(u32::MAX),
         };
         let reading = ClockReading {
@@ -211,15 +221,15 @@ fn decode(bytes: &[u8]) -> Result<ClockReading, DecodeError> {
     Ok(reading)
 }
 
-fn plus(time: Timestamp, increments: u64) -> Timestamp {
+pub(crate) fn plus(time: Timestamp, increments: u64) -> Timestamp {
     unpack(pack(time).saturating_add(increments))
 }
 
-fn pack(time: Timestamp) -> u64 {
+pub(crate) fn pack(time: Timestamp) -> u64 {
     u64::from(time.time) << 32 | u64::from(time.increment)
 }
 
-fn unpack(packed: u64) -> Timestamp {
+pub(crate) fn unpack(packed: u64) -> Timestamp {
     Timestamp {
         time: (packed >> 32) as u32,
         increment: packed as u32,

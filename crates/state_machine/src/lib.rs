@@ -42,6 +42,7 @@ mod series_expiry;
 mod snapshot_transfer;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 mod transaction;
 mod write_journal;
 
@@ -68,6 +69,7 @@ pub use command::{
     NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
     TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
+pub use command::{EmptyTimestamps, FEATURE_LEVEL_TIMING, Timing};
 pub use document::Edition;
 pub use error::CommandError;
 pub use evaluation::{
@@ -92,6 +94,7 @@ pub use snapshot_transfer::{
 pub use storage_engine::{
     ColumnBlock, ColumnScan, EntryTest, ForwardScan, Lookup, Piece, Slice, StorageFault,
 };
+pub use timestamps::LastTimestamp;
 pub use transaction::{
     Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };

@@ -19,7 +19,7 @@ use crate::catalog::{encode_counts, load};
 use crate::changes::ChangeCounts;
 use crate::checksum::Checksum;
 use crate::cluster_time::{ChangeTimes, Clock, PlannedTime};
-use crate::command::Command;
+use crate::command::{Command, Timing};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::reader::{PublishedState, Reader, Shared};
@@ -114,7 +114,8 @@ impl StateMachine {
     pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, StorageFault> {
         self.advance(index, term);
         let edition = Command::edition(command);
-        let planned_ms = Command::planned_ms(command);
+        let (timing, _) = Timing::split(command);
+        let planned_ms = Command::time_ms(command);
         self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
         let command = match Command::decode(command) {
             Ok(command) => command,
@@ -127,6 +128,7 @@ impl StateMachine {
             ms,
             may_start: edition >= Edition::Third,
             may_jump: matches!(command, Command::SetClock { .. }),
+            last_timestamp: timing.and_then(|it| it.last_timestamp),
         });
         let is_about_access = command.is_about_access();
         let is_about_settings = command.is_about_settings();

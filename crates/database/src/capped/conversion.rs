@@ -13,8 +13,9 @@ use bson::raw::cstr;
 use bson::{RawBson, RawDocumentBuf};
 use state_machine::catalog::validate_namespace;
 use state_machine::{
-    Cap, CollectionDefinition, CollectionEntry, Command, CommandError, EntryScan, Namespace,
-    Operation, Reply, Snapshot, Statement, StatementResult, WriteCommand, WriteTerms, keyspace,
+    Cap, CollectionDefinition, CollectionEntry, Command, CommandError, EmptyTimestamps, EntryScan,
+    Namespace, Operation, Reply, Snapshot, Statement, StatementResult, WriteCommand, WriteTerms,
+    keyspace,
 };
 
 use crate::temporary::TemporaryCollection;
@@ -163,6 +164,7 @@ async fn insert(
         ordered: true,
         now_ms: context.database.runtime.wall_ms(),
         terms: WriteTerms {
+            empty_timestamps: EmptyTimestamps::Keep,
             bypass_validation: true,
             collection_id: Some(copy.id),
             ..WriteTerms::default()

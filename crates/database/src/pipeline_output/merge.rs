@@ -8,7 +8,7 @@ use document::{Collation, DocumentError};
 use query::write::{BulkStatement, StatementOutcome, UpdateStatement};
 use query_language::update::{Update, compare_field_names};
 use query_language::{Context, check_path};
-use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
+use state_machine::{CommandError, EmptyTimestamps, IndexEntry, Namespace, Snapshot};
 
 use super::{Effects, RowWrite, TargetErrors, checked};
 use crate::{Error, Runtime, values};
@@ -259,6 +259,15 @@ impl Merge {
                 fallback: Some(by_names),
             },
         })
+    }
+
+    /// MongoDB merges and keeps with modifiers, which leave empty timestamps as they are.
+    pub(super) fn empty_timestamps(&self) -> EmptyTimestamps {
+        match self.matched {
+            WhenMatched::Merge | WhenMatched::Keep => EmptyTimestamps::Keep,
+            WhenMatched::Fail | WhenMatched::Pipeline => EmptyTimestamps::Fill,
+            WhenMatched::Replace => EmptyTimestamps::FillAlways,
+        }
     }
 
     /// An update that treats the result's field names as paths, if one of them contains a dot.

@@ -17,7 +17,7 @@ use super::gates::{Gates, Passed};
 use super::proposal::{Outcome, Proposal, Proposed};
 use super::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OnLock, ended_before};
 use crate::topology::View;
-use crate::{Error, ErrorKind, OperationContext, Runtime};
+use crate::{Error, ErrorKind, OperationContext, Runtime, cluster_time, read_point};
 
 /// How often other writes may invalidate the evaluation of a claim (see `claim_queue`) before the
 /// claim is treated as stale. It is then planned again, which eventually pauses those writers.
@@ -59,6 +59,8 @@ enum Step<'a> {
     Busy(LatchKey),
     Outdated,
     Denied,
+    /// Timestamps were taken before the entries of earlier leaders were applied.
+    Behind,
 }
 
 impl<'a> Attempts<'a> {
@@ -113,6 +115,11 @@ impl<'a> Attempts<'a> {
                 }
                 Step::Busy(latch) => self.await_latch(&mut writer, latch).await?,
                 Step::Outdated => self.invalidated += 1,
+                Step::Behind => {
+                    drop((writer, passed));
+                    read_point::leader_snapshot(database).await?;
+                    return Ok(None);
+                }
                 Step::Denied => {
                     self.denied += 1;
                     return Ok(None);
@@ -144,6 +151,11 @@ impl<'a> Attempts<'a> {
             Evaluation::Busy(latch) => return Ok(Step::Busy(latch)),
         };
         context.map_or(Ok(()), check_not_cut_short)?;
+        let last_timestamp = evaluated.last_timestamp();
+        let filled_in = last_timestamp.map(|it| Term(it.term));
+        if filled_in.is_some_and(|it| it < database.node.status().term) {
+            return Ok(Step::Behind);
+        }
         let payload = evaluated.command().encode_for(FEATURE_LEVEL_RESULTS)?;
         if self.invalidated > 0 || matches!(on_lock, OnLock::Wait) {
             self.documents = WriteSet::documents_read_by(evaluated.command());
@@ -153,6 +165,8 @@ impl<'a> Attempts<'a> {
         let Some(passed) = passed.take().or_else(|| self.gates.try_pass()) else {
             return Ok(Step::Denied);
         };
+        let payload = cluster_time::timed(database, payload, last_timestamp.map(|it| it.value));
+        let term = term.or(filled_in);
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);

@@ -60,11 +60,3 @@ fn an_acknowledgement_after_wtimeout_is_overdue_unless_w_is_1() {
         assert_eq!(is_overdue(&concern(w, timeout_ms), taken), expected);
     }
 }
-
-#[test]
-fn timestamps_do_not_repeat() {
-    let timestamps = Timestamps::default();
-    let times = [5_000, 5_999, 4_000, 6_000].map(|now_ms| timestamps.next(now_ms));
-    let pairs = times.map(|time| (time.time, time.increment));
-    assert_eq!(pairs, [(5, 1), (5, 2), (5, 3), (6, 1)]);
-}

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use node::{ProposalKind, ProposeOutcome};
-use state_machine::{Command, CommitWrites, Reply, SessionStamp};
+use state_machine::{Command, CommitWrites, Reply, SessionStamp, Timing};
 
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
@@ -195,8 +195,13 @@ async fn write(
     let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
     namespaces.sort();
     let command = Command::CommitTransaction(written);
-    let encoded = command.encode_for(feature_level).map(Arc::<[u8]>::from);
+    let encoded = command.encode_for(feature_level);
     let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
+    let timing = Timing {
+        appended_ms: now_ms,
+        last_timestamp: work.transaction.last_timestamp(),
+    };
+    let mut encoded = Arc::<[u8]>::from(timing.wrap(encoded, feature_level));
     let Command::CommitTransaction(written) = command else {
         unreachable!("it was built as a commit");
     };
@@ -211,6 +216,7 @@ async fn write(
         // A requested commit cannot be interrupted.
         let admitted = database.fsync_lock.admit(database, || None).await?;
         cluster_time::catch_up(database).await;
+        Timing::refresh(&mut encoded, database.runtime.wall_ms());
         let id = transaction.id;
         let (proposal, proposed) =
             Proposal::new(encoded.clone(), ProposalKind::Commit { id, condition });

@@ -24,7 +24,7 @@ use super::{abort_quietly, no_such, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
-use crate::{Database, Error, ErrorKind, OperationContext, Resource, proposals};
+use crate::{Database, Error, ErrorKind, OperationContext, Resource, cluster_time, proposals};
 
 /// The longest time that a write conflict is withheld from the client while the winning transaction
 /// is still open. An immediate retry would only conflict again.
@@ -47,6 +47,7 @@ pub async fn execute(
     command: &Command,
 ) -> Result<Reply, Error> {
     let database = context.database;
+    cluster_time::catch_up_unless_locked(database).await;
     let outcome = transaction
         .with_work(async |work| {
             if let Command::Write(write) = command {

@@ -163,7 +163,6 @@ fn next_step(
     let mut environment = Environment {
         now_ms,
         generate_id: &mut || database.runtime.object_id(),
-        next_timestamp: &mut || database.timestamps.next(now_ms),
     };
     let step = if searching && !planner.is_finished() {
         database.runtime.query(|| planner.next(&mut environment))

@@ -119,7 +119,7 @@ impl ArchivedEntry {
     /// Stamps a WAL record with its planning time, or else with `fallback_ms`.
     pub(crate) fn of(payload: Vec<u8>, fallback_ms: i64) -> Self {
         let body = payload.get(HEADER_BYTES..).filter(|_| is_command(&payload));
-        let planned_ms = body.and_then(Command::planned_ms);
+        let planned_ms = body.and_then(Command::time_ms);
         ArchivedEntry {
             time_ms: planned_ms.unwrap_or(fallback_ms),
             own_time: planned_ms.is_some(),

@@ -166,8 +166,7 @@ impl<D: Disk> ApplyWorker<D> {
             }
         }
         if let Some(command) = last_command {
-            self.gauges
-                .applied_command_of(Command::planned_ms(&command));
+            self.gauges.applied_command_of(Command::time_ms(&command));
         }
         if let Some(index) = last {
             self.history.applied(index);

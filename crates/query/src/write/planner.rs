@@ -362,6 +362,7 @@ impl WritePlanner {
     /// planned again.
     pub fn expect_time_series(&mut self) {
         self.inserts_measurements = true;
+        self.options.terms.empty_timestamps = state_machine::EmptyTimestamps::Keep;
         for work in &mut self.work {
             if let Work::Change(change) = work {
                 change.make_searched();

@@ -1,6 +1,6 @@
 //! The inputs of write planning: the requests of clients, and the leader's environment.
 
-use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
+use bson::{RawBson, RawDocumentBuf, oid::ObjectId};
 use state_machine::{Edition, Namespace, SessionStamp, WriteTerms};
 
 use crate::{Hint, Interrupt};
@@ -11,8 +11,6 @@ pub struct Environment<'a> {
     pub now_ms: i64,
     /// Generates an ObjectId.
     pub generate_id: &'a mut dyn FnMut() -> ObjectId,
-    /// Returns the current time as a unique timestamp.
-    pub next_timestamp: &'a mut dyn FnMut() -> Timestamp,
 }
 
 /// The options that apply to every statement of one write command.
@@ -26,8 +24,6 @@ pub struct WriteOptions {
     pub statement_ids: Vec<i32>,
     /// Stop at the first statement that fails.
     pub ordered: bool,
-    /// Keeps empty top-level timestamps instead of replacing them with the current time.
-    pub keeps_empty_timestamps: bool,
     /// Further settings for all statements.
     pub terms: WriteTerms,
     /// The interrupt handle, polled during the search for candidates.
@@ -44,7 +40,6 @@ impl WriteOptions {
             session: None,
             statement_ids: Vec::new(),
             ordered: true,
-            keeps_empty_timestamps: false,
             terms: WriteTerms::default(),
             interrupt: Interrupt::never(),
             edition: Edition::CURRENT,

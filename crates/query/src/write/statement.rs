@@ -2,7 +2,7 @@
 //!
 //! All checks that need no data happen here, so that a malformed update never reaches the log.
 
-use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, oid::ObjectId};
+use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, oid::ObjectId};
 use document::{Collation, DocumentError, Edition, order, validate, work};
 use query_language::Context;
 use query_language::filter::{Filter, PathBounds};
@@ -414,22 +414,6 @@ impl Change {
         }
     }
 
-    /// Replaces empty timestamps in a replacement document with the current time. Idempotent.
-    pub(super) fn stamp(
-        &mut self,
-        keeps_empty_timestamps: bool,
-        environment: &mut Environment<'_>,
-    ) -> Result<(), DocumentError> {
-        if !keeps_empty_timestamps
-            && let Action::Update { update, .. } = &mut self.action
-            && let RawBson::Document(document) = update
-            && !matches!(document.iter().next(), Some(Ok((name, _))) if name.as_str().starts_with('$'))
-        {
-            *document = stamped(std::mem::take(document), environment)?;
-        }
-        Ok(())
-    }
-
     /// The `_id` of an upserted document, unless the filter or the update specifies one.
     fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
         let generate = || (environment.generate_id)();
@@ -532,7 +516,6 @@ pub(super) fn checking(terms: &WriteTerms) -> Context {
 /// Idempotent.
 pub(super) fn prepare_insert(
     document: &mut RawDocumentBuf,
-    keeps_empty_timestamps: bool,
     edition: Edition,
     environment: &mut Environment<'_>,
 ) -> Result<(), CommandError> {
@@ -543,36 +526,8 @@ pub(super) fn prepare_insert(
     if !id_is_first {
         *document = with_id_first(document, environment.generate_id)?;
     }
-    if !keeps_empty_timestamps {
-        *document = stamped(std::mem::take(document), environment)?;
-    }
     validate::document_in(document, edition)?;
     Ok(())
-}
-
-/// Replaces every empty top-level timestamp, except in `_id`, with the current time.
-fn stamped(
-    document: RawDocumentBuf,
-    environment: &mut Environment<'_>,
-) -> Result<RawDocumentBuf, DocumentError> {
-    const EMPTY: Timestamp = Timestamp {
-        time: 0,
-        increment: 0,
-    };
-    let is_empty = |name: &str, value| value == RawBsonRef::Timestamp(EMPTY) && name != "_id";
-    let mut elements = document.iter();
-    if !elements.any(|element| element.is_ok_and(|(name, value)| is_empty(name.as_str(), value))) {
-        return Ok(document);
-    }
-    let mut stamped = RawDocumentBuf::new();
-    for element in &document {
-        let (name, value) = element?;
-        match is_empty(name.as_str(), value) {
-            true => stamped.append(name, (environment.next_timestamp)()),
-            false => stamped.append(name, value),
-        }
-    }
-    Ok(stamped)
 }
 
 fn with_id_first(

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bson::oid::ObjectId;
-use bson::{Bson, Document, RawBson, RawDocumentBuf, Timestamp, doc};
+use bson::{Bson, Document, RawBson, RawDocumentBuf, doc};
 use query::write::{
     DeleteStatement, Environment, InsertRequest, Step, UpdateStatement, WriteOptions, WriteOutcome,
     WritePlanner,
@@ -24,7 +24,6 @@ pub struct Database {
     /// snapshot may be missing.
     pub watch: Option<Arc<Watch>>,
     next_object_id: u64,
-    next_increment: u32,
     /// The write commands that were proposed, in order.
     pub commands: Vec<WriteCommand>,
     /// The size of the change record of each applied entry.
@@ -49,7 +48,6 @@ impl Database {
             pending: PendingWrites::default(),
             watch: None,
             next_object_id: 1,
-            next_increment: 1,
             commands: Vec::new(),
             history_bytes: Vec::new(),
             feature_level: u32::MAX,
@@ -140,25 +138,17 @@ impl Database {
 
     /// Advances the planner and returns its next step.
     pub fn next_step(&mut self, planner: &mut WritePlanner) -> Result<Step, QueryError> {
-        let (next_object_id, next_increment) = (&mut self.next_object_id, &mut self.next_increment);
+        let next_object_id = &mut self.next_object_id;
         let mut generate_id = || {
             let mut bytes = [0; 12];
             bytes[4..].copy_from_slice(&next_object_id.to_be_bytes());
             *next_object_id += 1;
             ObjectId::from_bytes(bytes)
         };
-        let mut next_timestamp = || {
-            *next_increment += 1;
-            Timestamp {
-                time: 1,
-                increment: *next_increment - 1,
-            }
-        };
         planner.set_edition(Command::edition_for(self.feature_level));
         planner.next(&mut Environment {
             now_ms: 1_000,
             generate_id: &mut generate_id,
-            next_timestamp: &mut next_timestamp,
         })
     }
 

@@ -20,7 +20,7 @@ impl Update {
         &self,
         before: &RawDocument,
         after: &RawDocument,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
         generated: &[&str],
     ) -> Option<Diff> {
         let modifiers = match &self.body {
@@ -41,7 +41,11 @@ impl Update {
             document: before,
             filters: &modifiers.filters,
             places: &modifiers.requested.find(before),
-            context,
+            // The new values are taken from `after`, so no timestamps are used up here.
+            context: &UpdateContext {
+                timestamps: None,
+                ..*context
+            },
             edition: self.edition,
         };
         Diff::of_operators(&fields, surroundings, after, generated)
@@ -49,7 +53,7 @@ impl Update {
 
     /// Whether the operators count as modifying a document even though [`Update::apply`] changed
     /// none of its bytes. An example is `$push` with `$sort` that leaves a sorted array as it is.
-    pub fn rewrites(&self, document: &RawDocument, context: &UpdateContext) -> bool {
+    pub fn rewrites(&self, document: &RawDocument, context: &UpdateContext<'_>) -> bool {
         matches!(self.body, Body::Modifiers(_))
             && self.diff(document, document, context, &[]).is_some()
     }

@@ -39,7 +39,7 @@ pub use conditions::check_upsert_filter;
 use conditions::comparing;
 pub use diff::Diff;
 use operator::PathChange;
-pub use operator::UpdateContext;
+pub use operator::{TimestampSource, UpdateContext};
 pub(crate) use operators::modifier_names;
 use path_lookup::RequestedPaths;
 pub use positional::matched_element_of_first_edition;
@@ -147,7 +147,7 @@ impl Update {
     pub fn apply(
         &self,
         document: &RawDocument,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
     ) -> Result<Option<RawDocumentBuf>, DocumentError> {
         let updated = match &self.body {
             Body::Replacement(replacement) if self.edition == Edition::First => {
@@ -182,7 +182,7 @@ impl Update {
         &self,
         filter: &Filter,
         id: Option<Bson>,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
     ) -> Result<RawDocumentBuf, DocumentError> {
         let id = id.map(RawBson::try_from).transpose()?;
         let document = self.upserted(filter, id, context)?;
@@ -237,7 +237,7 @@ impl Modifiers {
     fn apply(
         &self,
         document: &RawDocument,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
         edition: Edition,
     ) -> Result<RawDocumentBuf, DocumentError> {
         let resolved;

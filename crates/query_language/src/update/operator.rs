@@ -3,20 +3,30 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use bson::Timestamp;
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
 use document::{DocumentError, Edition, display};
 
 use super::path_lookup::{Places, RequestedPaths};
 
-/// The inputs of an update other than the document. All of them come from the command.
+/// The inputs of an update other than the document.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct UpdateContext {
+pub struct UpdateContext<'a> {
     /// Milliseconds since the epoch, for `$currentDate`.
     pub now_ms: i64,
+    /// The timestamps of `$currentDate`. Without a source, as in the frozen editions, each is the
+    /// first one of the second of `now_ms`.
+    pub timestamps: Option<&'a dyn TimestampSource>,
     /// Whether the document is being inserted by an upsert: `$setOnInsert` applies.
     pub inserting: bool,
     /// Array member that the filter matched, for the positional operator `$`.
     pub matched_element: Option<usize>,
+}
+
+/// Supplies unique, increasing timestamps.
+pub trait TimestampSource: Debug {
+    /// A timestamp that is greater than all earlier ones.
+    fn next_timestamp(&self) -> Timestamp;
 }
 
 pub(super) type ParseResult = Result<(), DocumentError>;
@@ -45,7 +55,7 @@ pub(super) struct Target<'a> {
     pub field: &'a str,
     /// The components of the path, without placeholders.
     pub path: &'a [String],
-    pub context: &'a UpdateContext,
+    pub context: &'a UpdateContext<'a>,
     pub edition: Edition,
     /// The values at the paths from [`Operator::requests`].
     pub places: &'a Places<'a>,

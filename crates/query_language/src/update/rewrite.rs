@@ -39,7 +39,7 @@ pub(super) struct Surroundings<'a> {
     pub filters: &'a ArrayFilters,
     /// The values at the paths that modifiers requested.
     pub places: &'a Places<'a>,
-    pub context: &'a UpdateContext,
+    pub context: &'a UpdateContext<'a>,
     pub edition: Edition,
 }
 

@@ -19,7 +19,7 @@ impl Update {
         &self,
         filter: &Filter,
         id: Option<RawBson>,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
     ) -> Result<RawDocumentBuf, DocumentError> {
         let context = UpdateContext {
             inserting: true,

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use super::format::{NEWEST, VERSION_OF_IDENTITIES};
 use super::{
     CollectionDefinition, Command, IndexChange, IndexSelection, NO_INDEX, SearchIndexChange,
-    SessionStamp, Statement, WriteCommand, WriteTerms, claims, operations, results, transaction,
+    SessionStamp, Statement, Timing, WriteCommand, WriteTerms, claims, operations, results,
+    transaction,
 };
 use crate::fields::{DecodeError, Input, Output};
 
@@ -27,7 +28,7 @@ const VERSION_OF_CLOCK: u8 = 6;
 /// From this version on, an [`IndexChange`] ends with `prepare_unique` and `unique`.
 pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
-mod kind {
+pub(super) mod kind {
     /// Up to version 6.
     pub(super) const WRITE: u8 = 1;
     pub(super) const CREATE_COLLECTION: u8 = 2;
@@ -56,6 +57,8 @@ mod kind {
     pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
     pub(super) const EXPIRE_MEASUREMENTS: u8 = 37;
     pub(super) const CHANGE_SEARCH_INDEXES: u8 = 38;
+    /// From version 8 on: an envelope around another command.
+    pub(crate) const TIMED: u8 = 41;
 }
 
 impl Command {
@@ -262,7 +265,7 @@ impl Command {
     /// Reads the planning time (milliseconds since the epoch) from an encoded command without
     /// decoding the rest; `None` if the command has no planning time.
     pub fn planned_ms(bytes: &[u8]) -> Option<i64> {
-        let mut input = Input::new(bytes);
+        let mut input = Input::new(Timing::split(bytes).1);
         let version = input.u8("version").ok()?;
         let kind = input.u8("kind").ok()?;
         if !(1..=NEWEST.version).contains(&version) {
@@ -306,7 +309,7 @@ impl Command {
     /// Decodes the output of [`Command::encode`] of this or an earlier version. Only the framing of
     /// BSON documents is checked, not their contents.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
-        let mut input = Input::new(bytes);
+        let mut input = Input::new(Timing::split(bytes).1);
         let version = input.u8("version")?;
         if version == 0 || version > NEWEST.version {
             return Err(DecodeError::Version(version));

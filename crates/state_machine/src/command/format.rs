@@ -12,6 +12,7 @@ use query_language::Context;
 use query_language::filter::Filter;
 use query_language::resources::outside_operation;
 
+use super::timing::{FEATURE_LEVEL_TIMING, Timing, VERSION_OF_TIMING};
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
 
@@ -73,6 +74,12 @@ pub(super) const FORMATS: &[Format] = &[
     Format {
         version: VERSION_OF_IDENTITIES,
         feature_level: FEATURE_LEVEL_IDENTITIES,
+        edition: Edition::Fourth,
+    },
+    // The `Timing` envelope.
+    Format {
+        version: VERSION_OF_TIMING,
+        feature_level: FEATURE_LEVEL_TIMING,
         edition: Edition::Fourth,
     },
 ];
@@ -203,7 +210,7 @@ impl Command {
 
     /// The rules under which an encoded command is applied.
     pub fn edition(bytes: &[u8]) -> Edition {
-        match bytes.first() {
+        match Timing::split(bytes).1.first() {
             Some(version) => format(*version).edition,
             None => Edition::First,
         }

@@ -18,6 +18,7 @@ mod search_indexes;
 mod statements;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod transaction;
 
 use bson::{Bson, RawBson, RawDocumentBuf};
@@ -37,6 +38,7 @@ pub use format::{
 pub use results::{Digest, Ending, EvaluatedStatement, MatchChange, WriteResults, WriteStep};
 pub use search_indexes::{NewSearchIndex, SearchIndexChange};
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
+pub use timing::{FEATURE_LEVEL_TIMING, Timing};
 pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
 
 /// Identifies a retryable write or a transaction of a session.
@@ -117,6 +119,20 @@ pub struct WriteTerms {
     /// search read them. They save the leader a second read; if one is outdated, apply rejects the
     /// change to it. Not in the log.
     pub searched: Vec<Slice>,
+    /// Where the leader replaces `Timestamp(0, 0)`. Not in the log.
+    pub empty_timestamps: EmptyTimestamps,
+}
+
+/// The documents in which a top-level `Timestamp(0, 0)` stands for the current time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EmptyTimestamps {
+    /// None.
+    Keep,
+    /// Those that are given whole: inserts, replacements and supplied upserts.
+    #[default]
+    Fill,
+    /// Also the results of updates, for a pipeline that stands for a replacement.
+    FillAlways,
 }
 
 impl WriteTerms {
@@ -138,6 +154,7 @@ impl WriteTerms {
             collection_id: _,
             random_seed: _,
             searched: _,
+            empty_timestamps: _,
         } = self;
         !bypass_validation
             && !supplied

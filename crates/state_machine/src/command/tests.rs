@@ -127,6 +127,7 @@ fn write() -> impl Strategy<Value = Command> {
                 terms: WriteTerms {
                     random_seed: 0,
                     searched: Vec::new(),
+                    empty_timestamps: super::EmptyTimestamps::Fill,
                     bypass_validation: terms.0,
                     variables: terms.1,
                     constants: terms.2,

@@ -34,6 +34,7 @@ use crate::command::{
 };
 use crate::error::CommandError;
 use crate::reader::{ReadableState, Reader};
+use crate::timestamps::{LastTimestamp, WriteClock};
 
 use claim::Guard;
 pub use outcomes::Outcomes;
@@ -67,6 +68,7 @@ pub struct Evaluated {
     /// For each insert step, true if its document is not recorded in `writes.versions`.
     unrecorded_inserts: Vec<bool>,
     guards: Vec<Guard>,
+    last_timestamp: Option<LastTimestamp>,
 }
 
 /// Why the evaluation of a statement ends early.
@@ -107,7 +109,11 @@ impl Writer {
             watch,
         };
         match command {
-            Command::Write(write) => evaluate(write, source),
+            Command::Write(write) => evaluate(
+                write,
+                source,
+                &WriteClock::new(&reader.shared, write.now_ms),
+            ),
             Command::DrawNumbers {
                 namespace,
                 least,
@@ -124,6 +130,7 @@ impl Writer {
                         writes: view.writes,
                         unrecorded_inserts: Vec::new(),
                         guards: Vec::new(),
+                        last_timestamp: None,
                     })),
                 }
             }
@@ -136,6 +143,12 @@ impl Evaluated {
     /// The command to propose.
     pub fn command(&self) -> &Command {
         &self.command
+    }
+
+    /// Set if timestamps were filled in. The entry must then carry it in a [`crate::Timing`], and
+    /// be proposed only for its term.
+    pub fn last_timestamp(&self) -> Option<LastTimestamp> {
+        self.last_timestamp
     }
 
     /// Calls `enqueue` to propose the entry, or returns `None` if the evaluation is outdated and
@@ -184,15 +197,20 @@ impl Evaluated {
 pub(crate) fn in_isolation(
     write: &WriteCommand,
     view: &dyn ReadableState,
+    clock: &WriteClock<'_>,
 ) -> Result<(Command, Outcomes), StorageFault> {
-    match evaluate(write, Source::Isolated(view))? {
+    match evaluate(write, Source::Isolated(view), clock)? {
         Evaluation::Ready(evaluated) => Ok((evaluated.command, evaluated.outcomes)),
         Evaluation::Busy(_) => unreachable!("a transaction takes no latches"),
     }
 }
 
-fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluation, StorageFault> {
-    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace));
+fn evaluate<'a>(
+    write: &'a WriteCommand,
+    source: Source<'a>,
+    clock: &'a WriteClock<'a>,
+) -> Result<Evaluation, StorageFault> {
+    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock);
     let mut outcomes = Outcomes::default();
     let mut statements = Vec::with_capacity(write.statements.len());
     for (position, statement) in write.statements.iter().enumerate() {
@@ -246,6 +264,7 @@ fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluatio
         writes: evaluator.view.writes,
         unrecorded_inserts: evaluator.unrecorded_inserts,
         guards: evaluator.guards,
+        last_timestamp: clock.last(),
     }))
 }
 

@@ -21,10 +21,12 @@ use crate::apply::{ValidationWarning, check_size, id_of};
 use crate::catalog::IdKey;
 use crate::catalog::time_series::{Candidate, MeasurementKey, TimeSeries};
 use crate::command::{
-    Delta, Digest, Ending, MatchChange, Operation, Statement, Upsert, WriteCommand, WriteStep,
+    Delta, Digest, EmptyTimestamps, Ending, MatchChange, Operation, Statement, Upsert,
+    WriteCommand, WriteStep,
 };
 use crate::error::CommandError;
 use crate::limits::{ENTRY_BYTES_MAX, RESULTS_BYTES_MAX};
+use crate::timestamps::WriteClock;
 
 /// Roughly the size of a step in the log, besides its `_id` and contents.
 const STEP_BYTES: usize = 32;
@@ -33,6 +35,7 @@ const STEP_BYTES: usize = 32;
 pub(super) struct Evaluator<'a> {
     pub write: &'a WriteCommand,
     pub view: View<'a>,
+    clock: &'a WriteClock<'a>,
     /// The steps of the current statement.
     pub steps: Vec<WriteStep>,
     /// The data for resuming the current statement; set only for a `multi` statement.
@@ -72,12 +75,13 @@ struct Candidates {
 }
 
 impl<'a> Evaluator<'a> {
-    pub(super) fn new(write: &'a WriteCommand, view: View<'a>) -> Self {
+    pub(super) fn new(write: &'a WriteCommand, view: View<'a>, clock: &'a WriteClock<'a>) -> Self {
         let reads = |it: &Statement| !matches!(it.operation, Operation::Insert { .. });
         Evaluator {
             last_read: write.statements.iter().rposition(reads),
             write,
             view,
+            clock,
             steps: Vec::new(),
             continuation: None,
             guards: Vec::new(),
@@ -104,7 +108,8 @@ impl<'a> Evaluator<'a> {
         let operation = &write.statements[position].operation;
         let (filter, named, multi, upsert, ending) = match operation {
             Operation::Insert { document } => {
-                self.insert(document.clone(), has_later_reads)?;
+                let filled = self.fill_timestamps(document, true);
+                self.insert(filled.unwrap_or_else(|| document.clone()), has_later_reads)?;
                 return Ok(Ending::Inserted);
             }
             Operation::Update {
@@ -148,6 +153,10 @@ impl<'a> Evaluator<'a> {
         }
         if let (0, Some(upsert), Some(update)) = (matched, upsert, &change.update) {
             let document = self.upserted(position, &change.filter, update, upsert)?;
+            let is_whole = update.is_replacement() || write.terms.supplied;
+            let document = self
+                .fill_timestamps(&document, is_whole)
+                .unwrap_or(document);
             self.insert(document, is_by_id || has_later_reads)?;
         }
         Ok(ending)
@@ -412,10 +421,14 @@ impl<'a> Evaluator<'a> {
             .then(|| change.filter.try_matched_element(before));
         let context = UpdateContext {
             now_ms: self.write.now_ms,
+            timestamps: Some(self.clock),
             inserting: false,
             matched_element: positional.transpose()?.flatten(),
         };
-        let after = match update.apply(before, &context)? {
+        let after = update.apply(before, &context)?;
+        let filled =
+            self.fill_timestamps(after.as_deref().unwrap_or(before), update.is_replacement());
+        let after = match filled.or(after) {
             Some(after) => after,
             None if self.series().is_none() && update.rewrites(before, &context) => {
                 before.to_owned()
@@ -445,6 +458,16 @@ impl<'a> Evaluator<'a> {
         Ok(Some(MatchChange::Update { delta, diff }))
     }
 
+    /// The document with its empty timestamps filled in; `None` if it stays as it is. `is_whole`
+    /// means that the client gave the document, rather than an update that computes it.
+    fn fill_timestamps(&self, document: &RawDocument, is_whole: bool) -> Option<RawDocumentBuf> {
+        match self.write.terms.empty_timestamps {
+            EmptyTimestamps::Keep => None,
+            EmptyTimestamps::Fill if !is_whole => None,
+            EmptyTimestamps::Fill | EmptyTimestamps::FillAlways => self.clock.fill(document),
+        }
+    }
+
     fn skip(&mut self, id: IdKey, document: Option<&[u8]>) {
         let digest = document.map(|it| Digest::of_document(it, self.write.now_ms));
         self.entry_bytes += STEP_BYTES + id.as_bytes().len();
@@ -467,6 +490,7 @@ impl<'a> Evaluator<'a> {
         }
         let context = UpdateContext {
             now_ms: self.write.now_ms,
+            timestamps: Some(self.clock),
             inserting: true,
             matched_element: None,
         };

@@ -45,7 +45,7 @@ use crate::error::CommandError;
 /// Provides snapshots. Cheap to clone; lives independently of the [`crate::StateMachine`].
 #[derive(Clone)]
 pub struct Reader {
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 impl Reader {

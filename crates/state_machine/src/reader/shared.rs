@@ -37,6 +37,8 @@ pub(crate) struct Shared {
     /// The last log index that may have changed the settings.
     pub(crate) settings_since: AtomicU64,
     pub(crate) failed_builds: Mutex<FailedBuilds>,
+    /// The last timestamp that this member has filled in, and the applied term at that time.
+    pub(crate) last_timestamp: Mutex<Option<(bson::Timestamp, u64)>>,
 }
 
 impl Shared {
@@ -46,6 +48,7 @@ impl Shared {
             access_since: AtomicU64::new(published.index),
             settings_since: AtomicU64::new(published.index),
             failed_builds: Mutex::default(),
+            last_timestamp: Mutex::default(),
             engine,
             published: RwLock::new(published),
             versions: Mutex::new(versions),

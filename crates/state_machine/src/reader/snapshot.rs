@@ -245,6 +245,10 @@ impl Snapshot {
         self.pinned.time
     }
 
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.pinned.registration.shared
+    }
+
     /// The position at [`Snapshot::as_of`]; known for snapshots of the applied index only.
     pub(crate) fn position(&self) -> Option<AppliedPosition> {
         let position = self.pinned.position.as_ref()?;

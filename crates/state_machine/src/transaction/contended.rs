@@ -115,6 +115,7 @@ impl WriteCommand {
                 collection_id: terms.collection_id,
                 random_seed: terms.random_seed,
                 searched: Vec::new(),
+                empty_timestamps: terms.empty_timestamps,
             },
             statements: tail(&mut self.statements, at),
         }

@@ -22,7 +22,7 @@ mod write_set;
 
 use std::ops::Bound;
 
-use bson::RawDocumentBuf;
+use bson::{RawDocumentBuf, Timestamp};
 use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
@@ -35,6 +35,7 @@ use crate::command::{
 };
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
+use crate::timestamps::WriteClock;
 use crate::{evaluation, keyspace};
 
 pub use contended::{NoOp, Split};
@@ -59,6 +60,7 @@ pub struct Transaction {
     /// under an `Edition` whose commits report only each document's net change.
     reports_statements: bool,
     undo: savepoint::UndoLog,
+    last_timestamp: Option<Timestamp>,
 }
 
 /// The result of a command, before it becomes part of the transaction.
@@ -69,6 +71,7 @@ pub struct Executed {
     pub written: WriteSet,
     effect: Effect,
     edition: Edition,
+    last_timestamp: Option<Timestamp>,
 }
 
 impl Executed {
@@ -94,6 +97,7 @@ impl Transaction {
             event_bytes: 0,
             reports_statements: true,
             undo: savepoint::UndoLog::default(),
+            last_timestamp: None,
         }
     }
 
@@ -148,6 +152,11 @@ impl Transaction {
         self.pre_image_bytes
     }
 
+    /// The last timestamp that was filled in, for the [`crate::Timing`] of the commit.
+    pub fn last_timestamp(&self) -> Option<Timestamp> {
+        self.last_timestamp
+    }
+
     /// Whether it has written anything.
     pub fn has_written(&self) -> bool {
         !self.view.writes().is_empty()
@@ -169,9 +178,12 @@ impl Transaction {
                 ChangeRecord::pending(),
             )
         };
+        let mut last_timestamp = None;
         let effect = match command {
             Command::Write(write) if edition >= Edition::Fourth => {
-                let (results, mut outcomes) = evaluation::in_isolation(&write, view)?;
+                let clock = WriteClock::new(view.snapshot.shared(), write.now_ms);
+                let (results, mut outcomes) = evaluation::in_isolation(&write, view, &clock)?;
+                last_timestamp = clock.last().map(|it| it.value);
                 let effect = apply(results)?;
                 let validation_warning = outcomes.take_warning();
                 let reply = outcomes.resolve(effect.reply);
@@ -181,11 +193,18 @@ impl Transaction {
                     ..effect
                 }
             }
+            Command::Write(write) => {
+                let clock = WriteClock::new(view.snapshot.shared(), write.now_ms);
+                apply(Command::Write(
+                    clock.fill_statements(&write).unwrap_or(write),
+                ))?
+            }
             command => apply(command)?,
         };
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
         Ok(Executed {
             edition,
+            last_timestamp,
             reply: effect.reply.clone(),
             written: WriteSet::of_batch(&effect.batch, catalog),
             effect,
@@ -232,6 +251,7 @@ impl Transaction {
     pub fn keep(&mut self, mut executed: Executed) {
         let events = std::mem::take(&mut executed.effect.changes).into_pending();
         self.record_undo(executed.effect.batch.iter().map(|(key, _)| key));
+        self.last_timestamp = self.last_timestamp.max(executed.last_timestamp);
         self.reports_statements &= executed.edition >= Edition::Third;
         let changes = executed.effect.batch.iter();
         self.bytes += changes

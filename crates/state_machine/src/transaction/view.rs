@@ -20,7 +20,7 @@ use crate::reader::{EntryScan, ReadableState, RetainedVersion, Snapshot};
 /// A snapshot with one transaction's writes on top. Clones share the writes, copy-on-write.
 #[derive(Debug, Clone)]
 pub struct TransactionView {
-    snapshot: Snapshot,
+    pub(super) snapshot: Snapshot,
     catalog: Arc<Catalog>,
     writes: Arc<Writes>,
     counts: BTreeMap<u32, CountsChange>,

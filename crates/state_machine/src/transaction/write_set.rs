@@ -275,6 +275,7 @@ fn upserted(write: &WriteCommand, position: usize, filter: &Filter) -> Option<Ra
     let update = Update::parse_in(update.as_raw_bson_ref(), array_filters, &context).ok()?;
     let context = UpdateContext {
         now_ms: write.now_ms,
+        timestamps: None,
         inserting: true,
         matched_element: None,
     };

@@ -193,7 +193,6 @@ impl Lone {
         let mut environment = Environment {
             now_ms: 1_000,
             generate_id: &mut bson::oid::ObjectId::new,
-            next_timestamp: &mut || unreachable!(),
         };
         let mut refused = Outcome::Failed;
         loop {

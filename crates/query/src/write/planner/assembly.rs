@@ -192,9 +192,6 @@ impl WritePlanner {
                 if let Err(error) = change.check_edition(&self.options) {
                     return Ok(self.refuse(place, draft, error));
                 }
-                if let Err(error) = change.stamp(self.options.keeps_empty_timestamps, environment) {
-                    return Ok(self.refuse(place, draft, error.into()));
-                }
                 match (change.is_direct(), draft.snapshot.clone()) {
                     (true, snapshot) => {
                         self.add_direct(place, draft, snapshot.as_deref(), environment)?;
@@ -228,11 +225,10 @@ impl WritePlanner {
         let Work::Insert(document) = &mut self.work[place] else {
             unreachable!("asked for an insert");
         };
-        let keeps = self.options.keeps_empty_timestamps;
         let prepared = if self.inserts_measurements {
             validate::measurement_in(document, self.options.edition).map_err(CommandError::from)
         } else {
-            prepare_insert(document, keeps, self.options.edition, environment)
+            prepare_insert(document, self.options.edition, environment)
         };
         if let Err(error) = prepared {
             self.work[place] = Work::Refused(error.clone());

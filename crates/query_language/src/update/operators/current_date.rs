@@ -72,9 +72,10 @@ impl Operator for CurrentDate {
 
     fn create<'a>(&'a self, target: &Target<'a>) -> Result<Change<'a>, DocumentError> {
         let now_ms = target.context.now_ms;
-        Ok(Change::Owned(match self {
-            CurrentDate::Date => RawBson::DateTime(DateTime::from_millis(now_ms)),
-            CurrentDate::Timestamp => RawBson::Timestamp(Timestamp {
+        Ok(Change::Owned(match (self, target.context.timestamps) {
+            (CurrentDate::Date, _) => RawBson::DateTime(DateTime::from_millis(now_ms)),
+            (CurrentDate::Timestamp, Some(source)) => RawBson::Timestamp(source.next_timestamp()),
+            (CurrentDate::Timestamp, None) => RawBson::Timestamp(Timestamp {
                 time: u32::try_from(now_ms.div_euclid(1000)).unwrap_or(u32::MAX),
                 increment: 1,
             }),

@@ -1,9 +1,9 @@
 //! `explain`: the plan of a read, or of the query with which a write finds its documents. Writes
 //! nothing.
 
+use bson::RawDocumentBuf;
 use bson::oid::ObjectId;
 use bson::raw::RawDocument;
-use bson::{RawDocumentBuf, Timestamp};
 use database::{values, wall_ms};
 use document::Collation;
 use query::write::{
@@ -133,10 +133,6 @@ fn check(mut planner: WritePlanner) -> Result<(), Failure> {
     let mut environment = Environment {
         now_ms: wall_ms(),
         generate_id: &mut ObjectId::new,
-        next_timestamp: &mut || Timestamp {
-            time: 1,
-            increment: 1,
-        },
     };
     if let Step::Finished = planner.next(&mut environment)? {
         let first = planner.outcome().statements.into_iter().next();

@@ -124,7 +124,9 @@ pub(super) fn options_on(
         Some(ordered) => values::boolean("ordered", ordered)?,
         None => true,
     };
-    options.keeps_empty_timestamps = request.boolean("bypassEmptyTsReplacement")?;
+    if request.boolean("bypassEmptyTsReplacement")? {
+        options.terms.empty_timestamps = state_machine::EmptyTimestamps::Keep;
+    }
     options.terms.bypass_validation = request.boolean("bypassDocumentValidation")?;
     if let Some(context) = write_context(request)? {
         options.terms.variables = context.constants(invocation.server.database.edition());

@@ -124,6 +124,7 @@ impl Target<'_> {
                 let positional = update.is_positional().then_some(before);
                 let context = UpdateContext {
                     now_ms: self.now_ms,
+                    timestamps: None,
                     inserting: false,
                     matched_element: positional.and_then(|it| filter.matched_element(it)),
                 };

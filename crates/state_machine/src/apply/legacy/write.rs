@@ -521,7 +521,7 @@ impl UpdateStatement<'_> {
         &self,
         overlay: &Overlay<'_>,
         before: &RawDocument,
-    ) -> Result<(Option<RawDocumentBuf>, UpdateContext), DocumentError> {
+    ) -> Result<(Option<RawDocumentBuf>, UpdateContext<'static>), DocumentError> {
         let (after, context) = overlay.budget.evaluate(before.as_bytes().len(), || {
             let context = self.context(Some(before));
             Ok((self.update.apply(before, &context)?, context))
@@ -540,7 +540,7 @@ impl UpdateStatement<'_> {
         collection: &CollectionEntry,
         before: &RawDocument,
         after: &RawDocument,
-        context: &UpdateContext,
+        context: &UpdateContext<'_>,
     ) -> UpdateForm {
         if self.edition < Edition::Third && !self.update.is_replacement() {
             return UpdateForm::Compared;
@@ -583,7 +583,7 @@ impl UpdateStatement<'_> {
     }
 
     /// The update context for `document`; pass `None` for the document that an upsert inserts.
-    fn context(&self, document: Option<&RawDocument>) -> UpdateContext {
+    fn context(&self, document: Option<&RawDocument>) -> UpdateContext<'static> {
         let matched_element =
             document
                 .filter(|_| self.update.is_positional())
@@ -597,6 +597,7 @@ impl UpdateStatement<'_> {
                 });
         UpdateContext {
             now_ms: self.circumstances.now_ms,
+            timestamps: None,
             inserting: document.is_none(),
             matched_element,
         }

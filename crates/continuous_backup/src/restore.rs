@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::Read;
 use std::path::Path;
 
-use node::{ArchivedEntry, Until, hex};
+use node::{ArchivedEntry, ReplayDecision, TimeTarget, Until, hex};
 use offline_tools::{
     BackupHead, BackupReader, Base, Replay, RestoreError, RestoreStep, RestoreSummary,
 };
@@ -177,6 +177,10 @@ impl RestorePlan {
             segments: Box::new(in_parallel(self.segments, fetch)),
             gap: self.gap,
             until: self.until,
+            time_target: match self.until {
+                Until::Time(asked) => Some(TimeTarget::new(asked, self.backup.taken_ms)),
+                Until::End | Until::Index(_) => None,
+            },
             read: self.backup.index,
             undecided: Vec::new(),
             ready: VecDeque::new(),
@@ -194,10 +198,10 @@ pub(crate) struct Log {
     segments: Box<dyn Iterator<Item = Fetched>>,
     gap: Option<Error>,
     until: Until,
+    time_target: Option<TimeTarget>,
     /// The last index that was taken from a segment.
     read: u64,
-    /// Entries whose time is after the target but is only an upper bound, so they may really
-    /// precede it. They are replayed only if a later entry is.
+    /// Entries that are replayed only if a later entry is.
     undecided: Vec<ArchivedEntry>,
     ready: VecDeque<ArchivedEntry>,
     is_at_target: bool,
@@ -207,12 +211,10 @@ pub(crate) struct Log {
 impl Log {
     fn take(&mut self, entry: ArchivedEntry) {
         self.read += 1;
-        match self.until {
-            Until::Time(asked) if entry.time_ms > asked && entry.own_time => {
-                self.is_at_target = true;
-            }
-            Until::Time(asked) if entry.time_ms > asked => self.undecided.push(entry),
-            _ => {
+        match self.time_target.as_mut().map(|it| it.decide(&entry)) {
+            Some(ReplayDecision::Stop) => self.is_at_target = true,
+            Some(ReplayDecision::Defer) => self.undecided.push(entry),
+            Some(ReplayDecision::Replay) | None => {
                 self.ready.extend(self.undecided.drain(..).chain([entry]));
                 self.is_at_target = self.until == Until::Index(self.read);
             }

@@ -45,7 +45,10 @@ extern crate self as node;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{Archive, ArchiveError, ArchiveFile, ArchiveStatus, ArchivedEntry, Plan, Until};
+pub use archive::{
+    Archive, ArchiveError, ArchiveFile, ArchiveStatus, ArchivedEntry, Plan, ReplayDecision,
+    TimeTarget, Until,
+};
 pub use change_history::{
     ChangeBatch, ChangeHistory, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener,
     ReadChanges, RetentionChange,

@@ -52,7 +52,7 @@ fn replay(files: &[Vec<u8>]) -> bool {
     }
     let outcomes = [Until::End, Until::Index(5), Until::Time(NOW_MS + 6)].map(|until| {
         let mut archive = Archive::open(disk.clone(), directory, CLUSTER, BACKUP)?;
-        let last = archive.plan(until)?.last;
+        let last = archive.plan(until, 0)?.last;
         let is_decoded = |index| {
             let entry = archive.entry(index).expect("a planned entry can be read");
             decode_entry(index, &entry.payload).is_ok()

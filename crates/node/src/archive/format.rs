@@ -108,7 +108,7 @@ fn head_checksum(bytes: &[u8; HEAD_BYTES]) -> u32 {
 pub struct ArchivedEntry {
     /// The entry's time, in milliseconds since the epoch.
     pub time_ms: i64,
-    /// Whether `time_ms` is the time at which the leader planned the command. Otherwise it is only
+    /// Whether `time_ms` is the leader's time, from [`Command::time_ms`]. Otherwise it is only
     /// an upper bound on when the entry was created.
     pub own_time: bool,
     /// The payload of the WAL record.
@@ -116,16 +116,20 @@ pub struct ArchivedEntry {
 }
 
 impl ArchivedEntry {
-    /// Stamps a WAL record with its planning time, or else with `fallback_ms`.
+    /// Stamps a WAL record with the leader's time, or else with `fallback_ms`.
     pub(crate) fn of(payload: Vec<u8>, fallback_ms: i64) -> Self {
-        let body = payload.get(HEADER_BYTES..).filter(|_| is_command(&payload));
-        let planned_ms = body.and_then(Command::time_ms);
+        let own_ms = command_of(&payload).and_then(Command::time_ms);
         ArchivedEntry {
-            time_ms: planned_ms.unwrap_or(fallback_ms),
-            own_time: planned_ms.is_some(),
+            time_ms: own_ms.unwrap_or(fallback_ms),
+            own_time: own_ms.is_some(),
             payload,
         }
     }
+}
+
+/// The encoded command in the payload of a WAL record, if it holds one.
+pub(super) fn command_of(payload: &[u8]) -> Option<&[u8]> {
+    payload.get(HEADER_BYTES..).filter(|_| is_command(payload))
 }
 
 /// An archive file of one block, in memory.

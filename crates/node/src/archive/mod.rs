@@ -5,14 +5,14 @@
 //! members overlap and may share a directory. An entry is identified by cluster and index, and is
 //! the same on every member.
 //!
-//! *Time.* A write is stored with its *planning time*: the leader's wall clock when it planned the
-//! command. Any other entry is stored with the wall clock of the archiving member. Both that time
-//! and the time of the next write are upper bounds on when such an entry was created.
+//! An entry is stored with the leader's time if its command has one, and otherwise with the wall
+//! clock of the archiving member. `time_target` interprets these times.
 
 mod archiver;
 mod error;
 mod format;
 mod set;
+mod time_target;
 
 #[cfg(test)]
 mod tests;
@@ -22,3 +22,4 @@ pub(crate) use archiver::{Archiver, ArchiverParts};
 pub use error::ArchiveError;
 pub use format::{ArchiveFile, ArchivedEntry};
 pub use set::{Archive, Plan, Until};
+pub use time_target::{ReplayDecision, TimeTarget};

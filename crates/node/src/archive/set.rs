@@ -13,6 +13,7 @@ use super::format::{
     ArchivedEntry, BLOCK_HEAD_BYTES, BlockHead, FileHead, FoundHead, HEAD_BYTES, VERSION,
     parse_name,
 };
+use super::time_target::{ReplayDecision, TimeTarget};
 use crate::hex::hex;
 
 /// The recovery target of a replay.
@@ -184,7 +185,8 @@ impl<D: Disk> Archive<D> {
     }
 
     /// Resolves `until` to the last entry to replay. Fails if there is a gap before it.
-    pub fn plan(&mut self, until: Until) -> Result<Plan, ArchiveError> {
+    /// `backup_ms` is the time at which the backup was taken.
+    pub fn plan(&mut self, until: Until, backup_ms: i64) -> Result<Plan, ArchiveError> {
         match until {
             Until::Index(asked) if asked < self.backup => Err(ArchiveError::IndexBeforeBackup {
                 asked,
@@ -195,7 +197,7 @@ impl<D: Disk> Archive<D> {
                 let last = self.blocks.iter().map(|block| block.head.last).max();
                 self.plan_to(last.unwrap_or(self.backup))
             }
-            Until::Time(asked) => self.plan_to_time(asked),
+            Until::Time(asked) => self.plan_to_time(TimeTarget::new(asked, backup_ms)),
         }
     }
 
@@ -224,9 +226,8 @@ impl<D: Disk> Archive<D> {
         })
     }
 
-    /// Finds the last entry to replay for a target time. An entry without a planning time was
-    /// created no later than the next write, so it is included whenever that write is.
-    fn plan_to_time(&mut self, asked: i64) -> Result<Plan, ArchiveError> {
+    /// Finds the last entry to replay for a target time.
+    fn plan_to_time(&mut self, mut target: TimeTarget) -> Result<Plan, ArchiveError> {
         let mut plan = Plan {
             last: self.backup,
             last_ms: None,
@@ -236,16 +237,12 @@ impl<D: Disk> Archive<D> {
         while let Some((head, entries)) = self.block_at(index)? {
             let skipped = (index - head.first) as usize;
             for (entry, at) in entries.iter().skip(skipped).zip(index..) {
-                if entry.time_ms <= asked {
-                    plan.last = at;
-                    plan.last_ms = Some(entry.time_ms);
-                } else if entry.own_time {
-                    plan.ends_before_time = false;
-                    return Ok(plan);
-                } else {
-                    // This entry's time is only an upper bound, so a later entry may still be in
-                    // range.
-                    plan.ends_before_time = false;
+                let decision = target.decide(entry);
+                plan.ends_before_time = decision == ReplayDecision::Replay;
+                match decision {
+                    ReplayDecision::Replay => (plan.last, plan.last_ms) = (at, Some(entry.time_ms)),
+                    ReplayDecision::Defer => {}
+                    ReplayDecision::Stop => return Ok(plan),
                 }
             }
             index = head.last + 1;

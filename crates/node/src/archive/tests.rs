@@ -8,6 +8,7 @@ use std::time::Duration;
 use consensus::{Entry, EntryKind, LogIndex, Payload, Term};
 use parking_lot::Mutex;
 use platform::{Clock, Disk, SimulatedDisk};
+use state_machine::{Command, FEATURE_LEVEL_TIMING, Timing};
 use write_ahead_log::{Start, WriteAheadLog};
 
 use super::*;
@@ -99,7 +100,7 @@ impl Rig {
 
     /// Appends a write with the planning time `now_ms`.
     fn write(&mut self, now_ms: i64) {
-        let command = state_machine::Command::Write(state_machine::WriteCommand {
+        let command = Command::Write(state_machine::WriteCommand {
             namespace: crate::tests::namespace(),
             session: None,
             ordered: true,
@@ -173,12 +174,12 @@ fn archived_entries_can_be_replayed_from_any_backup_index() {
     assert_eq!(rig.archiver.status().lock().archived_index, 50);
     for backup in [0, 1, 13, 49, 50] {
         let mut archive = open(&disk, backup).expect("there");
-        let plan = archive.plan(Until::End).expect("whole");
+        let plan = archive.plan(Until::End, 0).expect("whole");
         assert_eq!(plan.last, 50);
         replay(&mut archive, backup, plan);
     }
     let mut archive = open(&disk, 10).expect("there");
-    let ends = archive.plan(Until::Index(51)).expect_err("not there");
+    let ends = archive.plan(Until::Index(51), 0).expect_err("not there");
     assert!(matches!(
         ends,
         ArchiveError::Ends {
@@ -187,9 +188,9 @@ fn archived_entries_can_be_replayed_from_any_backup_index() {
             ..
         }
     ));
-    let before = archive.plan(Until::Index(9)).expect_err("in the backup");
+    let before = archive.plan(Until::Index(9), 0).expect_err("in the backup");
     assert!(matches!(before, ArchiveError::IndexBeforeBackup { .. }));
-    assert_eq!(archive.plan(Until::Index(20)).expect("there").last, 20);
+    assert_eq!(archive.plan(Until::Index(20), 0).expect("there").last, 20);
     assert!(rig.said.lock().is_empty());
 }
 
@@ -208,7 +209,7 @@ fn a_target_time_resolves_to_the_last_entry_at_or_before_it() {
     rig.archive_all();
     let until = |time: i64| {
         let mut archive = open(&disk, 0).expect("there");
-        let plan = archive.plan(Until::Time(time)).expect("whole");
+        let plan = archive.plan(Until::Time(time), 0).expect("whole");
         (plan.last, plan.ends_before_time)
     };
     assert_eq!(until(999), (0, false));
@@ -217,6 +218,64 @@ fn a_target_time_resolves_to_the_last_entry_at_or_before_it() {
     assert_eq!(until(3_000), (4, false));
     assert_eq!(until(8_999), (4, false));
     assert_eq!(until(9_000), (5, true));
+}
+
+/// Archives the commands at time 9,000, and returns how many of them each target replays.
+fn replayed<const N: usize>(commands: &[Vec<u8>], backup_ms: i64, targets: [i64; N]) -> [u64; N] {
+    let disk = SimulatedDisk::new(1);
+    let mut rig = Rig::new(disk.clone(), 1);
+    for command in commands {
+        rig.append(EntryKind::Command(Payload::from(command.clone())));
+    }
+    rig.clock.0.store(9_000, Ordering::Relaxed);
+    rig.archive_all();
+    let mut archive = open(&disk, 0).expect("there");
+    targets.map(|ms| {
+        archive
+            .plan(Until::Time(ms), backup_ms)
+            .expect("whole")
+            .last
+    })
+}
+
+fn planned_at(now_ms: i64) -> Vec<u8> {
+    let (index_id, entries) = (1, Vec::new());
+    Command::ExpireDocuments {
+        index_id,
+        now_ms,
+        entries,
+    }
+    .encode()
+}
+
+fn drop_collection() -> Vec<u8> {
+    let namespace = crate::tests::namespace();
+    Command::DropCollection { namespace }.encode()
+}
+
+#[test]
+fn a_target_time_is_compared_with_the_time_of_the_append() {
+    let log =
+        [(drop_collection(), 1_500), (planned_at(1_100), 1_700)].map(|(command, appended_ms)| {
+            let timing = Timing {
+                appended_ms,
+                last_timestamp: None,
+            };
+            timing.wrap(command, FEATURE_LEVEL_TIMING)
+        });
+    assert_eq!(
+        replayed(&log, 0, [1_499, 1_500, 1_699, 1_700]),
+        [0, 1, 1, 2]
+    );
+}
+
+#[test]
+fn a_drop_without_a_time_is_replayed_only_if_it_provably_precedes_the_target() {
+    let mut log = vec![planned_at(1_000), drop_collection(), planned_at(100)];
+    assert_eq!(replayed(&log, 0, [1_200, 1_999, 2_000]), [1, 1, 3]);
+    assert_eq!(replayed(&log[1..], 1_000, [1_999, 2_000]), [0, 2]);
+    log.push(Command::time_mark(1_600).encode());
+    assert_eq!(replayed(&log, 0, [1_599, 1_600]), [1, 4]);
 }
 
 #[test]
@@ -239,7 +298,7 @@ fn a_gap_is_reported_and_another_members_archive_fills_it() {
     assert_eq!(gap, Some((11, 15)));
     assert!(first.said.lock()[0].contains("11 to 15"));
     let mut archive = open(&disk, 5).expect("there");
-    let error = archive.plan(Until::End).expect_err("a gap");
+    let error = archive.plan(Until::End, 0).expect_err("a gap");
     assert!(matches!(
         error,
         ArchiveError::Gap {
@@ -248,13 +307,16 @@ fn a_gap_is_reported_and_another_members_archive_fills_it() {
             ..
         }
     ));
-    assert_eq!(archive.plan(Until::Index(10)).expect("before it").last, 10);
+    assert_eq!(
+        archive.plan(Until::Index(10), 0).expect("before it").last,
+        10
+    );
     let mut later = open(&disk, 15).expect("there");
-    assert_eq!(later.plan(Until::End).expect("behind it").last, 20);
+    assert_eq!(later.plan(Until::End, 0).expect("behind it").last, 20);
 
     second.archive_all();
     let mut archive = open(&disk, 5).expect("there");
-    let plan = archive.plan(Until::End).expect("filled");
+    let plan = archive.plan(Until::End, 0).expect("filled");
     assert_eq!(plan.last, 20);
     replay(&mut archive, 5, plan);
 }
@@ -272,9 +334,9 @@ fn an_archiver_reports_no_gap_before_its_first_archived_entry() {
     rig.archive_all();
     assert_eq!(rig.archiver.status().lock().gap, None);
     let mut archive = open(&disk, 12).expect("there");
-    assert_eq!(archive.plan(Until::End).expect("whole").last, 20);
+    assert_eq!(archive.plan(Until::End, 0).expect("whole").last, 20);
     let mut early = open(&disk, 5).expect("there");
-    let gap = early.plan(Until::End).expect_err("before it");
+    let gap = early.plan(Until::End, 0).expect_err("before it");
     assert!(matches!(
         gap,
         ArchiveError::Gap {
@@ -300,17 +362,17 @@ fn corruption_is_reported_unless_another_member_archived_the_entries() {
     let (path, length) = files.first().expect("a file").clone();
     // Corrupt a byte in the last block's body.
     disk.corrupt(&path, length - 3, 0x10);
-    let error = open(&disk, 0).expect("there").plan(Until::End);
+    let error = open(&disk, 0).expect("there").plan(Until::End, 0);
     let said = error.expect_err("damaged").to_string();
     assert!(said.contains("entries 21 to 30"), "{said}");
     assert!(said.contains(&path.display().to_string()), "{said}");
     let mut archive = open(&disk, 0).expect("there");
-    assert_eq!(archive.plan(Until::Index(20)).expect("whole").last, 20);
+    assert_eq!(archive.plan(Until::Index(20), 0).expect("whole").last, 20);
     second.archive_all();
     assert_eq!(
         open(&disk, 0)
             .expect("there")
-            .plan(Until::End)
+            .plan(Until::End, 0)
             .expect("whole")
             .last,
         30
@@ -334,7 +396,7 @@ fn power_cuts_lose_nothing_that_counted_as_archived() {
         disk.crash();
         if archived > 0 {
             let mut archive = open(&disk, 0).expect("there");
-            let plan = archive.plan(Until::Index(archived)).expect("kept");
+            let plan = archive.plan(Until::Index(archived), 0).expect("kept");
             replay(&mut archive, 0, plan);
         }
         rig.restart();
@@ -343,7 +405,7 @@ fn power_cuts_lose_nothing_that_counted_as_archived() {
     assert_eq!(
         open(&disk, 0)
             .expect("there")
-            .plan(Until::End)
+            .plan(Until::End, 0)
             .expect("whole")
             .last,
         80
@@ -374,7 +436,7 @@ fn a_full_disk_is_logged_once_and_archiving_resumes_without_a_gap() {
     assert_eq!(
         open(&disk, 0)
             .expect("there")
-            .plan(Until::End)
+            .plan(Until::End, 0)
             .expect("whole")
             .last,
         20

@@ -180,7 +180,7 @@ pub fn restore<D: Disk, R: Read>(
             }
             .into());
         }
-        let plan = archive.plan(until)?;
+        let plan = archive.plan(until, head.taken_ms)?;
         ends_before_time = plan.ends_before_time;
         let indexes = head.index + 1..=plan.last;
         replay = Some(Replay {

@@ -96,5 +96,6 @@ pub use storage_engine::{
 };
 pub use timestamps::LastTimestamp;
 pub use transaction::{
-    Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
+    Executed, NoOp, Overrun, Savepoint, Split, Transaction, TransactionReads, TransactionView,
+    WriteSet,
 };

@@ -14,6 +14,7 @@
 
 mod collection_lock;
 mod ending;
+mod numbers;
 mod report;
 mod savepoint;
 mod session_transaction;

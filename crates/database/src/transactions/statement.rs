@@ -15,12 +15,12 @@ use state_machine::limits::{
     TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
 };
 use state_machine::{
-    CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction,
-    WriteCommand, WriteReply, WriteSet,
+    CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction, WriteReply,
+    WriteSet,
 };
 
 use super::session_transaction::{Restart, SessionTransaction, Work};
-use super::{abort_quietly, no_such, write_conflict};
+use super::{abort_quietly, no_such, numbers, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
@@ -49,12 +49,7 @@ pub async fn execute(
     let database = context.database;
     cluster_time::catch_up_unless_locked(database).await;
     let outcome = transaction
-        .with_work(async |work| {
-            if let Command::Write(write) = command {
-                draw_numbers(database, work, write).await?;
-            }
-            write(context, transaction, work, command).await
-        })
+        .with_work(async |work| write(context, transaction, work, command).await)
         .await?;
     match outcome {
         Written::Kept(reply) => Ok(reply),
@@ -92,18 +87,26 @@ async fn write(
     check_time_series(&work.transaction, command)?;
     let restart = transaction.take_restart();
     let edition = Command::edition_for(database.feature_level());
-    let execute = || {
-        let executed = work.transaction.execute(command.clone(), edition)?;
-        let latest = || database.local_snapshot();
-        let is_overtaken = work.transaction.takes_newer_key(&executed, latest)?;
-        Ok::<_, Error>((executed, is_overtaken))
+    let mut is_overtaken = false;
+    let execute = |transaction: &Transaction| {
+        let execute = || {
+            let executed = transaction.execute(command.clone(), edition)?;
+            let latest = || database.local_snapshot();
+            is_overtaken = transaction.takes_newer_key(&executed, latest)?;
+            Ok::<_, Error>(executed)
+        };
+        let executed = if is_short(command) {
+            database.runtime.query(execute)
+        } else {
+            database.runtime.blocking(true, execute)
+        }?;
+        proposals::check_not_cut_short(context)?;
+        Ok(executed)
     };
-    let (executed, is_overtaken) = if is_short(command) {
-        database.runtime.query(execute)
-    } else {
-        database.runtime.blocking(true, execute)
-    }?;
-    proposals::check_not_cut_short(context)?;
+    let executed = numbers::with_reserved(database, &mut work.transaction, command, execute);
+    let Some(executed) = executed.await? else {
+        return Ok(Written::Lost(None));
+    };
     check_indexes(&work.transaction, command, &executed.reply)?;
     let read_index = work.transaction.view().read_index();
     let written = executed.written.clone();
@@ -231,27 +234,6 @@ async fn hold_without_yielding(
             HoldOutcome::Pending { .. } => {}
             outcome => return outcome,
         }
-    }
-}
-
-/// Reserves auto-increment values outside the transaction, so an abort leaves a gap.
-async fn draw_numbers(
-    database: &Database,
-    work: &mut Work,
-    write: &WriteCommand,
-) -> Result<(), Error> {
-    let Some(draw) = work.transaction.draw_numbers(write)? else {
-        return Ok(());
-    };
-    match proposals::propose(database, &draw).await? {
-        Reply::NumbersDrawn { first } => {
-            if let Some(first) = first {
-                work.transaction.use_numbers(&write.namespace, first);
-            }
-            Ok(())
-        }
-        Reply::Failed(error) => Err(error.into()),
-        other => Err(proposals::unexpected(&other)),
     }
 }
 

@@ -249,6 +249,7 @@ fn evaluate<'a>(
         }
     }
     outcomes.warning = evaluator.warning;
+    outcomes.last_number = evaluator.last_number;
     let collection = evaluator.view.collection.as_deref();
     Ok(Evaluation::Ready(Evaluated {
         command: Command::Results(WriteResults {

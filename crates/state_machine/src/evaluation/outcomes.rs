@@ -19,6 +19,8 @@ pub struct Outcomes {
     /// The statement id and continuation of each `multi` statement, by statement position.
     pub(super) continuations: BTreeMap<usize, (i32, Continuation)>,
     pub(super) warning: Option<ValidationWarning>,
+    /// The last auto-increment value that was assigned.
+    pub(crate) last_number: Option<i64>,
 }
 
 /// The data needed to resume a `multi` statement if apply stops after any of its steps.

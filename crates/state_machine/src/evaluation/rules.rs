@@ -35,6 +35,9 @@ impl Evaluator<'_> {
                 .is_below_counter(collection.id, sequence, &document)?
         {
             let from = self.view.next_number(collection.id, sequence)?;
+            if sequence.number_of(&document).is_none() {
+                self.last_number = Some(from);
+            }
             let advanced;
             (document, advanced) = sequence.number(document, from)?;
             let to = advanced.unwrap_or(from);

@@ -45,6 +45,8 @@ pub(super) struct Evaluator<'a> {
     pub unrecorded_inserts: Vec<bool>,
     pub validator: Option<Filter>,
     pub warning: Option<ValidationWarning>,
+    /// The last auto-increment value that was assigned.
+    pub last_number: Option<i64>,
     /// The size of all steps so far.
     entry_bytes: usize,
     /// The position of the last statement that reads documents.
@@ -88,6 +90,7 @@ impl<'a> Evaluator<'a> {
             unrecorded_inserts: Vec::new(),
             validator: None,
             warning: None,
+            last_number: None,
             entry_bytes: 0,
         }
     }

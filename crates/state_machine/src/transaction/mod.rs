@@ -15,6 +15,7 @@ mod contended;
 mod events;
 mod key_ranges;
 mod merged_scan;
+mod numbers;
 mod read_set;
 mod savepoint;
 mod view;
@@ -26,12 +27,11 @@ use bson::{RawDocumentBuf, Timestamp};
 use document::Edition;
 use storage_engine::{Slice, StorageFault};
 
-use crate::apply::{self, Effect, SessionCache, encode_next};
+use crate::apply::{self, Effect, SessionCache};
 use crate::catalog::{CollectionEntry, IdKey, Layout, Namespace, StoredDocument};
 use crate::changes::{ChangeRecord, PendingEvent};
 use crate::command::{
-    CollectionChanges, Command, DocumentChange, KnownCollection, Operation, SessionStamp,
-    TransactionCommit, WriteCommand,
+    CollectionChanges, Command, DocumentChange, KnownCollection, SessionStamp, TransactionCommit,
 };
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
@@ -39,6 +39,7 @@ use crate::timestamps::WriteClock;
 use crate::{evaluation, keyspace};
 
 pub use contended::{NoOp, Split};
+pub use numbers::Overrun;
 pub use savepoint::Savepoint;
 pub use view::{TransactionReads, TransactionView};
 pub use write_set::WriteSet;
@@ -71,6 +72,8 @@ pub struct Executed {
     pub written: WriteSet,
     effect: Effect,
     edition: Edition,
+    /// The last auto-increment value that was assigned. Known from the fourth edition on.
+    last_number: Option<i64>,
     last_timestamp: Option<Timestamp>,
 }
 
@@ -178,12 +181,13 @@ impl Transaction {
                 ChangeRecord::pending(),
             )
         };
-        let mut last_timestamp = None;
+        let (mut last_number, mut last_timestamp) = (None, None);
         let effect = match command {
             Command::Write(write) if edition >= Edition::Fourth => {
                 let clock = WriteClock::new(view.snapshot.shared(), write.now_ms);
                 let (results, mut outcomes) = evaluation::in_isolation(&write, view, &clock)?;
                 last_timestamp = clock.last().map(|it| it.value);
+                last_number = outcomes.last_number;
                 let effect = apply(results)?;
                 let validation_warning = outcomes.take_warning();
                 let reply = outcomes.resolve(effect.reply);
@@ -204,6 +208,7 @@ impl Transaction {
         let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
         Ok(Executed {
             edition,
+            last_number,
             last_timestamp,
             reply: effect.reply.clone(),
             written: WriteSet::of_batch(&effect.batch, catalog),
@@ -260,42 +265,6 @@ impl Transaction {
         self.documents += executed.written.documents.len();
         self.view.absorb(executed.effect);
         self.keep_events(events);
-    }
-
-    /// The command that reserves the values a write may need from an auto-increment counter that
-    /// other clients share; `None` if it needs none. Pass the reply to
-    /// [`Transaction::use_numbers`].
-    pub fn draw_numbers(&self, write: &WriteCommand) -> Result<Option<Command>, StorageFault> {
-        let is_shared = |collection: &&std::sync::Arc<CollectionEntry>| {
-            collection.rules.sequence.is_some() && self.view.is_of_snapshot(collection)
-        };
-        let collection = self.view.catalog().collection(&write.namespace);
-        let Some(collection) = collection.filter(is_shared) else {
-            return Ok(None);
-        };
-        let numbers = write.statements.iter().map(|it| match &it.operation {
-            Operation::Insert { .. } => 1,
-            Operation::Update { candidates, .. } => candidates.len().max(1),
-            Operation::Delete { .. } => 0,
-        });
-        let count = u32::try_from(numbers.sum::<usize>()).unwrap_or(u32::MAX);
-        if count == 0 {
-            return Ok(None);
-        }
-        let next = self.view.get_key(&keyspace::sequence_key(collection.id))?;
-        Ok(Some(Command::DrawNumbers {
-            namespace: write.namespace.clone(),
-            least: next.map_or(Ok(i64::MIN), |next| apply::read_next(&next))?,
-            count,
-        }))
-    }
-
-    /// Makes the transaction assign auto-increment values from the reserved value `first` on.
-    pub fn use_numbers(&mut self, namespace: &Namespace, first: i64) {
-        if let Some(collection) = self.view.catalog().collection(namespace) {
-            let key = keyspace::sequence_key(collection.id);
-            self.view.put(key, encode_next(first));
-        }
     }
 
     /// Builds the commit entry; `None` if no statement changed anything. Writes that cancel each

@@ -1,0 +1,53 @@
+//! Reserves the auto-increment values of a transaction's write. The reservations are log entries
+//! outside the transaction, so an abort leaves a gap.
+
+use state_machine::{Command, Executed, Reply, Transaction};
+
+use crate::{Database, Error, proposals};
+
+/// How often a write is executed. The second time succeeds unless its explicit values have changed.
+const EXECUTIONS_MAX: u32 = 4;
+
+/// Calls `execute` until all values that `command` has assigned are reserved. Returns `None` if
+/// other clients took some of them each time.
+pub(super) async fn with_reserved(
+    database: &Database,
+    transaction: &mut Transaction,
+    command: &Command,
+    mut execute: impl FnMut(&Transaction) -> Result<Executed, Error>,
+) -> Result<Option<Executed>, Error> {
+    let Command::Write(write) = command else {
+        return execute(transaction).map(Some);
+    };
+    let mut reservation = transaction.draw_numbers(write)?;
+    for _ in 0..EXECUTIONS_MAX {
+        let Some(draw @ Command::DrawNumbers { count, .. }) = &reservation else {
+            return execute(transaction).map(Some);
+        };
+        // The collection or its counter was removed after the snapshot.
+        let Some(first) = reserve(database, draw).await? else {
+            return execute(transaction).map(Some);
+        };
+        transaction.use_numbers(&write.namespace, first);
+        let executed = execute(transaction)?;
+        let Some(overrun) = transaction.overrun(write, &executed, *count)? else {
+            return Ok(Some(executed));
+        };
+        if let Some(extension) = &overrun.extension
+            && reserve(database, extension).await? == Some(overrun.end)
+        {
+            return Ok(Some(executed));
+        }
+        reservation = Some(overrun.replacement);
+    }
+    Ok(None)
+}
+
+/// Returns the first reserved value.
+async fn reserve(database: &Database, draw: &Command) -> Result<Option<i64>, Error> {
+    match proposals::propose(database, draw).await? {
+        Reply::NumbersDrawn { first } => Ok(first),
+        Reply::Failed(error) => Err(error.into()),
+        other => Err(proposals::unexpected(&other)),
+    }
+}

@@ -45,6 +45,8 @@ mod testing;
 mod tests_cluster;
 #[cfg(test)]
 mod tests_concurrent_ddl;
+#[cfg(test)]
+mod tests_generated_values;
 pub mod time_series;
 mod tokio_executor;
 pub mod topology;

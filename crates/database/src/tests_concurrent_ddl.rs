@@ -42,13 +42,13 @@ fn at_both_levels(test: impl Fn(&mut Members, &Arc<Database>)) {
     }
 }
 
-fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
+pub fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
 /// Runs a future to completion without advancing the clocks, so the leader's housekeeping does not
 /// run.
-fn complete<T>(members: &mut Members, future: impl Future<Output = T>) -> T {
+pub fn complete<T>(members: &mut Members, future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     for _ in 0..100 {
         if let Poll::Ready(result) = members.drive(future.as_mut()) {

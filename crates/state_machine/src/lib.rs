@@ -15,7 +15,7 @@
 //! reply; a [`StorageFault`] is local to this member, which must stop.
 //!
 //! Layers, lowest first: `namespace`, `fields`, `error`, `catalog`, `command`, `reader`, `apply`,
-//! `evaluation`, `transaction`, `machine`.
+//! `timestamps`, `evaluation`, `transaction`, `machine`.
 //!
 //! This crate knows nothing of clocks, randomness, the network, leadership or wire error codes.
 #![forbid(unsafe_code)]

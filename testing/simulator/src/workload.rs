@@ -19,6 +19,7 @@ mod mixed;
 mod registers;
 mod request;
 mod searches;
+mod timestamps;
 mod transfers;
 mod unique_keys;
 
@@ -106,6 +107,7 @@ pub fn all(random: &mut Random) -> Vec<Box<dyn Activity>> {
         Box::new(ledgers::Ledgers::new(random)),
         Box::new(claims::Claims::new(random)),
         Box::new(insertion_order::InsertionOrder::new(random)),
+        Box::new(timestamps::Timestamps::default()),
     ]
 }
 

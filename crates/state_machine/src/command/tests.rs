@@ -542,9 +542,31 @@ fn the_format_table_is_stable() {
         (5, 6, Edition::Second),
         (6, 7, Edition::Third),
         (7, 9, Edition::Fourth),
+        (8, 10, Edition::Fourth),
     ];
     assert_eq!(table[..known.len()], known);
     assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 7);
+}
+
+#[test]
+fn the_timing_envelope_is_stable_and_needs_level_10() {
+    let (command, time, increment) = (Command::SetClock { now_ms: 1 }, 4, 3);
+    let timing = super::Timing {
+        appended_ms: 2,
+        last_timestamp: Some(bson::Timestamp { time, increment }),
+    };
+    assert_eq!(timing.wrap(command.encode(), 9), command.encode());
+    let mut bytes = timing.wrap(command.encode(), 10).into();
+    super::Timing::refresh(&mut bytes, 5);
+    assert_eq!(
+        bytes[..18],
+        [8, 41, 5, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0]
+    );
+    assert_eq!(Command::planned_ms(&bytes), Some(1));
+    assert_eq!(Command::time_ms(&bytes), Some(5));
+    assert_eq!(Command::decode(&bytes), Ok(command));
+    assert!((0..bytes.len()).all(|cut| Command::decode(&bytes[..cut]).is_err()));
+    assert!(Command::decode(&timing.wrap(bytes.to_vec(), 10)).is_err());
 }
 
 /// Digests are part of the log format, so an upgrade of the hash library must not change them.

@@ -3,7 +3,10 @@
 use bson::{Timestamp, doc};
 
 use super::host::{Host, insert, write};
-use crate::{ChangedEntry, Command, Edition, index_of, timestamp_of};
+use crate::{
+    ChangedEntry, Command, Edition, Evaluation, FEATURE_LEVEL_TIMING, PendingWrites, Timing,
+    index_of, timestamp_of,
+};
 
 const START: u32 = 1_800_000_000;
 
@@ -133,4 +136,42 @@ fn a_snapshot_at_a_time_includes_the_entry_with_that_time() {
             .snapshot_at_time(at(4, 2))
             .is_ok_and(|it| it.is_none())
     );
+}
+
+#[test]
+fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
+    let mut host = Host::new();
+    let empty = Timestamp {
+        time: 0,
+        increment: 0,
+    };
+    let cases = [
+        (ms(5), at(5, 2)),
+        (ms(5), at(5, 4)),
+        (-1, at(5, 6)),
+        (ms(9_000), at(5, 8)),
+        (ms(6), at(6, 2)),
+    ];
+    for (index, (now_ms, expected)) in (1_u32..).zip(cases) {
+        let mut command = write(vec![insert(doc! { "_id": index, "a": empty, "b": empty })]);
+        command.now_ms = now_ms;
+        let mut writer = PendingWrites::default().writer();
+        let evaluation = writer.evaluate(&Command::Write(command), &host.machine.reader(), None);
+        let Ok(Evaluation::Ready(evaluated)) = evaluation else {
+            panic!("there is no other writer");
+        };
+        let timing = Timing {
+            appended_ms: now_ms,
+            last_timestamp: evaluated.last_timestamp().map(|it| it.value),
+        };
+        let entry = timing.wrap(evaluated.command().encode(), FEATURE_LEVEL_TIMING);
+        host.machine
+            .apply(index.into(), 1, &entry)
+            .expect("no fault");
+        let stored = host.documents().pop().expect("it was inserted");
+        assert_eq!(stored.get_timestamp("b").ok(), Some(expected));
+        assert_eq!(host.snapshot().cluster_time(), expected);
+        host.rotate();
+        host = Host::on(host.durable_copy());
+    }
 }

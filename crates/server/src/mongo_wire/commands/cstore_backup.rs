@@ -50,8 +50,8 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let server = invocation.server;
         read_point::confirm(&server.database, true, None).await?;
         let snapshot = server.database.local_snapshot();
-        // A restore to this time must not contain a later entry, even if the leader's clock is ahead.
-        let taken_ms = wall_ms().max(server.database.written_ms().unwrap_or(0));
+        // Read after the snapshot, so that the backup contains no entry from after its time.
+        let taken_ms = wall_ms();
         let (documents, bytes) = size(&snapshot);
         let export = Export::without_members(snapshot).ok_or_else(|| {
             Failure::new(

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
@@ -55,7 +56,11 @@ fn values(database: &Database, fields: &[&str]) -> Vec<RawBson> {
     values
 }
 
-async fn transact(database: &Database, number: i64, planner: WritePlanner) -> Result<(), Error> {
+async fn transact(
+    database: &Arc<Database>,
+    number: i64,
+    planner: WritePlanner,
+) -> Result<(), Error> {
     let mut context = OperationContext::new(database, &Uninterrupted);
     context.transaction = Some(transactions::begin(&context, &[1; 16], number, None).await?);
     write_path::run(&context, planner).await?;

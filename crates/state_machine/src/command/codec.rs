@@ -28,7 +28,7 @@ const VERSION_OF_CLOCK: u8 = 6;
 /// From this version on, an [`IndexChange`] ends with `prepare_unique` and `unique`.
 pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
-pub(super) mod kind {
+mod kind {
     /// Up to version 6.
     pub(super) const WRITE: u8 = 1;
     pub(super) const CREATE_COLLECTION: u8 = 2;
@@ -57,8 +57,7 @@ pub(super) mod kind {
     pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
     pub(super) const EXPIRE_MEASUREMENTS: u8 = 37;
     pub(super) const CHANGE_SEARCH_INDEXES: u8 = 38;
-    /// From version 8 on: an envelope around another command.
-    pub(crate) const TIMED: u8 = 41;
+    // 41 is the `Timing` envelope.
 }
 
 impl Command {
@@ -283,6 +282,15 @@ impl Command {
             }
             kind::COMMIT_TRANSACTION => transaction::decode_time(&mut input).ok(),
             _ => None,
+        }
+    }
+
+    /// The leader's time of an encoded command: [`Timing::appended_ms`], or else
+    /// [`Command::planned_ms`]. The entry was not in the log before this time.
+    pub fn time_ms(bytes: &[u8]) -> Option<i64> {
+        match Timing::split(bytes) {
+            (Some(timing), _) => Some(timing.appended_ms),
+            (None, command) => Command::planned_ms(command),
         }
     }
 

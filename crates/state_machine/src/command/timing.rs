@@ -5,8 +5,6 @@ use std::sync::Arc;
 
 use bson::Timestamp;
 
-use super::Command;
-use super::codec::kind;
 use crate::cluster_time::{pack, unpack};
 use crate::fields::{Input, Output};
 
@@ -14,7 +12,8 @@ use crate::fields::{Input, Output};
 pub const FEATURE_LEVEL_TIMING: u32 = 10;
 pub(super) const VERSION_OF_TIMING: u8 = 8;
 
-const TAG: [u8; 2] = [VERSION_OF_TIMING, kind::TIMED];
+/// The version and the command kind.
+const TAG: [u8; 2] = [VERSION_OF_TIMING, 41];
 const ENVELOPE_BYTES: usize = TAG.len() + size_of::<i64>() + size_of::<u64>();
 
 /// The times of a proposal.
@@ -74,16 +73,5 @@ impl Timing {
         output.i64(self.appended_ms);
         output.u64(self.last_timestamp.map_or(0, pack));
         output.bytes
-    }
-}
-
-impl Command {
-    /// The leader's time of an encoded command: [`Timing::appended_ms`], or else
-    /// [`Command::planned_ms`]. The entry was not in the log before this time.
-    pub fn time_ms(bytes: &[u8]) -> Option<i64> {
-        match Timing::split(bytes) {
-            (Some(timing), _) => Some(timing.appended_ms),
-            (None, command) => Command::planned_ms(command),
-        }
     }
 }

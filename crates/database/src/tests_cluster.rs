@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -59,9 +59,11 @@ impl Clock for ManualClock {
     }
 }
 
-/// An executor whose sleeps complete at their second poll, and which runs no background tasks.
+/// An executor whose sleeps complete at their second poll, and whose background tasks run only in
+/// [`Members::poll_tasks`].
 struct NoWaitExecutor {
     skipped_ms: Arc<AtomicU64>,
+    tasks: Weak<Mutex<Vec<BoxFuture>>>,
 }
 
 impl Executor for NoWaitExecutor {
@@ -81,7 +83,11 @@ impl Executor for NoWaitExecutor {
         Box::pin(yield_now())
     }
 
-    fn spawn(&self, _: BoxFuture) {}
+    fn spawn(&self, task: BoxFuture) {
+        if let Some(tasks) = self.tasks.upgrade() {
+            tasks.lock().push(task);
+        }
+    }
 
     fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
         work();
@@ -107,9 +113,18 @@ pub struct Members {
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
     skipped_ms: Arc<AtomicU64>,
+    tasks: Arc<Mutex<Vec<BoxFuture>>>,
 }
 
 impl Members {
+    /// Polls each background task, such as a commit, once.
+    pub fn poll_tasks(&self) {
+        let mut context = Context::from_waker(Waker::noop());
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
+        tasks.retain_mut(|task| task.as_mut().poll(&mut context).is_pending());
+        self.tasks.lock().append(&mut tasks);
+    }
+
     /// Advances the clock that operation deadlines use, but not the nodes' clocks.
     pub fn skip(&self, time: Duration) {
         self.skipped_ms
@@ -245,7 +260,8 @@ pub fn with_cluster(test: impl FnOnce(&mut Members)) {
 pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
     let skipped_ms = members.lock().skipped_ms.clone();
-    let runtime = Runtime::new(NoWaitExecutor { skipped_ms });
+    let tasks = Arc::downgrade(&members.lock().tasks);
+    let runtime = Runtime::new(NoWaitExecutor { skipped_ms, tasks });
     for number in 0..3 {
         let member = start(&members, &runtime, number, level);
         let mut members = members.lock();

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::Poll;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
@@ -56,15 +55,32 @@ fn values(database: &Database, fields: &[&str]) -> Vec<RawBson> {
     values
 }
 
-async fn transact(
-    database: &Arc<Database>,
+/// Commits a transaction of one write, and calls `meanwhile` whenever it waits.
+fn transact(
+    members: &mut Members,
     number: i64,
     planner: WritePlanner,
-) -> Result<(), Error> {
-    let mut context = OperationContext::new(database, &Uninterrupted);
-    context.transaction = Some(transactions::begin(&context, &[1; 16], number, None).await?);
-    write_path::run(&context, planner).await?;
-    transactions::commit(&context, &[1; 16], number).await
+    meanwhile: fn(&mut Members),
+) {
+    let database = members.all[0].database.clone();
+    let mut running = pin!(async {
+        let mut context = OperationContext::new(&database, &Uninterrupted);
+        context.transaction = Some(transactions::begin(&context, &[1; 16], number, None).await?);
+        write_path::run(&context, planner).await?;
+        transactions::commit(&context, &[1; 16], number).await
+    });
+    for _ in 0..100 {
+        if let Poll::Ready(result) = poll(running.as_mut()) {
+            return result.expect("it commits");
+        }
+        members.poll_tasks();
+        meanwhile(members);
+    }
+    panic!("the transaction does not end");
+}
+
+fn insert_another(members: &mut Members) {
+    members.write(0, insert([rawdoc! {}]));
 }
 
 /// Counts the distinct timestamps after `position`, and moves it to the last one.
@@ -92,7 +108,7 @@ fn a_reader_of_later_timestamps_sees_every_write_across_a_failover() {
             ];
             for (number, (planner, expected)) in (1..).zip(writes) {
                 if in_transaction {
-                    complete(members, transact(&database, number, planner)).expect("it commits");
+                    transact(members, number, planner, Members::settle);
                 } else {
                     members.write(0, planner);
                 }
@@ -114,7 +130,7 @@ fn empty_timestamps_are_filled_in_at_older_feature_levels() {
             members.write(0, insert([rawdoc! { "a": EMPTY, "b": EMPTY }]));
             assert_eq!(read_on(&database, &mut position), 2);
             let replace = upsert(rawdoc! { "k": 1 }, rawdoc! { "a": EMPTY }, false);
-            complete(members, transact(&database, 1, replace)).expect("it commits");
+            transact(members, 1, replace, Members::settle);
             assert_eq!(read_on(&database, &mut position), 1);
         });
     }
@@ -150,18 +166,6 @@ fn output_stages_fill_in_empty_timestamps_as_in_mongodb() {
     });
 }
 
-/// Runs a transaction, and another client's insert whenever the transaction waits.
-fn transact_among_inserts(members: &mut Members, number: i64, planner: WritePlanner) {
-    let database = members.all[0].database.clone();
-    let mut running = pin!(transact(&database, number, planner));
-    loop {
-        if let Poll::Ready(result) = poll(running.as_mut()) {
-            return result.expect("it commits");
-        }
-        members.write(0, insert([rawdoc! {}]));
-    }
-}
-
 #[test]
 fn a_transaction_assigns_only_reserved_auto_increment_values() {
     for level in [8, node::FEATURE_LEVEL] {
@@ -181,16 +185,17 @@ fn a_transaction_assigns_only_reserved_auto_increment_values() {
                     .collect()
             };
             let around = |n: i64| insert([rawdoc! {}, rawdoc! { "n": n }, rawdoc! {}]);
-            complete(members, transact(&database, 1, around(10))).expect("it commits");
+            transact(members, 1, around(10), Members::settle);
             assert_eq!(numbers(), [1, 10, 11]);
 
             let listed = rawdoc! { "_id": { "$in": [0, 1, 2] } };
-            transact_among_inserts(
+            transact(
                 members,
                 2,
                 upsert(listed, rawdoc! { "$set": { "k": 2 } }, true),
+                insert_another,
             );
-            transact_among_inserts(members, 3, around(1 << 40));
+            transact(members, 3, around(1 << 40), insert_another);
             let numbers = numbers();
             assert_eq!(
                 BTreeSet::from_iter(&numbers).len(),

@@ -141,6 +141,7 @@ fn a_snapshot_at_a_time_includes_the_entry_with_that_time() {
 #[test]
 fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
     let mut host = Host::new();
+    insert_at(&mut host, Edition::Third, 0, 1);
     let empty = Timestamp {
         time: 0,
         increment: 0,
@@ -152,7 +153,7 @@ fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
         (ms(9_000), at(5, 8)),
         (ms(6), at(6, 2)),
     ];
-    for (index, (now_ms, expected)) in (1_u32..).zip(cases) {
+    for (index, (now_ms, expected)) in (2_u32..).zip(cases) {
         let mut command = write(vec![insert(doc! { "_id": index, "a": empty, "b": empty })]);
         command.now_ms = now_ms;
         let mut writer = PendingWrites::default().writer();

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use super::format::{NEWEST, VERSION_OF_IDENTITIES};
 use super::{
     CollectionDefinition, Command, IndexChange, IndexSelection, NO_INDEX, SearchIndexChange,
-    SessionStamp, Statement, WriteCommand, WriteTerms, claims, operations, results, transaction,
+    SessionStamp, Statement, Timing, WriteCommand, WriteTerms, claims, operations, results,
+    transaction,
 };
 use crate::fields::{DecodeError, Input, Output};
 
@@ -56,6 +57,7 @@ mod kind {
     pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
     pub(super) const EXPIRE_MEASUREMENTS: u8 = 37;
     pub(super) const CHANGE_SEARCH_INDEXES: u8 = 38;
+    // 41 is the `Timing` envelope.
 }
 
 impl Command {
@@ -262,7 +264,7 @@ impl Command {
     /// Reads the planning time (milliseconds since the epoch) from an encoded command without
     /// decoding the rest; `None` if the command has no planning time.
     pub fn planned_ms(bytes: &[u8]) -> Option<i64> {
-        let mut input = Input::new(bytes);
+        let mut input = Input::new(Timing::split(bytes).1);
         let version = input.u8("version").ok()?;
         let kind = input.u8("kind").ok()?;
         if !(1..=NEWEST.version).contains(&version) {
@@ -280,6 +282,15 @@ impl Command {
             }
             kind::COMMIT_TRANSACTION => transaction::decode_time(&mut input).ok(),
             _ => None,
+        }
+    }
+
+    /// The leader's time of an encoded command: [`Timing::appended_ms`], or else
+    /// [`Command::planned_ms`]. The entry was not in the log before this time.
+    pub fn time_ms(bytes: &[u8]) -> Option<i64> {
+        match Timing::split(bytes) {
+            (Some(timing), _) => Some(timing.appended_ms),
+            (None, command) => Command::planned_ms(command),
         }
     }
 
@@ -306,7 +317,7 @@ impl Command {
     /// Decodes the output of [`Command::encode`] of this or an earlier version. Only the framing of
     /// BSON documents is checked, not their contents.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
-        let mut input = Input::new(bytes);
+        let mut input = Input::new(Timing::split(bytes).1);
         let version = input.u8("version")?;
         if version == 0 || version > NEWEST.version {
             return Err(DecodeError::Version(version));

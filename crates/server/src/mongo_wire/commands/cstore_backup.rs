@@ -49,8 +49,9 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         read_point::confirm(&server.database, true, None).await?;
-        let taken_ms = wall_ms();
         let snapshot = server.database.local_snapshot();
+        // Read after the snapshot, so that the backup contains no entry from after its time.
+        let taken_ms = wall_ms();
         let (documents, bytes) = size(&snapshot);
         let export = Export::without_members(snapshot).ok_or_else(|| {
             Failure::new(

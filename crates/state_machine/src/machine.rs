@@ -303,7 +303,12 @@ impl StateMachine {
     fn tick(&mut self, planned: Option<PlannedTime>) -> Option<ChangeTimes> {
         let (index, changes) = (self.applied.index, self.change_counts.total());
         let clock = &mut self.applied.clock;
-        clock.tick(&*self.engine, index, planned, changes)
+        let times = clock.tick(&*self.engine, index, planned, changes)?;
+        if planned.is_some_and(|it| it.last_timestamp.is_some()) {
+            let mut versions = self.shared.versions.lock();
+            versions.note_first_time(index, times.at(0));
+        }
+        Some(times)
     }
 
     fn publish(&mut self, counts: BTreeMap<u32, crate::catalog::CountsChange>) {

@@ -184,8 +184,13 @@ impl Snapshot {
             (Some(before), Some((after, found))) if before.version + 1 == after.version => {
                 // `time` lies between two adjacent entries. It belongs to the later entry if it is
                 // in that entry's second, because an entry's times begin directly after its
-                // predecessor's, or at increment 1 of a new second.
-                if found.time == time.time && time.increment > 0 {
+                // predecessor's, or at increment 1 of a new second, unless it has skipped some.
+                let first = shared.versions.lock().first_time(after.version);
+                let start_of_second = Timestamp {
+                    increment: 1,
+                    ..*found
+                };
+                if time >= first.unwrap_or(start_of_second) {
                     after.version
                 } else {
                     before.version

@@ -9,6 +9,7 @@
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
+use bson::Timestamp;
 use storage_engine::{Engine, Readers};
 
 use crate::limits::{DROPPED_DATA_READABLE, READABLE_WINDOW, SNAPSHOT_LEASE};
@@ -38,6 +39,9 @@ pub(crate) struct Versions {
     /// For each earlier deletion, the time at which the window moves past it, and its log index.
     /// Each call of `expire` adds at most one.
     deletions: VecDeque<(Duration, u64)>,
+    /// The first cluster time of each readable entry that has filled in timestamps. Such an entry
+    /// can skip times, and the stored clock has only its last one.
+    first_times: BTreeMap<u64, Timestamp>,
     now: Duration,
     /// Whether the current set of readable versions has been reported to the engine.
     is_declared: bool,
@@ -103,6 +107,15 @@ impl Versions {
         self.new_deletion = Some(index);
     }
 
+    /// Call before the entry at `index` is published.
+    pub(crate) fn note_first_time(&mut self, index: u64, time: Timestamp) {
+        self.first_times.insert(index, time);
+    }
+
+    pub(super) fn first_time(&self, index: u64) -> Option<Timestamp> {
+        self.first_times.get(&index).copied()
+    }
+
     /// Moves the window along with the log.
     pub(super) fn slide(&mut self, applied: u64) {
         let start = applied.saturating_sub(READABLE_WINDOW);
@@ -139,6 +152,9 @@ impl Versions {
             return;
         }
         (self.since, self.is_declared) = (since, true);
+        let is_held = |at: &u64| self.singles.contains_key(at) || self.leases.contains_key(at);
+        let released = self.first_times.extract_if(..since, |at, _| !is_held(at));
+        released.for_each(drop);
         let singles = self.singles.range(..since).map(|(at, _)| *at);
         let leased = self.leases.range(..since).map(|(at, _)| *at);
         engine.set_readers(Readers::new(since, singles.chain(leased)));

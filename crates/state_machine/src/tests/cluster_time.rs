@@ -176,3 +176,32 @@ fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
         host = Host::on(host.durable_copy());
     }
 }
+
+#[test]
+fn a_snapshot_at_a_skipped_time_excludes_the_entry_that_skipped_it() {
+    let host = &mut Host::new();
+    insert_at(host, Edition::Third, 0, 1);
+    for (index, filled) in [(2_u32, at(0, 10)), (3, at(1, 5))] {
+        let documents = [0, 10].map(|id| insert(doc! { "_id": id + index }));
+        let command = Command::Write(write(documents.into()));
+        let timing = Timing {
+            appended_ms: ms(0),
+            last_timestamp: Some(filled),
+        };
+        let entry = timing.wrap(command.encode(), FEATURE_LEVEL_TIMING);
+        host.machine
+            .apply(index.into(), 1, &entry)
+            .expect("no fault");
+    }
+    let reader = host.machine.reader();
+    let read = || {
+        [at(0, 9), at(0, 10), at(1, 4), at(1, 5)].map(|time| {
+            let snapshot = reader.snapshot_at_time(time).expect("no fault");
+            snapshot.expect("it is readable")
+        })
+    };
+    let held = read();
+    assert_eq!(held.each_ref().map(crate::Snapshot::as_of), [1, 2, 2, 3]);
+    reader.release_old_versions();
+    assert_eq!(read().map(|it| it.as_of()), [1, 2, 2, 3]);
+}

@@ -255,7 +255,7 @@ impl Command {
     /// # Errors
     /// [`DecodeError::Version`] when a newer build wrote it.
     pub fn check_version(bytes: &[u8]) -> Result<(), DecodeError> {
-        match bytes.first() {
+        match Timing::split(bytes).1.first() {
             Some(version) if *version > NEWEST.version => Err(DecodeError::Version(*version)),
             _ => Ok(()),
         }

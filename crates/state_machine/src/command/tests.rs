@@ -567,6 +567,8 @@ fn the_timing_envelope_is_stable_and_needs_level_10() {
     assert_eq!(Command::decode(&bytes), Ok(command));
     assert!((0..bytes.len()).all(|cut| Command::decode(&bytes[..cut]).is_err()));
     assert!(Command::decode(&timing.wrap(bytes.to_vec(), 10)).is_err());
+    let newer = Command::check_version(&timing.wrap(vec![u8::MAX, 1], 10));
+    assert_eq!(newer, Err(DecodeError::Version(u8::MAX)));
 }
 
 /// Digests are part of the log format, so an upgrade of the hash library must not change them.

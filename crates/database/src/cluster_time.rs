@@ -87,30 +87,39 @@ pub(crate) async fn mark(database: &Database) {
     }
 }
 
-/// Adds a [`Timing`] to an encoded command, unless it would only repeat the planning time.
-/// Call directly before the proposal, after all waiting.
-pub(crate) fn timed(
+/// The [`Timing`] for the results of `command`, unless it would only repeat the planning time.
+/// Call after all waiting.
+pub(crate) fn timing(
     database: &Database,
-    encoded: Vec<u8>,
+    command: &Command,
     last_timestamp: Option<Timestamp>,
-) -> Vec<u8> {
+) -> Option<Timing> {
     let appended_ms = database.runtime.wall_ms();
-    let is_redundant =
-        last_timestamp.is_none() && Command::planned_ms(&encoded) == Some(appended_ms);
+    let is_just_planned = matches!(command, Command::Write(it) if it.now_ms == appended_ms);
+    (last_timestamp.is_some() || !is_just_planned).then_some(Timing {
+        appended_ms,
+        last_timestamp,
+    })
+}
+
+/// Adds a [`Timing`] to an encoded command that needs no evaluation. Call after all waiting.
+pub(crate) fn timed(database: &Database, encoded: Vec<u8>) -> Vec<u8> {
     // Statements were encoded before the feature level rose, and the node edits their bytes.
-    if is_redundant || Command::has_statements(&encoded) {
+    if Command::has_statements(&encoded) {
         return encoded;
     }
     let timing = Timing {
-        appended_ms,
-        last_timestamp,
+        appended_ms: database.runtime.wall_ms(),
+        last_timestamp: None,
     };
     timing.wrap(encoded, database.feature_level())
 }
 
 /// [`catch_up`] for a write that may fill in timestamps before it has passed `fsyncLock`.
 pub(crate) async fn catch_up_unless_locked(database: &Database) {
-    if let Some(_admitted) = database.fsync_lock.try_admit() {
+    if is_far_behind(database)
+        && let Some(_admitted) = database.fsync_lock.try_admit()
+    {
         catch_up(database).await;
     }
 }
@@ -118,10 +127,7 @@ pub(crate) async fn catch_up_unless_locked(database: &Database) {
 /// Sets the cluster time if it lags the wall clock by more than a write can advance it. Call before
 /// a write.
 pub(crate) async fn catch_up(database: &Database) {
-    let is_behind = || {
-        let time = now(database);
-        is_wall_time(time) && database.runtime.wall_ms() - i64::from(time.time) * 1_000 > LAG_MS_MAX
-    };
+    let is_behind = || is_far_behind(database);
     if !is_behind() || !database.topology.view().is_primary() {
         return;
     }
@@ -143,6 +149,11 @@ pub(crate) async fn catch_up(database: &Database) {
             bson::DateTime::from_millis(i64::from(now(database).time) * 1_000)
         ),
     );
+}
+
+fn is_far_behind(database: &Database) -> bool {
+    let time = now(database);
+    is_wall_time(time) && database.runtime.wall_ms() - i64::from(time.time) * 1_000 > LAG_MS_MAX
 }
 
 /// Whether a majority of the voters have clocks that are not far behind `now_ms`.

@@ -233,7 +233,7 @@ pub(crate) async fn propose_noting(
         on_lock,
     };
     let mut evaluation = (feature_level >= FEATURE_LEVEL_RESULTS && command.needs_evaluation())
-        .then(|| evaluation::Attempts::new(gates));
+        .then(|| evaluation::Attempts::new(gates, feature_level));
     term = term.or(evaluation.as_ref().and_then(|it| it.term()));
     loop {
         let encoded = match (&evaluation, command) {
@@ -271,7 +271,7 @@ pub(crate) async fn propose_noting(
                 Err(error) => return Ok(Attempt::Applied(Reply::Failed(error))),
             };
             let asked_in = database.topology.view();
-            let encoded = cluster_time::timed(database, encoded, None);
+            let encoded = cluster_time::timed(database, encoded);
             let proposing = propose_once(database, command, encoded, blocked, term);
             (asked_in, propose_in_time(context, proposing).await)
         };

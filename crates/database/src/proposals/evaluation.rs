@@ -7,9 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use node::{ProposalKind, ProposeOutcome, Term};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
-use state_machine::{
-    Command, Evaluation, FEATURE_LEVEL_RESULTS, LatchKey, Outcomes, Watch, WriteSet, Writer,
-};
+use state_machine::{Command, Evaluation, LatchKey, Outcomes, Watch, WriteSet, Writer};
 use tokio::sync::oneshot;
 
 use super::blocked_writers::Waiter;
@@ -33,6 +31,7 @@ const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 /// The attempts to get the results of one command into the log.
 pub(super) struct Attempts<'a> {
     gates: Gates<'a>,
+    feature_level: u32,
     watch: Option<(Term, Arc<Watch>)>,
     /// The number of evaluations that other writes have invalidated.
     invalidated: u32,
@@ -64,11 +63,12 @@ enum Step<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(gates: Gates<'a>) -> Self {
+    pub(super) fn new(gates: Gates<'a>, feature_level: u32) -> Self {
         let has_claims = matches!(gates.command, Command::Write(it) if it.terms.claims.is_some());
         let context = gates.context.filter(|_| has_claims);
         Attempts {
             gates,
+            feature_level,
             watch: context.and_then(|context| context.write.claim_watch.get()),
             invalidated: 0,
             denied: 0,
@@ -156,7 +156,10 @@ impl<'a> Attempts<'a> {
         if filled_in.is_some_and(|it| it < database.node.status().term) {
             return Ok(Step::Behind);
         }
-        let payload = evaluated.command().encode_for(FEATURE_LEVEL_RESULTS)?;
+        let timing = cluster_time::timing(database, command, last_timestamp.map(|it| it.value));
+        let payload = evaluated
+            .command()
+            .encode_timed(self.feature_level, timing)?;
         if self.invalidated > 0 || matches!(on_lock, OnLock::Wait) {
             self.documents = WriteSet::documents_read_by(evaluated.command());
         }
@@ -165,7 +168,6 @@ impl<'a> Attempts<'a> {
         let Some(passed) = passed.take().or_else(|| self.gates.try_pass()) else {
             return Ok(Step::Denied);
         };
-        let payload = cluster_time::timed(database, payload, last_timestamp.map(|it| it.value));
         let term = term.or(filled_in);
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);

@@ -70,7 +70,7 @@ impl<'a> CollectionLock<'a> {
             let asked_in = database.topology.view();
             let snapshot = database.local_snapshot();
             let encoded = prepare(&snapshot)?.encode_for(database.feature_level())?;
-            let encoded = cluster_time::timed(database, encoded, None);
+            let encoded = cluster_time::timed(database, encoded);
             let condition = Some(unchanged_since(snapshot, names));
             let node = &database.node;
             let outcome = ask(|done| node.propose_commit(self.id, encoded, condition, done));

@@ -195,13 +195,13 @@ async fn write(
     let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
     namespaces.sort();
     let command = Command::CommitTransaction(written);
-    let encoded = command.encode_for(feature_level);
-    let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
     let timing = Timing {
         appended_ms: now_ms,
         last_timestamp: work.transaction.last_timestamp(),
     };
-    let mut encoded = Arc::<[u8]>::from(timing.wrap(encoded, feature_level));
+    let encoded = command.encode_timed(feature_level, Some(timing));
+    let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
+    let mut encoded = Arc::<[u8]>::from(encoded);
     let Command::CommitTransaction(written) = command else {
         unreachable!("it was built as a commit");
     };

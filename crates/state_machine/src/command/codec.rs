@@ -75,7 +75,15 @@ impl Command {
 
     /// Encodes the command in format `version`, which is written as the first byte.
     pub(super) fn encode_as(&self, version: u8) -> Vec<u8> {
+        self.encode_after(None, version)
+    }
+
+    /// [`Command::encode_as`], after an optional envelope.
+    pub(super) fn encode_after(&self, timing: Option<Timing>, version: u8) -> Vec<u8> {
         let mut output = Output::with_capacity(256);
+        if let Some(timing) = timing {
+            timing.write(&mut output);
+        }
         output.u8(version);
         match self {
             Command::Write(write) => encode_write(&mut output, write, version),

@@ -142,10 +142,20 @@ impl Command {
     /// Encodes the command for a cluster at `feature_level`, using the newest edition that every
     /// member supports.
     pub fn encode_for(&self, feature_level: u32) -> Result<Vec<u8>, FormatTooNew> {
+        self.encode_timed(feature_level, None)
+    }
+
+    /// [`Command::encode_for`] in the envelope `timing`, if every member can read it.
+    pub fn encode_timed(
+        &self,
+        feature_level: u32,
+        timing: Option<Timing>,
+    ) -> Result<Vec<u8>, FormatTooNew> {
+        let timing = timing.filter(|_| feature_level >= FEATURE_LEVEL_TIMING);
         let version = self.version_for(feature_level);
         let needed = format(version).feature_level;
         match needed <= feature_level {
-            true => Ok(self.encode_as(version)),
+            true => Ok(self.encode_after(timing, version)),
             false => Err(FormatTooNew {
                 needed,
                 present: feature_level,

@@ -556,6 +556,10 @@ fn the_timing_envelope_is_stable_and_needs_level_10() {
         last_timestamp: Some(bson::Timestamp { time, increment }),
     };
     assert_eq!(timing.wrap(command.encode(), 9), command.encode());
+    for level in [9, 10] {
+        let wrapped = timing.wrap(command.encode(), level);
+        assert_eq!(command.encode_timed(level, Some(timing)), Ok(wrapped));
+    }
     let mut bytes = timing.wrap(command.encode(), 10).into();
     super::Timing::refresh(&mut bytes, 5);
     assert_eq!(

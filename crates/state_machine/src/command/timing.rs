@@ -28,7 +28,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Puts the envelope around an encoded command, if every member can read it.
+    /// Puts the envelope around an encoded command, if every member can read it. This moves the
+    /// bytes, so commands with documents use [`crate::Command::encode_timed`].
     pub fn wrap(self, mut command: Vec<u8>, feature_level: u32) -> Vec<u8> {
         if feature_level >= FEATURE_LEVEL_TIMING {
             command.reserve_exact(ENVELOPE_BYTES);
@@ -69,9 +70,13 @@ impl Timing {
 
     fn encode(self) -> Vec<u8> {
         let mut output = Output::with_capacity(ENVELOPE_BYTES);
+        self.write(&mut output);
+        output.bytes
+    }
+
+    pub(super) fn write(self, output: &mut Output) {
         output.bytes.extend(TAG);
         output.i64(self.appended_ms);
         output.u64(self.last_timestamp.map_or(0, pack));
-        output.bytes
     }
 }

@@ -1,11 +1,13 @@
 //! Cluster time follows the planning times in the log, and only the log.
 
 use bson::{Timestamp, doc};
+use storage_engine::{LsmEngine, Options};
 
 use super::host::{Host, insert, write};
+use super::transfer::import_into;
 use crate::{
-    ChangedEntry, Command, Edition, Evaluation, FEATURE_LEVEL_TIMING, PendingWrites, Timing,
-    index_of, timestamp_of,
+    ChangedEntry, Command, Edition, Evaluation, Export, FEATURE_LEVEL_TIMING, PendingWrites,
+    Timing, index_of, timestamp_of,
 };
 
 const START: u32 = 1_800_000_000;
@@ -140,6 +142,30 @@ fn a_snapshot_at_a_time_includes_the_entry_with_that_time() {
 
 #[test]
 fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
+    assert_timestamps_rise(|mut host| {
+        host.rotate();
+        Host::on(host.durable_copy())
+    });
+}
+
+#[test]
+fn filled_timestamps_rise_across_restores_with_wrong_clocks() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    assert_timestamps_rise(|host| {
+        let backup = Export::without_members(host.snapshot()).expect("of the applied index");
+        let index = backup.applied().index;
+        let path = directory.path().join(index.to_string());
+        let mut import = import_into(&path, index);
+        for chunk in backup {
+            import.chunk(&chunk.expect("no fault")).expect("valid");
+        }
+        import.finish().expect("complete");
+        Host::on(LsmEngine::open(&path, Options::default()).expect("it opens"))
+    });
+}
+
+/// Writes with several wall clocks, and calls `reopen` after each write.
+fn assert_timestamps_rise(reopen: impl Fn(Host) -> Host) {
     let mut host = Host::new();
     insert_at(&mut host, Edition::Third, 0, 1);
     let empty = Timestamp {
@@ -172,8 +198,7 @@ fn filled_timestamps_rise_across_restarts_with_wrong_clocks() {
         let stored = host.documents().pop().expect("it was inserted");
         assert_eq!(stored.get_timestamp("b").ok(), Some(expected));
         assert_eq!(host.snapshot().cluster_time(), expected);
-        host.rotate();
-        host = Host::on(host.durable_copy());
+        host = reopen(host);
     }
 }
 

@@ -75,7 +75,15 @@ impl Command {
 
     /// Encodes the command in format `version`, which is written as the first byte.
     pub(super) fn encode_as(&self, version: u8) -> Vec<u8> {
+        self.encode_after(None, version)
+    }
+
+    /// [`Command::encode_as`], after an optional envelope.
+    pub(super) fn encode_after(&self, timing: Option<Timing>, version: u8) -> Vec<u8> {
         let mut output = Output::with_capacity(256);
+        if let Some(timing) = timing {
+            timing.write(&mut output);
+        }
         output.u8(version);
         match self {
             Command::Write(write) => encode_write(&mut output, write, version),
@@ -255,7 +263,7 @@ impl Command {
     /// # Errors
     /// [`DecodeError::Version`] when a newer build wrote it.
     pub fn check_version(bytes: &[u8]) -> Result<(), DecodeError> {
-        match bytes.first() {
+        match Timing::split(bytes).1.first() {
             Some(version) if *version > NEWEST.version => Err(DecodeError::Version(*version)),
             _ => Ok(()),
         }

@@ -557,6 +557,10 @@ fn the_timing_envelope_is_stable_and_needs_level_10() {
         last_timestamp: Some(bson::Timestamp { time, increment }),
     };
     assert_eq!(timing.wrap(command.encode(), 9), command.encode());
+    for level in [9, 10] {
+        let wrapped = timing.wrap(command.encode(), level);
+        assert_eq!(command.encode_timed(level, Some(timing)), Ok(wrapped));
+    }
     let mut bytes = timing.wrap(command.encode(), 10).into();
     super::Timing::refresh(&mut bytes, 5);
     assert_eq!(
@@ -568,6 +572,8 @@ fn the_timing_envelope_is_stable_and_needs_level_10() {
     assert_eq!(Command::decode(&bytes), Ok(command));
     assert!((0..bytes.len()).all(|cut| Command::decode(&bytes[..cut]).is_err()));
     assert!(Command::decode(&timing.wrap(bytes.to_vec(), 10)).is_err());
+    let newer = Command::check_version(&timing.wrap(vec![u8::MAX, 1], 10));
+    assert_eq!(newer, Err(DecodeError::Version(u8::MAX)));
 }
 
 /// Digests are part of the log format, so an upgrade of the hash library must not change them.

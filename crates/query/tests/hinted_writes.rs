@@ -112,7 +112,7 @@ fn a_statement_sees_the_index_as_earlier_statements_leave_it() {
 #[test]
 fn a_candidate_that_has_left_the_index_is_passed_over() {
     for sort in [None, Some(raw(&doc! { "_id": 1 }))] {
-        for mut database in databases(FEATURE_LEVEL_RESULTS) {
+        for mut database in at_both_levels() {
             let take = || {
                 update(vec![UpdateStatement {
                     sort: sort.clone(),
@@ -127,5 +127,91 @@ fn a_candidate_that_has_left_the_index_is_passed_over() {
             assert_eq!(outcome.unwrap().n(), 1);
             assert_eq!(database.write(take()).unwrap().n(), 0);
         }
+    }
+}
+
+fn hinted(filter: Document, change: Document) -> UpdateStatement {
+    UpdateStatement {
+        hint: hint(),
+        ..update_one(&filter, raw(&change).into())
+    }
+}
+
+#[test]
+fn hinted_statements_share_a_command() {
+    for mut database in at_both_levels() {
+        let increment = |id| hinted(doc! { "_id": id }, doc! { "$inc": { "n": 1 } });
+        let mut statements = Vec::from(["a", "b", "c", "b"].map(increment));
+        statements.push(unset(doc! { "_id": "b" }));
+        let removals = Vec::from(["c", "a", "b"].map(|id| unset(doc! { "_id": id })));
+        for (number, statements, matched) in [(1, statements, 4), (2, removals, 1)] {
+            database.commands.clear();
+            let outcome = database.write(WritePlanner::update(retryable(number), statements));
+            assert_eq!(
+                (outcome.unwrap().n(), database.commands.len()),
+                (matched, 1)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_geospatial_condition_on_another_field_does_not_lift_the_restriction() {
+    for mut database in at_both_levels() {
+        let set = raw(&doc! { "$set": { "other": [1, 1] } });
+        database
+            .write(update(vec![update_one(&doc! { "_id": "a" }, set.into())]))
+            .unwrap();
+        let within = doc! { "$geoWithin": { "$box": [[0, 0], [2, 2]] } };
+        let statement = unset(doc! { "_id": "a", "other": within });
+        let outcome = database.write(WritePlanner::update(retryable(1), vec![statement]));
+        assert_eq!(outcome.unwrap().n(), 0);
+    }
+}
+
+#[test]
+fn the_conditions_of_the_index_give_no_array_position() {
+    for mut database in at_both_levels() {
+        let statements = vec![
+            hinted(doc! { "_id": "b" }, doc! { "$set": { "l": [1, 2] } }),
+            hinted(
+                doc! { "l": 2, "$nor": [{ "l": 9 }] },
+                doc! { "$set": { "l.$": 3 } },
+            ),
+            unset(doc! { "l": [1, 3] }),
+        ];
+        assert_eq!(database.write(update(statements)).unwrap().n(), 3);
+    }
+}
+
+#[test]
+fn a_measurement_that_has_left_the_index_is_passed_over() {
+    for level in [FEATURE_LEVEL_RESULTS - 1, FEATURE_LEVEL_RESULTS] {
+        let mut database = Database::new();
+        database.feature_level = level;
+        database.apply(Command::CreateCollection {
+            namespace: namespace(),
+            options: raw(&doc! { "timeseries": { "timeField": "t", "metaField": "m" } }),
+        });
+        let index = doc! { "key": { "m.s": 1 }, "name": "some", "sparse": true };
+        database.create_index(raw(&index)).unwrap();
+        let time = bson::DateTime::from_millis(0);
+        let documents = Vec::from([1, 2].map(|s| raw(&doc! { "t": time, "m": { "s": s } })));
+        let insert = InsertRequest { documents };
+        database
+            .write(WritePlanner::insert(WriteOptions::new(namespace()), insert))
+            .unwrap();
+        let take = |filter| {
+            update(vec![UpdateStatement {
+                multi: true,
+                ..hinted(filter, doc! { "$unset": { "m.s": 1 } })
+            }])
+        };
+        let outcome = database.write_with(take(doc! {}), |database, attempt| {
+            if attempt == 0 {
+                assert_eq!(database.write(take(doc! { "m.s": 1 })).unwrap().n(), 1);
+            }
+        });
+        assert_eq!(outcome.unwrap().n(), 1);
     }
 }

@@ -67,6 +67,7 @@ mod outcome;
 mod pending;
 mod planner;
 mod request;
+mod restriction;
 mod statement;
 
 pub use outcome::{StatementOutcome, WriteOutcome};

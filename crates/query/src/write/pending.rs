@@ -18,6 +18,7 @@ use state_machine::catalog::Rules;
 use state_machine::{IndexEntry, keyspace};
 
 use super::field_changes::{FieldChanges, Value, top_level};
+use super::restriction::deciding_paths;
 
 /// Maximum paths tracked; a write rarely filters on more.
 pub(super) const PATHS_MAX: usize = 8;
@@ -77,6 +78,8 @@ pub(super) struct Question<'q> {
     pub is_sorted: bool,
     /// Whether all matches are written, not just the first that still matches.
     pub takes_all: bool,
+    /// Whether earlier statements may have moved documents into or out of the hinted index.
+    pub is_index_changed: bool,
 }
 
 /// An equality or `$in` condition: the position of its path in `PendingChanges::paths`, and the
@@ -118,7 +121,7 @@ impl PendingChanges {
     /// them or removed them all.
     pub(super) fn predict_targets(&self, question: &Question<'_>) -> Option<Vec<Id>> {
         let (points, are_all) = self.points(question.filter);
-        let is_independent = self.is_independent(question);
+        let is_independent = !question.is_index_changed && self.is_independent(question);
         // A document that is deleted and inserted again changes its position among the matches.
         let is_in_place = |id: &Id| {
             question.found.contains(id) && !(question.has_several && self.inserted.contains(id))
@@ -165,6 +168,19 @@ impl PendingChanges {
         !index.is_primary_key()
             && names.any(is_written)
             && (is_hinted || may_read_any(filter, &leading.collect()))
+    }
+
+    /// Whether earlier statements may have changed which documents `index` omits.
+    pub(super) fn changes_members(&self, index: &IndexEntry) -> bool {
+        let Some(fields) = &self.fields else {
+            return true;
+        };
+        !self.inserted.is_empty()
+            || deciding_paths(index).any(|path| fields.contains(top_level(path)))
+            || index
+                .partial
+                .as_ref()
+                .is_some_and(|it| may_read_any(it.document(), fields))
     }
 
     /// Records an insert.

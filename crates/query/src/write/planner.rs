@@ -4,7 +4,6 @@ mod assembly;
 mod chunks;
 mod claims;
 mod first_matches;
-mod hints;
 mod identity;
 
 use std::collections::BTreeMap;

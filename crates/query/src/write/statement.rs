@@ -16,6 +16,7 @@ use super::request::{
     DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement,
     WriteOptions,
 };
+use super::restriction::Restriction;
 use crate::{FindRequest, Hint};
 
 /// Maximum `_id`s that a filter may list for its statement to skip the search.
@@ -87,8 +88,8 @@ pub(super) struct Change {
     pub sort: Option<RawDocumentBuf>,
     /// The index to search with.
     pub hint: Option<Hint>,
-    /// The id of the hinted index, if it may omit documents that the filter matches.
-    pub restricting_index: Option<u32>,
+    /// The hinted index, if it may omit documents that the filter matches.
+    pub restriction: Option<Restriction>,
     /// The constants for the update's pipeline; empty if there are none.
     pub constants: RawDocumentBuf,
     /// The collation as the client sent it; empty if there is none.
@@ -157,7 +158,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
-            restricting_index: None,
+            restriction: None,
             filter: statement.filter,
             multi: statement.multi,
             upsert: statement.upsert,
@@ -187,7 +188,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
-            restricting_index: None,
+            restriction: None,
             filter: statement.filter,
             multi: statement.multi,
             upsert: false,
@@ -216,7 +217,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
-            restricting_index: None,
+            restriction: None,
             filter: request.filter,
             multi: false,
             upsert: false,
@@ -388,12 +389,16 @@ impl Change {
         let upsert = self.is_armed.then(|| Upsert {
             generated_id: Some(self.id_to_insert(environment)),
         });
+        let mut filter = self.filter.clone();
+        if let Some(restriction) = &self.restriction {
+            restriction.narrow(&mut filter, !candidates.is_empty());
+        }
         match &self.action {
             Action::Update {
                 update,
                 array_filters,
             } => Operation::Update {
-                filter: self.filter.clone(),
+                filter,
                 update: update.clone(),
                 array_filters: array_filters.clone(),
                 candidates,
@@ -402,7 +407,7 @@ impl Change {
                 image: self.image,
             },
             Action::Delete => Operation::Delete {
-                filter: self.filter.clone(),
+                filter,
                 candidates,
                 multi: self.multi,
                 image: self.image,

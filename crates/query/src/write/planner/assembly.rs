@@ -16,13 +16,13 @@ use state_machine::{
 use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
 use super::claims::journal_position;
 use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
-use super::hints::restricting_index;
 use super::{InFlight, Search, WritePlanner};
 use crate::QueryError;
 use crate::find_entry::find;
 use crate::write::outcome::StatementOutcome;
 use crate::write::pending::{Id, PendingChanges, Question};
 use crate::write::request::{Environment, WriteOptions};
+use crate::write::restriction::Restriction;
 use crate::write::statement::{Change, Work, checking, prepare_insert};
 
 /// A multi-document statement is batched with others only if it has at most this many candidates.
@@ -294,17 +294,12 @@ impl WritePlanner {
             }
             draft.is_closed = true;
         }
-        change.restricting_index =
-            restricting_index(change, snapshot, &self.options, environment.now_ms);
-        // `pending` does not predict which documents earlier statements move into an index.
-        if change.restricting_index.is_some() && !draft.is_empty() {
-            return Ok(false);
-        }
+        let mut request = change.search(None, &self.options, environment.now_ms);
+        change.restriction = Restriction::of(snapshot, &request);
         if change.multi && (is_last || series.is_some()) && draft.is_empty() {
             self.search = Some(Search::default());
             return Ok(false);
         }
-        let mut request = change.search(None, &self.options, environment.now_ms);
         request.interrupt = request.interrupt.counted_in(self.examined.clone());
         let found = if change.is_claim() {
             self.search_claim(place, snapshot, request, environment.now_ms)
@@ -406,6 +401,12 @@ impl WritePlanner {
         let is_hinted = change.hint.is_some();
         let is_reordered = has_choice
             && indexes.any(|index| draft.pending.reorders(index, &change.filter, is_hinted));
+        let moved = change
+            .restriction
+            .as_ref()
+            .filter(|it| draft.pending.changes_members(&it.index));
+        // If evaluation could overlook that a candidate has left the index, none may have changed.
+        let is_reordered = is_reordered || moved.is_some_and(|it| !it.is_exact);
         let question = Question {
             filter: &filter,
             filter_document: &change.filter,
@@ -413,6 +414,7 @@ impl WritePlanner {
             has_several,
             is_sorted: change.sort.is_some() || is_reordered || filter.near().is_some(),
             takes_all: change.multi,
+            is_index_changed: moved.is_some(),
         };
         let Some(taken) = draft.pending.predict_targets(&question) else {
             return Ok(false);
@@ -460,7 +462,7 @@ impl WritePlanner {
     pub(super) fn command(
         &self,
         places: &[usize],
-        mut statements: Vec<Statement>,
+        statements: Vec<Statement>,
         now_ms: i64,
     ) -> WriteCommand {
         let mut terms = self.options.terms.clone();
@@ -469,7 +471,9 @@ impl WritePlanner {
             terms.collations = works().map(Work::collation).collect();
         }
         terms.collection_id = terms.collection_id.or(self.expected_collection(places));
-        terms.restricting_indexes = self.restrict_to_hints(places, &mut statements);
+        if works().any(|work| work.restricting_index().is_some()) {
+            terms.restricting_indexes = works().map(Work::restricting_index).collect();
+        }
         if self.has_constants {
             terms.constants = works().map(Work::constants).collect();
         }
@@ -546,6 +550,13 @@ fn note_direct(
 }
 
 impl Work {
+    fn restricting_index(&self) -> Option<u32> {
+        match self {
+            Work::Change(change) => Some(change.restriction.as_ref()?.index.id),
+            Work::Insert(_) | Work::Refused(_) => None,
+        }
+    }
+
     /// The constants for the statement's update pipeline; empty if there are none.
     fn constants(&self) -> RawDocumentBuf {
         match self {

@@ -15,6 +15,9 @@ const TIME_SERIES_OPTIONS: [&str; 2] = ["expireAfterSeconds", "timeseries"];
 const OWN_TIME_SERIES: &str = "cstoreTimeSeries";
 /// The field for search indexes. `mongodump` has no equivalent, and `mongorestore` ignores it.
 const OWN_SEARCH_INDEXES: &str = "cstoreSearchIndexes";
+/// Marks a file in which `caseFirst: "off"` without a collation version means what it says. Earlier
+/// releases wrote that for Danish and Maltese collations that sorted upper case first.
+const OWN_CASE_FIRST_OFF: &str = "cstoreCaseFirstOff";
 
 /// Options and indexes of a collection.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,12 +41,19 @@ impl Metadata {
     /// Removes the `version` field from collations, because a server with another collation version
     /// would reject them.
     pub fn remove_collation_versions(&mut self) {
-        let indexes = self.indexes.iter_mut();
-        for described in indexes.chain([&mut self.options]) {
-            if let Ok(collation) = described.get_document_mut("collation") {
-                document::collation::make_portable(collation);
+        for collation in self.collations_mut() {
+            let was_off = turns_upper_first_off(collation);
+            document::collation::make_portable(collation);
+            // Left to the locale, the order also matches a definition from an earlier release.
+            if was_off && !turns_upper_first_off(collation) {
+                collation.remove("caseFirst");
             }
         }
+    }
+
+    fn collations_mut(&mut self) -> impl Iterator<Item = &mut Document> {
+        let described = self.indexes.iter_mut().chain([&mut self.options]);
+        described.filter_map(|it| it.get_document_mut("collation").ok())
     }
 
     /// Encodes the file as canonical Extended JSON, with `mongodump`'s field order.
@@ -78,6 +88,13 @@ impl Metadata {
         if !self.search_indexes.is_empty() {
             document.insert(OWN_SEARCH_INDEXES, &self.search_indexes);
         }
+        let mut described = self.indexes.iter().chain([&self.options]);
+        if described.any(|it| {
+            it.get_document("collation")
+                .is_ok_and(turns_upper_first_off)
+        }) {
+            document.insert(OWN_CASE_FIRST_OFF, true);
+        }
         Bson::Document(document)
             .into_canonical_extjson()
             .to_string()
@@ -99,6 +116,7 @@ impl Metadata {
             collection: collection.to_owned(),
             ..Metadata::default()
         };
+        let means_off = document.contains_key(OWN_CASE_FIRST_OFF);
         for (name, value) in document {
             match (name.as_str(), value) {
                 ("options" | OWN_TIME_SERIES, Bson::Document(options)) => {
@@ -128,9 +146,22 @@ impl Metadata {
         }
         // Old dumps include the name of the `create` command in the options.
         metadata.options.remove("create");
+        for collation in metadata.collations_mut() {
+            if !means_off && !collation.contains_key("version") && turns_upper_first_off(collation)
+            {
+                collation.remove("caseFirst");
+            }
+        }
         metadata.remove_collation_versions();
         Ok(metadata)
     }
+}
+
+/// Whether `collation` says `caseFirst: "off"` for a language whose default is `"upper"`.
+fn turns_upper_first_off(collation: &Document) -> bool {
+    let locale = collation.get_str("locale").unwrap_or_default();
+    matches!(locale.split('_').next(), Some("da" | "mt"))
+        && collation.get_str("caseFirst").is_ok_and(|it| it == "off")
 }
 
 fn specifications(indexes: Vec<Bson>) -> Result<Vec<Document>, String> {
@@ -166,6 +197,29 @@ mod tests {
         assert!(!options.contains("cstore"), "{text}");
         assert!(!options.contains("timeseries"), "{text}");
         assert_eq!(Metadata::parse(&text, "x"), Ok(metadata));
+    }
+
+    #[test]
+    fn a_danish_collation_keeps_the_order_that_it_had_in_its_source() {
+        let (default, off) = (
+            doc! { "locale": "da" },
+            doc! { "locale": "da", "caseFirst": "off" },
+        );
+        for (rest, expected) in [
+            (r#""da""#, &default),
+            (r#""da","version":"icu4x-2.4""#, &default),
+            (r#""da","version":"57.1""#, &off),
+            (
+                r#""da@collation=standard-kf-false","version":"icu4x-2.4""#,
+                &off,
+            ),
+        ] {
+            let described = format!(r#"{{"collation":{{"locale":{rest},"caseFirst":"off"}}}}"#);
+            let text = format!(r#"{{"options":{described},"indexes":[{described}]}}"#);
+            let mut read = Metadata::parse(&text, "c").expect("sound");
+            assert!(read.collations_mut().all(|it| it == expected), "{rest}");
+            assert_eq!(Metadata::parse(&read.to_json(), "c"), Ok(read));
+        }
     }
 
     #[test]

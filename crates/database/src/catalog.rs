@@ -52,3 +52,13 @@ pub fn index_name_by_key(
         .into()),
     }
 }
+
+/// Whether a new collection, view or index must not spell out its locale's default `caseFirst`. The
+/// order is the same, but a member of an earlier release would take it for another collation than
+/// `given`: it would not use the index, and would reject a repeated `create` or `createIndexes`.
+pub fn stores_collation_as_given(given: &RawDocument, feature_level: u32) -> bool {
+    const FEATURE_LEVEL_CASE_FIRST: u32 = 10;
+    feature_level < FEATURE_LEVEL_CASE_FIRST
+        && given.get_str("caseFirst").is_err()
+        && document::collation::respelled(given).is_some_and(|it| it.get_str("caseFirst").is_ok())
+}

@@ -43,7 +43,11 @@ pub async fn create_indexes(
 ) -> Result<IndexesCreated, Error> {
     let specs: Vec<_> = {
         let catalog = context.database.catalog();
-        let resolved = |spec| catalog.resolve_index_collation(&namespace, spec);
+        let level = context.database.feature_level();
+        let resolved = |spec: RawDocumentBuf| match spec.get_document("collation") {
+            Ok(given) if catalog::stores_collation_as_given(given, level) => spec,
+            _ => catalog.resolve_index_collation(&namespace, spec),
+        };
         specs.into_iter().map(resolved).collect()
     };
     let reservations = &context.database.index_reservations;

@@ -53,7 +53,7 @@ impl DryRunCollection {
             collection.namespace.clone(),
             view,
             &snapshot,
-            Edition::CURRENT,
+            u32::MAX,
         );
         collection.apply(&command.map_err(rejected)?)?;
         Ok(collection)

@@ -48,16 +48,18 @@ pub fn plan(
     namespace: Namespace,
     view: Option<ViewDefinition<'_>>,
     snapshot: &Snapshot,
-    edition: Edition,
+    feature_level: u32,
 ) -> Result<Replicated, Failure> {
+    let edition = Replicated::edition_for(feature_level);
     time_series_options::check_create(request)?;
     let mut options = capped_options::create_options(request)?;
     let shared = collection_options::read(request, view, snapshot, None, edition)?;
     capped_options::append_all(&mut options, &shared)?;
     let parse_collation = |given: &RawDocument| -> Result<_, Failure> {
-        let resolved = snapshot
-            .catalog()
-            .resolve_collation(&namespace, adopted(given)?);
+        let mut resolved = adopted(given)?;
+        if !database::catalog::stores_collation_as_given(&resolved, feature_level) {
+            resolved = snapshot.catalog().resolve_collation(&namespace, resolved);
+        }
         Ok(Collation::parse(&resolved)?)
     };
     let collation = match request.document("collation")? {

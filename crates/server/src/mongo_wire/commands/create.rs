@@ -67,8 +67,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         } else {
             invocation.server.database.local_snapshot()
         };
-        let edition = invocation.server.database.edition();
-        let command = plan(request, namespace.clone(), view, &snapshot, edition)?;
+        let level = invocation.server.database.feature_level();
+        let command = plan(request, namespace.clone(), view, &snapshot, level)?;
         let created = catalog::change(&invocation.context, &command).await;
         let exists = || describe_existing(&invocation.server.database.local_snapshot(), &namespace);
         created.map_err(|error| Failure::from(error).reworded(Code::NamespaceExists, exists))?;

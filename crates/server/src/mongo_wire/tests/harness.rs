@@ -38,7 +38,12 @@ impl TestServer {
 
     /// Like `start`, with modified settings.
     pub(super) async fn start_with(change: impl FnOnce(&mut Settings)) -> Self {
-        let started = Self::found_with(change).await;
+        Self::start_at(node::FEATURE_LEVEL, change).await
+    }
+
+    /// Like `start_with`, held at a feature level.
+    pub(super) async fn start_at(level: u32, change: impl FnOnce(&mut Settings)) -> Self {
+        let started = Self::found_with(level, change).await;
         // Once the member's addresses are recorded, the membership no longer changes by itself.
         let node = started.server.database.node().clone();
         let quiet = tokio::task::spawn_blocking(move || {
@@ -54,10 +59,10 @@ impl TestServer {
     /// Like `start`, but returns as soon as the member leads, before it announces its feature
     /// level.
     pub(super) async fn found() -> Self {
-        Self::found_with(|_| {}).await
+        Self::found_with(node::FEATURE_LEVEL, |_| {}).await
     }
 
-    async fn found_with(change: impl FnOnce(&mut Settings)) -> Self {
+    async fn found_with(level: u32, change: impl FnOnce(&mut Settings)) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -93,11 +98,12 @@ impl TestServer {
             peer: "127.0.0.1:1".to_owned(),
             admin: "127.0.0.1:2".to_owned(),
         };
-        let config = NodeConfig::new(
+        let mut config = NodeConfig::new(
             settings.data_dir.clone(),
             "127.0.0.1:0".to_owned(),
             advertise,
         );
+        config.feature_level = level;
         let node = tokio::task::spawn_blocking(move || {
             let platform = Platform {
                 disk: OsDisk,

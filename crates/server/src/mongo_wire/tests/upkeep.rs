@@ -343,3 +343,23 @@ async fn concurrent_changes_of_the_two_default_concerns_both_take_effect() {
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_level_9_a_danish_collation_is_stored_as_earlier_releases_expect_it() {
+    let server = TestServer::start_at(9, |_| {}).await;
+    let mut client = server.connect().await;
+    let index = doc! {"key": {"s": 1}, "name": "s", "collation": {"locale": "da"}};
+    for create in [
+        doc! {"createIndexes": "c", "indexes": [index], "$db": "test"},
+        doc! {"create": "c", "collation": {"locale": "da"}, "$db": "test"},
+    ] {
+        run(&mut client, create).await;
+        let listed = run(&mut client, doc! {"listIndexes": "c", "$db": "test"}).await;
+        assert!(
+            listed.to_string().contains(r#""caseFirst": "off""#),
+            "{listed}"
+        );
+        run(&mut client, doc! {"drop": "c", "$db": "test"}).await;
+    }
+    server.stop().await;
+}

@@ -215,3 +215,21 @@ fn a_measurement_that_has_left_the_index_is_passed_over() {
         assert_eq!(outcome.unwrap().n(), 1);
     }
 }
+
+#[test]
+fn an_unordered_statement_is_not_overtaken() {
+    for mut database in at_both_levels() {
+        let set = || {
+            update_one(
+                &doc! { "_id": "b" },
+                raw(&doc! { "$set": { "k": 1, "s": [1, 1] } }).into(),
+            )
+        };
+        database.write(update(vec![set()])).unwrap();
+        let mut options = WriteOptions::new(namespace());
+        options.ordered = false;
+        let statements = vec![unset(doc! { "k": 1 }), unset(doc! { "k": 1 }), set()];
+        let outcome = database.write(WritePlanner::update(options, statements));
+        assert_eq!(outcome.unwrap().n(), 2);
+    }
+}

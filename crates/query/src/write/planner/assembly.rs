@@ -405,8 +405,10 @@ impl WritePlanner {
             .restriction
             .as_ref()
             .filter(|it| draft.pending.changes_members(&it.index));
-        // If evaluation could overlook that a candidate has left the index, none may have changed.
-        let is_reordered = is_reordered || moved.is_some_and(|it| !it.is_exact);
+        // No candidate may have left the index if evaluation could overlook that, or if later
+        // statements would overtake this one while it is planned again.
+        let is_reordered =
+            is_reordered || moved.is_some_and(|it| !(it.is_exact && self.options.ordered));
         let question = Question {
             filter: &filter,
             filter_document: &change.filter,

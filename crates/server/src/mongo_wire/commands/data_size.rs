@@ -9,6 +9,8 @@ use document::number::Numeric;
 use document::order;
 use document::raw::{self, DocumentWriter};
 use query::{FindRequest, Hint};
+use query_language::Context;
+use query_language::filter::Filter;
 use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 
 use super::count::write_long;
@@ -214,8 +216,29 @@ fn holds_range(index: &IndexEntry, min: &RawDocument, max: &RawDocument) -> bool
     };
     let is_usable = index.is_ready() && !index.hidden && index.kind.is_ordered();
     is_usable
-        && index.partial.is_none()
+        && passes_partial_filter(index, min, max)
         && (!index.sparse || is_above_null(min) && is_above_null(max))
+}
+
+/// Whether the range of the first field implies the partial filter, if there is one.
+fn passes_partial_filter(index: &IndexEntry, min: &RawDocument, max: &RawDocument) -> bool {
+    let (Some(partial), Some((min, max))) = (
+        &index.partial,
+        raw::elements(min).zip(raw::elements(max)).next(),
+    ) else {
+        return index.partial.is_none();
+    };
+    let mut ends = [min.value(), max.value()];
+    ends.sort_by(|left, right| order::compare(*left, *right));
+    let mut range = DocumentWriter::new();
+    range.open_document(min.name);
+    range.append("$gte", ends[0]);
+    range.append("$lte", ends[1]);
+    range.close();
+    let context = Context::none().with_collation(index.collation.clone());
+    // Unlike bounds, a filter matches values of only one type.
+    order::type_class(ends[0]) == order::type_class(ends[1])
+        && Filter::parse_in(&range.finish(), &context).is_ok_and(|it| partial.is_implied_by(&it))
 }
 
 /// Whether `index` sorts `min` no later than `max`.

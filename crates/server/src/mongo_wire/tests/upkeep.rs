@@ -363,3 +363,25 @@ async fn at_level_9_a_danish_collation_is_stored_as_earlier_releases_expect_it()
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_size_uses_a_partial_index_that_holds_the_range() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let index = doc! {"key": {"a": 1}, "name": "a", "partialFilterExpression": {"a": {"$gt": 1}}};
+    run(
+        &mut client,
+        doc! {"createIndexes": "c", "indexes": [index], "$db": "test"},
+    )
+    .await;
+    run(
+        &mut client,
+        doc! {"insert": "c", "documents": [{"a": 1}, {"a": 2}], "$db": "test"},
+    )
+    .await;
+    let from =
+        |a: i32| doc! {"dataSize": "test.c", "min": {"a": a}, "max": {"a": 9}, "$db": "test"};
+    assert_eq!(number(&run(&mut client, from(2)).await, &["numObjects"]), 1);
+    assert_eq!(number(&client.command(&from(1)).await, &["code"]), 96);
+    server.stop().await;
+}

@@ -52,6 +52,10 @@ pub(crate) fn is_profile(collection: &str) -> bool {
     collection == PROFILE
 }
 
+pub(crate) fn is_virtual(database: &str, collection: &str) -> bool {
+    kind(database, collection).is_some()
+}
+
 pub(crate) fn is_oplog(database: &str, collection: &str) -> bool {
     kind(database, collection) == Some(Kind::Oplog)
 }
@@ -110,18 +114,6 @@ pub(crate) fn extend(
     };
     let namespace = Namespace::new(database, collection);
     Ok(Some(below.clone().with_collection(namespace, documents)))
-}
-
-/// Like `extend`, for the collection that `request` targets.
-pub(crate) fn extend_for(
-    server: &Server,
-    request: &Request<'_>,
-    below: &Snapshot,
-) -> Result<Option<ExtendedSnapshot>, Failure> {
-    match request.target.as_str() {
-        Some(collection) => extend(server, request.database, collection, below),
-        None => Ok(None),
-    }
 }
 
 /// The `listCollections` entries of a database's virtual collections.

@@ -1,37 +1,32 @@
 //! Chooses the snapshot that a command reads. Adds to [`database::read_point`] MongoDB's
 //! restriction on the `snapshot` read concern, and the member's virtual collections.
 
+use bson::RawArray;
 use database::ReadLevel;
 use database::read_point::{self, ReadView};
 use database::topology::Kind;
-use state_machine::Snapshot;
+use state_machine::{Namespace, Snapshot};
 
+use super::indirect_reads;
 use super::invocation::Invocation;
-use super::member_collections;
 use crate::failure::{Code, Failure};
 
 pub(crate) use read_point::{await_live_leader, confirm, leader_snapshot, wait_applied};
 
-/// The state that a read sees, inside or outside a transaction.
-pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
-    if invocation.context.transaction.is_some() {
-        return Ok(read_point::view(&invocation.context).await?);
-    }
-    extended(invocation, snapshot(invocation).await?)
-}
-
-/// [`view`] for a query without side effects, which may run before leadership is confirmed.
-pub(crate) async fn early_view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
-    match invocation.early_read.snapshot(&invocation.context) {
-        Some(snapshot) => extended(invocation, snapshot),
-        None => view(invocation).await,
-    }
-}
-
-fn extended(invocation: &Invocation<'_>, snapshot: Snapshot) -> Result<ReadView, Failure> {
-    let extended =
-        member_collections::extend_for(invocation.server, &invocation.request, &snapshot)?;
-    Ok(extended.map_or(ReadView::Applied(snapshot), ReadView::Extended))
+/// The state that a query of `namespace` sees, inside or outside a transaction. The query must have
+/// no side effects, because it may run before leadership is confirmed.
+pub(crate) async fn early_view(
+    invocation: &Invocation<'_>,
+    namespace: &Namespace,
+    pipeline: Option<&RawArray>,
+) -> Result<ReadView, Failure> {
+    let context = &invocation.context;
+    let view = match invocation.early_read.snapshot(context) {
+        Some(snapshot) => ReadView::Applied(snapshot),
+        None if context.transaction.is_some() => read_point::view(context).await?,
+        None => ReadView::Applied(snapshot(invocation).await?),
+    };
+    indirect_reads::complete(invocation.server, view, namespace, pipeline)
 }
 
 /// The snapshot that this request reads.

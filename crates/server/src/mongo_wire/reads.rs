@@ -3,13 +3,14 @@
 
 use bson::{RawArrayBuf, Timestamp};
 use database::cursors::Rows;
+use database::read_point::ReadView;
 use query::{AggregateRequest, CountRequest, DistinctRequest, FindRequest};
 use state_machine::Snapshot;
 
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
 use super::query_options::spilling;
-use super::{member_collections, oplog, read_point, tailable};
+use super::{indirect_reads, member_collections, oplog, read_point, tailable};
 use crate::failure::Failure;
 
 /// A function that starts a pipeline on the snapshot chosen by its `$out` or `$merge` stage.
@@ -25,7 +26,7 @@ pub(crate) async fn find(
     }
     let is_tailable = tailable::is_requested(&invocation.request)?;
     request.context = spilling(invocation.server, &invocation.request, request.context)?;
-    let view = read_point::early_view(invocation).await?;
+    let view = read_point::early_view(invocation, &request.namespace, None).await?;
     shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
     if is_tailable {
         return tailable::find(invocation, &*view, request, shape);
@@ -45,7 +46,7 @@ pub(crate) async fn count(
     if targets_oplog(invocation) {
         return oplog::count(invocation, request).await;
     }
-    let view = read_point::early_view(invocation).await?;
+    let view = read_point::early_view(invocation, &request.namespace, None).await?;
     Ok(batches::query(invocation, || {
         query::count(&*view, request)
     })?)
@@ -56,7 +57,7 @@ pub(crate) async fn distinct(
     invocation: &Invocation<'_>,
     request: DistinctRequest,
 ) -> Result<(RawArrayBuf, Option<Timestamp>), Failure> {
-    let view = read_point::early_view(invocation).await?;
+    let view = read_point::early_view(invocation, &request.namespace, None).await?;
     let time = read_point::at_cluster_time(invocation, &view);
     let values = if targets_oplog(invocation) {
         oplog::distinct(invocation, request).await?
@@ -76,7 +77,7 @@ pub(crate) async fn aggregate(
         let open = oplog::aggregate(invocation, request).await?;
         return batches::first(invocation, shape, namespace, open);
     }
-    let view = read_point::early_view(invocation).await?;
+    let view = read_point::early_view(invocation, &namespace, Some(&request.pipeline)).await?;
     shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
     batches::first(invocation, shape, namespace, |interrupt| {
         request.interrupt = interrupt;
@@ -96,13 +97,12 @@ pub(crate) async fn output_rows<'a>(
     }
     request.interrupt = invocation.context.interrupt();
     Ok(Box::new(move |snapshot: &Snapshot| {
-        let (server, command) = (invocation.server, &invocation.request);
-        Ok(
-            match member_collections::extend_for(server, command, snapshot)? {
-                Some(extended) => Box::new(query::aggregate(&extended, request)?) as Rows,
-                None => Box::new(query::aggregate(snapshot, request)?) as Rows,
-            },
-        )
+        let (view, pipeline) = (
+            ReadView::Applied(snapshot.clone()),
+            Some(&*request.pipeline),
+        );
+        let view = indirect_reads::complete(invocation.server, view, &request.namespace, pipeline)?;
+        Ok(Box::new(query::aggregate(&*view, request)?) as Rows)
     }))
 }
 

@@ -4,16 +4,17 @@ use std::time::{Duration, Instant};
 
 use bson::raw::RawDocument;
 use bson::{Bson, Document};
+use database::read_point::ReadView;
 use database::values;
 use document::raw::DocumentWriter;
 use query::{ExplainRequest, ExplainedCommand, Verbosity};
-use state_machine::{Namespace, ReadableState};
+use state_machine::Namespace;
 
 use super::command_shape;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::{Answer, Invocation};
-use crate::mongo_wire::{member_collections, read_point};
+use crate::mongo_wire::{indirect_reads, read_point};
 
 pub(super) async fn answer(
     invocation: &Invocation<'_>,
@@ -22,10 +23,8 @@ pub(super) async fn answer(
     verbosity: Verbosity,
 ) -> Result<Answer, Failure> {
     let snapshot = read_point::snapshot(invocation).await?;
-    let Namespace {
-        database,
-        collection,
-    } = namespace_of(&explained);
+    let namespace = namespace_of(&explained);
+    let database = &namespace.database;
     let shape_hash = command_shape::hash(database, command);
     let is_find_and_modify =
         matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
@@ -35,17 +34,18 @@ pub(super) async fn answer(
             format!("database {database} does not exist."),
         ));
     }
-    let extended = member_collections::extend(invocation.server, database, collection, &snapshot)?;
-    let state: &dyn ReadableState = match &extended {
-        Some(extended) => extended,
-        None => &snapshot,
+    let pipeline = match &explained {
+        ExplainedCommand::Aggregate(aggregate, _) => Some(&*aggregate.pipeline),
+        _ => None,
     };
+    let view = ReadView::Applied(snapshot);
+    let view = indirect_reads::complete(invocation.server, view, namespace, pipeline)?;
     let request = ExplainRequest {
         explained,
         verbosity,
     };
     let started = Instant::now();
-    let mut plan = long(true, || query::explain(state, request))?;
+    let mut plan = long(true, || query::explain(&*view, request))?;
     add_time(&mut plan, started.elapsed());
     let mut fields = DocumentWriter::new();
     for (key, value) in &plan {

@@ -99,8 +99,13 @@ impl PlannedFind {
         }
     }
 
-    /// The collection and indexes that the plan reads; `None` if the collection does not exist.
+    /// The collection and indexes that the plan reads; `None` if the collection is not stored.
     fn source(&self) -> Option<ReadSource> {
+        let collection = self.collection.as_ref()?;
+        // A virtual collection, which has no `_id` index, would seem dropped in any later catalog.
+        if collection.indexes.is_empty() && collection.time_series().is_none() {
+            return None;
+        }
         let scans = match &self.plan.access {
             Access::Nothing | Access::Id(_) | Access::Collection(_) | Access::Series(_) => &[],
             Access::Index(scan) => std::slice::from_ref(scan),
@@ -108,7 +113,7 @@ impl PlannedFind {
             Access::Intersection(scan) => &scan.sides[..],
         };
         let indexes = scans.iter().map(|scan| &scan.index);
-        Some(ReadSource::new(self.collection.as_ref()?, indexes))
+        Some(ReadSource::new(collection, indexes))
     }
 
     fn summary(&self) -> PlanSummary {

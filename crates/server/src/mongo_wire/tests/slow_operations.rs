@@ -264,3 +264,20 @@ async fn debug_levels_log_connections_and_all_commands_and_get_log_returns_lines
     );
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_profile_can_be_read_in_batches() {
+    let (server, mut client) = start_logging_every_command().await;
+    run(&mut client, doc! {"profile": 2}).await;
+    run(&mut client, doc! {"find": "c"}).await;
+    let view = doc! {"create": "v", "viewOn": "system.profile", "pipeline": []};
+    run(&mut client, view).await;
+    for name in ["system.profile", "v"] {
+        let reply = run(&mut client, doc! {"find": name, "batchSize": 1}).await;
+        let cursor = reply.get_document("cursor").expect("a cursor");
+        let id = cursor.get_i64("id").expect("open");
+        let reply = run(&mut client, doc! {"getMore": id, "collection": name}).await;
+        assert!(reply.contains_key("cursor"), "{reply}");
+    }
+    server.stop().await;
+}

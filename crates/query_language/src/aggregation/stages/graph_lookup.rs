@@ -158,7 +158,8 @@ impl Search {
     fn next_match(&mut self) -> Result<Option<(Vec<u8>, RawDocumentBuf)>, DocumentError> {
         while let Some((depth, row)) = self.next_row()? {
             let mut id = Vec::new();
-            let value = raw::field(&row, "_id").unwrap_or(RawBsonRef::Null);
+            // The rows of a view or a virtual collection may have no `_id`.
+            let value = raw::field(&row, "_id").unwrap_or(RawBsonRef::Document(&row));
             key_encoding::encode(value, Direction::Ascending, &mut id);
             if !self.visited.insert(id.clone()) {
                 continue;

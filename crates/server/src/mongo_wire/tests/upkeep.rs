@@ -343,3 +343,45 @@ async fn concurrent_changes_of_the_two_default_concerns_both_take_effect() {
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_level_9_a_danish_collation_is_stored_as_earlier_releases_expect_it() {
+    let server = TestServer::start_at(9, |_| {}).await;
+    let mut client = server.connect().await;
+    let index = doc! {"key": {"s": 1}, "name": "s", "collation": {"locale": "da"}};
+    for create in [
+        doc! {"createIndexes": "c", "indexes": [index], "$db": "test"},
+        doc! {"create": "c", "collation": {"locale": "da"}, "$db": "test"},
+    ] {
+        run(&mut client, create).await;
+        let listed = run(&mut client, doc! {"listIndexes": "c", "$db": "test"}).await;
+        assert!(
+            listed.to_string().contains(r#""caseFirst": "off""#),
+            "{listed}"
+        );
+        run(&mut client, doc! {"drop": "c", "$db": "test"}).await;
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_size_uses_a_partial_index_that_holds_the_range() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let index = doc! {"key": {"a": 1}, "name": "a", "partialFilterExpression": {"a": {"$gt": 1}}};
+    run(
+        &mut client,
+        doc! {"createIndexes": "c", "indexes": [index], "$db": "test"},
+    )
+    .await;
+    run(
+        &mut client,
+        doc! {"insert": "c", "documents": [{"a": 1}, {"a": 2}], "$db": "test"},
+    )
+    .await;
+    let from =
+        |a: i32| doc! {"dataSize": "test.c", "min": {"a": a}, "max": {"a": 9}, "$db": "test"};
+    assert_eq!(number(&run(&mut client, from(2)).await, &["numObjects"]), 1);
+    assert_eq!(number(&client.command(&from(1)).await, &["code"]), 96);
+    server.stop().await;
+}

@@ -187,3 +187,19 @@ fn concurrent_writers_lose_nothing() -> Result<()> {
     assert_eq!(counters.count(doc! {})?, 201);
     Ok(())
 }
+
+#[test]
+fn a_write_that_exceeds_a_log_entry_fails_alone() -> Result<()> {
+    let (_directory, database) = open();
+    let notes = database.collection::<Document>("notes");
+    notes.insert_one(&doc! { "text": "x".repeat(1 << 20), "copy": vec![0; 65] })?;
+    let merged = notes.aggregate::<Document>([
+        doc! { "$unwind": "$copy" },
+        doc! { "$group": { "_id": 1, "all": { "$push": "$text" } } },
+        doc! { "$merge": "summary" },
+    ]);
+    let error = merged.map(drop).expect_err("the result has 65 MiB");
+    assert_eq!(error.code(), Some(10334), "{error}");
+    notes.insert_one(&doc! {})?;
+    Ok(())
+}

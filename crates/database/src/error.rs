@@ -282,6 +282,12 @@ impl From<ErrorKind> for Error {
     }
 }
 
+impl From<node::EntryTooLarge> for Error {
+    fn from(error: node::EntryTooLarge) -> Self {
+        DocumentError::new(document::ErrorKind::BsonObjectTooLarge, error.to_string()).into()
+    }
+}
+
 impl From<Resource> for Error {
     fn from(resource: Resource) -> Self {
         ErrorKind::Overloaded(resource).into()

@@ -314,6 +314,7 @@ pub(crate) async fn propose_noting(
             ProposeOutcome::TransactionOvertaken | ProposeOutcome::CheckAgain { .. } => {
                 return Err(unexpected_outcome());
             }
+            ProposeOutcome::TooLarge(error) => return Err(error.into()),
             ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
             ProposeOutcome::Overloaded => {
                 // A small entry can cause much work for apply, so an evaluated write restarts its

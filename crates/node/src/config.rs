@@ -131,12 +131,14 @@ pub const POSITION_MAX: u64 = i64::MAX as u64;
 
 // This release must support the feature level that `state_machine`'s commands require.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
-// The largest commit must fit one frame, together with the entries that are batched before it.
+
+/// The largest encoded command that the core accepts. A large entry is replicated and archived
+/// alone, so batching adds nothing to its size.
+pub const COMMAND_BYTES_MAX: usize = peer_transport::codec::COMMAND_BYTES_MAX;
 const _: () = assert!(
     state_machine::limits::TRANSACTION_BYTES_MAX
         + state_machine::limits::TRANSACTION_EVENT_BYTES_MAX
-        + 2 * peer_transport::frame::BATCH_BYTES_TARGET
-        < peer_transport::frame::BODY_BYTES_MAX
+        < COMMAND_BYTES_MAX
 );
 
 /// Maximum number of proposals and reads queued for the core thread.

@@ -222,6 +222,18 @@ impl StartError {
     }
 }
 
+/// A command that the WAL could not store, or that could not be sent to the other members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the write needs a log entry of {bytes} bytes, but the limit is {bytes_max}; split it into smaller writes"
+)]
+pub struct EntryTooLarge {
+    /// The size of the encoded command.
+    pub bytes: usize,
+    /// The limit.
+    pub bytes_max: usize,
+}
+
 /// A local storage fault, after which the node answers no more requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fault {

@@ -14,7 +14,7 @@ use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 use state_machine::{NoOp, Reply, TransactionReads, WriteSet};
 use storage_engine::Engine;
 
-use crate::error::{ExitReason, Fault};
+use crate::error::{EntryTooLarge, ExitReason, Fault};
 use crate::events::waiter::Waiter;
 use crate::mailbox::Mailbox;
 
@@ -58,6 +58,8 @@ pub enum ProposeOutcome {
         /// A message that says which disk is full and what to do.
         what: String,
     },
+    /// The command does not fit one log entry; nothing was proposed, and a retry cannot succeed.
+    TooLarge(EntryTooLarge),
     /// The node is stopping; nothing was proposed.
     Stopping,
 }

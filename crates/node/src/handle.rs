@@ -281,7 +281,7 @@ impl Node {
     /// Proposes a transaction's commit: an encoded [`state_machine::Command::CommitTransaction`].
     /// `done` is called exactly once. The transaction ends unless the outcome is
     /// [`ProposeOutcome::Overloaded`], [`ProposeOutcome::DiskFull`], [`ProposeOutcome::HeldBy`],
-    /// [`ProposeOutcome::CheckAgain`] or [`ProposeOutcome::Stopping`].
+    /// [`ProposeOutcome::CheckAgain`], [`ProposeOutcome::TooLarge`] or [`ProposeOutcome::Stopping`].
     pub fn propose_commit(
         &self,
         id: TransactionId,

@@ -69,7 +69,7 @@ pub use directory::layout::{
     SPILL as SPILL_DIRECTORY, is_foreign, is_mongodb, is_ours, tells_of_member,
 };
 pub use directory::space::Space;
-pub use error::{ExitReason, StartError};
+pub use error::{EntryTooLarge, ExitReason, StartError};
 pub use events::{
     AppliedByDone, BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone,
     MembershipOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError,

@@ -291,6 +291,37 @@ fn a_command_of_a_newer_format_stops_the_node_with_a_clear_message() {
 }
 
 #[test]
+fn every_kind_of_proposal_is_rejected_above_the_size_of_an_entry() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let nodes = [start(config(directory.path(), &[])).expect("starts")];
+    write(&nodes, 1);
+    let (node, (sender, outcomes)) = (&nodes[0], crossbeam_channel::unbounded());
+    let command = || vec![0; crate::config::COMMAND_BYTES_MAX + 1];
+    let done = || -> crate::ProposeDone {
+        let sender = sender.clone();
+        Box::new(move |outcome| sender.send(outcome).expect("the test waits"))
+    };
+    let blocked = crate::BlockedWrite {
+        written: Default::default(),
+        no_op: None,
+        timeout: Duration::ZERO,
+    };
+    node.propose(command(), done());
+    node.propose_named(command(), Default::default(), done());
+    node.propose_in_term(node.status().term, command(), None, done());
+    node.propose_blocked(command(), blocked, done());
+    node.propose_commit(crate::TransactionId(1), command(), None, done());
+    for outcome in outcomes.iter().take(5) {
+        assert!(
+            matches!(outcome, ProposeOutcome::TooLarge(_)),
+            "{outcome:?}"
+        );
+    }
+    write(&nodes, 2);
+    assert_eq!(node.stop(), ExitReason::Stopped);
+}
+
+#[test]
 fn a_stopped_node_no_longer_writes_to_its_directory() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let node = start(config(directory.path(), &[])).expect("starts");

@@ -12,7 +12,7 @@ use consensus::{
     Membership, Message, NodeId, Payload, SnapshotContent, SnapshotMeta, Term,
 };
 
-use crate::frame::{FrameError, Kind};
+use crate::frame::{BODY_BYTES_MAX, FrameError, Kind};
 use crate::{JoinReply, JoinRequest, PeerAddress, wire};
 
 /// The highest entry feature level that this build can read.
@@ -22,6 +22,8 @@ const ENTRY_FEATURE_LEVEL_MAX: u32 = 2;
 const MEMBER_OVERHEAD_BYTES: usize = 32;
 /// An upper bound on the encoded size of an envelope or an entry, excluding its payload.
 const OVERHEAD_BYTES: usize = 96;
+/// The largest command that fits a frame, as the only entry of an append request.
+pub const COMMAND_BYTES_MAX: usize = BODY_BYTES_MAX - 2 * OVERHEAD_BYTES;
 
 /// An upper bound on the envelope's encoded size.
 pub fn envelope_bytes(envelope: &Envelope) -> usize {

@@ -76,11 +76,14 @@ pub struct Options {
     pub log_id: u64,
 }
 
+/// The default of [`Options::record_bytes_max`].
+pub const RECORD_BYTES_MAX: usize = 64 << 20;
+
 impl Default for Options {
     fn default() -> Self {
         Self {
             segment_bytes: 16 << 20,
-            record_bytes_max: 64 << 20,
+            record_bytes_max: RECORD_BYTES_MAX,
             log_id: 0,
         }
     }

@@ -86,6 +86,7 @@ impl<'a> CollectionLock<'a> {
                     continue;
                 }
                 ProposeOutcome::Stopping => return Err(ErrorKind::ShuttingDown.into()),
+                ProposeOutcome::TooLarge(error) => return Err(error.into()),
                 ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
                 ProposeOutcome::TransactionOvertaken => return Err(ErrorKind::WriteConflict.into()),
                 ProposeOutcome::NotLeader { .. } => ErrorKind::NotLeader,

@@ -248,6 +248,10 @@ async fn write(
                     return Err(failure);
                 }
             }
+            ProposeOutcome::TooLarge(error) => {
+                database.node.end_transaction(transaction.id);
+                return Err(error.into());
+            }
             ProposeOutcome::DiskFull { what } => {
                 database.node.end_transaction(transaction.id);
                 return Err(ErrorKind::DiskFull(what).into());

@@ -27,7 +27,7 @@ const BODY_CHECKSUM_AT: usize = STORED_AT + 4;
 const FLAGS_AT: usize = BODY_CHECKSUM_AT + 4;
 const COMPRESSED: u8 = 1;
 /// The maximum size of a block's body. It must fit one read batch plus the largest WAL entry.
-const BODY_BYTES_MAX: usize = 128 << 20;
+const BODY_BYTES_MAX: usize = 2 * write_ahead_log::RECORD_BYTES_MAX;
 /// The maximum compression ratio of LZ4. A header that claims a higher ratio is rejected before any
 /// memory is allocated for its block.
 const LZ4_EXPANSION_MAX: u64 = 255;

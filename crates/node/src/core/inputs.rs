@@ -7,6 +7,8 @@ use consensus::{
 };
 
 use super::{Answer, Core, Outputs};
+use crate::config::COMMAND_BYTES_MAX;
+use crate::error::EntryTooLarge;
 use crate::events::waiter::Waiter;
 use crate::events::{Event, HoldOutcome, MembershipOutcome, ProposeOutcome, ReadDone, ReadError};
 
@@ -183,8 +185,15 @@ impl Core {
         self.replica.role() == RoleName::Leader && self.replica.term() == term
     }
 
-    /// The rejection for a proposal, if this member cannot accept one now.
-    pub(super) fn refusal(&self) -> Option<ProposeOutcome> {
+    /// The rejection for a proposal, if this member cannot accept it. Every command passes this
+    /// check before it reaches consensus.
+    pub(super) fn refusal(&self, command: &[u8]) -> Option<ProposeOutcome> {
+        if command.len() > COMMAND_BYTES_MAX {
+            return Some(ProposeOutcome::TooLarge(EntryTooLarge {
+                bytes: command.len(),
+                bytes_max: COMMAND_BYTES_MAX,
+            }));
+        }
         if self.stopping {
             return Some(ProposeOutcome::Stopping);
         }

@@ -351,7 +351,7 @@ impl Core {
         done: ProposeDone,
         out: &mut Outputs,
     ) {
-        if let Some(refusal) = self.refusal() {
+        if let Some(refusal) = self.refusal(&payload) {
             out.answer(done, refusal);
             return;
         }
@@ -385,7 +385,7 @@ impl Core {
         out: &mut Outputs,
     ) {
         let commit_rejection = self
-            .refusal()
+            .refusal(&payload)
             .or_else(|| self.commit_rejection(transaction, condition.as_ref()));
         match commit_rejection {
             Some(ProposeOutcome::CheckAgain { .. }) => {

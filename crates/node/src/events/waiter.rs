@@ -57,6 +57,7 @@ impl Waiter {
                 ProposeOutcome::NotLeader { leader } => MembershipOutcome::NotLeader { leader },
                 ProposeOutcome::Overloaded
                 | ProposeOutcome::DiskFull { .. }
+                | ProposeOutcome::TooLarge(_)
                 | ProposeOutcome::HeldBy(_)
                 | ProposeOutcome::CheckAgain { .. }
                 | ProposeOutcome::TransactionOvertaken => {

@@ -86,7 +86,7 @@ impl Core {
     }
 
     fn admit_or_queue(&mut self, waiting: Waiting, out: &mut Outputs) {
-        if let Some(refusal) = self.refusal() {
+        if let Some(refusal) = self.refusal(&waiting.payload) {
             return out.answer(waiting.done, refusal);
         }
         let (transactions, write) = (&self.transactions, &waiting.write);

@@ -13,6 +13,7 @@
 //! before it and the stored bytes. An entry is key length u32, key, value length u32, value.
 
 use super::error::{ChunkError, ImportError};
+use crate::limits::{DOCUMENT_BYTES_MAX, INDEXES_PER_COLLECTION_MAX};
 
 /// The version of the chunk format.
 pub const VERSION: u8 = 2;
@@ -27,15 +28,12 @@ const CHECKSUM_AT: usize = INDEX_AT + 8;
 /// Bytes of a chunk before its body.
 pub const CHUNK_HEADER_BYTES: usize = CHECKSUM_AT + 4;
 
-/// The maximum body size, which fits a full chunk plus an entry with the largest document.
-const BODY_BYTES_MAX: usize = 24 << 20;
+/// The maximum body size, which fits a full chunk plus the largest value. That is not a document,
+/// but a catalog record, with a collection's options and the definitions of all of its indexes.
+const BODY_BYTES_MAX: usize = (INDEXES_PER_COLLECTION_MAX + 8) * DOCUMENT_BYTES_MAX;
 /// LZ4's maximum compression ratio. A chunk that declares a higher one is rejected before its body
 /// is allocated.
 const LZ4_EXPANSION_MAX: usize = 255;
-
-const _: () = assert!(
-    crate::limits::DOCUMENT_BYTES_MAX + crate::limits::EXPORT_CHUNK_BYTES_MAX < BODY_BYTES_MAX
-);
 
 /// The decoded body of a chunk.
 pub(super) enum Content {

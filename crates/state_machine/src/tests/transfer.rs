@@ -338,3 +338,19 @@ fn an_empty_state_can_be_exported_too() {
         1
     );
 }
+
+#[test]
+fn a_catalog_record_that_is_larger_than_any_document_is_imported() {
+    let mut host = Host::new();
+    for name in ["a", "b"] {
+        let options = doc! { "partialFilterExpression": { name: "x".repeat(13 << 20) } };
+        let reply = host.apply(&create_index(doc! { name: 1 }, name, options));
+        assert!(matches!(reply, crate::Reply::Catalog(_)));
+    }
+    let export = Export::new(host.snapshot()).expect("a snapshot of the applied index");
+    let mut import = SnapshotImport::new(Box::new(DiscardingLoader), export.applied().index);
+    for chunk in chunks(export) {
+        import.chunk(&chunk).expect("a sound stream");
+    }
+    import.finish().expect("a whole stream");
+}

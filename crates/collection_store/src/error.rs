@@ -180,6 +180,7 @@ impl Error {
             ExitReason::Stopped => Error::Closed,
             ExitReason::StorageFault(what) => Error::Storage(what),
             ExitReason::Damaged(what) | ExitReason::Diverged(what) => Error::Corrupt(what),
+            ExitReason::Undecodable(what) => Error::Corrupt(what),
             ExitReason::Panicked(thread) => Error::Panicked(thread),
             ExitReason::NewerFormat(what) => {
                 Error::Open(format!("a newer version wrote this database: {what}"))

@@ -199,7 +199,7 @@ fn a_write_that_exceeds_a_log_entry_fails_alone() -> Result<()> {
         doc! { "$merge": "summary" },
     ]);
     let error = merged.map(drop).expect_err("the result has 65 MiB");
-    assert_eq!(error.code(), Some(10334), "{error}");
+    assert!(error.to_string().contains("needs a log entry"), "{error}");
     notes.insert_one(&doc! {})?;
     Ok(())
 }

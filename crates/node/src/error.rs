@@ -287,6 +287,8 @@ pub enum ExitReason {
     StorageFault(String),
     /// The cluster uses a format that this release cannot read; the text names it.
     NewerFormat(String),
+    /// A committed entry has a known format version, but cannot be decoded; the text names it.
+    Undecodable(String),
     /// This member's data is corrupt. A marker file in the directory makes the next start repair
     /// it.
     Damaged(String),
@@ -324,6 +326,12 @@ impl std::fmt::Display for ExitReason {
                 f,
                 "this version of cstore is too old for the cluster: {what}; start a newer version \
                  on the same directory"
+            ),
+            ExitReason::Undecodable(what) => write!(
+                f,
+                "{what}. Skipping it could lose a write, so this member stops. If the other members \
+                 have applied it, start their version of cstore or replace this member; otherwise \
+                 keep the data directory and report this message"
             ),
             ExitReason::Damaged(what) => write!(
                 f,

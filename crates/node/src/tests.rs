@@ -291,6 +291,23 @@ fn a_command_of_a_newer_format_stops_the_node_with_a_clear_message() {
 }
 
 #[test]
+fn a_command_that_cannot_be_decoded_stops_the_node_at_every_start() {
+    let (unknown_kind, truncated) = (vec![7, 200], insert(2)[..20].to_vec());
+    for command in [unknown_kind, truncated] {
+        let directory = tempfile::tempdir().expect("temporary directory");
+        let settings = config(directory.path(), &[]);
+        let node = start(settings.clone()).expect("starts");
+        write(std::slice::from_ref(&node), 1);
+        node.propose(command, Box::new(|_| {}));
+        let reason = node.wait();
+        let entry = node.reader().applied_index() + 1;
+        let expected = format!("log entry {entry}: the command cannot be decoded");
+        assert!(reason.to_string().starts_with(&expected), "{reason}");
+        assert_eq!(start(settings).expect("starts again").wait(), reason);
+    }
+}
+
+#[test]
 fn every_kind_of_proposal_is_rejected_above_the_size_of_an_entry() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let nodes = [start(config(directory.path(), &[])).expect("starts")];

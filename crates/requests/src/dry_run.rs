@@ -125,7 +125,7 @@ impl DryRunCollection {
         verdict(
             self.machine
                 .apply(index, 1, &command.encode())
-                .map_err(rejected)?,
+                .map_err(|error| DryRunError(error.to_string()))?,
         )
     }
 }

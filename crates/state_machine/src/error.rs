@@ -3,6 +3,7 @@
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::DocumentError;
+use storage_engine::StorageFault;
 
 use crate::fields::DecodeError;
 use crate::namespace::Namespace;
@@ -192,9 +193,21 @@ pub enum CommandError {
     /// An invalid value, path, filter or update.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// This release cannot decode the command.
+    /// The command's content is not valid, or needs a later format than the command declares.
     #[error("malformed command: {0}")]
     Malformed(#[from] DecodeError),
+}
+
+/// Why this member cannot apply a log entry. Unlike a [`CommandError`] it may not occur on other
+/// members, so the state machine must not be used afterwards.
+#[derive(Debug, thiserror::Error)]
+pub enum ApplyError {
+    /// Local storage failed.
+    #[error(transparent)]
+    Storage(#[from] StorageFault),
+    /// Skipping the entry would lose a write that other members may have applied.
+    #[error("the command cannot be decoded: {0}")]
+    Undecodable(DecodeError),
 }
 
 pub(crate) fn cannot_create(message: impl Into<String>) -> CommandError {

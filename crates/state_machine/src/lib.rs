@@ -69,7 +69,7 @@ pub use command::{
     TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
 pub use document::Edition;
-pub use error::CommandError;
+pub use error::{ApplyError, CommandError};
 pub use evaluation::{
     CommitWrites, Evaluated, Evaluation, InFlight, LatchKey, Outcomes, PendingWrites, Watch, Writer,
 };

@@ -4,7 +4,7 @@
 //!
 //! The host must apply entries in log order without gaps, from `applied().index + 1` on; call
 //! `before_rotate` between entries, directly before `Engine::rotate` or `Engine::flush_all`; and
-//! stop using the machine after a [`StorageFault`].
+//! stop using the machine after an [`ApplyError`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use crate::changes::ChangeCounts;
 use crate::checksum::Checksum;
 use crate::cluster_time::{ChangeTimes, Clock, PlannedTime};
 use crate::command::Command;
-use crate::error::CommandError;
+use crate::error::{ApplyError, CommandError};
+use crate::fields::DecodeError;
 use crate::keyspace;
 use crate::reader::{PublishedState, Reader, Shared};
 use crate::reply::Reply;
@@ -111,17 +112,20 @@ impl StateMachine {
     }
 
     /// Applies a command of the log. Panics unless `index` is the next one.
-    pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, StorageFault> {
+    pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, ApplyError> {
         self.advance(index, term);
         let edition = Command::edition(command);
         let planned_ms = Command::planned_ms(command);
         self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
         let command = match Command::decode(command) {
             Ok(command) => command,
-            Err(error) => {
+            // Releases logged requests for features that they lacked, such as a geospatial index,
+            // and rejected them in apply.
+            Err(error @ DecodeError::NewerContent(_)) => {
                 self.finish_empty_entry();
                 return Ok(Reply::Failed(CommandError::Malformed(error)));
             }
+            Err(error) => return Err(ApplyError::Undecodable(error)),
         };
         let planned = planned_ms.map(|ms| PlannedTime {
             ms,

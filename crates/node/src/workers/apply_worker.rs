@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use consensus::{Entry, EntryKind, LogIndex, LogPosition};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
-use state_machine::{Command, Edition, Reader, StateMachine, StorageFault, WriteSet};
+use state_machine::{ApplyError, Command, Edition, Reader, StateMachine, StorageFault, WriteSet};
 use storage_engine::{Engine, TableFormat};
 
 use crate::change_history::ChangeHistory;
@@ -123,7 +123,7 @@ impl<D: Disk> ApplyWorker<D> {
                         self.machine.track_writes();
                     }
                     self.apply(entry, waiter, &mut written)
-                        .map_err(Fault::from)?;
+                        .map_err(|error| exit_reason(index, error))?;
                     let checksum = self.machine.checksum();
                     self.gauges.checksums.lock().applied(position, checksum);
                     if is_of_others {
@@ -237,7 +237,7 @@ impl<D: Disk> ApplyWorker<D> {
         entry: Entry,
         waiter: Waiter,
         written: &mut Vec<(LogIndex, WriteSet)>,
-    ) -> Result<(), StorageFault> {
+    ) -> Result<(), ApplyError> {
         let position = entry.position();
         let (index, term) = (entry.index.0, entry.term.0);
         match entry.kind {
@@ -305,6 +305,15 @@ impl<D: Disk> ApplyWorker<D> {
             seen_closed: false,
         }));
         Ok(applied.index)
+    }
+}
+
+fn exit_reason(index: u64, error: ApplyError) -> ExitReason {
+    match error {
+        ApplyError::Storage(fault) => Fault::from(fault).into(),
+        ApplyError::Undecodable(_) => {
+            ExitReason::Undecodable(format!("log entry {index}: {error}"))
+        }
     }
 }
 

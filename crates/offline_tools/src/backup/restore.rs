@@ -22,7 +22,7 @@ use node::{
 };
 use platform::{Disk, Entropy};
 use state_machine::{
-    CollectionCounts, Command, ImportError, Namespace, Snapshot, SnapshotImport, StateMachine,
+    ApplyError, CollectionCounts, ImportError, Namespace, Snapshot, SnapshotImport, StateMachine,
     StorageFault, is_wall_time,
 };
 use storage_engine::{Callbacks, CheckpointReceiver, Engine, Engines, ReceiveError, TableFormat};
@@ -497,8 +497,11 @@ fn replay_into(
         match entry.kind {
             EntryKind::Noop | EntryKind::Membership(_) => machine.apply_noop(index, entry.term.0),
             EntryKind::Command(command) => {
-                Command::check_version(&command).map_err(|error| bad(error.to_string()))?;
-                machine.apply(index, entry.term.0, &command)?;
+                let applied = machine.apply(index, entry.term.0, &command);
+                applied.map_err(|error| match error {
+                    ApplyError::Storage(fault) => fault.into(),
+                    ApplyError::Undecodable(_) => bad(error.to_string()),
+                })?;
             }
         }
         if machine.wants_rotate() {

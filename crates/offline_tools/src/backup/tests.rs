@@ -272,6 +272,36 @@ fn a_restore_with_archive_replay_reproduces_the_checksum() {
 }
 
 #[test]
+fn a_replay_stops_at_a_command_of_an_unknown_kind() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let bytes = backup(&machine(1));
+    let base = Base::File(Box::new(
+        BackupReader::open(&bytes[..]).expect("sound").boxed(),
+    ));
+    let (command_entry, term, unknown_command) = ([1, 1], 3_u64.to_le_bytes(), [7, 200]);
+    let entry = node::ArchivedEntry {
+        time_ms: 0,
+        own_time: false,
+        payload: [&command_entry[..], &term, &unknown_command].concat(),
+    };
+    let replay = Some(Replay {
+        entries: Box::new(std::iter::once(Ok(entry))),
+        count: 1,
+    });
+    let restored = restore_from(
+        &OsDisk,
+        &OsEntropy,
+        directory.path(),
+        base,
+        replay,
+        0,
+        |_| {},
+    );
+    let error = restored.expect_err("the entry is not skipped").to_string();
+    assert!(error.contains("kind has the unknown value 200"), "{error}");
+}
+
+#[test]
 fn a_restored_directory_is_a_member_of_a_new_cluster() {
     let machine = machine(2_000);
     let bytes = backup(&machine);

@@ -16,14 +16,52 @@ use super::{
 use crate::catalog::{IdKey, Namespace, SearchIndexKind};
 use crate::fields::DecodeError;
 
+/// Any value of a request must round-trip, because an entry that does not decode stops every member.
+fn rare_values() -> Vec<Bson> {
+    let binary = |subtype: u8, bytes: &[u8]| {
+        Bson::Binary(bson::Binary {
+            subtype: subtype.into(),
+            bytes: bytes.to_vec(),
+        })
+    };
+    let (code, scope) = (String::new(), doc! {});
+    let empty = || bson::raw::cstr!("").to_owned();
+    vec![
+        Bson::Null,
+        Bson::Undefined,
+        Bson::MinKey,
+        Bson::MaxKey,
+        Bson::Boolean(true),
+        Bson::Double(f64::INFINITY),
+        Bson::Decimal128(bson::Decimal128::from_bytes([0xff; 16])),
+        Bson::DateTime(bson::DateTime::MIN),
+        Bson::Timestamp(bson::Timestamp {
+            time: 0,
+            increment: 0,
+        }),
+        Bson::Array(Vec::new()),
+        Bson::String("\0".to_owned()),
+        Bson::Symbol(String::new()),
+        Bson::JavaScriptCode(String::new()),
+        Bson::JavaScriptCodeWithScope(bson::JavaScriptCodeWithScope { code, scope }),
+        Bson::RegularExpression(bson::Regex {
+            pattern: empty(),
+            options: empty(),
+        }),
+        binary(2, b""),
+        binary(2, b"old"),
+        binary(4, b"no UUID"),
+        binary(0x7f, b""),
+    ]
+}
+
 fn value() -> impl Strategy<Value = Bson> {
     prop_oneof![
         any::<i32>().prop_map(Bson::Int32),
         any::<i64>().prop_map(Bson::Int64),
         "[a-zé]{0,9}".prop_map(Bson::String),
         any::<[u8; 12]>().prop_map(|bytes| Bson::ObjectId(ObjectId::from_bytes(bytes))),
-        Just(Bson::Null),
-        Just(Bson::MaxKey),
+        prop::sample::select(rare_values()),
         (any::<i32>(), any::<bool>()).prop_map(|(a, b)| Bson::Document(doc! { "a": a, "b": b })),
     ]
 }

@@ -109,7 +109,7 @@ pub(super) struct Host {
 impl Host {
     /// Asserts that the command is rejected if it declares the older `format`.
     pub(super) fn refuses_in_format(&mut self, format: u8, command: &Command) {
-        let mut bytes = command.encode();
+        let mut bytes = command.encode_in(Edition::First);
         bytes[0] = format;
         let index = self.machine.applied().index + 1;
         let reply = self.machine.apply(index, 1, &bytes).expect("no fault");
@@ -117,6 +117,19 @@ impl Host {
             matches!(reply, Reply::Failed(CommandError::Malformed(_))),
             "{reply:?}"
         );
+    }
+
+    /// Asserts that the command is not applied if it declares a `format` that cannot encode it.
+    pub(super) fn stops_in_format(format: u8, command: &Command) {
+        let mut bytes = command.encode();
+        bytes[0] = format;
+        let mut machine = StateMachine::in_memory();
+        let outcome = machine.apply(1, 1, &bytes);
+        assert!(
+            matches!(outcome, Err(crate::ApplyError::Undecodable(_))),
+            "{outcome:?}"
+        );
+        assert_eq!(machine.reader().applied_index(), 0);
     }
 
     pub(super) fn new() -> Host {

@@ -138,9 +138,9 @@ fn below_level_9_commands_are_encoded_as_their_older_equivalents() {
             assert_eq!(new.encode_for(level), old.encode_for(level));
         }
         assert_eq!(new.encode_for(9).map(|bytes| bytes[0]), Ok(7));
-        Host::new().refuses_in_format(6, &new);
+        Host::stops_in_format(6, &new);
     }
     let abort = Command::AbortIndexBuild { index_id: 1 };
     assert_eq!(abort.feature_level(), 9);
-    Host::new().refuses_in_format(6, &abort);
+    Host::stops_in_format(6, &abort);
 }

@@ -212,7 +212,7 @@ fn definitions_survive_a_restart_and_a_transfer() {
 fn a_change_needs_level_9_conflicts_with_nothing_and_keeps_cached_plans() {
     let command = create(&[("a", 1)]);
     assert_eq!(command.encode_for(8).map_err(|it| it.needed), Err(9));
-    Host::new().refuses_in_format(6, &command);
+    Host::stops_in_format(6, &command);
     assert_eq!(WriteSet::of(&command), WriteSet::default());
 
     let mut host = with_collection();

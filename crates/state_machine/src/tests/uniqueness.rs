@@ -201,7 +201,10 @@ fn older_members_never_see_these_features() {
         create_index(doc! { "b": 1, "c.$**": 1 }, "c", doc! {}),
     ] {
         assert_eq!(command.feature_level(), 7);
-        host.refuses_in_format(5, &command);
+        match command {
+            Command::ModifyCollection { .. } => Host::stops_in_format(5, &command),
+            _ => host.refuses_in_format(5, &command),
+        }
         let executed = begin(&host).execute(command.clone(), Edition::Second);
         if matches!(command, Command::CreateIndexes { .. }) {
             assert!(matches!(

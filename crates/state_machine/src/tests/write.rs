@@ -6,7 +6,7 @@ use super::host::{
     Host, create_index, delete, deleted, id, insert, places, raw, update, updated, upsert, write,
 };
 use crate::{
-    Command, CommandError, Image, Operation, Reply, StatementResult, Upsert, WriteCommand,
+    Command, CommandError, Image, Operation, StatementResult, Upsert, WriteCommand,
 };
 
 fn with_three() -> Host {
@@ -361,12 +361,6 @@ fn sparse_indexes_skip_documents_without_the_field() {
 fn invalid_commands_are_rejected_without_changing_the_state() {
     let mut host = with_three();
     let before = host.contents();
-    let index = host.machine.applied().index;
-    let reply = host
-        .machine
-        .apply(index + 1, 1, b"nonsense")
-        .expect("sound");
-    assert!(matches!(reply, Reply::Failed(CommandError::Malformed(_))));
     assert!(matches!(
         host.one(insert(doc! { "no_id": 1 })),
         StatementResult::Failed(CommandError::Document(_))

@@ -139,7 +139,7 @@ fn put_aside<D: Disk>(
         }
         let path = segment::path(dir, sequence);
         if damage.iter().any(|damage| damage.segment == path) {
-            let aside = segment::damaged_path(dir, sequence);
+            let aside = unused_damaged_path(disk, dir, sequence)?;
             disk.rename(&path, &aside)
                 .map_err(WalError::io("rename", &path))?;
             set_aside.push(aside);
@@ -197,33 +197,52 @@ fn repair_next_segment<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornT
 /// segments are renamed to that pattern. **Loses all later records, acknowledged or not.** Returns
 /// the quarantined files; an intact log is left unchanged.
 pub fn cut_at_damage<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<PathBuf>, WalError> {
-    let mut set_aside = Vec::new();
+    let mut set_aside = BTreeMap::new();
     // Several passes may be needed. After a segment is removed, its predecessor ends with a sync
     // marker for a batch that is now missing, and the next pass erases that marker.
     while let Some(first) = Examination::of(disk.clone(), dir)?.damage.first() {
-        set_aside.extend(cut_at(disk, dir, first)?);
+        cut_at(disk, dir, first, &mut set_aside)?;
     }
-    Ok(set_aside)
+    Ok(set_aside.into_values().collect())
 }
 
-fn cut_at<D: Disk>(disk: &D, dir: &Path, first: &Damage) -> Result<Vec<PathBuf>, WalError> {
-    let mut set_aside = Vec::new();
+/// A sequence number is used again after a truncation, so it can be quarantined more than once.
+fn unused_damaged_path<D: Disk>(disk: &D, dir: &Path, sequence: u64) -> Result<PathBuf, WalError> {
+    let first = segment::damaged_path(dir, sequence);
+    let (mut path, mut number) = (first.clone(), 1);
+    while disk
+        .exists(&path)
+        .map_err(WalError::io("look for", &path))?
+    {
+        number += 1;
+        path = first.with_extension(format!("{number}.wal"));
+    }
+    Ok(path)
+}
+
+/// `set_aside` holds the copies that this truncation has made, by sequence number.
+fn cut_at<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    first: &Damage,
+    set_aside: &mut BTreeMap<u64, PathBuf>,
+) -> Result<(), WalError> {
     // Process the newest segment first, so that after a crash the log is either fully truncated or
     // still corrupt at the same offset.
     for sequence in sequences(disk, dir)?.into_iter().rev() {
         let path = segment::path(dir, sequence);
-        let aside = segment::damaged_path(dir, sequence);
         if path < first.segment {
             break;
         }
-        // Do not overwrite an existing quarantined copy. It has the original bytes, whereas an
-        // earlier pass may have modified the segment.
-        let kept = disk
-            .exists(&aside)
-            .map_err(WalError::io("look for", &aside))?;
+        // Only a copy from an earlier pass has all of the segment's records. An older file may be
+        // from another recovery, or incomplete after a crash.
+        let kept = set_aside.contains_key(&sequence);
+        let aside = unused_damaged_path(disk, dir, sequence)?;
         if path == first.segment && first.offset > 0 {
             if !kept {
                 copy(disk, &path, &aside)?;
+                // The copy's name must be durable before the original is erased.
+                disk.sync_dir(dir).map_err(WalError::io("sync", dir))?;
             }
             let segment = Segment::read(disk, dir, sequence)?;
             let offset = usize::try_from(first.offset).expect("a segment fits memory");
@@ -241,11 +260,9 @@ fn cut_at<D: Disk>(disk: &D, dir: &Path, first: &Damage) -> Result<Vec<PathBuf>,
                 .map_err(WalError::io("rename", &path))?;
         }
         disk.sync_dir(dir).map_err(WalError::io("sync", dir))?;
-        if !kept {
-            set_aside.push(aside);
-        }
+        set_aside.entry(sequence).or_insert(aside);
     }
-    Ok(set_aside)
+    Ok(())
 }
 
 fn copy<D: Disk>(disk: &D, from: &Path, to: &Path) -> Result<(), WalError> {

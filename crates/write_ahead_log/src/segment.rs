@@ -6,7 +6,8 @@
 //! - `spare-<sequence>.wal`: a *spare*, a freed segment that awaits reuse.
 //! - `spare-reserve.wal`: the *reserve*, a spare that was allocated in case the disk fills up.
 //! - `prepare.tmp`: a new file that is being filled with zeros.
-//! - `damaged-<sequence>.wal`: a corrupt segment, quarantined for inspection.
+//! - `damaged-<sequence>.wal`: a corrupt segment, quarantined for inspection. Later copies with the
+//!   same sequence number end in `.2.wal`, `.3.wal` and so on.
 //!
 //! A full disk ([`WalError::DiskFull`]) is normally detected here. The operation can be retried,
 //! because no file with records was touched.

@@ -360,6 +360,31 @@ fn truncating_at_corruption_keeps_the_prefix_and_quarantines_the_rest() {
     }
 }
 
+#[test]
+fn every_recovery_keeps_its_own_copy_of_a_segment() {
+    let (disk, mut copies) = (SimulatedDisk::new(1), Vec::new());
+    // Corruption of the header quarantines the segment whole; elsewhere it is copied and truncated.
+    for (round, is_in_header) in [false, false, true].into_iter().enumerate() {
+        let (mut log, _) = open(&disk);
+        for (index, text) in (round as u64 + 1..).zip(["kept", "corrupt", "intact"]) {
+            append_synced(&mut log, index, text);
+        }
+        drop(log);
+        let at = if is_in_header {
+            8
+        } else {
+            find(&disk, &segment(1), "corrupt")
+        };
+        disk.corrupt(&segment(1), at, 1);
+        let bytes = bytes_of(&disk, &segment(1));
+        let aside = cut_at_damage(&disk, Path::new(DIR)).unwrap();
+        copies.push((aside[0].clone(), bytes));
+    }
+    for (path, bytes) in copies {
+        assert_eq!(bytes_of(&disk, &path), bytes, "{}", path.display());
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 

@@ -233,10 +233,17 @@ fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState,
         false => found.after().ok_or(Problem::Log)?,
     };
     let group = groups.remove(&GROUP.0).unwrap_or_default();
+    let file = found
+        .last_segment()
+        .map(|(path, bytes)| format!("{} ({bytes} bytes)", path.display()));
     let Some(bytes) = &group.state else {
-        return Err(match whole {
-            false => Problem::Log,
-            true => Problem::Other(
+        return Err(match file {
+            _ if !whole => Problem::Log,
+            Some(file) => Problem::Other(format!(
+                "WAL segment {file} has no records although the directory was in use: it was \
+                 truncated or overwritten"
+            )),
+            None => Problem::Other(
                 "the WAL is empty although the directory was in use: wal/ was emptied or is on a \
                  disk that is not mounted"
                     .to_owned(),
@@ -246,7 +253,8 @@ fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState,
     let hard_state = decode_hard_state(bytes)
         .map_err(|error| Problem::Unreadable("the stored term and vote", error))?;
     let last = last_of(&group);
-    let torn = found.torn_tail().map_or_else(String::new, |torn| {
+    let end = file.map_or_else(String::new, |file| format!("; it ends in {file}"));
+    let torn = found.torn_tail().map_or(end, |torn| {
         format!(
             "; the batch at offset {} of {} is corrupt",
             torn.offset,

@@ -170,6 +170,12 @@ impl<D: Disk> Examination<D> {
         self.after.as_ref().map(extents)
     }
 
+    /// The path and length of the segment in which the log ends; `None` if there is no segment.
+    pub fn last_segment(&self) -> Option<(&Path, usize)> {
+        let segment = self.tail.as_ref().or(self.waiting.as_ref())?;
+        Some((&segment.path, segment.bytes.len()))
+    }
+
     /// The torn batch that opening the log will truncate.
     pub fn torn_tail(&self) -> Option<TornTail> {
         if !self.damage.is_empty() {

@@ -247,3 +247,23 @@ fn a_log_of_another_directory_is_refused() {
         "{error}"
     );
 }
+
+#[test]
+fn a_truncated_wal_segment_is_named() {
+    for bytes in [0, 100] {
+        let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
+        drop(leader(&disk, &clock));
+        let segment = PathBuf::from(DIR).join("wal/0000000000000001.wal");
+        let options = OpenOptions {
+            write: true,
+            ..OpenOptions::default()
+        };
+        let file = disk.open(&segment, options).expect("it is there");
+        file.set_len(bytes).expect("it can be truncated");
+        let error = begin(&disk, &clock).err().expect("it must not start");
+        assert!(
+            error.to_string().contains("0000000000000001.wal"),
+            "{error}"
+        );
+    }
+}

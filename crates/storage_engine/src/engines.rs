@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use crate::{BulkLoader, Engine, LsmEngine, Options, StorageFault, TableFormat, Version};
 
+/// Called before a flush or a compaction writes tables or a manifest. An error fails that work like
+/// an error of the write itself, so it is retried if the disk is full.
+pub type BeforeWrite = Box<dyn Fn() -> std::io::Result<()> + Send + Sync>;
 /// Called before each flush is committed, with the version that it makes durable. Related data
 /// stored elsewhere must be on disk when this returns.
 pub type OnFlushing = Box<dyn Fn(Version) + Send + Sync>;
@@ -20,6 +23,8 @@ pub type OnFull = Box<dyn Fn(Option<&str>) + Send + Sync>;
 
 /// The event callbacks of an open engine.
 pub struct Callbacks {
+    /// Before files are written.
+    pub before_write: BeforeWrite,
     /// Before each flush.
     pub on_flushing: OnFlushing,
     /// After each flush.
@@ -34,6 +39,7 @@ impl Default for Callbacks {
     /// No-op callbacks.
     fn default() -> Self {
         Callbacks {
+            before_write: Box::new(|| Ok(())),
             on_flushing: Box::new(|_| {}),
             on_flushed: Box::new(|_| {}),
             on_fault: Box::new(|_| {}),
@@ -88,6 +94,7 @@ impl Engines for LsmEngines {
         let options = Options {
             memtable_bytes: self.memtable_bytes,
             cache_bytes: self.cache_bytes,
+            before_write: callbacks.before_write,
             on_flushing: callbacks.on_flushing,
             on_flushed: callbacks.on_flushed,
             on_fault: callbacks.on_fault,

@@ -32,7 +32,7 @@ pub use engine::{
     RangeIterator, TableFormat, Version,
 };
 pub use engines::{
-    BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
+    BeforeWrite, BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
 };
 pub use fault::StorageFault;
 pub use integrity::{VerifiedTables, verify, verify_on};

@@ -86,6 +86,8 @@ pub struct Options {
     pub table_bytes: u64,
     /// Disables flushes, compactions and verification. No file in the directory is modified.
     pub read_only: bool,
+    /// Called after the format of new files is chosen, and before they are written.
+    pub before_write: crate::BeforeWrite,
     /// Called on the flush thread before a flush is installed, with the new durable version.
     /// External state that belongs to that version must be on disk when this returns.
     pub on_flushing: Box<dyn Fn(Version) + Send + Sync>,
@@ -107,6 +109,7 @@ impl Default for Options {
             level_0_tables_max: 6,
             table_bytes: 16 << 20,
             read_only: false,
+            before_write: Box::new(|| Ok(())),
             on_flushing: Box::new(|_| {}),
             on_flushed: Box::new(|_| {}),
             on_fault: Box::new(|_| {}),
@@ -189,8 +192,13 @@ impl Shared {
         flushed: Option<&SealedMemtable>,
         change: impl FnOnce(&mut TableList),
     ) -> io::Result<Arc<View>> {
+        let format = self.format();
+        (self.options.before_write)()?;
         let change = |list: &mut TableList| {
-            list.format = self.format();
+            // Another thread may have upgraded the list meanwhile.
+            if format == TableFormat::Current {
+                list.format = format;
+            }
             list.verification_cursor = self.verification_cursor.load(Ordering::Relaxed);
             change(list);
         };

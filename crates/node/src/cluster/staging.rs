@@ -30,7 +30,7 @@ const INCOMING: &str = "incoming";
 const INCOMING_TABLES: &str = "incoming-tables";
 
 /// Chooses the table format for a snapshot.
-type ChooseFormat = Box<dyn Fn(&SnapshotMeta) -> TableFormat + Send + Sync>;
+type ChooseFormat = Box<dyn Fn(&SnapshotMeta) -> std::io::Result<TableFormat> + Send + Sync>;
 
 /// The staging area for incoming snapshots.
 pub(crate) struct Staging<D: Disk> {
@@ -214,9 +214,8 @@ impl<D: Disk> Staging<D> {
 
     fn empty_import(&self, meta: &SnapshotMeta) -> Result<(Box<SnapshotImport>, PathBuf), String> {
         let directory = self.next_generation()?;
-        let loader = self
-            .engines
-            .bulk_loader(&directory, (self.table_format)(meta));
+        let format = (self.table_format)(meta).map_err(|error| error.to_string())?;
+        let loader = self.engines.bulk_loader(&directory, format);
         let loader = loader.map_err(|fault| fault.to_string())?;
         let import = SnapshotImport::new(loader, meta.position.index.0);
         Ok((Box::new(import), directory))
@@ -225,10 +224,9 @@ impl<D: Disk> Staging<D> {
     /// Starts receiving a checkpoint. Tables that an interrupted transfer of any checkpoint has
     /// stored are reused.
     fn open_files(&self, meta: &SnapshotMeta, bytes: u64) -> Result<Body<D>, String> {
-        if (self.table_format)(meta) != TableFormat::Current {
+        if (self.table_format)(meta).map_err(|error| error.to_string())? != TableFormat::Current {
             return Err(
-                "the snapshot requires feature level 9, but this member has --hold-feature-level \
-                        or cannot record the level"
+                "the snapshot requires feature level 9, but this member has --hold-feature-level"
                     .to_owned(),
             );
         }

@@ -16,6 +16,7 @@ use write_ahead_log::WriteAheadLog;
 use crate::change_history::ChangeHistory;
 use crate::config::{INBOX_ITEMS_MAX, NodeConfig};
 use crate::directory::engine_dirs;
+use crate::directory::feature_floor::FeatureFloor;
 use crate::directory::identity::Identity;
 use crate::directory::layout::{self, engine_root};
 use crate::directory::markers::{self, Marker};
@@ -53,6 +54,7 @@ pub(crate) struct OpenedState<D: Disk> {
     pub open_engine: OpenEngine,
     /// Receives the change history once that has been opened.
     pub history: HistorySlot<D>,
+    pub feature_floor: Arc<FeatureFloor<D>>,
 }
 
 /// Gives the engine's flush callback access to the change history. Each flush must sync the history
@@ -114,7 +116,8 @@ fn open_once<D: Disk, C: Clock>(
         machine.engines.verify(&directory)?;
         log_bytes = u64::MAX;
     }
-    let state = open_state(machine.engines.clone(), directory, &inboxes.core)?;
+    let floor = Arc::new(FeatureFloor::new(disk.clone(), config, identity.clone()));
+    let state = open_state(machine.engines.clone(), directory, &inboxes.core, floor)?;
     let state_opened = clock.monotonic();
     let (log, recovered) = recover(
         disk,
@@ -163,9 +166,15 @@ fn open_state<D: Disk>(
     engines: Arc<dyn Engines>,
     directory: PathBuf,
     core: &Arc<Mailbox<Event>>,
+    feature_floor: Arc<FeatureFloor<D>>,
 ) -> Result<OpenedState<D>, StartError> {
     let history = HistorySlot::default();
-    let open_engine = engine_opener(engines, core.clone(), history.clone());
+    let open_engine = engine_opener(
+        engines,
+        core.clone(),
+        history.clone(),
+        feature_floor.clone(),
+    );
     let engine = open_engine(&directory)?;
     Ok(OpenedState {
         machine: StateMachine::open(engine.clone())?,
@@ -173,6 +182,7 @@ fn open_state<D: Disk>(
         directory,
         open_engine,
         history,
+        feature_floor,
     })
 }
 
@@ -182,6 +192,7 @@ fn engine_opener<D: Disk>(
     engines: Arc<dyn Engines>,
     core: Arc<Mailbox<Event>>,
     history: HistorySlot<D>,
+    feature_floor: Arc<FeatureFloor<D>>,
 ) -> OpenEngine {
     let full = core.clone();
     let space = EngineSpace::new(Box::new(move |what| {
@@ -191,8 +202,9 @@ fn engine_opener<D: Disk>(
     }));
     Box::new(move |directory: &Path| {
         let (flushed, fault) = (core.clone(), core.clone());
-        let history = history.clone();
+        let (history, feature_floor) = (history.clone(), feature_floor.clone());
         let callbacks = Callbacks {
+            before_write: Box::new(move || feature_floor.store()),
             on_flushing: Box::new(move |version| {
                 if let Some(history) = history.get() {
                     history.sync(version);

@@ -92,11 +92,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let flushed = LogIndex(state.machine.applied().index);
     let core = core(config, &identity, replica, flushed, &log.reader(), &pins);
 
-    let feature_floor = Arc::new(FeatureFloor::new(
-        machine.disk.clone(),
-        config,
-        identity.clone(),
-    ));
+    let feature_floor = state.feature_floor.clone();
 
     // The transport to the other members. `upkeep` starts set, so that the leftovers of an earlier
     // run are cleaned up soon.
@@ -276,9 +272,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
     /// change of status.
     fn feature_floor_writer(&self) -> Box<dyn FnMut(u32) + Send> {
         let floor = self.feature_floor.clone();
-        Box::new(move |level| {
-            floor.raise(level);
-        })
+        Box::new(move |level| floor.raise(level))
     }
 
     fn archiver(&self, log: WalReader) -> Option<Archiver<D, C>> {

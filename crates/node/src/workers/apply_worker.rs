@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use consensus::{Entry, EntryKind, LogIndex, LogPosition};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
-use state_machine::{ApplyError, Command, Edition, Reader, StateMachine, StorageFault, WriteSet};
+use state_machine::{ApplyError, Command, Reader, StateMachine, StorageFault, WriteSet};
 use storage_engine::{Engine, TableFormat};
 
 use crate::change_history::ChangeHistory;
@@ -248,13 +248,9 @@ impl<D: Disk> ApplyWorker<D> {
                 waiter.membership_applied(index, &membership, self.cluster_id);
             }
             EntryKind::Command(payload) => {
-                // The first command of format 7 (`Edition::Fourth`) upgrades the table format, so
-                // the feature floor must be stored before it is applied.
-                if self.machine.checksum().is_none()
-                    && Command::edition(&payload) >= Edition::Fourth
-                {
-                    self.feature_floor.raise_for_tables();
-                }
+                // A command can put the formats of its level into the state.
+                let level = Command::feature_level_of(&payload);
+                self.feature_floor.raise_for_state(level);
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
                 let reply = applying
                     .unwrap_or_else(|panic| panic_with_entry(position, &payload, &panic))?;

@@ -196,6 +196,11 @@ impl Command {
         versions.max().unwrap_or(1)
     }
 
+    /// The lowest feature level that can read an encoded command.
+    pub fn feature_level_of(bytes: &[u8]) -> u32 {
+        bytes.first().map_or(0, |it| format(*it).feature_level)
+    }
+
     /// The lowest feature level at which this command can be proposed.
     pub fn feature_level(&self) -> u32 {
         format(self.version_in(Edition::First)).feature_level

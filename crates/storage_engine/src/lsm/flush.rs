@@ -113,6 +113,7 @@ fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -
 /// and an estimate of how many older values it supersedes.
 fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent, u64)> {
     let format = shared.format();
+    (shared.options.before_write)()?;
     let style = TableStyle {
         format,
         codec: Codec::None,

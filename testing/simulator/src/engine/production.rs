@@ -89,6 +89,7 @@ impl Engines for ProductionEngines {
             level_0_tables_max: 2,
             table_bytes: self.memtable_bytes / 2,
             read_only: false,
+            before_write: callbacks.before_write,
             on_flushing: callbacks.on_flushing,
             on_flushed: callbacks.on_flushed,
             on_fault: callbacks.on_fault,

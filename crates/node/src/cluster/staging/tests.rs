@@ -206,7 +206,7 @@ impl Receiver {
         Staging::new(
             OsDisk,
             engines(),
-            Box::new(|_| TableFormat::Current),
+            Box::new(|_| Ok(TableFormat::Current)),
             root.to_owned(),
             Arc::clone(core),
             upkeep,

@@ -75,3 +75,46 @@ fn dropped_data_is_released_under_a_trickle_of_writes() {
     }
     assert!(node.reader().readable_since().1 > dropped);
 }
+
+#[test]
+fn no_table_is_written_until_the_feature_floor_is_stored() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let clock = ManualClock::default();
+    // Returns the exit reason, whether anything was flushed, and the stored floor.
+    let run_at = |level: u32| {
+        let mut config = config(directory.path());
+        config.feature_level = level;
+        let engines = LsmEngines {
+            memtable_bytes: config.memtable_bytes,
+            cache_bytes: config.cache_bytes,
+        };
+        let mut node = start_on(OsDisk, engines, &config, &clock).expect("it starts");
+        let engine = node.reader().engine().clone();
+        let durable = engine.durable_version();
+        run(&mut node, &clock, |node| node.status().writable);
+        let _answer = node.announcement().map(|it| node.begin_join(it.request));
+        run(&mut node, &clock, |node| node.announcement().is_none());
+        let command = Command::time_mark(0).encode_for(level).expect("supported");
+        let last = node.indices().last;
+        node.propose(command, Box::new(|_| {}));
+        run(&mut node, &clock, |node| node.indices().applied > last);
+        node.request_stop();
+        run(&mut node, &clock, |node| node.exited().is_some());
+        let identity = Identity::read(&OsDisk, directory.path()).expect("readable");
+        let floor = identity.expect("present").feature_floor;
+        (node.wait(), engine.durable_version() > durable, floor)
+    };
+    run_at(8);
+    let obstacle = directory.path().join("identity.copy.new");
+    for level in 9..=crate::FEATURE_LEVEL {
+        std::fs::create_dir(&obstacle).expect("created");
+        let (reason, has_flushed, floor) = run_at(level);
+        assert!(
+            reason.to_string().contains("cannot record feature level"),
+            "{reason}"
+        );
+        assert_eq!((has_flushed, floor), (false, Some(level - 1)));
+        std::fs::remove_dir(&obstacle).expect("removed");
+        assert_eq!(run_at(level), (ExitReason::Stopped, true, Some(level)));
+    }
+}

@@ -79,6 +79,7 @@ struct KeyRanges(Vec<Vec<(Slice, Slice)>>);
 impl Job {
     pub fn new(shared: &Shared, picker: &Picker<'_>, plan: Compaction) -> io::Result<Self> {
         let (list, format) = (picker.list, picker.options.format);
+        (shared.options.before_write)()?;
         let is_input = |table: &&Table| plan.inputs.contains(&table.id());
         let mut sources = Vec::new();
         for run in &list.runs {

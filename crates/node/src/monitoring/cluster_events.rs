@@ -26,10 +26,21 @@ pub(crate) struct ClusterEvents {
     leaderless: Option<Leaderless>,
     /// The latest term that began with a leadership transfer.
     transfer_term: Option<Term>,
+    /// A leader change that is not logged yet, because it may still turn out to be a transfer.
+    pending: Option<LeaderChange>,
     /// The unreachable members, each with the time at which it became unreachable.
     lost: BTreeMap<NodeId, Duration>,
     /// Members that have been reachable before. Only those are reported as unreachable.
     met: BTreeSet<NodeId>,
+}
+
+struct LeaderChange {
+    term: Term,
+    /// The log line, without the duration and the cause.
+    notice: Notice,
+    duration: Duration,
+    /// Why this member lost its previous leader, if it noticed.
+    cause: Option<String>,
 }
 
 struct Leaderless {
@@ -45,6 +56,7 @@ impl ClusterEvents {
             led: None,
             leaderless: None,
             transfer_term: None,
+            pending: None,
             lost: BTreeMap::new(),
             met: BTreeSet::new(),
         }
@@ -54,6 +66,40 @@ impl ClusterEvents {
     /// failover.
     pub fn note_transfer(&mut self, term: Term) {
         self.transfer_term = Some(term);
+        self.log_leader_change();
+    }
+
+    /// The term of a leader change whose log line waits for that leader's next heartbeat. Only the
+    /// vote request shows that an election is a transfer. The first append can overtake it on the
+    /// other connection, but a heartbeat cannot.
+    pub fn pending_term(&self) -> Option<Term> {
+        self.pending.as_ref().map(|change| change.term)
+    }
+
+    /// Logs the pending leader change, if there is one.
+    pub fn log_leader_change(&mut self) {
+        let Some(change) = self.pending.take() else {
+            return;
+        };
+        let (kind, cause) = if self.transfer_term == Some(change.term) {
+            (
+                "leadership transfer",
+                Some("the leader stepped down".to_owned()),
+            )
+        } else if change.cause.is_some() {
+            ("failover", change.cause)
+        } else {
+            // A learner takes no part in the election, so it does not know the cause.
+            ("leader change", None)
+        };
+        let milliseconds = u64::try_from(change.duration.as_millis()).unwrap_or(u64::MAX);
+        let mut notice = change.notice.with("durationMillis", milliseconds);
+        notice.sentence += &format!(", {kind} {milliseconds} ms");
+        if let Some(cause) = cause {
+            notice.sentence += &format!(": {cause}");
+            notice = notice.with("cause", cause);
+        }
+        self.notices.tell(&notice);
     }
 
     /// Logs a change of status; `lead_ended` is the reason if this member has stepped down.
@@ -64,6 +110,9 @@ impl ClusterEvents {
         lead_ended: Option<LeadEnd>,
         now: Duration,
     ) {
+        if (old.leader, old.term) != (new.leader, new.term) {
+            self.log_leader_change();
+        }
         if let Some(end) = lead_ended {
             self.log_step_down(old, end, now);
         }
@@ -145,37 +194,20 @@ impl ClusterEvents {
             notice = notice.with("from", before.0);
         }
         notice = notice.with("to", leader.0);
-        // The first leader after startup is not a leader change.
-        if before.is_some() {
-            let gap = gap.unwrap_or(Leaderless {
-                since: now,
-                cause: None,
-                is_told: false,
-            });
-            let milliseconds = now.saturating_sub(gap.since).as_millis();
-            let (kind, cause) = if self.transfer_term == Some(new.term) {
-                (
-                    "leadership transfer",
-                    Some("the leader stepped down".to_owned()),
-                )
-            } else if gap.cause.is_some() {
-                ("failover", gap.cause)
-            } else {
-                // A learner takes no part in the election, so it does not know the cause.
-                ("leader change", None)
-            };
-            sentence += &format!(", {kind} {milliseconds} ms");
-            notice = notice.with(
-                "durationMillis",
-                u64::try_from(milliseconds).unwrap_or(u64::MAX),
-            );
-            if let Some(cause) = cause {
-                sentence += &format!(": {cause}");
-                notice = notice.with("cause", cause);
-            }
-        }
         notice.sentence = sentence;
-        self.notices.tell(&notice);
+        // The first leader after startup is not a leader change.
+        if before.is_none() {
+            return self.notices.tell(&notice);
+        }
+        self.pending = Some(LeaderChange {
+            term: new.term,
+            notice,
+            duration: now.saturating_sub(gap.as_ref().map_or(now, |gap| gap.since)),
+            cause: gap.and_then(|gap| gap.cause),
+        });
+        if leader == new.id || self.transfer_term == Some(new.term) {
+            self.log_leader_change();
+        }
     }
 
     fn log_membership_changes(&self, old: &NodeStatus, new: &NodeStatus) {

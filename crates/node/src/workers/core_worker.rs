@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus::{LeadEnd, RoleName};
+use consensus::{Envelope, LeadEnd, Message, RoleName, Term};
 use parking_lot::RwLock;
 use platform::{Clock, ProcessorWait};
 use state_machine::{Command, Reader};
@@ -232,6 +232,8 @@ impl<C: Clock> CoreWorker<C> {
     /// Processes events. A staged snapshot gets its own call of `Core::process`, to separate the
     /// entries that are applied before and after it.
     pub fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
+        let pending_term = self.cluster_events.pending_term();
+        let heard_term = pending_term.filter(|term| has_heartbeat(events, *term));
         while let Some(at) = events
             .iter()
             .position(|event| matches!(event, Event::SnapshotStaged(_)))
@@ -248,6 +250,9 @@ impl<C: Clock> CoreWorker<C> {
         let now = self.clock.monotonic();
         let out = self.core.process(events, ticks, now);
         self.dispatch(out);
+        if self.cluster_events.pending_term() == heard_term {
+            self.cluster_events.log_leader_change();
+        }
         if ticks > 0 {
             self.measure_lag();
             self.measure_election_timeout();
@@ -400,6 +405,7 @@ impl<C: Clock> CoreWorker<C> {
         // Publish before rejecting requests: drivers that still see a primary here would retry on
         // this member at once.
         self.publish(None);
+        self.cluster_events.log_leader_change();
         self.inboxes.core.close();
         self.inboxes.core.take(events);
         for answer in self.core.turn_away(events) {
@@ -420,6 +426,14 @@ impl<C: Clock> CoreWorker<C> {
         }
         self.waiters.abandon();
     }
+}
+
+fn has_heartbeat(events: &[Event], term: Term) -> bool {
+    let is_heartbeat =
+        |it: &Envelope| it.term == term && matches!(it.message, Message::Heartbeat { .. });
+    events
+        .iter()
+        .any(|event| matches!(event, Event::Received(batch) if batch.iter().any(is_heartbeat)))
 }
 
 /// The exit reason in `events`, if any. The first fault takes precedence over a stop request.

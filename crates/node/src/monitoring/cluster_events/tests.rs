@@ -143,6 +143,30 @@ fn a_leader_logs_why_it_stepped_down() {
 }
 
 #[test]
+fn a_transfer_is_recognized_when_the_first_append_overtakes_the_vote_request() {
+    let mut told = EventLog::new(status(RoleName::Follower, 4, Some(2)));
+    told.take();
+    told.change(status(RoleName::Follower, 5, Some(3)), None, ms(10));
+    told.cluster_events.note_transfer(Term(5));
+    // Without a vote request, the line is logged at the next change or heartbeat.
+    told.change(status(RoleName::Follower, 6, Some(2)), None, ms(20));
+    told.change(status(RoleName::Follower, 6, None), None, ms(30));
+    told.change(status(RoleName::Follower, 7, Some(3)), None, ms(40));
+    assert_eq!(told.cluster_events.pending_term(), Some(Term(7)));
+    told.cluster_events.log_leader_change();
+    let lines = told.sentences();
+    let kinds = [
+        "leadership transfer 0 ms",
+        "leader change 0 ms",
+        "failover 10 ms",
+    ];
+    assert_eq!(lines.len(), kinds.len(), "{lines:?}");
+    for (line, kind) in lines.iter().zip(kinds) {
+        assert!(line.contains(kind), "{line}");
+    }
+}
+
+#[test]
 fn a_failed_election_is_logged() {
     let mut told = EventLog::new(status(RoleName::Follower, 4, None));
     told.change(status(RoleName::Candidate, 5, None), None, ms(10));

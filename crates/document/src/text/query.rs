@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::raw::{RawBsonRef, RawDocument};
 
+use super::stemming::SEARCH_WORD_BYTES_MAX;
 use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
 use super::{Language, Stemming, TextRules};
@@ -117,7 +118,10 @@ impl TextQuery {
             let long = tokens::words(words, language).filter(|it| tokens::is_long(it, language));
             let unstemmed =
                 long.flat_map(|it| tokens::terms(it, language, sensitivity, Stemming::ShortWords));
-            let stems = tokens::terms(words, language, sensitivity, Stemming::AllWords);
+            let stems = tokens::words(words, language)
+                .filter(|it| it.len() <= SEARCH_WORD_BYTES_MAX || !tokens::is_long(it, language))
+                .filter_map(|it| tokens::term(it, language, sensitivity, Stemming::AllWords))
+                .map(String::from);
             stems.chain(unstemmed).collect()
         };
         let folded = |phrases: Vec<String>| {

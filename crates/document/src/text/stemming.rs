@@ -12,6 +12,9 @@ pub const STEMMING_COST_MAX: u64 = 1 << 32;
 /// Words up to this length are always stemmed. Even a maximum-size document of such words stays
 /// within [`STEMMING_COST_MAX`].
 pub(super) const SHORT_WORD_BYTES_MAX: usize = 256;
+/// The longest word of a search that is stemmed. It is twice the longest word that is stemmed in a
+/// document, so that it may differ from that word in its suffix, case and diacritics.
+pub(super) const SEARCH_WORD_BYTES_MAX: usize = 2 * STEMMING_COST_MAX.isqrt() as usize;
 /// Appended to the term of a long word that was not stemmed. No word contains this character, so
 /// such a term never equals a stem, and index entries show which stemming mode produced them.
 pub(super) const UNSTEMMED_SUFFIX: char = ' ';

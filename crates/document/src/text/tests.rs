@@ -226,6 +226,11 @@ fn words_that_are_too_long_to_stem_match_unstemmed() {
             assert_eq!(terms.keys().filter(is_searched).count(), 1);
         }
     }
+    // No document has the stem of a word this long, so the search does not compute it.
+    let word = "ay".repeat(70_000);
+    let found = search(&word);
+    assert_eq!(found.query().terms().len(), 1);
+    assert!(found.matches(&raw(doc! { "t": word })));
 }
 
 #[test]

@@ -113,6 +113,25 @@ fn an_index_that_does_not_fit_fails_alone_and_recovers_when_its_collection_shrin
 }
 
 #[test]
+fn a_document_that_exceeds_the_search_memory_fails_its_index_until_it_is_deleted() -> Result<()> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let database = Database::open_with(&directory, Options::new().search_memory_bytes(64 << 20))?;
+    let notes = database.collection::<Document>("notes");
+    let votes: Document = (0..50_000).map(|n| (format!("u{n}"), "y".into())).collect();
+    notes.insert_one(&doc! { "_id": 1, "text": "fox" })?;
+    notes.insert_one(&doc! { "_id": 2, "votes".repeat(96): votes })?;
+    let dynamic = SearchIndex::text(doc! { "mappings": { "dynamic": true } });
+    notes.create_search_index(dynamic.name("t"))?;
+    let error = matches(&notes, "t", "fox").expect_err("it has no index");
+    assert!(error.to_string().contains("--search-memory"), "{error}");
+    wait_for_statuses(&notes, &["FAILED"]);
+    notes.delete_one(doc! { "_id": 2 })?;
+    wait_for_statuses(&notes, &["READY"]);
+    assert_eq!(matches(&notes, "t", "fox")?, [1]);
+    Ok(())
+}
+
+#[test]
 fn an_index_that_fills_its_memory_survives_updates_of_the_same_size() -> Result<()> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let database = Database::open_with(&directory, Options::new().search_memory_bytes(256 << 10))?;

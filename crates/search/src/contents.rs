@@ -93,13 +93,29 @@ impl Contents {
         self.entries.get(number as usize)?.key.as_ref()
     }
 
-    /// Indexes a document in place of its previous version.
-    pub fn put(&mut self, key: Key, fingerprint: u64, document: &RawDocument) {
+    /// Indexes a document in place of its previous version. Returns false, and changes nothing, if
+    /// `reserve` refuses the memory for its text.
+    #[must_use]
+    pub fn put(
+        &mut self,
+        key: Key,
+        fingerprint: u64,
+        document: &RawDocument,
+        reserve: text_search::Reserve<'_>,
+    ) -> bool {
+        let prepared = match self
+            .text
+            .as_ref()
+            .map(|it| it.prepare_within(document, reserve))
+        {
+            Some(None) => return false,
+            prepared => prepared.flatten(),
+        };
         self.remove(&key);
         let bytes_before = self.memory_bytes();
         let number = u32::try_from(self.entries.len()).expect("the memory limit is reached first");
-        if let Some(text) = &mut self.text {
-            text.insert(text.prepare(document));
+        if let Some((text, prepared)) = self.text.as_mut().zip(prepared) {
+            text.insert(prepared);
         }
         if let Some(vector) = &mut self.vector {
             vector.insert(vector.prepare(document));
@@ -114,6 +130,7 @@ impl Contents {
             fingerprint,
             weight,
         });
+        true
     }
 
     /// Removes a document, if it is indexed.

@@ -2,6 +2,7 @@
 //! old versions alive. A step that cannot finish is repeated later, and then skips the documents
 //! that it has already indexed.
 
+use std::cell::Cell;
 use std::ops::Bound;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -61,11 +62,16 @@ impl SearchIndexes {
             documents: Documents { state, collection },
             driver,
             stop,
+            is_out_of_memory: Cell::new(false),
         };
-        platform::panics::catch(|| step.run(work)).unwrap_or_else(|panic| {
+        let progress = platform::panics::catch(|| step.run(work)).unwrap_or_else(|panic| {
             self.fail_after_panic(index, work, &panic);
             Ok(Progress::Idle)
-        })
+        });
+        if step.is_out_of_memory.get() {
+            self.fail_for_memory(index, work, self.document_bytes_max());
+        }
+        progress
     }
 }
 
@@ -75,6 +81,8 @@ struct Step<'a> {
     documents: Documents,
     driver: Driver,
     stop: &'a dyn Fn() -> bool,
+    /// Set if the step ended at a document that needs too much memory.
+    is_out_of_memory: Cell<bool>,
 }
 
 impl Step<'_> {
@@ -306,7 +314,8 @@ impl Step<'_> {
     }
 
     /// Indexes the versions whose fingerprints differ from the indexed ones, and adds their number
-    /// to `unsaved`. Returns false if it was stopped, or timed out waiting for the write lock.
+    /// to `unsaved`. Returns false if it was stopped, ran out of memory, or timed out waiting for
+    /// the write lock.
     fn put(&self, versions: &[Version], unsaved: &mut usize) -> Result<bool, QueryError> {
         let (index, contents) = (self.index, self.index.contents());
         let (locked, mut changed) = (contents.read(), Vec::new());
@@ -319,6 +328,7 @@ impl Step<'_> {
         }
         drop(locked);
         let (sizes, mut rest) = (self.indexes.sizes, &changed[..]);
+        let reserve = &mut |bytes| bytes as u64 <= self.indexes.document_bytes_max();
         while !rest.is_empty() {
             if (self.stop)() {
                 return Ok(false);
@@ -334,7 +344,10 @@ impl Step<'_> {
             for (key, document) in batch {
                 match document {
                     Some((fingerprint, document)) => {
-                        contents.put(Key::clone(key), *fingerprint, document);
+                        if !contents.put(Key::clone(key), *fingerprint, document, reserve) {
+                            self.is_out_of_memory.set(true);
+                            return Ok(false);
+                        }
                         index.gauges.documents_indexed.fetch_add(1, Relaxed);
                     }
                     None => contents.remove(key),

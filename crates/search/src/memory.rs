@@ -25,11 +25,16 @@ pub(crate) struct Reservation<'a> {
 }
 
 impl Reservation<'_> {
-    /// Grows the reservation to `bytes`. Returns false if the temporary indexes now exceed their
-    /// limit.
-    pub fn grow_to(&mut self, bytes: u64) -> bool {
-        let more = bytes.saturating_sub(self.bytes);
-        self.bytes += more;
+    /// Sets the reservation to `bytes`. Returns false if it has grown, and the temporary indexes now
+    /// exceed their limit.
+    pub fn resize(&mut self, bytes: u64) -> bool {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        let Some(more) = bytes.checked_sub(before) else {
+            self.indexes
+                .temporary_bytes
+                .fetch_sub(before - bytes, Relaxed);
+            return true;
+        };
         let total = self.indexes.temporary_bytes.fetch_add(more, Relaxed) + more;
         total <= TEMPORARY_BYTES_MIN || total <= self.indexes.free_memory_bytes()
     }
@@ -47,6 +52,12 @@ impl SearchIndexes {
             indexes: self,
             bytes: 0,
         }
+    }
+
+    /// The memory for indexing one document. It does not depend on the free memory, so that a
+    /// document fails the same indexes on every member.
+    pub(crate) fn document_bytes_max(&self) -> u64 {
+        self.memory_bytes_max.max(TEMPORARY_BYTES_MIN)
     }
 
     pub(crate) fn free_memory_bytes(&self) -> u64 {
@@ -67,7 +78,7 @@ impl SearchIndexes {
                 break;
             }
             if must_fail {
-                self.fail_for_memory(&index, &mut work);
+                self.fail_for_memory(&index, &mut work, index.live_bytes());
             } else if index.backlog.lock().memory_bytes() as u64 > index.garbage_bytes() {
                 // Dropping the backlog is safe: it triggers a scan, which finds the same changes.
                 *index.backlog.lock() = Backlog::default();
@@ -101,13 +112,14 @@ impl SearchIndexes {
         Some((index?.clone(), must_fail))
     }
 
-    fn fail_for_memory(&self, index: &Index, work: &mut Work) {
+    /// Fails an index that needs at least `index_bytes`.
+    pub(crate) fn fail_for_memory(&self, index: &Index, work: &mut Work, index_bytes: u64) {
         let state = self.host.snapshot();
         let collection = state.catalog().collection_by_id(index.collection_id);
         let counts = collection.and_then(|it| state.counts(&it.namespace));
         let failure = Failure::Memory {
             limit_bytes: self.memory_bytes_max,
-            index_bytes: index.live_bytes(),
+            index_bytes,
             collection_bytes: counts.unwrap_or_default().bytes,
         };
         let cause = failure.error(&index.entry.name.escape_debug().to_string());

@@ -29,6 +29,6 @@ mod syntax;
 mod value;
 
 pub use definition::Definition;
-pub use index::{Index, Prepared};
+pub use index::{Index, Prepared, Reserve};
 pub use query::{Query, Stage};
 pub use search::{Hit, Part, Presenter, Results, Wanted, search};

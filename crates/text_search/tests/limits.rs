@@ -325,3 +325,40 @@ fn highlighted_fields_share_patterns_and_ranges() {
         measured.bytes_max
     );
 }
+
+#[test]
+fn a_document_takes_about_the_memory_that_it_has_reserved() {
+    let fields = |write: fn(&mut DocumentWriter, &str)| {
+        let mut fields = DocumentWriter::new();
+        (0..10_000).for_each(|n| write(&mut fields, &format!("u{n}")));
+        let mut document = DocumentWriter::new();
+        document.append(
+            &"votes".repeat(96),
+            bson::RawBsonRef::Document(&fields.finish()),
+        );
+        document.finish()
+    };
+    let distinct: Vec<_> = (0..30_000).map(|n| format!("w{n}")).collect();
+    for document in [
+        fields(|out, name| out.string(name, "y")),
+        fields(|out, name| out.i32(name, 1)),
+        rawdoc! { "t": "a ".repeat(120_000) },
+        rawdoc! { "t": distinct.join(" ") },
+        rawdoc! { "n": RawArrayBuf::from_iter(0..60_000) },
+    ] {
+        for (limit, fits) in [(1 << 20, false), (usize::MAX, true)] {
+            let (mut index, mut reserved) = (Index::new(dynamic([]).definition), 0);
+            let measured = allocation_counter::measure(|| {
+                let prepared = index.prepare_within(&document, &mut |bytes| {
+                    reserved = bytes.min(limit);
+                    bytes <= limit
+                });
+                assert_eq!(prepared.is_some(), fits);
+                prepared.into_iter().for_each(|it| index.insert(it));
+            });
+            // A vector that has just doubled counts three times its contents here.
+            let ratio = measured.bytes_max as f64 / reserved as f64;
+            assert!((0.4..3.0).contains(&ratio), "{ratio} times {reserved}");
+        }
+    }
+}

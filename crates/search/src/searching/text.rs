@@ -206,9 +206,12 @@ impl<'a> Temporary<'a> {
     }
 
     fn add(&mut self, key: Key, document: &RawDocument) -> Result<(), QueryError> {
+        let before = self.contents.memory_bytes();
+        let reserve = &mut |bytes| self.memory.resize((before + bytes) as u64);
         // The fingerprint is a dummy: those of a temporary index are never compared.
-        self.contents.put(key, 0, document);
-        if !self.memory.grow_to(self.contents.memory_bytes() as u64) {
+        if !self.contents.put(key, 0, document, reserve)
+            || !self.memory.resize(self.contents.memory_bytes() as u64)
+        {
             let limit_bytes = self.search.indexes.memory_bytes_max;
             return Err(memory_error(&self.search.name, limit_bytes).into());
         }

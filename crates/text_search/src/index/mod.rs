@@ -7,6 +7,7 @@ mod column;
 mod dictionary;
 mod file;
 mod memory;
+mod meter;
 mod postings;
 mod prepare;
 
@@ -21,6 +22,7 @@ use crate::definition::Definition;
 pub(crate) use column::{Column, ValueRange};
 pub(crate) use dictionary::Dictionary;
 use memory::{allocated, heap_bytes, push};
+pub use meter::Reserve;
 pub(crate) use postings::{Cursor, Postings, decode_length};
 pub use prepare::Prepared;
 
@@ -92,7 +94,14 @@ impl Index {
     /// Analyzes a document. Values that do not fit their mapping are skipped. The result depends
     /// only on the definition, so any index with that definition can insert it.
     pub fn prepare(&self, document: &RawDocument) -> Prepared {
-        Prepared::new(&self.definition, document)
+        let prepared = self.prepare_within(document, &mut |_| true);
+        prepared.expect("every request is granted")
+    }
+
+    /// Like [`Index::prepare`], but returns `None` as soon as `reserve` refuses. The requests cover
+    /// the analysis and the document's entries in an empty index, so they are equal on all members.
+    pub fn prepare_within(&self, document: &RawDocument, reserve: Reserve<'_>) -> Option<Prepared> {
+        Prepared::new(&self.definition, document, reserve)
     }
 
     /// Adds a document under the next number.

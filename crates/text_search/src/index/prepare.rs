@@ -8,6 +8,7 @@ use document::raw;
 use document::validate::REQUEST_NESTING_MAX;
 
 use super::column::prefix;
+use super::meter::{Meter, Reserve};
 use crate::analysis::{Token, first_chars};
 use crate::definition::{Definition, Detail, FieldType, Mappings, PATH_BYTES_MAX, ValueType};
 use crate::query::geo;
@@ -18,6 +19,13 @@ const POSITION_GAP: u32 = 100;
 /// The maximum number of n-grams per document, over all `autocomplete` fields. The rest are
 /// skipped.
 const GRAMS_MAX: usize = 1 << 21;
+/// The estimated memory of a field besides its name, here and in the index together.
+const FIELD_BYTES: usize = 400;
+/// The estimated memory of a distinct term in the index, besides its text.
+const TERM_BYTES: usize = 200;
+/// The estimated memory of one value or occurrence of a term besides its text, here and in the
+/// index together.
+const ITEM_BYTES: usize = size_of::<Occurrence>() + 2;
 
 /// An analyzed document, ready for [`crate::Index::insert`].
 #[derive(Default)]
@@ -54,7 +62,8 @@ struct Mapped<'a> {
     is_dynamic: bool,
 }
 
-struct Walk {
+struct Walk<'a> {
+    meter: Meter<'a>,
     prepared: Prepared,
     path: String,
     /// Scratch space for a field name.
@@ -63,18 +72,35 @@ struct Walk {
 }
 
 impl Prepared {
-    pub(crate) fn new(definition: &Definition, document: &RawDocument) -> Prepared {
+    /// See [`crate::Index::prepare_within`].
+    pub(crate) fn new(
+        definition: &Definition,
+        document: &RawDocument,
+        reserve: Reserve<'_>,
+    ) -> Option<Prepared> {
         let mut walk = Walk {
+            meter: Meter::new(reserve),
             prepared: Prepared::default(),
             path: String::new(),
             name: String::new(),
             grams_left: GRAMS_MAX,
         };
         walk.fields(document, |name| Mapped::of(&definition.mappings, name), 0);
-        let mut prepared = walk.prepared;
+        let (mut prepared, mut meter) = (walk.prepared, walk.meter);
+        if meter.is_exhausted {
+            return None;
+        }
         prepared.texts.values_mut().for_each(PreparedText::sort);
         prepared.values.values_mut().for_each(PreparedValues::sort);
-        prepared
+        // Counting the distinct terms takes another pass, which a small document does not need.
+        let texts = prepared.texts.values();
+        let at_most = |text: &PreparedText| text.occurrences.len() * TERM_BYTES + text.terms.len();
+        if !meter.covers(texts.clone().map(at_most).sum()) {
+            let terms = texts.flat_map(PreparedText::terms);
+            let bytes = terms.map(|(term, _)| TERM_BYTES + term.len()).sum();
+            meter.charge(bytes).continue_value()?;
+        }
+        Some(prepared)
     }
 }
 
@@ -93,7 +119,7 @@ impl<'a> Mapped<'a> {
     }
 }
 
-impl Walk {
+impl<'a> Walk<'a> {
     fn fields<'m>(
         &mut self,
         document: &RawDocument,
@@ -121,7 +147,7 @@ impl Walk {
 
     fn value(&mut self, value: RawBsonRef<'_>, mapped: Mapped<'_>, depth: usize) {
         match value {
-            _ if depth > REQUEST_NESTING_MAX => {}
+            _ if depth > REQUEST_NESTING_MAX || self.meter.is_exhausted => {}
             RawBsonRef::Array(array) => {
                 raw::members(array).for_each(|member| self.value(member, mapped, depth + 1));
             }
@@ -132,14 +158,14 @@ impl Walk {
                     } else if let FieldType::Geo { has_shapes } = field_type
                         && let Some(encoded) = geo::encode(document, *has_shapes)
                     {
-                        self.values(Kind::Geo, "").push(|out| out.extend(encoded));
+                        self.push_value(Kind::Geo, "", |out| out.extend(encoded));
                     }
                 }
                 if mapped.is_dynamic {
                     self.fields(document, |_| Some(mapped), depth);
                 }
             }
-            RawBsonRef::Null => self.values(Kind::Null, "").push(|_| {}),
+            RawBsonRef::Null => self.push_value(Kind::Null, "", |_| {}),
             _ => {
                 if let Some(scalar) = Scalar::<&str>::of(value) {
                     mapped
@@ -156,8 +182,9 @@ impl Walk {
             (FieldType::Value(value_type @ ValueType { kind, .. }), _)
                 if value_type.indexes(&scalar) =>
             {
-                self.values(*kind, value_type.variant())
-                    .push(|out| value_type.encode(&scalar, out));
+                self.push_value(*kind, value_type.variant(), |out| {
+                    value_type.encode(&scalar, out)
+                });
             }
             (FieldType::Text(variants), Scalar::String(text)) => {
                 for variant in variants {
@@ -167,22 +194,22 @@ impl Walk {
                     {
                         continue;
                     }
-                    let field = self.text(Kind::Text, &variant.variant);
+                    let (field, meter) = self.text(Kind::Text, &variant.variant);
                     field.ignores_repeats = variant.detail == Detail::Documents;
                     let start = field.next_position;
                     variant
                         .analyzer
-                        .analyze(text, &mut |token| field.push(start, token));
+                        .analyze(text, &mut |token| field.push(start, token, meter));
                 }
             }
             (FieldType::Autocomplete(grams), Scalar::String(text)) if self.grams_left > 0 => {
                 let mut left = self.grams_left;
-                let field = self.text(Kind::Autocomplete, "");
+                let (field, meter) = self.text(Kind::Autocomplete, "");
                 grams.analyze(text, &mut |token| {
                     left = left
                         .checked_sub(1)
                         .map_or(ControlFlow::Break(()), ControlFlow::Continue)?;
-                    field.push(0, token)
+                    field.push(0, token, meter)
                 });
                 self.grams_left = left;
             }
@@ -190,23 +217,33 @@ impl Walk {
         }
     }
 
-    fn text(&mut self, kind: Kind, variant: &str) -> &mut PreparedText {
-        self.prepared
+    fn text(&mut self, kind: Kind, variant: &str) -> (&mut PreparedText, &mut Meter<'a>) {
+        let entry = self
+            .prepared
             .texts
-            .entry(kind.field_name(&self.path, variant))
-            .or_default()
+            .entry(kind.field_name(&self.path, variant));
+        let field = entry.or_insert_with_key(|name| {
+            // A refusal ends the walk at the next term or value.
+            let _ = self.meter.charge(FIELD_BYTES + 2 * name.len());
+            PreparedText::default()
+        });
+        (field, &mut self.meter)
     }
 
     /// Allocates a name only for a new field, because an array may have thousands of values.
-    fn values(&mut self, kind: Kind, variant: &str) -> &mut PreparedValues {
+    fn push_value(&mut self, kind: Kind, variant: &str, encode: impl FnOnce(&mut Vec<u8>)) {
         kind.write_field_name(&self.path, variant, &mut self.name);
-        let fields = &mut self.prepared.values;
-        if !fields.contains_key(&self.name) {
-            return fields.entry(self.name.clone()).or_default();
-        }
-        fields
-            .get_mut(&self.name)
-            .expect("the map contains the name")
+        let (fields, mut bytes) = (&mut self.prepared.values, ITEM_BYTES);
+        let field = match fields.get_mut(&self.name) {
+            Some(field) => field,
+            None => {
+                bytes += FIELD_BYTES + 2 * self.name.len();
+                fields.entry(self.name.clone()).or_default()
+            }
+        };
+        let before = field.bytes.len();
+        field.push(encode);
+        let _ = self.meter.charge(bytes + 2 * (field.bytes.len() - before));
     }
 }
 
@@ -228,7 +265,13 @@ impl PreparedText {
         groups.map(move |group| (term(&group[0]), group))
     }
 
-    fn push(&mut self, first_position: u32, token: Token<'_>) -> ControlFlow<()> {
+    fn push(
+        &mut self,
+        first_position: u32,
+        token: Token<'_>,
+        meter: &mut Meter<'_>,
+    ) -> ControlFlow<()> {
+        meter.charge(ITEM_BYTES + token.term.len())?;
         let start = self.terms.len() as u32;
         let position = first_position.saturating_add(token.position);
         self.terms.extend_from_slice(token.term.as_bytes());

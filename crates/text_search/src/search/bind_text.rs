@@ -26,6 +26,8 @@ use crate::value::Kind;
 
 /// The maximum number of terms that `moreLikeThis` searches for (Lucene's default).
 const LIKE_TERMS_MAX: usize = 25;
+/// The memory for analyzing one document of `moreLikeThis`.
+const LIKE_BYTES_MAX: usize = 128 << 20;
 
 pub(super) struct TextField {
     name: String,
@@ -208,7 +210,12 @@ impl<'a> Binder<'a> {
         let mut frequencies = BTreeMap::<String, BTreeMap<String, usize>>::new();
         for document in documents {
             self.corpus.poll(document.as_bytes().len() * 8)?;
-            for (name, text) in &Prepared::new(self.corpus.definition, document).texts {
+            let reserve = &mut |bytes| bytes <= LIKE_BYTES_MAX;
+            let prepared =
+                Prepared::new(self.corpus.definition, document, reserve).ok_or_else(|| {
+                    invalid("a document of moreLikeThis has too many fields or terms")
+                })?;
+            for (name, text) in &prepared.texts {
                 let Some(path) = Kind::Text.path_in(name) else {
                     continue;
                 };

@@ -7,6 +7,7 @@
 
 mod changes;
 mod log;
+mod maintenance;
 mod memberships;
 mod promises;
 mod shown;
@@ -22,6 +23,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
         Box::new(log::RaftLog::default()),
         Box::new(promises::Promises::default()),
+        Box::new(maintenance::Maintenance::default()),
         Box::new(memberships::Memberships::default()),
         Box::new(states::States::default()),
         Box::new(shown::ShownStates::default()),

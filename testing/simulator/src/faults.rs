@@ -94,6 +94,8 @@ pub enum Act {
     Transfer,
     /// A member is stopped cleanly and started again, with a newer program perhaps.
     Restart,
+    /// A member enters or leaves maintenance mode.
+    Maintenance,
 }
 
 const ACTS: [Act; 8] = [
@@ -528,6 +530,7 @@ impl Injector {
                     node.transfer_leadership();
                 }
             }
+            Act::Maintenance => world.toggle_maintenance(self.random.index(world.machines.len())),
             Act::Restart => self.restart(world),
         }
         Ok(())

@@ -6,7 +6,7 @@ use consensus::NodeId;
 use node::SteppedNode;
 use platform::SimulatedDisk;
 
-use crate::clock::SimulatedClock;
+use crate::clock::{Micros, SimulatedClock};
 use crate::engine::SimulatedEngines;
 
 /// A production node on a simulated machine.
@@ -28,6 +28,8 @@ pub struct Machine {
     pub incarnation: u64,
     /// The process stands still.
     pub paused: bool,
+    /// When the process entered maintenance mode, while it is in that mode.
+    pub maintenance_since: Option<Micros>,
 }
 
 impl Machine {

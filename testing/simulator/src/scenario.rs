@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::Random;
 use crate::clock::Micros;
-use crate::faults::{Fault, Injector, Plan, leader};
+use crate::faults::{Act, Fault, Injector, Plan, leader};
 use crate::replay::Coverage;
 use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
@@ -86,7 +86,11 @@ pub fn run_planned(
         Workload::Replay => random = random.split("replay"),
         Workload::Search => random = random.split("search"),
     }
-    let mut plan = Plan::draw(&mut random.split("plan"), settings.members);
+    let mut planning = random.split("plan");
+    let mut plan = Plan::draw(&mut planning, settings.members);
+    if planning.chance(1, 4) {
+        plan.acts.push(Act::Maintenance);
+    }
     if let Some(level) = settings.feature_level {
         plan.feature_levels.fill(level);
     }
@@ -146,6 +150,11 @@ fn stages(world: &mut World, injector: &mut Injector) -> CheckResult {
         |world, what| injector.act(world, &what),
     )?;
     injector.heal(world)?;
+    // One electable voter in service must be enough. The first machine that is on is such a voter,
+    // unless the run can remove voters or change their priorities.
+    let plan = injector.plan();
+    let keeps_voters = plan.minority_stays_down && plan.acts == [Act::Maintenance];
+    world.end_maintenance(if keeps_voters { 1 } else { usize::MAX });
     let answered = world.clients.answered();
     let progressed = |world: &World| world.clients.answered() >= answered + PROGRESS_ANSWERS;
     let over = |world: &World| world.clients.workload.is_over() || progressed(world);

@@ -1,7 +1,8 @@
 //! A few dozen seeds, every seed that once found something, and the promise that a seed always does the same.
 
 use simulator::checkers;
-use simulator::scenario::{Report, Settings, run};
+use simulator::faults::{Act, Fault};
+use simulator::scenario::{Report, Settings, run, run_planned};
 
 /// Seeds that found something, with a word on what. A change of what a seed draws makes them ordinary seeds; what they
 /// found is kept as a test beside the code that was wrong, too.
@@ -74,5 +75,23 @@ fn seeds_that_once_found_something_find_nothing() {
     for (seed, found) in REGRESSIONS {
         println!("{seed}: {found}");
         judge(*seed);
+    }
+}
+
+#[test]
+fn members_in_maintenance_mode_do_not_campaign_and_do_not_block_a_failover() {
+    let settings = Settings {
+        members: Some(3),
+        operations: Some(100),
+        ..Settings::default()
+    };
+    for seed in 0..3 {
+        let report = run_planned(seed, &settings, checkers::all(), |plan| {
+            plan.faults = vec![Fault::Kill, Fault::Isolate, Fault::Pause];
+            plan.acts = vec![Act::Maintenance];
+            (plan.fault_pause, plan.act_pause) = (800_000, 400_000);
+            plan.minority_stays_down = true;
+        });
+        assert_eq!(report.finding, None, "seed {seed}");
     }
 }

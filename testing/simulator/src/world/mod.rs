@@ -6,6 +6,7 @@
 mod clients;
 mod consumers;
 mod joins;
+mod maintenance;
 mod messages;
 mod peer_requests;
 mod pings;

@@ -156,6 +156,7 @@ impl World {
             node: None,
             incarnation: 0,
             paused: false,
+            maintenance_since: None,
         });
         index
     }
@@ -355,6 +356,7 @@ impl World {
         // Answers to the dead process reach nobody.
         machine.incarnation += 1;
         machine.paused = false;
+        machine.maintenance_since = None;
         machine.engines.kill_process();
         match death {
             Death::Killed | Death::Ended => machine.disk.kill_process(),

@@ -436,3 +436,26 @@ fn a_follower_does_not_time_out_while_a_large_message_is_arriving() {
     }
     assert_ne!(follower.leader(), Some(TWO));
 }
+
+#[test]
+fn an_abstaining_voter_is_needed_only_until_it_hears_a_leader() {
+    for hears_leader in [false, true] {
+        let mut voter = replica_of(voters(3), 1, &[1, 1]);
+        let _ = step(&mut voter, Input::Abstain(true));
+        let last = position(1, 1);
+        let _ = receive(&mut voter, TWO, 2, Message::PreVoteRequest { last });
+        if hears_leader {
+            let heartbeat = Message::Heartbeat {
+                commit: LogIndex(0),
+                read_round: 0,
+                needed_after: LogIndex(0),
+            };
+            let _ = receive(&mut voter, THREE, 2, heartbeat);
+        }
+        let campaigns = (0..200).any(|_| {
+            let _ = step(&mut voter, Input::Tick);
+            voter.role() == RoleName::PreCandidate
+        });
+        assert_eq!(campaigns, !hears_leader);
+    }
+}

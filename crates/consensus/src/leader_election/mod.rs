@@ -438,9 +438,9 @@ impl Replica {
                 self.adaptive_timeouts.still_leads(from, &self.config);
             }
             self.become_follower(self.term, Some(from));
-            self.precedence.leader_found();
             self.reply_times.forget();
         }
+        self.precedence.leader_found();
         self.leader_heard_ticks = 0;
         true
     }

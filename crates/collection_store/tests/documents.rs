@@ -192,13 +192,8 @@ fn concurrent_writers_lose_nothing() -> Result<()> {
 fn a_write_that_exceeds_a_log_entry_fails_alone() -> Result<()> {
     let (_directory, database) = open();
     let notes = database.collection::<Document>("notes");
-    notes.insert_one(&doc! { "text": "x".repeat(1 << 20), "copy": vec![0; 65] })?;
-    let merged = notes.aggregate::<Document>([
-        doc! { "$unwind": "$copy" },
-        doc! { "$group": { "_id": 1, "all": { "$push": "$text" } } },
-        doc! { "$merge": "summary" },
-    ]);
-    let error = merged.map(drop).expect_err("the result has 65 MiB");
+    let dropped = notes.drop_index(&"x".repeat(64 << 20));
+    let error = dropped.expect_err("the command is too large");
     assert!(error.to_string().contains("needs a log entry"), "{error}");
     notes.insert_one(&doc! {})?;
     Ok(())

@@ -5,9 +5,7 @@ use bson::{Bson, RawBson, doc};
 use super::host::{
     Host, create_index, delete, deleted, id, insert, places, raw, update, updated, upsert, write,
 };
-use crate::{
-    Command, CommandError, Image, Operation, StatementResult, Upsert, WriteCommand,
-};
+use crate::{Command, CommandError, Image, Operation, StatementResult, Upsert, WriteCommand};
 
 fn with_three() -> Host {
     let mut host = Host::new();

@@ -187,3 +187,14 @@ fn concurrent_writers_lose_nothing() -> Result<()> {
     assert_eq!(counters.count(doc! {})?, 201);
     Ok(())
 }
+
+#[test]
+fn a_write_that_exceeds_a_log_entry_fails_alone() -> Result<()> {
+    let (_directory, database) = open();
+    let notes = database.collection::<Document>("notes");
+    let dropped = notes.drop_index(&"x".repeat(64 << 20));
+    let error = dropped.expect_err("the command is too large");
+    assert!(error.to_string().contains("needs a log entry"), "{error}");
+    notes.insert_one(&doc! {})?;
+    Ok(())
+}

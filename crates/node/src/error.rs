@@ -222,6 +222,18 @@ impl StartError {
     }
 }
 
+/// A command that the WAL could not store, or that could not be sent to the other members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the write needs a log entry of {bytes} bytes, but the limit is {bytes_max}; split it into smaller writes"
+)]
+pub struct EntryTooLarge {
+    /// The size of the encoded command.
+    pub bytes: usize,
+    /// The limit.
+    pub bytes_max: usize,
+}
+
 /// A local storage fault, after which the node answers no more requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fault {
@@ -275,6 +287,8 @@ pub enum ExitReason {
     StorageFault(String),
     /// The cluster uses a format that this release cannot read; the text names it.
     NewerFormat(String),
+    /// A committed entry has a known format version, but cannot be decoded; the text names it.
+    Undecodable(String),
     /// This member's data is corrupt. A marker file in the directory makes the next start repair
     /// it.
     Damaged(String),
@@ -312,6 +326,12 @@ impl std::fmt::Display for ExitReason {
                 f,
                 "this version of cstore is too old for the cluster: {what}; start a newer version \
                  on the same directory"
+            ),
+            ExitReason::Undecodable(what) => write!(
+                f,
+                "{what}. Skipping it could lose a write, so this member stops. If the other members \
+                 have applied it, start their version of cstore or replace this member; otherwise \
+                 keep the data directory and report this message"
             ),
             ExitReason::Damaged(what) => write!(
                 f,

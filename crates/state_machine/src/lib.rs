@@ -71,7 +71,7 @@ pub use command::{
 };
 pub use command::{EmptyTimestamps, FEATURE_LEVEL_TIMING, Timing};
 pub use document::Edition;
-pub use error::CommandError;
+pub use error::{ApplyError, CommandError};
 pub use evaluation::{
     CommitWrites, Evaluated, Evaluation, InFlight, LatchKey, Outcomes, PendingWrites, Watch, Writer,
 };

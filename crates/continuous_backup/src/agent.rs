@@ -1,16 +1,20 @@
-//! The backup agent, which runs in every member on three low-priority threads. One ships the WAL,
-//! and one takes backups and applies retention. The third samples the applied index (see
-//! `timeline.rs`) and publishes the status, even while the other two wait for the store. None of
-//! them can block a write.
+//! The backup agent, which runs in every member on four low-priority threads. One ships the WAL,
+//! one takes backups and applies retention, and one checks what can be restored. The fourth samples
+//! the applied index (see `timeline.rs`) and publishes the status, even while the others wait for
+//! the store. None of them can block a write.
 
 mod backup;
 mod claim;
 pub(crate) mod context;
+mod lineage;
 pub(crate) mod member;
+pub(crate) mod monitor;
+mod rate_limit;
 mod retention;
 pub(crate) mod scheduler;
 pub(crate) mod shipper;
 mod timeline;
+mod verifier;
 
 use std::convert::Infallible;
 use std::sync::{Arc, mpsc};
@@ -22,6 +26,7 @@ use node::{BackupSource, Notices, Part};
 pub use context::AgentSettings;
 use context::{Context, Task};
 use member::{Member, NodeMember};
+use monitor::Monitor;
 use scheduler::Scheduler;
 use shipper::Shipper;
 
@@ -66,6 +71,12 @@ impl Agent {
         spawn("backup", &context, Task::Scheduling, move || {
             while paced.pause(TICK).is_ok() {
                 scheduler.step();
+            }
+        })?;
+        let (mut monitor, paced) = (Monitor::new(context.clone()), member.clone());
+        spawn("backup-verify", &context, Task::Verification, move || {
+            while paced.pause(TICK).is_ok() {
+                while monitor.step() && paced.pause(Duration::ZERO).is_ok() {}
             }
         })?;
         let (mut shipper, paced) = (Shipper::new(context.clone()), member.clone());

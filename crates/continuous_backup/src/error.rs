@@ -121,6 +121,58 @@ pub enum Error {
         /// The index of an entry that is missing from the member's log or differs from it.
         index: u64,
     },
+    /// A member's report of a recorded fork.
+    #[error(
+        "{url} also has another history of this cluster, from a clone or a rollback, and nothing \
+         expires; this member's history is \"{own}\". Stop the unwanted copy, then run cstore \
+         backup --resolve-fork"
+    )]
+    Forked {
+        /// The cluster's directory in the repository.
+        url: String,
+        /// The name of the member's history.
+        own: String,
+    },
+    /// The cluster's history has forked, and the command did not choose a side.
+    #[error(
+        "{url} contains several histories of the cluster, from a clone or a rollback; choose one \
+         with --history: {histories}"
+    )]
+    SeveralHistories {
+        /// The cluster's directory in the repository.
+        url: String,
+        /// The histories' names, each with a description.
+        histories: String,
+    },
+    /// The chosen history does not exist.
+    #[error("{url} has no history named {name}; cstore backup --list shows the histories")]
+    NoHistory {
+        /// The cluster's directory in the repository.
+        url: String,
+        /// The name that was given.
+        name: String,
+    },
+    /// Two segments disagree about an entry, because of a fork that no member has recorded.
+    #[error(
+        "{one} and {other} belong to different histories of the cluster; move the unwanted \
+         history's segments out of the repository, or stop before both with --to-index"
+    )]
+    MixedHistories {
+        /// The URL of one segment.
+        one: String,
+        /// The URL of the other.
+        other: String,
+    },
+    /// The newest backup, or the WAL after it, has a missing, corrupt or unreadable object.
+    #[error(
+        "the latest writes cannot be restored from backup {backup}, so a new one is due: {cause}"
+    )]
+    Unrestorable {
+        /// The backup's name.
+        backup: BackupName,
+        /// What is wrong with which object.
+        cause: String,
+    },
     /// A backup file is invalid, or could not be written.
     #[error(transparent)]
     File(#[from] offline_tools::BackupError),

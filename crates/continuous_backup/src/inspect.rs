@@ -1,15 +1,18 @@
 //! Lists and verifies a repository. Retention may delete objects meanwhile, which is not an error.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::download::in_parallel;
 use crate::error::Error;
 use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
+use crate::policy;
 use crate::repository::{ClusterDirectory, Repository, data_name};
-use crate::wal::{Segment, chain};
+use crate::wal::{Ends, Segment, chain};
 
-/// The backups and the WAL of one cluster.
+/// The backups and the WAL of one cluster, or of one of its histories after a fork.
 pub struct Inventory {
     cluster: ClusterDirectory,
     /// The complete backups, oldest first.
@@ -22,6 +25,7 @@ pub struct ListedBackup {
     /// The backup's name.
     pub name: BackupName,
     manifest: Result<Manifest, Error>,
+    is_bad: bool,
 }
 
 /// A recovery window: a period within which the cluster can be restored to any point.
@@ -59,22 +63,14 @@ impl Repository {
     pub fn inventory(&self, only: Option<[u8; 16]>) -> Result<Vec<Inventory>, Error> {
         let mut all = Vec::new();
         for (cluster, names) in self.clusters(only)? {
-            let segments = cluster.segments_after(names[0].index.saturating_sub(1))?;
-            let reader = cluster.clone();
-            let read = move |name| Ok((name, reader.manifest(&name)));
-            let mut backups = Vec::new();
-            for listed in in_parallel(names, read) {
-                match listed? {
-                    (_, Err(error)) if error.is_not_found() => {}
-                    (_, Err(error @ Error::Store(_))) => return Err(error),
-                    (name, manifest) => backups.push(ListedBackup { name, manifest }),
-                }
+            for history in cluster.histories()? {
+                let names = names
+                    .iter()
+                    .copied()
+                    .filter(|it| history.includes(it))
+                    .collect();
+                all.push(Inventory::read(history, names)?);
             }
-            all.push(Inventory {
-                cluster,
-                backups,
-                segments,
-            });
         }
         Ok(all)
     }
@@ -90,6 +86,77 @@ impl ListedBackup {
 }
 
 impl Inventory {
+    fn read(cluster: ClusterDirectory, names: Vec<BackupName>) -> Result<Self, Error> {
+        let oldest = names.first().map_or(0, |it| it.index);
+        let segments = cluster.segments_after(oldest.saturating_sub(1))?;
+        let reader = cluster.clone();
+        let read = move |name| Ok((name, reader.examine(|| reader.manifest(&name))?));
+        let mut backups = Vec::new();
+        for listed in in_parallel(names, read) {
+            let (name, manifest) = listed?;
+            if !manifest.as_ref().is_err_and(Error::is_not_found) {
+                let is_bad = manifest.is_err();
+                backups.push(ListedBackup {
+                    name,
+                    manifest,
+                    is_bad,
+                });
+            }
+        }
+        Ok(Inventory {
+            cluster,
+            backups,
+            segments,
+        })
+    }
+
+    /// After a fork, the history's name and a description.
+    pub fn history(&self) -> Option<String> {
+        self.cluster.history.as_ref().map(|it| it.describe())
+    }
+
+    /// The retention period in force, if the members have declared one.
+    pub fn retention(&self) -> Result<Option<Duration>, Error> {
+        let newest_ms = self.cluster.dated_backups()?.last().map_or(0, |it| it.1);
+        Ok(policy::longest(&self.cluster.declarations()?, newest_ms).map(|it| it.period))
+    }
+
+    /// Finds the problems that need no download: missing data objects, and the bad objects that the
+    /// members have found. Returns their messages; [`Inventory::windows`] then allows for them.
+    pub fn exclude_bad_objects(&mut self) -> Result<Vec<String>, Error> {
+        let (cluster, mut directories) = (&self.cluster, BTreeMap::new());
+        for backup in &self.backups {
+            if let Entry::Vacant(entry) = directories.entry(backup.name.data_directory()) {
+                entry.insert(cluster.stored_objects(&backup.name, None)?);
+            }
+        }
+        let (findings, retained) = (cluster.findings()?, cluster.backups()?);
+        self.backups
+            .retain(|it| retained.binary_search(&it.name).is_ok());
+        let mut problems = Vec::new();
+        for ListedBackup {
+            name,
+            manifest,
+            is_bad,
+        } in &mut self.backups
+        {
+            let Ok(manifest) = manifest else { continue };
+            let stored = &directories[&name.data_directory()];
+            let missing = manifest.objects().find(|it| !stored.has(it));
+            let url = missing.map(|it| cluster.url(&data_name(name, &it.id)));
+            let problem = url.map(|url| format!("{url} is missing or has the wrong size"));
+            let problem = problem.or_else(|| Some(findings.defect(name)?.error.clone()));
+            *is_bad = problem.is_some();
+            problems.extend(problem.map(|it| format!("backup {name}: {it}")));
+        }
+        self.segments.retain(|it| {
+            let error = findings.bad_segments.get(&it.name);
+            problems.extend(error.cloned());
+            error.is_none()
+        });
+        Ok(problems)
+    }
+
     /// The cluster's id.
     pub fn cluster_id(&self) -> [u8; 16] {
         self.cluster.id
@@ -103,7 +170,12 @@ impl Inventory {
     /// The periods that can be restored, in order.
     pub fn windows(&self) -> Vec<Window> {
         let mut windows: Vec<Window> = Vec::new();
-        for backup in self.backups.iter().map(|it| it.name) {
+        for backup in self
+            .backups
+            .iter()
+            .filter(|it| !it.is_bad)
+            .map(|it| it.name)
+        {
             let from = (backup.index, backup.taken_ms);
             match windows.last_mut() {
                 Some(window) if backup.index <= window.to.0 => {
@@ -125,12 +197,12 @@ impl Inventory {
     pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
         let items = self.items();
         let total = items.iter().map(|(bytes, _)| bytes).sum();
-        let cluster = self.cluster.clone();
+        let (cluster, ends) = (self.cluster.clone(), Ends::of(&self.segments));
         let check = move |(bytes, item)| {
-            let outcome = match &item {
+            let outcome = cluster.examine(|| match &item {
                 Item::Data(backup, object) => cluster.data(backup, object).map(drop),
-                Item::Segment(name) => cluster.entries(name).map(drop),
-            };
+                Item::Segment(name) => cluster.undisputed_entries(name, &ends).map(drop),
+            })?;
             Ok((bytes, item, outcome))
         };
         let (mut verified, mut done) = (Verified::default(), 0);
@@ -140,15 +212,8 @@ impl Inventory {
             match (item, outcome) {
                 (Item::Data(..), Ok(())) => {}
                 (Item::Segment(_), Ok(())) => verified.segments += 1,
-                // A store outage is not evidence of corruption, so the verification fails instead.
-                (_, Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
                 (Item::Data(backup, object), Err(error)) => {
-                    // Later backups would keep reusing a corrupt object, so advise deleting it.
-                    let is_present = matches!(error, Error::Altered { .. });
-                    let hint =
-                        is_present.then_some("; delete it, so that the next backup replaces it");
-                    let problem = format!("{error}{}", hint.unwrap_or_default());
-                    bad_data.insert(data_name(&backup, &object.id), problem);
+                    bad_data.insert(data_name(&backup, &object.id), error.to_string());
                 }
                 (Item::Segment(name), Err(error)) => bad_segments.push((name, error)),
             }
@@ -158,17 +223,17 @@ impl Inventory {
 
         let retained = self.cluster.backups()?;
         let is_retained = |it: &&ListedBackup| retained.binary_search(&it.name).is_ok();
-        for ListedBackup { name, manifest } in self.backups.iter().filter(is_retained) {
+        for ListedBackup { name, manifest, .. } in self.backups.iter().filter(is_retained) {
             let objects = manifest.iter().flat_map(Manifest::objects);
             let errors = objects.filter_map(|it| bad_data.get(&data_name(name, &it.id)));
             let unreadable = manifest.as_ref().err().map(Error::to_string);
+            let check = |it| self.cluster.check_history(*name, it, &self.segments);
             let history = manifest
                 .as_ref()
                 .ok()
-                .map(|it| self.cluster.check_history(*name, it, &self.segments));
-            let foreign = match history {
+                .map(|it| self.cluster.examine(|| check(it)));
+            let foreign = match history.transpose()? {
                 Some(Err(error @ Error::ForeignBackup { .. })) => Some(error.to_string()),
-                Some(Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
                 // An unreadable segment is reported below.
                 _ => None,
             };
@@ -188,7 +253,7 @@ impl Inventory {
     /// Every object that a restore may need, with its size.
     fn items(&self) -> Vec<(u64, Item)> {
         let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
-        for ListedBackup { name, manifest } in &self.backups {
+        for ListedBackup { name, manifest, .. } in &self.backups {
             for object in manifest.iter().flat_map(Manifest::objects) {
                 if seen.insert(data_name(name, &object.id)) {
                     items.push((object.bytes, Item::Data(*name, object.clone())));

@@ -5,10 +5,13 @@
 //! written last. Every object is checksummed together with its name, and with a key it is also
 //! encrypted and authenticated. A restore either completes or leaves nothing.
 //!
-//! Members coordinate through the repository alone, and only to avoid duplicate work. Two members
+//! Members coordinate through the repository alone, and need no mutual exclusion. Two members
 //! may ship the same entries or take a backup at once without harm: segments may overlap, and each
 //! member stores its backups' data in its own directory and never deletes from that of another
 //! current member.
+//!
+//! From feature level 10, the repository also holds what limits deletion: the members' retention
+//! periods (`policy.rs`), the verified backups (`findings.rs`) and any fork (`history.rs`).
 //!
 //! The store's listings must be strongly consistent: an object must appear as soon as its upload
 //! has succeeded.
@@ -18,9 +21,13 @@ mod agent;
 mod download;
 mod envelope;
 mod error;
+mod findings;
+mod forks;
+mod history;
 mod inspect;
 mod manifest;
 mod names;
+mod policy;
 mod repository;
 mod restore;
 mod upload;
@@ -32,6 +39,7 @@ mod tests;
 pub use agent::{Agent, AgentSettings};
 pub use envelope::Key;
 pub use error::Error;
+pub use forks::Resolution;
 pub use inspect::{Inventory, ListedBackup, Verified, Window};
 pub use names::{BackupName, Owner, format_time};
 pub use repository::Repository;

@@ -1,30 +1,40 @@
 //! The layout of a repository, and typed access to its objects. Each cluster has a directory, named
 //! by its id. Objects whose names do not follow this layout are ignored and never deleted.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use node::{hex, unhex};
 use object_storage::{Location, Object, Options, Store};
 use offline_tools::BackupHead;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::envelope::{self, Key};
 use crate::error::Error;
+use crate::history::History;
 use crate::manifest::{DataObject, Manifest};
-use crate::names::BackupName;
+use crate::names::{BackupName, format_time};
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const DATA: &str = "data";
+pub(crate) const FORKS: &str = "forks";
+pub(crate) const RETENTION: &str = "retention";
+pub(crate) const VERIFICATION: &str = "verification";
 pub(crate) const WAL: &str = "wal";
 /// An empty object whose envelope shows which key the cluster's directory uses.
 const KEY_CHECK: &str = "key-check";
+/// The first byte of the findings and of a fork's record; JSON follows.
+const RECORD_VERSION: u8 = 1;
 
 /// A bucket prefix or a directory with backups.
 #[derive(Clone)]
 pub struct Repository {
     store: Arc<dyn Store>,
     key: Option<Key>,
+    pub(crate) chosen_history: Option<String>,
 }
 
 /// One cluster's directory in a repository. Names are relative to it.
@@ -32,6 +42,24 @@ pub struct Repository {
 pub(crate) struct ClusterDirectory {
     pub repository: Repository,
     pub id: [u8; 16],
+    /// If set, only the backups and segments of this history are listed.
+    pub history: Option<Arc<History>>,
+}
+
+/// A cluster's directory, and its backups in order.
+type ClusterBackups = (ClusterDirectory, Vec<BackupName>);
+
+/// The content sizes of the objects in a data directory, by id.
+pub(crate) struct StoredObjects(BTreeMap<String, u64>);
+
+impl StoredObjects {
+    pub fn has(&self, object: &DataObject) -> bool {
+        self.0.get(&object.id) == Some(&object.bytes)
+    }
+
+    pub fn add(&mut self, object: &DataObject) {
+        self.0.insert(object.id.clone(), object.bytes);
+    }
 }
 
 impl Repository {
@@ -46,7 +74,18 @@ impl Repository {
     }
 
     pub(crate) fn new(store: Arc<dyn Store>, key: Option<Key>) -> Self {
-        Repository { store, key }
+        Repository {
+            store,
+            key,
+            chosen_history: None,
+        }
+    }
+
+    /// Chooses, by name, the history to read or keep if a cluster's history has forked.
+    #[must_use]
+    pub fn with_history(mut self, name: Option<String>) -> Self {
+        self.chosen_history = name;
+        self
     }
 
     /// The location, for messages.
@@ -56,14 +95,15 @@ impl Repository {
 
     pub(crate) fn cluster(&self, id: [u8; 16]) -> ClusterDirectory {
         let repository = self.clone();
-        ClusterDirectory { repository, id }
+        ClusterDirectory {
+            repository,
+            id,
+            history: None,
+        }
     }
 
     /// The clusters that have backups, each with its backups in order. Fails if there are none.
-    pub(crate) fn clusters(
-        &self,
-        only: Option<[u8; 16]>,
-    ) -> Result<Vec<(ClusterDirectory, Vec<BackupName>)>, Error> {
+    pub(crate) fn clusters(&self, only: Option<[u8; 16]>) -> Result<Vec<ClusterBackups>, Error> {
         let mut clusters = Vec::new();
         let names = self.store.list_directories("")?;
         for id in names.iter().filter_map(|name| unhex(name)) {
@@ -83,6 +123,23 @@ impl Repository {
             return Err(Error::NoBackup { url, wanted });
         }
         Ok(clusters)
+    }
+
+    /// Fails if there are several clusters: neither log indexes nor times indicate which one the
+    /// user means. Panics if there is none.
+    pub(crate) fn only_cluster(
+        &self,
+        mut clusters: Vec<ClusterBackups>,
+    ) -> Result<ClusterBackups, Error> {
+        if clusters.len() > 1 {
+            let described = clusters.iter().map(|(cluster, backups)| {
+                let time = format_time(backups[backups.len() - 1].taken_ms);
+                format!("{} (last backup {time})", hex(&cluster.id))
+            });
+            let (url, clusters) = (self.url(), described.collect::<Vec<_>>().join(", "));
+            return Err(Error::SeveralClusters { url, clusters });
+        }
+        Ok(clusters.remove(0))
     }
 }
 
@@ -112,9 +169,59 @@ impl ClusterDirectory {
         hex(&envelope::fingerprint(self.key(), content))
     }
 
-    /// The stored size of an object with `bytes` bytes of content.
-    pub fn stored_bytes(&self, bytes: u64) -> u64 {
-        bytes + envelope::overhead(self.key()) as u64
+    pub fn restricted_to(&self, history: History) -> Self {
+        let history = Some(Arc::new(history));
+        ClusterDirectory {
+            history,
+            ..self.clone()
+        }
+    }
+
+    pub fn includes(&self, backup: &BackupName) -> bool {
+        let history = self.history.as_ref();
+        history.is_none_or(|it| it.includes(&manifest_name(backup), backup.index))
+    }
+
+    /// The objects in a backup's data directory; with `after_ms`, only those stored since then.
+    pub fn stored_objects(
+        &self,
+        backup: &BackupName,
+        after_ms: Option<i64>,
+    ) -> Result<StoredObjects, Error> {
+        let mut objects = self.list(&format!("{DATA}/{}", backup.data_directory()), None)?;
+        objects.retain(|it| Some(it.modified_ms) > after_ms);
+        let overhead = envelope::overhead(self.key()) as u64;
+        let sized = |it: Object| Some((it.key, it.bytes.checked_sub(overhead)?));
+        Ok(StoredObjects(
+            objects.into_iter().filter_map(sized).collect(),
+        ))
+    }
+
+    pub fn exists(&self, name: &str) -> Result<bool, Error> {
+        match self.store().size(&self.key_of(name)) {
+            Err(object_storage::Error::NotFound { .. }) => Ok(false),
+            size => Ok(size.map(|_| true)?),
+        }
+    }
+
+    pub fn put_record(&self, name: &str, record: &impl Serialize) -> Result<(), Error> {
+        let mut content = vec![RECORD_VERSION];
+        serde_json::to_writer(&mut content, record).expect("the keys of maps are strings");
+        self.put(name, &content)
+    }
+
+    pub fn get_record<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
+        let record = match self.get(name)?.split_first() {
+            Some((&RECORD_VERSION, json)) => serde_json::from_slice(json).ok(),
+            Some((&found, _)) => {
+                return Err(Error::Newer {
+                    url: self.url(name),
+                    found,
+                });
+            }
+            None => None,
+        };
+        record.ok_or_else(|| self.altered(name, "it is not a valid record"))
     }
 
     pub fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
@@ -169,6 +276,7 @@ impl ClusterDirectory {
         let objects = self.list(BACKUPS, None)?.into_iter();
         let parse = |it: Object| Some((it.key.parse().ok()?, it.modified_ms));
         let mut backups: Vec<_> = objects.filter_map(parse).collect();
+        backups.retain(|(name, _)| self.includes(name));
         backups.sort();
         Ok(backups)
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::Read;
 use std::path::Path;
 
-use node::{ArchivedEntry, Until, hex};
+use node::{ArchivedEntry, Until};
 use offline_tools::{
     BackupHead, BackupReader, Base, Replay, RestoreError, RestoreStep, RestoreSummary,
 };
@@ -14,9 +14,9 @@ use platform::{Clock, OsClock, OsDisk, OsEntropy};
 use crate::download::{ContentReader, in_parallel};
 use crate::error::Error;
 use crate::manifest::{Content, Manifest};
-use crate::names::{BackupName, SegmentName, format_time};
+use crate::names::{BackupName, SegmentName};
 use crate::repository::{ClusterDirectory, Repository};
-use crate::wal::chain;
+use crate::wal::{Ends, chain};
 
 /// What to restore.
 #[derive(Debug, Clone, Copy)]
@@ -37,6 +37,7 @@ pub struct RestorePlan {
     manifest: Manifest,
     until: Until,
     segments: Vec<SegmentName>,
+    listed: Ends,
     /// The error to report if the replay runs past `segments` into a gap in the WAL.
     gap: Option<Error>,
 }
@@ -75,6 +76,7 @@ impl Repository {
             manifest,
             until: target.until,
             segments,
+            listed: Ends::of(&listed),
             gap,
         })
     }
@@ -85,29 +87,60 @@ impl Repository {
             backups.retain(|it| target.backup.is_none_or(|wanted| wanted == *it));
         }
         clusters.retain(|(_, backups)| !backups.is_empty());
-        let url = self.url();
-        // Do not guess: neither log indexes nor times indicate which cluster the user means.
-        if clusters.len() > 1 {
-            let described = clusters.iter().map(|(cluster, backups)| {
-                let time = format_time(backups[backups.len() - 1].taken_ms);
-                format!("{} (last backup {time})", hex(&cluster.id))
-            });
-            let clusters = described.collect::<Vec<_>>().join(", ");
-            return Err(Error::SeveralClusters { url, clusters });
-        }
-        let Some((cluster, backups)) = clusters.pop() else {
-            let named = target.backup.map(|it| it.to_string()).unwrap_or_default();
-            let wanted = format!("backup {named}");
-            return Err(Error::NoBackup { url, wanted });
+        let no_backup = || {
+            let named = target.backup.map(|it| format!(" {it}")).unwrap_or_default();
+            let of = self
+                .chosen_history
+                .as_ref()
+                .map(|it| format!(" of history {it}"));
+            let (url, wanted) = (
+                self.url(),
+                format!("backup{named}{}", of.unwrap_or_default()),
+            );
+            Error::NoBackup { url, wanted }
         };
+        if clusters.is_empty() {
+            return Err(no_backup());
+        }
+        let (mut cluster, mut backups) = self.only_cluster(clusters)?;
+        // A named backup without any WAL is unambiguous even after a fork.
+        if target
+            .backup
+            .is_none_or(|it| target.until != Until::Index(it.index))
+        {
+            cluster = cluster.chosen_history()?;
+            backups.retain(|it| cluster.includes(it));
+        }
+        if backups.is_empty() {
+            return Err(no_backup());
+        }
         let latest = backups.iter().rfind(|backup| match target.until {
             Until::End => true,
             Until::Index(asked) => backup.index <= asked,
             Until::Time(asked) => backup.taken_ms <= asked,
         });
         let (index, taken_ms) = (backups[0].index, backups[0].taken_ms);
-        Ok((cluster, *latest.ok_or(Error::TooEarly { taken_ms, index })?))
+        let latest = *latest.ok_or(Error::TooEarly { taken_ms, index })?;
+        let backup = substitute(&cluster, &backups, latest)?.unwrap_or(latest);
+        Ok((cluster, backup))
     }
+}
+
+/// If `wanted` is known to be bad, an older backup from which the WAL leads to the same state.
+fn substitute(
+    cluster: &ClusterDirectory,
+    backups: &[BackupName],
+    wanted: BackupName,
+) -> Result<Option<BackupName>, Error> {
+    let findings = cluster.findings()?;
+    let older = backups
+        .iter()
+        .rfind(|it| **it < wanted && findings.is_verified(it));
+    let (Some(_), Some(older)) = (findings.defect(&wanted), older) else {
+        return Ok(None);
+    };
+    let end = chain(&cluster.segments_after(older.index)?, older.index).end;
+    Ok((end >= wanted.index).then_some(*older))
 }
 
 impl RestorePlan {
@@ -171,8 +204,9 @@ impl RestorePlan {
     }
 
     pub(crate) fn into_log(self) -> Log {
-        let cluster = self.cluster;
-        let fetch = move |name: SegmentName| Ok((name.first, cluster.entries(&name)?));
+        let (cluster, listed) = (self.cluster, self.listed);
+        let fetch =
+            move |name: SegmentName| Ok((name.first, cluster.undisputed_entries(&name, &listed)?));
         Log {
             segments: Box::new(in_parallel(self.segments, fetch)),
             gap: self.gap,

@@ -1,7 +1,6 @@
 //! Writes one backup. Its content is cut into objects that are named by their fingerprints, so an
 //! object that an earlier backup or an interrupted attempt has stored is not uploaded again.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use offline_tools::BackupHead;
@@ -9,7 +8,7 @@ use offline_tools::BackupHead;
 use crate::error::Error;
 use crate::manifest::{Content, DataObject, Manifest, Section};
 use crate::names::{BackupName, Owner};
-use crate::repository::{ClusterDirectory, DATA, Repository, data_name, manifest_name};
+use crate::repository::{ClusterDirectory, Repository, StoredObjects, data_name, manifest_name};
 
 /// The maximum size of a data object. It bounds the memory of an upload, and the work lost when a
 /// request fails.
@@ -20,8 +19,7 @@ pub struct BackupUpload {
     cluster: ClusterDirectory,
     name: BackupName,
     manifest: Manifest,
-    /// The sizes of the objects in the data directory, by id.
-    stored: BTreeMap<String, u64>,
+    stored: StoredObjects,
     /// The complete objects of the current section.
     objects: Vec<DataObject>,
     pending: Vec<u8>,
@@ -33,17 +31,26 @@ impl Repository {
     pub fn upload(&self, head: &BackupHead, digest: Option<&[u8]>) -> Result<BackupUpload, Error> {
         let cluster = self.cluster(head.cluster_id);
         let last_entry = digest.map(|it| cluster.digest_fingerprint(it));
-        BackupUpload::begin(cluster, head, Owner::Manual, Content::File, last_entry)
+        BackupUpload::begin(
+            cluster,
+            head,
+            Owner::Manual,
+            Content::File,
+            last_entry,
+            None,
+        )
     }
 }
 
 impl BackupUpload {
+    /// Objects that were stored at or before `suspect_ms` are overwritten instead of reused.
     pub(crate) fn begin(
         cluster: ClusterDirectory,
         head: &BackupHead,
         owner: Owner,
         content: Content,
         last_entry: Option<String>,
+        suspect_ms: Option<i64>,
     ) -> Result<Self, Error> {
         cluster.check_key()?;
         let name = BackupName {
@@ -52,7 +59,7 @@ impl BackupUpload {
             owner,
         };
         Ok(BackupUpload {
-            stored: stored_objects(&cluster, &name)?,
+            stored: cluster.stored_objects(&name, suspect_ms)?,
             cluster,
             name,
             manifest: Manifest {
@@ -68,10 +75,6 @@ impl BackupUpload {
         })
     }
 
-    fn has(&self, object: &DataObject) -> bool {
-        self.stored.get(&object.id) == Some(&self.cluster.stored_bytes(object.bytes))
-    }
-
     /// Adds a section of an earlier backup without uploading it. Returns false, and adds nothing,
     /// if one of its objects is missing.
     pub(crate) fn reuse(&mut self, section: &Section) -> bool {
@@ -79,7 +82,7 @@ impl BackupUpload {
             self.pending.is_empty() && self.objects.is_empty(),
             "the previous section has ended"
         );
-        let is_stored = section.objects.iter().all(|object| self.has(object));
+        let is_stored = section.objects.iter().all(|object| self.stored.has(object));
         self.manifest
             .sections
             .extend(is_stored.then(|| section.clone()));
@@ -114,11 +117,10 @@ impl BackupUpload {
             id: self.cluster.fingerprint(&self.pending),
             bytes: self.pending.len() as u64,
         };
-        if !self.has(&object) {
+        if !self.stored.has(&object) {
             let name = data_name(&self.name, &object.id);
             self.cluster.put(&name, &self.pending)?;
-            let stored_bytes = self.cluster.stored_bytes(object.bytes);
-            self.stored.insert(object.id.clone(), stored_bytes);
+            self.stored.add(&object);
             self.manifest.uploaded_bytes += object.bytes;
         }
         self.pending.clear();
@@ -137,8 +139,12 @@ impl BackupUpload {
         }
         // Check that all objects still exist: one may have been deleted during a long upload, for
         // example by a bucket lifecycle rule.
-        self.stored = stored_objects(&self.cluster, &self.name)?;
-        if let Some(lost) = self.manifest.objects().find(|object| !self.has(object)) {
+        self.stored = self.cluster.stored_objects(&self.name, None)?;
+        if let Some(lost) = self
+            .manifest
+            .objects()
+            .find(|object| !self.stored.has(object))
+        {
             let url = self.cluster.url(&data_name(&self.name, &lost.id));
             return Err(object_storage::Error::NotFound { url }.into());
         }
@@ -158,12 +164,4 @@ impl io::Write for BackupUpload {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn stored_objects(
-    cluster: &ClusterDirectory,
-    backup: &BackupName,
-) -> Result<BTreeMap<String, u64>, Error> {
-    let objects = cluster.list(&format!("{DATA}/{}", backup.data_directory()), None)?;
-    Ok(objects.into_iter().map(|it| (it.key, it.bytes)).collect())
 }

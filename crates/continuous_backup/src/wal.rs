@@ -7,8 +7,10 @@ use ring::digest::{SHA256, digest};
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::names::{BackupName, SegmentName};
-use crate::repository::{ClusterDirectory, WAL};
+use crate::repository::{ClusterDirectory, WAL, manifest_name};
 
+/// The size limit for the entries of one segment.
+pub(crate) const SEGMENT_BYTES: usize = 8 << 20;
 /// The length of [`SegmentName::last_entry`], in hexadecimal digits.
 const FINGERPRINT_DIGITS: usize = 16;
 
@@ -17,6 +19,49 @@ const FINGERPRINT_DIGITS: usize = 16;
 pub(crate) struct Segment {
     pub name: SegmentName,
     pub bytes: u64,
+}
+
+/// The names of segments, ordered by their last entries.
+pub(crate) struct Ends(Vec<SegmentName>);
+
+impl Ends {
+    pub fn of(segments: &[Segment]) -> Self {
+        let mut names: Vec<_> = segments.iter().map(|it| it.name.clone()).collect();
+        names.sort_by_key(|it| it.last);
+        Ends(names)
+    }
+}
+
+/// An object that has a position in the log.
+#[derive(Debug, Clone)]
+pub(crate) enum LogObject {
+    Backup(BackupName),
+    Segment(SegmentName),
+}
+
+impl LogObject {
+    pub fn name(&self) -> String {
+        match self {
+            LogObject::Backup(backup) => manifest_name(backup),
+            LogObject::Segment(segment) => object_name(segment),
+        }
+    }
+
+    /// The index of the first entry that the object identifies.
+    pub fn first(&self) -> u64 {
+        match self {
+            LogObject::Backup(backup) => backup.index,
+            LogObject::Segment(segment) => segment.first,
+        }
+    }
+
+    /// The index of the object's last entry.
+    pub fn index(&self) -> u64 {
+        match self {
+            LogObject::Backup(backup) => backup.index,
+            LogObject::Segment(segment) => segment.last,
+        }
+    }
 }
 
 /// The shortest sequence of segments that continues the log without a gap after some index.
@@ -62,6 +107,9 @@ impl ClusterDirectory {
         for object in self.list(WAL, Some(&SegmentName::bound(index)))? {
             let (name, bytes) = (SegmentName::parse(&object.key), object.bytes);
             segments.extend(name.map(|name| Segment { name, bytes }));
+        }
+        if let Some(history) = &self.history {
+            segments.retain(|it| history.includes(&object_name(&it.name), it.name.last));
         }
         segments.sort();
         Ok(segments)
@@ -119,14 +167,22 @@ impl ClusterDirectory {
             member,
             last_entry: self.entry_fingerprint(last),
         };
+        self.write_segment(&name, entries)?;
+        Ok(name)
+    }
+
+    pub fn write_segment(
+        &self,
+        name: &SegmentName,
+        entries: Vec<ArchivedEntry>,
+    ) -> Result<(), Error> {
         let file = ArchiveFile {
             cluster_id: self.id,
-            member,
-            first,
+            member: name.member,
+            first: name.first,
             entries,
         };
-        self.put(&object_name(&name), &file.encode(name.last_ms))?;
-        Ok(name)
+        self.put(&object_name(name), &file.encode(name.last_ms))
     }
 
     /// All entries of a segment.
@@ -139,6 +195,24 @@ impl ClusterDirectory {
             }
             _ => Err(self.altered(&name, "it does not hold the entries that its name states")),
         }
+    }
+
+    /// Like `entries`, but fails if another segment ends within this one with a different entry.
+    pub fn undisputed_entries(
+        &self,
+        segment: &SegmentName,
+        all: &Ends,
+    ) -> Result<Vec<ArchivedEntry>, Error> {
+        let entries = self.entries(segment)?;
+        let later = &all.0[all.0.partition_point(|it| it.last < segment.first)..];
+        for other in later.iter().take_while(|it| it.last <= segment.last) {
+            let entry = &entries[(other.last - segment.first) as usize];
+            if other != segment && self.entry_fingerprint(entry) != other.last_entry {
+                let [one, other] = [segment, other].map(|it| self.url(&object_name(it)));
+                return Err(Error::MixedHistories { one, other });
+            }
+        }
+        Ok(entries)
     }
 
     /// The error for the gap that ends a chain, if there is one.

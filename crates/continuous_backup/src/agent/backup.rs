@@ -1,13 +1,13 @@
 //! Takes one scheduled backup. SSTables that this member has uploaded before are not even read.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use offline_tools::BackupWriter;
 
 use super::claim::Claim;
 use super::context::Context;
 use super::member::Capture;
+use super::rate_limit::RateLimit;
 use crate::error::Error;
 use crate::manifest::{Content, Manifest, Section};
 use crate::names::{BackupName, Owner};
@@ -24,11 +24,13 @@ impl UploadedTables {
     }
 }
 
-/// Uploads the member's state as a new backup. `previous` is this member's last backup.
+/// Uploads the member's state as a new backup. `previous` is this member's last backup. Objects
+/// that were stored at or before `suspect_ms` are uploaded again.
 pub(super) fn take(
     context: &Context,
     mut claim: Claim,
     previous: Option<BackupName>,
+    suspect_ms: Option<i64>,
     tables: &mut UploadedTables,
 ) -> Result<(BackupName, Manifest), Error> {
     // An unreadable manifest is not fatal: the SSTables are then read again, but objects that are
@@ -39,17 +41,12 @@ pub(super) fn take(
     let (head, capture) = context.member.capture()?;
     let owner = Owner::Member(context.member.view().id);
     let (cluster, last_entry) = (context.cluster.clone(), context.fingerprint_at(head.index)?);
-    let begin = |content| BackupUpload::begin(cluster, &head, owner, content, last_entry);
-    let mut due = context.member.now();
+    let begin =
+        |content| BackupUpload::begin(cluster, &head, owner, content, last_entry, suspect_ms);
+    let mut limit = RateLimit::default();
     let mut pace = |bytes: usize| {
-        let (rate, now) = (context.settings.bytes_per_second, context.member.now());
-        if rate > 0 {
-            // Rate limiting: time spent uploading counts towards the allowance, but at most one
-            // second of it can accumulate as a burst.
-            due = due.max(now.saturating_sub(Duration::from_secs(1)));
-            due += Duration::from_secs_f64(bytes as f64 / rate as f64);
-        }
-        context.member.pause(due.saturating_sub(now))?;
+        limit.charge(context, bytes as u64);
+        context.member.pause(limit.delay(context))?;
         claim.renew(context)
     };
     let upload = match capture {

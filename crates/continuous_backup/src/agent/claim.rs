@@ -49,10 +49,12 @@ impl Claims {
         let listed = context.cluster.list(&directory, None)?;
         let latest: Option<u32> = listed.iter().filter_map(|it| it.key.parse().ok()).max();
         if let Some(mut latest) = latest.map(claim) {
-            let content = match context.cluster.get(&latest.name) {
-                Err(Error::Altered { .. }) => Vec::new(),
+            let content = match context
+                .cluster
+                .examine(|| context.cluster.get(&latest.name))?
+            {
                 Err(error) if error.is_not_found() => return Ok(None),
-                content => content?,
+                content => content.unwrap_or_default(),
             };
             if content.starts_with(format!("{member} ").as_bytes()) {
                 latest.rewrite(context)?;

@@ -1,4 +1,4 @@
-//! The settings and the state that a member's shipper and scheduler share.
+//! The settings and the state that a member's shipper, scheduler and monitor share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,8 +9,10 @@ use parking_lot::Mutex;
 use super::member::Member;
 use super::timeline::{Sample, Timeline};
 use crate::error::Error;
+use crate::findings::Findings;
 use crate::names::BackupName;
 use crate::repository::ClusterDirectory;
+use crate::wal::LogObject;
 
 /// The schedule of continuous backup.
 #[derive(Debug, Clone)]
@@ -22,7 +24,7 @@ pub struct AgentSettings {
     /// The *WAL interval*: the longest time that the leader leaves a write unshipped. The agent's
     /// other delays are multiples of it.
     pub wal_interval: Duration,
-    /// The rate limit for reading a backup's data; 0 means unlimited.
+    /// The rate limit for taking a backup, and separately for reading it back; 0 means unlimited.
     pub bytes_per_second: u64,
     /// The name of the replica set, which is recorded in each backup.
     pub replica_set: String,
@@ -34,7 +36,26 @@ pub(crate) enum Task {
     Shipping,
     Scheduling,
     Backup,
+    Verification,
+    RestoreCheck,
     Retention,
+}
+
+/// Why a backup is needed ahead of the schedule.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Need {
+    Gap,
+    Repair,
+    ShorterReplay,
+}
+
+/// The last point to which the last verified backup can be restored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Reach {
+    pub index: u64,
+    pub time_ms: i64,
+    /// Whether that point is the end of the shipped WAL, so that further shipping extends it.
+    pub is_growing: bool,
 }
 
 pub(crate) struct Context {
@@ -51,17 +72,43 @@ pub(crate) struct Progress {
     pub timeline: Timeline,
     /// Every entry up to this log index has been shipped, or is not in this member's WAL.
     pub shipped: u64,
+    /// No write before this time has an index above `shipped`.
+    pub shipped_ms: i64,
+    /// A log index, and a time before which no later entry was committed.
+    pub confirmed: Option<(u64, i64)>,
     /// The log index and time of the last entry of the newest known WAL segment.
     pub newest_segment: Option<(u64, i64)>,
     /// Whether the repository has been verified to match this member's log history and encryption
     /// key.
     pub is_own_history: bool,
-    /// When this member noticed that entries were truncated from its WAL before it saw them
-    /// shipped.
-    pub gap_at: Option<Duration>,
+    /// An object of another history. It is remembered because the entry that differs eventually
+    /// leaves the WAL and cannot be compared again.
+    pub conflict: Option<LogObject>,
+    /// The last entry that the shipper has passed without seeing it in the repository.
+    pub skipped_to: u64,
+    pub findings: Findings,
+    pub reach: Option<Reach>,
+    /// A backup that needs a successor, and why.
+    pub need: Option<(BackupName, Need)>,
     pub newest_backup: Option<BackupName>,
     /// The current error of each task, indexed by [`Task`].
-    errors: [Option<String>; 4],
+    errors: [Option<String>; 6],
+}
+
+impl Progress {
+    pub fn may_write(&self) -> bool {
+        self.is_own_history && self.conflict.is_none()
+    }
+
+    /// Extends the reach by what was shipped since the monitor's last poll, and returns its time.
+    fn restorable_ms(&mut self) -> Option<i64> {
+        let may_write = self.may_write();
+        let reach = self.reach.as_mut()?;
+        if may_write && reach.is_growing && reach.index >= self.skipped_to {
+            reach.time_ms = reach.time_ms.max(self.shipped_ms);
+        }
+        Some(reach.time_ms)
+    }
 }
 
 impl Context {
@@ -109,10 +156,19 @@ impl Context {
             progress.timeline.record(sample);
         }
         let unshipped = progress.timeline.first_write_after(progress.shipped);
+        if unshipped.is_none() && view.is_ready {
+            // A follower may lag, so it cannot tell by itself that there have been no writes.
+            if view.is_leader {
+                progress.shipped_ms = sample.wall_ms;
+            } else if let Some((_, ms)) = progress.confirmed.filter(|it| it.0 <= view.applied) {
+                progress.shipped_ms = progress.shipped_ms.max(ms).min(sample.wall_ms);
+            }
+        }
         BackupStatus {
             location: self.cluster.repository.url(),
             interval: self.settings.interval,
             started_ms: self.started_ms,
+            restorable_ms: progress.restorable_ms(),
             backup_ms: progress.newest_backup.map(|it| it.taken_ms),
             shipped: progress.newest_segment,
             unshipped_since_ms: unshipped.map(|it| it.wall_ms),
@@ -127,6 +183,8 @@ impl Context {
             Task::Shipping => "WAL shipping",
             Task::Scheduling => "backup scheduling",
             Task::Backup => "the scheduled backup",
+            Task::Verification => "backup verification",
+            Task::RestoreCheck => "the restore check",
             Task::Retention => "backup retention",
         };
         let error = outcome.as_ref().err();

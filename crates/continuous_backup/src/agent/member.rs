@@ -1,6 +1,7 @@
 //! The interface between the backup agent and its cluster member. Tests provide a simulated
 //! implementation.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use node::directory::entry_codec::decode_entry;
@@ -11,12 +12,18 @@ use platform::{Clock, OsClock};
 
 use crate::error::Error;
 
+/// The feature level from which a repository has retention periods, findings and forks.
+const FEATURE_LEVEL_SHARED_STATE: u32 = 10;
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+
 /// A snapshot of a member's cluster status and log positions.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     pub id: u64,
     pub leader: Option<u64>,
     pub members: Vec<u64>,
+    /// Whether the cluster is at [`FEATURE_LEVEL_SHARED_STATE`].
+    pub shares_state: bool,
     /// Whether the member belongs to the cluster and has caught up since its start.
     pub is_ready: bool,
     /// Whether the member is the leader and has committed an entry in its term, so that its log
@@ -47,6 +54,8 @@ pub(crate) trait Member: Send + Sync {
     /// Sleeps for `duration`. Fails if the agent is stopping.
     fn pause(&self, duration: Duration) -> Result<(), Error>;
     fn view(&self) -> View;
+    /// An upper bound on the entries committed before the call, confirmed by a quorum.
+    fn confirmed_end(&self) -> Result<u64, Error>;
     /// See [`BackupSource::entries`].
     fn entries(
         &self,
@@ -127,12 +136,22 @@ impl Member for NodeMember {
             id: status.id.0,
             leader: status.leader.map(|id| id.0),
             members: status.membership.members.keys().map(|id| id.0).collect(),
+            shares_state: status.feature_level >= FEATURE_LEVEL_SHARED_STATE,
             is_ready: status.caught_up && is_member && !is_uninitiated,
             is_leader: status.role == RoleName::Leader && status.writable,
             log_start: self.source.log_start(),
             applied: indices.applied,
             last: indices.last,
             last_write: self.source.last_write_index().max(changed.1),
+        }
+    }
+
+    fn confirmed_end(&self) -> Result<u64, Error> {
+        let (node, (sender, confirmed)) = (self.source.node(), mpsc::sync_channel(1));
+        node.read_index(Box::new(move |index| _ = sender.send(index)));
+        match confirmed.recv_timeout(CONFIRMATION_WAIT) {
+            Ok(Ok(index)) => Ok(index.max(node.indices().last)),
+            _ => Err(Error::local(node::BackupSourceError::NoLeader)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Retention: deletes the objects that no restore within the retention period needs, only in this
-//! cluster's directory. The newest backup and the WAL after it are always kept.
+//! cluster's directory. The last verified backup and everything after it are always kept, and
+//! nothing is deleted while a fork is recorded. `policy.rs` defines the period.
 //!
 //! Any member deletes expired manifests and WAL. A current member's data objects are deleted only
 //! by that member, between its backups, so none can disappear while a backup is about to refer to
@@ -15,7 +16,8 @@ use object_storage::Object;
 use super::claim;
 use super::context::Context;
 use crate::error::Error;
-use crate::names::{BackupName, member_directory};
+use crate::names::{BackupName, Owner, member_directory};
+use crate::policy::{self, Declaration};
 use crate::repository::{DATA, data_name, is_object_id, manifest_name};
 use crate::wal;
 
@@ -33,6 +35,10 @@ pub(super) struct Retention {
     /// still are.
     marked: BTreeSet<String>,
     not_before: Duration,
+    /// The newest backup, if any, when this member last renewed its declaration.
+    declared_for: Option<Option<BackupName>>,
+    /// The period in force, if it was logged as longer than this member's setting.
+    overridden_by: Option<Duration>,
 }
 
 impl Retention {
@@ -42,34 +48,43 @@ impl Retention {
         self.marked.clear();
     }
 
-    /// Runs a retention pass if there may be something to delete, and returns whether a pass
-    /// completed. `backups` must have been listed after this member's last backup attempt.
+    /// Runs a retention pass if there may be something to delete, and returns whether retention is
+    /// up to date. `backups` must have been listed after this member's last backup attempt.
     pub fn step(
         &mut self,
         context: &Context,
         backups: &[(BackupName, i64)],
     ) -> Result<bool, Error> {
-        let (expired, kept) = backups.split_at(expired_count(context, backups));
+        self.declare(context, backups)?;
+        if context.member.now() < self.not_before {
+            return Ok(false);
+        }
+        let (expired, kept) = backups.split_at(expired_count(context, backups)?);
         let kept: Vec<_> = kept.iter().map(|(name, _)| *name).collect();
         let is_unchanged = expired.is_empty() && kept == self.passed && self.marked.is_empty();
         let (Some(oldest), Some(newest)) = (kept.first(), kept.last()) else {
             return Ok(false);
         };
-        if is_unchanged || context.member.now() < self.not_before {
-            return Ok(false);
+        if is_unchanged {
+            return Ok(true);
         }
         self.not_before = context.member.now() + context.periods(PASS_WAIT);
 
-        // Read the manifests of all kept backups first: if one is unreadable, nothing is deleted.
         let cluster = &context.cluster;
-        let mut referenced = BTreeSet::new();
+        let (mut referenced, mut unreadable) = (BTreeSet::new(), BTreeMap::new());
         for backup in &kept {
-            let manifest = match cluster.manifest(backup) {
+            match cluster.examine(|| cluster.manifest(backup))? {
+                Ok(manifest) => {
+                    referenced.extend(manifest.objects().map(|it| data_name(backup, &it.id)));
+                }
                 // Another member has deleted this backup as expired; retry with the next listing.
                 Err(error) if error.is_not_found() => return Ok(false),
-                manifest => manifest?,
-            };
-            referenced.extend(manifest.objects().map(|it| data_name(backup, &it.id)));
+                // The manifest may become readable again, and refer to anything in its directory.
+                Err(error) => drop(unreadable.insert(data_name(backup, ""), error)),
+            }
+        }
+        if !cluster.fork_names()?.is_empty() || !context.progress.lock().may_write() {
+            return Ok(false);
         }
         // Delete the manifests first, so that a listed backup always has its objects and its WAL.
         cluster.delete(expired.iter().map(|(name, _)| manifest_name(name)))?;
@@ -84,26 +99,104 @@ impl Retention {
 
         let mut unreferenced = deletable_objects(context)?;
         unreferenced.retain(|name| !referenced.contains(name));
+        unreferenced.retain(|name| !unreadable.keys().any(|it| name.starts_with(it)));
         cluster.delete(unreferenced.intersection(&self.marked).cloned())?;
         self.marked = &unreferenced - &self.marked;
+        if let Some((_, error)) = unreadable.pop_first() {
+            return Err(error);
+        }
         self.passed = kept;
         Ok(true)
     }
+
+    /// Declares this member's retention period, or renews the declaration after a backup.
+    fn declare(&mut self, context: &Context, backups: &[(BackupName, i64)]) -> Result<(), Error> {
+        let (view, own) = (context.member.view(), context.settings.retention);
+        let newest = backups.last().map(|(name, _)| *name);
+        if !view.shares_state || self.declared_for == Some(newest) {
+            return Ok(());
+        }
+        context.cluster.declare(view.id, own)?;
+        let declarations = context.cluster.declarations()?;
+        let longest = policy::longest(&declarations, now_ms(context, backups));
+        let longer = longest.filter(|it| it.period > own);
+        if let Some(longer) = longer.filter(|it| Some(it.period) != self.overridden_by) {
+            let text = format!(
+                "backups are kept for {} s, as member {} has declared, although backup_retention \
+                 is {} s here; see cstore backup --shorten-retention",
+                longer.period.as_secs(),
+                longer.member,
+                own.as_secs()
+            );
+            context.notices.warn(Part::Storage, text);
+        }
+        (self.declared_for, self.overridden_by) = (Some(newest), longer.map(|it| it.period));
+        Ok(())
+    }
 }
 
-/// The number of expired backups. Of those older than the retention period, the newest is kept,
-/// because a restore to the start of the period needs it.
-fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> usize {
-    let Some((_, stored_ms)) = backups.last() else {
-        return 0;
+/// The earlier of the local time and the store's time of the newest backup, so that one wrong clock
+/// cannot expire backups early.
+fn now_ms(context: &Context, backups: &[(BackupName, i64)]) -> i64 {
+    let stored_ms = backups.last().map_or(i64::MAX, |(_, stored_ms)| *stored_ms);
+    context.member.wall_ms().min(stored_ms)
+}
+
+/// The number of expired backups. Of those older than the retention period, the newest usable one
+/// is kept, because a restore to the start of the period needs it.
+fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> Result<usize, Error> {
+    let own = context.settings.retention;
+    let older_than = |period, now_ms| {
+        let start_ms = policy::start_ms(period, now_ms);
+        &backups[..backups.iter().take_while(|it| it.1 <= start_ms).count()]
     };
-    // Use the earlier of the local time and the store's time of the newest backup, so that one
-    // wrong clock cannot expire backups early.
-    let now_ms = context.member.wall_ms().min(*stored_ms);
-    let retention_ms = i64::try_from(context.settings.retention.as_millis()).unwrap_or(i64::MAX);
-    let start_ms = now_ms.saturating_sub(retention_ms);
-    let is_old = |(_, stored_ms): &&(BackupName, i64)| *stored_ms <= start_ms;
-    backups.iter().take_while(is_old).count().saturating_sub(1)
+    if older_than(own, now_ms(context, backups)).len() < 2 {
+        return Ok(0);
+    }
+    let declarations = context.cluster.declarations()?;
+    let findings = if context.member.view().shares_state {
+        context.cluster.findings()?
+    } else {
+        context.progress.lock().findings.clone()
+    };
+    let Some(verified) = backups
+        .iter()
+        .rposition(|(name, _)| findings.is_verified(name))
+    else {
+        return Ok(0);
+    };
+    // The period ends at that backup, so backups expire just after a newer one was read in full.
+    let now_ms = now_ms(context, &backups[..=verified]);
+    let period = policy::longest(&declarations, now_ms).map_or(own, |it| it.period.max(own));
+    let old = older_than(period, now_ms);
+    let usable = old
+        .iter()
+        .rposition(|(name, _)| findings.defect(name).is_none());
+    let by_age = usable.unwrap_or(old.len().saturating_sub(1));
+    let decidable = decidable_count(context, backups, &declarations);
+    Ok(by_age.min(verified).min(decidable))
+}
+
+/// The number of backups, oldest first, that this member may expire. A current member without a
+/// declaration, as below feature level 10, may have a longer setting. So it alone expires its
+/// backups, and those of manual runs and former members directly before them.
+fn decidable_count(
+    context: &Context,
+    backups: &[(BackupName, i64)],
+    declarations: &[Declaration],
+) -> usize {
+    let (view, mut count) = (context.member.view(), 0);
+    for (position, (name, _)) in backups.iter().enumerate() {
+        if let Owner::Member(id) = name.owner
+            && view.members.contains(&id)
+        {
+            if id != view.id && declarations.iter().all(|it| it.member != id) {
+                return count;
+            }
+            count = position + 1;
+        }
+    }
+    backups.len()
 }
 
 /// The data objects that this member may delete if they are unreferenced: its own, and the

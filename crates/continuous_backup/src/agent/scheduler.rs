@@ -12,27 +12,21 @@ use node::Part;
 
 use super::backup::{self, UploadedTables};
 use super::claim::Claims;
-use super::context::{Context, Task};
+use super::context::{Context, Need, Task};
+use super::lineage;
 use super::member::View;
 use super::retention::Retention;
 use crate::error::Error;
 use crate::names::{BackupName, Owner};
-use crate::wal::chain;
 
-// The polling periods while no backup is due, and while one is. These and the next three durations
+// The polling periods while no backup is due, and while one is. These and the next two durations
 // are in WAL intervals.
 const IDLE_POLL: f64 = 6.0;
 const DUE_POLL: f64 = 0.5;
 /// The delay between the claims of consecutive ranks.
 const RANK_WAIT: f64 = 2.0;
-/// How long to wait for other members to fill a gap in the shipped WAL before checking it.
-const GAP_WAIT: f64 = 3.0;
-/// The interval between checks of the WAL after the newest backup, and the longest backoff.
-const CHECK_PERIOD: f64 = 60.0;
-
-/// A backup becomes due when the WAL after the newest backup exceeds both this size and that
-/// backup's size. This bounds the replay during a restore.
-const REPLAY_BYTES: u64 = 1 << 30;
+/// The longest wait after a failed backup.
+const BACKOFF_MAX: f64 = 60.0;
 
 pub(crate) struct Scheduler {
     context: Arc<Context>,
@@ -44,12 +38,19 @@ pub(crate) struct Scheduler {
     /// Why the next backup is due, and since when.
     due: Option<(&'static str, Duration)>,
     next_poll: Duration,
-    /// The wall-clock period (of length `CHECK_PERIOD`) in which the WAL was last checked.
-    checked_period: Option<i64>,
+    repairs: Repairs,
     /// When this member began its last backup, by the monotonic clock.
     own_backup_at: Option<Duration>,
     /// The number of consecutive failed attempts, and the earliest time of the next attempt.
     backoff: (u32, Duration),
+}
+
+/// A series of bad backups.
+#[derive(Default)]
+struct Repairs {
+    /// The number of backups that became due as repairs.
+    count: u32,
+    last_needed: Duration,
 }
 
 impl Scheduler {
@@ -62,7 +63,7 @@ impl Scheduler {
             newest: None,
             due: None,
             next_poll: Duration::ZERO,
-            checked_period: None,
+            repairs: Repairs::default(),
             own_backup_at: None,
             backoff: (0, Duration::ZERO),
         }
@@ -72,7 +73,7 @@ impl Scheduler {
     pub fn step(&mut self) {
         let context = self.context.clone();
         let (view, now) = (context.member.view(), context.member.now());
-        if !(view.is_ready && context.progress.lock().is_own_history) || now < self.next_poll {
+        if !(view.is_ready && context.progress.lock().may_write()) || now < self.next_poll {
             return;
         }
         let outcome = self.poll(&view);
@@ -110,7 +111,7 @@ impl Scheduler {
             outcome => drop(context.report(Task::Retention, outcome)),
         }
         if self.due.is_none() {
-            self.due = self.reason()?.map(|it| (it, context.member.now()));
+            self.due = self.reason().map(|it| (it, context.member.now()));
         }
         let Some((reason, since)) = self.due else {
             return Ok(());
@@ -127,15 +128,20 @@ impl Scheduler {
         if context.cluster.backups()?.last() != self.newest.as_ref() {
             return Ok(());
         }
+        // An idle shipper lists nothing, so it may not have seen another history yet.
+        let shipped = context.progress.lock().shipped;
+        let segments = context.cluster.segments_after(shipped)?;
+        lineage::check(&context, &segments, self.newest.as_slice())?;
 
         let started = context.member.now();
         let own = backups
             .iter()
             .rfind(|it| it.owner == Owner::Member(view.id));
-        let taken = backup::take(&context, claim, own.copied(), &mut self.tables);
+        let suspect_ms = suspect_ms(&context, view.id, &dated);
+        let taken = backup::take(&context, claim, own.copied(), suspect_ms, &mut self.tables);
         let Some((name, manifest)) = context.report(Task::Backup, taken) else {
             self.retention.unmark();
-            let periods = f64::from(self.backoff.0).exp2().min(CHECK_PERIOD);
+            let periods = f64::from(self.backoff.0).exp2().min(BACKOFF_MAX);
             let retry_at = context.member.now() + context.periods(periods);
             self.backoff = (self.backoff.0 + 1, retry_at);
             return Ok(());
@@ -155,58 +161,57 @@ impl Scheduler {
     fn note_newest(&mut self, newest: Option<BackupName>) {
         self.context.progress.lock().newest_backup = newest;
         if newest != std::mem::replace(&mut self.newest, newest) {
-            // Check the WAL again at once: a backup that took long may already be followed by a
-            // gap.
-            (self.due, self.checked_period) = (None, None);
+            self.due = None;
             self.backoff = (0, Duration::ZERO);
             self.context.report(Task::Backup, Ok(()));
         }
     }
 
     /// Why a backup is due, if one is.
-    fn reason(&mut self) -> Result<Option<&'static str>, Error> {
+    fn reason(&mut self) -> Option<&'static str> {
         let context = self.context.clone();
         let Some(newest) = self.newest else {
-            return Ok(Some("the first one"));
+            return Some("the first one");
         };
         // After a jump of the wall clock even a new backup can look old, so also require half an
         // interval of monotonic time since this member's last backup.
         let (now, interval) = (context.member.now(), context.settings.interval);
         let has_rested = self.own_backup_at.is_none_or(|at| at + interval / 2 <= now);
         if self.age(newest) >= interval && has_rested {
-            return Ok(Some("on schedule"));
+            return Some("on schedule");
         }
-        let period_ms = context.periods(CHECK_PERIOD).as_millis().max(1) as i64;
-        let period = Some(context.member.wall_ms() / period_ms);
-        let (shipped, gap_at) = {
-            let progress = context.progress.lock();
-            (progress.shipped, progress.gap_at)
-        };
-        let is_gap_final = |at| at + context.periods(GAP_WAIT) <= now;
-        if !gap_at.map_or(period != self.checked_period, is_gap_final) {
-            return Ok(None);
+        let need = context.progress.lock().need;
+        match need.filter(|(backup, _)| *backup == newest)?.1 {
+            Need::Gap => Some("after a gap in the WAL"),
+            Need::ShorterReplay => Some("to shorten the replay"),
+            Need::Repair => self.may_repair(newest).then_some("to replace a bad object"),
         }
-        let segments = context.cluster.segments_after(newest.index)?;
-        let chain = chain(&segments, newest.index);
-        let bytes: u64 = chain.segments.iter().map(|it| it.bytes).sum();
-        let is_long = bytes > REPLAY_BYTES && bytes > context.cluster.manifest(&newest)?.bytes();
-        self.checked_period = period;
-        context
-            .progress
-            .lock()
-            .gap_at
-            .take_if(|at| Some(*at) == gap_at);
-        if chain.end < shipped {
-            let text = format!(
-                "the shipped WAL has a gap after entry {}; no later point can be restored until \
-                 the next backup, which is now due",
-                chain.end
-            );
-            context.notices.warn(Part::Storage, text);
-            return Ok(Some("after a gap in the WAL"));
-        }
-        Ok(is_long.then_some("to shorten the replay"))
     }
+
+    /// Backs off, so that a store that spoils every upload does not get full backups without pause.
+    fn may_repair(&mut self, bad: BackupName) -> bool {
+        let (now, settings) = (self.context.member.now(), &self.context.settings);
+        let is_series = now <= self.repairs.last_needed + 2 * settings.interval;
+        let count = if is_series { self.repairs.count } else { 0 };
+        let periods = 4_u32.saturating_pow(count) - 1;
+        let is_allowed = self.age(bad) >= settings.wal_interval.saturating_mul(periods);
+        self.repairs = Repairs {
+            count: count + u32::from(is_allowed),
+            last_needed: now,
+        };
+        is_allowed
+    }
+}
+
+/// The store's time of this member's last backup with a bad data object. The verifier stops at the
+/// first one, so any object that is as old may be bad too.
+fn suspect_ms(context: &Context, member: u64, backups: &[(BackupName, i64)]) -> Option<i64> {
+    let findings = &context.progress.lock().findings;
+    let own = backups
+        .iter()
+        .filter(|(name, _)| name.owner == Owner::Member(member));
+    let bad = own.filter(|(name, _)| findings.defect(name).is_some_and(|it| it.object.is_some()));
+    bad.map(|(_, stored_ms)| *stored_ms).max()
 }
 
 fn rank(view: &View, backups: &[BackupName]) -> f64 {

@@ -10,14 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Context, Task};
+use super::lineage::{self, StoppedHistory};
 use super::member::View;
 use crate::error::Error;
-use crate::manifest::Manifest;
-use crate::names::SegmentName;
-use crate::wal::{Segment, chain};
+use crate::names::{BackupName, SegmentName};
+use crate::wal::{LogObject, SEGMENT_BYTES, Segment, chain};
 
-/// The size limit for the entries of one segment.
-const SEGMENT_BYTES: usize = 8 << 20;
 /// The number of unshipped entries at which the leader ships without waiting; followers do so at
 /// twice as many. Both thresholds are below the number of recent entries that a WAL always keeps,
 /// so a fast writer causes no gap on a member with little memory.
@@ -35,13 +33,10 @@ pub(crate) struct Shipper {
     /// The log index after which the next listing of segments starts; `None` before the first
     /// listing.
     listed: Option<u64>,
-    /// The index of the newest backup when this member started.
-    backed_up: u64,
-    /// The manifest of the `backed_up` backup, until it has been compared with this member's log.
-    uncompared: Option<Manifest>,
-    /// The index of an entry that differs between the repository and this member's log. It is
-    /// remembered because the entry eventually leaves the WAL and cannot be compared again.
-    conflict: Option<u64>,
+    /// The newest backup when this member started, until it has been compared with the log. In an
+    /// idle cluster it is ahead of the segments.
+    uncompared: Option<BackupName>,
+    stopped: Option<StoppedHistory>,
     not_before: Duration,
     /// Until this time, uploading is left to another member. Ignored while this member is the
     /// leader.
@@ -54,9 +49,8 @@ impl Shipper {
         Shipper {
             context,
             listed: None,
-            backed_up: 0,
             uncompared: None,
-            conflict: None,
+            stopped: None,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
@@ -68,15 +62,22 @@ impl Shipper {
     pub fn step(&mut self, is_stopping: bool) -> bool {
         let context = self.context.clone();
         let view = context.member.view();
-        let is_own_history = context.progress.lock().is_own_history;
-        let is_wanted = !is_own_history || self.is_failing || self.is_due(&view, is_stopping);
+        let may_write = context.progress.lock().may_write();
+        let is_wanted = !may_write || self.is_failing || self.is_due(&view, is_stopping);
         let now = context.member.now();
         let is_yielding = now < self.yields_until && !view.is_leader;
         let is_allowed = is_stopping || (now >= self.not_before && !is_yielding);
         if !(view.is_ready && is_wanted && is_allowed) {
             return false;
         }
-        let outcome = self.ship(is_stopping);
+        let conflict = || context.progress.lock().conflict.clone();
+        let mut outcome = Ok(false);
+        if conflict().is_none() {
+            outcome = self.ship(is_stopping);
+        }
+        if let Some(conflict) = conflict() {
+            outcome = self.await_resolution(&view, &conflict).map(|()| false);
+        }
         self.is_failing = outcome.is_err();
         if self.is_failing {
             self.wait(RETRY_WAIT);
@@ -104,9 +105,6 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
-        if let Some(index) = self.conflict {
-            return Err(self.other_history(index));
-        }
         // Never yield on the first listing: only segments that have appeared since a previous
         // listing show that another member is uploading now.
         let may_yield = self.listed.is_some() && !is_stopping;
@@ -115,9 +113,13 @@ impl Shipper {
             None => self.start()?,
         };
         let mut segments = context.cluster.segments_after(listed)?;
-        // Read the view after the listing, so that a leader's log includes every listed entry.
+        // Read the view first, so that everything up to its applied index gets compared.
         let view = context.member.view();
-        self.compare_histories(&view, &segments)?;
+        lineage::check(&context, &segments, self.uncompared.as_slice())?;
+        self.uncompared.take_if(|it| it.index <= view.applied);
+        if self.listed.is_none() {
+            lineage::check_side(&context, &segments)?;
+        }
         if let Some(newest) = segments.iter().max_by_key(|it| it.name.last) {
             self.note_segment(&newest.name);
         }
@@ -129,9 +131,9 @@ impl Shipper {
 
         let (shipped, hole_end) = self.follow(&view, &segments);
         self.listed = Some(shipped);
-        let is_behind = ahead.is_some() || view.applied < self.backed_up;
+        let is_behind = ahead.is_some() || self.uncompared.is_some();
         context.progress.lock().is_own_history |= !is_behind;
-        if ahead.is_some_and(|first| first <= shipped + 1) || view.applied < self.backed_up {
+        if ahead.is_some_and(|first| first <= shipped + 1) || self.uncompared.is_some() {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
@@ -154,64 +156,39 @@ impl Shipper {
         let context = &self.context;
         context.cluster.check_key()?;
         let backups = context.cluster.backups()?;
-        self.backed_up = backups.last().map_or(0, |it| it.index);
-        self.uncompared = match backups.last().map(|it| context.cluster.manifest(it)) {
-            // A corrupt manifest must not stop WAL shipping; retention reports it.
-            Some(Err(Error::Altered { .. })) => None,
-            manifest => manifest.transpose()?,
-        };
+        self.uncompared = backups.last().copied();
         let oldest = backups.first().map_or(0, |it| it.index);
-        let (log_start, now) = (context.member.view().log_start, context.member.now());
+        let log_start = context.member.view().log_start;
         let mut progress = context.progress.lock();
         progress.shipped = oldest.max(log_start);
-        progress.gap_at = (log_start > oldest).then_some(now);
+        progress.skipped_to = progress.shipped;
         Ok(progress.shipped.saturating_sub(1))
     }
 
-    /// Fails if the repository holds another history than this member's log. A cluster that is
-    /// rolled back keeps its id but reuses log indexes for other entries, and mixing the two
-    /// histories would make a restore silently wrong.
-    fn compare_histories(&mut self, view: &View, segments: &[Segment]) -> Result<(), Error> {
+    /// Keeps the fork recorded, and fails until the operator has deleted the other history. The
+    /// shipper then starts afresh.
+    fn await_resolution(&mut self, view: &View, conflict: &LogObject) -> Result<(), Error> {
         let context = self.context.clone();
-        let names = || segments.iter().map(|it| &it.name);
-        let newest = names().map(|it| it.last).fold(self.backed_up, u64::max);
-        // This is not recorded as a permanent conflict, because this member may be a deposed
-        // leader.
-        if view.is_leader && newest > view.last {
-            return Err(self.other_history(newest));
+        if !view.shares_state {
+            return Err(lineage::other_history(&context, conflict.index()));
         }
-        let differs = |index, expected: &String| -> Result<bool, Error> {
-            Ok(context
-                .fingerprint_at(index)?
-                .is_some_and(|own| own != *expected))
+        if !context.cluster.exists(&conflict.name())? {
+            (self.listed, self.stopped) = (None, None);
+            let mut progress = context.progress.lock();
+            (progress.conflict, progress.is_own_history) = (None, false);
+            (
+                progress.newest_segment,
+                progress.newest_backup,
+                progress.reach,
+            ) = (None, None, None);
+            return Ok(());
+        }
+        let stopped = match &mut self.stopped {
+            Some(stopped) => stopped,
+            none => none.insert(StoppedHistory::survey(&context, conflict)?),
         };
-        let applied = names().filter(|it| it.last <= view.applied);
-        if let Some(segment) = applied.max_by_key(|it| it.last)
-            && differs(segment.last, &segment.last_entry)?
-        {
-            self.conflict = Some(segment.last);
-        }
-        // Compare the newest backup too: in an idle cluster it is ahead of the segments.
-        let index = self.backed_up;
-        if let Some(manifest) = self.uncompared.as_ref().filter(|_| index <= view.applied) {
-            let is_other = match &manifest.last_entry {
-                Some(expected) => differs(index, expected)?,
-                None => context
-                    .member
-                    .term_at(index)?
-                    .is_some_and(|it| it != manifest.term),
-            };
-            self.conflict = self.conflict.or(is_other.then_some(index));
-            self.uncompared = None;
-        }
-        self.conflict
-            .map_or(Ok(()), |it| Err(self.other_history(it)))
-    }
-
-    fn other_history(&self, index: u64) -> Error {
-        self.context.progress.lock().is_own_history = false;
-        let url = self.context.cluster.url("");
-        Error::OtherHistory { url, index }
+        stopped.record(&context)?;
+        Err(lineage::forked(&context, &stopped.name))
     }
 
     /// Advances the shipped position past the entries that are in `segments` or no longer in the
@@ -221,11 +198,11 @@ impl Shipper {
         let mut progress = self.context.progress.lock();
         let mut found = chain(segments, progress.shipped);
         if found.end < view.log_start {
-            progress.gap_at = Some(self.context.member.now());
+            progress.skipped_to = view.log_start;
             found = chain(segments, view.log_start);
         }
         drop(progress);
-        self.advance(found.end);
+        self.advance(found.end, found.segments.last().map(|it| it.name.last_ms));
         (found.end, found.beyond.map(|it| it.name.first))
     }
 
@@ -243,7 +220,7 @@ impl Shipper {
         }
         let name = context.cluster.put_segment(view.id, first, entries)?;
         self.note_segment(&name);
-        self.advance(name.last);
+        self.advance(name.last, Some(name.last_ms));
         Ok(true)
     }
 
@@ -252,10 +229,11 @@ impl Shipper {
         *newest = Some((name.last, name.last_ms)).max(*newest);
     }
 
-    fn advance(&self, index: u64) {
+    fn advance(&self, index: u64, time_ms: Option<i64>) {
         let mut progress = self.context.progress.lock();
         assert!(index >= progress.shipped, "shipping never goes back");
         progress.shipped = index;
+        progress.shipped_ms = time_ms.unwrap_or(progress.shipped_ms);
         progress.timeline.forget_through(index);
         drop(progress);
         // Retain the last shipped entry too, so that it can be compared with the repository after a

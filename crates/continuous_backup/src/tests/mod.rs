@@ -1,5 +1,7 @@
 //! The production agent and restore planning, on a simulated cluster and store.
 
+mod deletion;
+mod health;
 mod world;
 
 use std::sync::Arc;
@@ -8,7 +10,8 @@ use node::{ArchivedEntry, Until};
 
 use crate::names::SegmentName;
 use crate::repository::data_name;
-use crate::{BackupName, Error, Owner, Target, Verified};
+use crate::wal::chain;
+use crate::{BackupName, Error, Owner, Repository, Target, Verified};
 use world::{CLUSTER, MEMBERS, START_MS, World};
 
 fn target(until: Until) -> Target {
@@ -40,7 +43,11 @@ fn problems(world: &Arc<World>) -> Vec<String> {
 
 /// Checks the content that a restore would get, and returns its last index.
 fn restored_index(world: &Arc<World>, target: Target) -> Result<u64, Error> {
-    let plan = world.repository().plan(target)?;
+    restored_from(world, &world.repository(), target)
+}
+
+fn restored_from(world: &World, repository: &Repository, target: Target) -> Result<u64, Error> {
+    let plan = repository.plan(target)?;
     let BackupName { index, owner, .. } = plan.backup();
     let Owner::Member(member) = owner else {
         panic!("a scheduled backup");
@@ -59,6 +66,42 @@ fn restored_index(world: &Arc<World>, target: Target) -> Result<u64, Error> {
 
 fn end(world: &World) -> u64 {
     world.state.lock().log.len() as u64
+}
+
+fn seeds(default: u64) -> impl Iterator<Item = u64> {
+    let seeds = std::env::var("BACKUP_SEEDS").map_or(default, |it| it.parse().expect("a number"));
+    (0..seeds).inspect(|seed| println!("seed {seed}"))
+}
+
+fn reports(world: &World, id: u64, text: &str) -> bool {
+    world.status(id).error.is_some_and(|it| it.contains(text))
+}
+
+/// Runs without writes until every member reports that all writes are restorable, and checks that.
+#[track_caller]
+fn settle(world: &Arc<World>) {
+    let start_ms = world.state.lock().wall_ms();
+    let is_healthy = |id| {
+        let status = world.status(id);
+        status.error.is_none() && status.restorable_ms > Some(start_ms)
+    };
+    world.run_until("mark", || MEMBERS.clone().all(is_healthy));
+    restored_index(world, target(Until::End)).expect("restorable");
+    assert_figure_is_true(world);
+}
+
+/// Checks that the repository has every write before any member's "restorable up to".
+fn assert_figure_is_true(world: &Arc<World>) {
+    let figures = MEMBERS.filter_map(|id| world.status(id).restorable_ms);
+    let Some(time_ms) = figures.max() else {
+        return;
+    };
+    let is_promised = |it: &ArchivedEntry| it.time_ms < time_ms && it.payload.starts_with(b"write");
+    let last = world.state.lock().log.iter().rposition(is_promised);
+    let newest = backups(world).last().expect("a backup").index;
+    let segments = world.repository().cluster(CLUSTER).segments_after(newest);
+    let end = chain(&segments.expect("listed"), newest).end;
+    assert!(Some(end as usize) > last, "{end} of {last:?}");
 }
 
 fn assert_listed_backups_are_whole(world: &Arc<World>) {
@@ -98,22 +141,16 @@ fn inject_fault(world: &Arc<World>, may_lose: bool) {
 
 #[test]
 fn every_listed_backup_is_whole_under_faults_and_the_latest_write_is_restorable() {
-    let seeds = std::env::var("BACKUP_SEEDS").map_or(12, |it| it.parse().expect("a number"));
-    for seed in 0..seeds {
-        println!("seed {seed}");
+    for seed in seeds(12) {
         let (world, may_lose) = (World::new(seed, 20), seed % 4 >= 2);
         world.state.lock().fault_percent = 4;
         for _ in 0..200 {
             inject_fault(&world, may_lose);
             world.run(1, "write");
             assert_listed_backups_are_whole(&world);
+            assert_figure_is_true(&world);
         }
-        let mut state = world.state.lock();
-        state.fault_percent = 0;
-        for member in state.members.values_mut() {
-            (member.is_cut_off, member.is_lagging) = (false, false);
-        }
-        drop(state);
+        world.heal();
         (0..30).for_each(|_| world.tick());
         if !may_lose {
             assert_eq!(problems(&world), [""; 0]);
@@ -145,7 +182,7 @@ fn the_leader_ships_and_one_follower_takes_incremental_backups() {
     world.state.lock().puts.clear();
     world.run(200, "write");
     let puts = std::mem::take(&mut world.state.lock().puts);
-    for (member, key) in &puts {
+    for (member, key) in puts.iter().filter(|it| !it.1.contains("/retention/")) {
         assert_eq!(*member, if key.contains("/wal/") { 1 } else { 2 }, "{key}");
     }
     let inventory = world.repository().inventory(None).expect("listed");
@@ -159,7 +196,8 @@ fn the_leader_ships_and_one_follower_takes_incremental_backups() {
 fn an_idle_cluster_uploads_nothing_and_reports_no_lag() {
     let world = World::new(0, 1_000);
     world.run(10, "write");
-    world.run(10, "mark");
+    // The last segment is shipped, read back, and recorded as read.
+    world.run(30, "mark");
     world.state.lock().puts.clear();
     world.run(300, "mark");
     assert_eq!(world.state.lock().puts, []);
@@ -205,6 +243,12 @@ fn a_gap_after_an_outage_is_reported_and_starts_a_backup() {
     let error = restored_index(&world, target(Until::End)).expect_err("a gap");
     assert!(matches!(error, Error::Gap { to: 53, .. }), "{error}");
     assert_eq!(verify(&world).problems, [error.to_string()]);
+    assert!(
+        MEMBERS
+            .clone()
+            .all(|id| world.status(id).restorable_ms <= Some(START_MS + 10_000))
+    );
+    world.run_until("write", || reports(&world, 1, "has a gap"));
     world.run(30, "write");
     (0..10).for_each(|_| world.tick());
     assert_eq!(backups(&world).len(), 2);
@@ -254,7 +298,7 @@ fn a_collection_drop_that_is_shipped_late_keeps_its_original_time() {
 }
 
 #[test]
-fn a_cluster_that_was_rolled_back_uploads_nothing() {
+fn a_cluster_that_was_rolled_back_uploads_only_the_record_of_the_fork() {
     // The periodic no-op entries ("mark") are not shipped, so in that case only a backup reveals
     // the old history.
     for lost in ["write", "mark"] {
@@ -280,7 +324,8 @@ fn a_cluster_that_was_rolled_back_uploads_nothing() {
             world.run(seconds, "write");
             let error = world.status(1).error;
             assert!(error.is_some_and(|it| it.contains("another history")));
-            assert_eq!(world.state.lock().puts, []);
+            let puts = &world.state.lock().puts;
+            assert!(!puts.is_empty() && puts.iter().all(|it| it.1.contains("/forks/")));
         }
     }
 }
@@ -322,6 +367,8 @@ fn retention_leaves_other_clusters_and_foreign_objects_alone() {
         "backups/notes",
         "data/member-2/notes",
         "claims/notes",
+        "forks/notes",
+        "retention/notes",
     ];
     foreign
         .iter()

@@ -1,5 +1,5 @@
-//! A simulated cluster and store around the production shipper and scheduler. A request can fail
-//! before or after it takes effect, and other tasks can run for any time while it is in flight.
+//! A simulated cluster and store around the production agent's tasks. A request can fail before
+//! or after it takes effect, and other tasks can run for any time while it is in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,6 +14,7 @@ use splitmix::Random;
 
 use crate::agent::context::Context;
 use crate::agent::member::{Capture, Chunks, Member, View};
+use crate::agent::monitor::Monitor;
 use crate::agent::scheduler::Scheduler;
 use crate::agent::shipper::Shipper;
 use crate::{AgentSettings, Error, Key, Repository};
@@ -44,6 +45,15 @@ pub struct State {
     pub puts: Vec<(u64, String)>,
     /// The percentage of requests that fail, and also of those that are delayed.
     pub fault_percent: u64,
+    /// The member and the key of every download.
+    pub gets: Vec<(u64, String)>,
+    /// The objects that are listed but cannot be read until they are overwritten, as in Glacier.
+    pub archived: BTreeSet<String>,
+    /// Uploads whose key contains this text are archived at once.
+    pub archives_uploads: Option<&'static str>,
+    /// False below feature level 10.
+    pub shares_state: bool,
+    pub can_capture: bool,
 }
 
 #[derive(Default)]
@@ -60,6 +70,7 @@ struct Agent {
     context: Mutex<Option<Arc<Context>>>,
     shipper: Mutex<Option<Shipper>>,
     scheduler: Mutex<Option<Scheduler>>,
+    monitor: Mutex<Option<Monitor>>,
 }
 
 /// The simulated store and member, as seen by the member with this id. Id 0 is a command-line tool,
@@ -118,6 +129,11 @@ impl World {
                 objects: BTreeMap::new(),
                 puts: Vec::new(),
                 fault_percent: 0,
+                gets: Vec::new(),
+                archived: BTreeSet::new(),
+                archives_uploads: None,
+                shares_state: true,
+                can_capture: true,
             }),
             settings: AgentSettings {
                 interval: Duration::from_secs(interval_s),
@@ -134,18 +150,51 @@ impl World {
         world
     }
 
+    /// A clone of the cluster and of its store, whose further entries depend on `seed`.
+    pub fn copy(&self, seed: u64) -> Arc<World> {
+        let copy = World::new(self.key.is_none().into(), self.settings.interval.as_secs());
+        let (from, mut to) = (self.state.lock(), copy.state.lock());
+        (to.random, to.now, to.last_write) = (Random::new(seed), from.now, from.last_write);
+        (to.log, to.objects) = (from.log.clone(), from.objects.clone());
+        drop(to);
+        copy
+    }
+
+    /// Ends the faults of the network and of the members.
+    pub fn heal(&self) {
+        let mut state = self.state.lock();
+        state.fault_percent = 0;
+        for member in state.members.values_mut() {
+            (member.is_cut_off, member.is_lagging) = (false, false);
+        }
+    }
+
+    pub fn truncate_logs(&self, through: impl Fn(&Replica) -> u64) {
+        for member in self.state.lock().members.values_mut() {
+            member.log_start = through(member);
+        }
+    }
+
     pub fn repository(self: &Arc<Self>) -> Repository {
         Repository::new(Arc::new(Port(Arc::downgrade(self), 0)), self.key.clone())
     }
 
     /// Restarts a member's agent, which loses all of its in-memory state.
     pub fn restart(self: &Arc<Self>, id: u64) {
+        self.reconfigure(id, |_| {});
+    }
+
+    /// Restarts a member's agent with a change of the default settings.
+    pub fn reconfigure(self: &Arc<Self>, id: u64, change: impl FnOnce(&mut AgentSettings)) {
+        let mut settings = self.settings.clone();
+        change(&mut settings);
         let port = Arc::new(Port(Arc::downgrade(self), id));
         let cluster = Repository::new(port.clone(), self.key.clone()).cluster(CLUSTER);
-        let context = Context::new(port, cluster, self.settings.clone(), Notices::default());
+        let context = Context::new(port, cluster, settings, Notices::default());
         let agent = &self.agents[&id];
         *agent.shipper.lock() = Some(Shipper::new(context.clone()));
         *agent.scheduler.lock() = Some(Scheduler::new(context.clone()));
+        *agent.monitor.lock() = Some(Monitor::new(context.clone()));
         *agent.context.lock() = Some(context);
     }
 
@@ -170,6 +219,11 @@ impl World {
             if let Some(mut scheduler) = self.agents[&id].scheduler.try_lock() {
                 scheduler.as_mut().expect("started").step();
             }
+            if let Some(mut monitor) = self.agents[&id].monitor.try_lock() {
+                // Delayed requests let the others create more work, so this must be bounded.
+                let monitor = monitor.as_mut().expect("started");
+                (0..100).take_while(|_| monitor.step()).for_each(drop);
+            }
         }
     }
 
@@ -179,6 +233,20 @@ impl World {
             self.state.lock().append(kind);
             self.tick();
         }
+    }
+
+    /// Commits an entry of `kind` on every tick until `condition` holds.
+    #[track_caller]
+    pub fn run_until(&self, kind: &str, condition: impl Fn() -> bool) {
+        for _ in 0..2_000 {
+            if condition() {
+                return;
+            }
+            self.state.lock().append(kind);
+            self.tick();
+        }
+        let statuses: Vec<_> = MEMBERS.map(|id| self.status(id)).collect();
+        panic!("the condition never held: {statuses:#?}");
     }
 
     pub fn keys(&self, directory: &str) -> Vec<String> {
@@ -229,6 +297,10 @@ impl Port {
                 let object = (content, state.wall_ms());
                 state.objects.insert(key.to_owned(), object);
                 state.puts.push((self.1, key.to_owned()));
+                state.archived.remove(key);
+                if state.archives_uploads.is_some_and(|it| key.contains(it)) {
+                    state.archived.insert(key.to_owned());
+                }
             }
             is_written
         })
@@ -250,14 +322,20 @@ impl Store for Port {
 
     fn get(&self, key: &str) -> StoreResult<Vec<u8>> {
         let found = self.request(|it| it.objects.get(key).map(|it| it.0.clone()))?;
+        self.with(|it| it.gets.push((self.1, key.to_owned())));
+        if found.is_some() && self.with(|it| it.archived.contains(key)) {
+            let (action, url, cause) = ("read", self.url(key), "InvalidObjectState".to_owned());
+            return Err(object_storage::Error::Failed { action, url, cause });
+        }
         found.ok_or_else(|| object_storage::Error::NotFound { url: self.url(key) })
     }
 
     fn list(&self, directory: &str, after: Option<&str>) -> StoreResult<Vec<Object>> {
         let prefix = format!("{directory}/");
         self.request(|state| {
-            let all = state.objects.iter();
-            let listed = all.filter(|(key, _)| key.starts_with(&prefix) && Some(&***key) > after);
+            let all = state.objects.range(prefix.clone()..);
+            let within = all.take_while(|(key, _)| key.starts_with(&prefix));
+            let listed = within.filter(|(key, _)| Some(&***key) > after);
             let objects = listed.map(|(key, (content, modified_ms))| Object {
                 key: key.clone(),
                 bytes: content.len() as u64,
@@ -313,6 +391,7 @@ impl Member for Port {
                 id: self.1,
                 leader: Some(state.leader),
                 members: MEMBERS.collect(),
+                shares_state: state.shares_state,
                 is_ready: true,
                 is_leader: state.leader == self.1,
                 log_start: own.log_start,
@@ -342,6 +421,10 @@ impl Member for Port {
         Ok(indexes.take(bytes_max.min(25)).map(entry).collect())
     }
 
+    fn confirmed_end(&self) -> Result<u64, Error> {
+        Ok(self.with(|it| it.log.len() as u64))
+    }
+
     fn term_at(&self, _: u64) -> Result<Option<u64>, Error> {
         Ok(Some(1))
     }
@@ -357,6 +440,9 @@ impl Member for Port {
 
     fn capture(&self) -> Result<(BackupHead, Capture), Error> {
         self.with(|state| {
+            if !state.can_capture {
+                return Err(Error::local("not flushed"));
+            }
             let index = state.log.len() as u64;
             state.members.get_mut(&self.1).expect("a member").applied = index;
             let head = BackupHead {

@@ -29,6 +29,8 @@ pub struct BackupStatus {
     pub interval: Duration,
     /// When this member started to monitor the backup store.
     pub started_ms: i64,
+    /// The time up to which a verified backup and the WAL after it restore every write.
+    pub restorable_ms: Option<i64>,
     /// The time of the newest complete backup, by any member.
     pub backup_ms: Option<i64>,
     /// The index and time of the last shipped entry.

@@ -1,0 +1,88 @@
+//! The results of reading a repository back (see `agent/verifier.rs`). They are stored as one
+//! object, from which the other members, retention and restores learn which backups to trust.
+//! Losing that object loses no data: nothing counts as verified until it has been read again.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::manifest::DataObject;
+use crate::names::{BackupName, SegmentName};
+use crate::repository::{ClusterDirectory, VERIFICATION};
+
+/// An object counts as unreadable after this many failed reads from a store that is reachable.
+const READ_ATTEMPTS: u32 = 3;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// The member that wrote the object.
+    pub member: Option<u64>,
+    /// The number of data objects read, which shows that a long verification is progressing.
+    pub reads: u64,
+    pub backups: BTreeMap<BackupName, Verdict>,
+    /// The WAL has been read up to this log index.
+    pub wal_through: u64,
+    /// The segments that could be neither read nor replaced, each with its error.
+    pub bad_segments: BTreeMap<SegmentName, String>,
+}
+
+/// The outcome of the last reading of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    pub read_ms: i64,
+    pub defect: Option<Defect>,
+}
+
+/// The first object of a backup that was missing, corrupt or unreadable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Defect {
+    /// `None` for the manifest.
+    pub object: Option<DataObject>,
+    pub error: String,
+}
+
+impl Findings {
+    pub fn is_verified(&self, backup: &BackupName) -> bool {
+        self.backups.contains_key(backup) && self.defect(backup).is_none()
+    }
+
+    pub fn defect(&self, backup: &BackupName) -> Option<&Defect> {
+        self.backups.get(backup)?.defect.as_ref()
+    }
+
+    /// The first bad segment that has entries after `index`, and its error.
+    pub fn bad_segment_after(&self, index: u64) -> Option<(&SegmentName, &String)> {
+        self.bad_segments.iter().find(|(it, _)| it.last > index)
+    }
+}
+
+impl ClusterDirectory {
+    /// The stored findings, which are empty if their object is missing or bad.
+    pub fn findings(&self) -> Result<Findings, Error> {
+        let stored = self.examine(|| self.get_record(VERIFICATION))?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    /// Calls `read`, and separates a bad object (the inner error) from an outage (the outer one).
+    ///
+    /// Stores refuse single objects in many ways: an archive storage class, a revoked key, a bad
+    /// sector. So this does not look at error codes, but at whether the store answers otherwise.
+    pub fn examine<T>(
+        &self,
+        read: impl Fn() -> Result<T, Error>,
+    ) -> Result<Result<T, Error>, Error> {
+        let mut attempts = 0;
+        loop {
+            let outcome = read();
+            if !matches!(&outcome, Err(error @ Error::Store(_)) if !error.is_not_found()) {
+                return Ok(outcome);
+            }
+            self.backups()?;
+            attempts += 1;
+            if attempts == READ_ATTEMPTS {
+                return Ok(outcome);
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Bad objects are found, reported and repaired, and "restorable up to" is true.
+
+use super::*;
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    Corrupt,
+    Delete,
+    Archive,
+}
+
+const FAULTS: [Fault; 3] = [Fault::Corrupt, Fault::Delete, Fault::Archive];
+
+fn spoil(world: &World, key: &str, fault: Fault) {
+    let mut state = world.state.lock();
+    match fault {
+        Fault::Corrupt => state.objects.get_mut(key).expect("listed").0[0] = 0,
+        Fault::Delete => drop(state.objects.remove(key)),
+        Fault::Archive => drop(state.archived.insert(key.to_owned())),
+    }
+}
+
+/// The key of the first data object of the newest backup, which later backups share.
+fn shared_object(world: &Arc<World>) -> String {
+    let newest = *backups(world).last().expect("a backup");
+    let manifest = world.repository().cluster(CLUSTER).manifest(&newest);
+    world
+        .keys(&manifest.expect("readable").sections[0].objects[0].id)
+        .remove(0)
+}
+
+#[test]
+fn a_bad_data_object_is_reported_and_uploaded_again() {
+    for (fault, shares_state) in FAULTS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let world = World::new(1, 10_000);
+        world.state.lock().shares_state = shares_state;
+        (0..30).for_each(|_| world.state.lock().append("write"));
+        settle(&world);
+        let key = shared_object(&world);
+        spoil(&world, &key, fault);
+        world.state.lock().can_capture = false;
+        world.run_until("mark", || {
+            MEMBERS
+                .clone()
+                .all(|id| world.status(id).restorable_ms.is_none())
+        });
+        assert!(MEMBERS.clone().all(|id| world.status(id).error.is_some()));
+        assert!(reports(&world, 1, &key), "{fault:?}");
+        let mut inventory = world.repository().inventory(None).expect("listed");
+        if shares_state {
+            assert!(inventory[0].exclude_bad_objects().expect("listed")[0].contains(&key));
+            assert_eq!(inventory[0].windows(), []);
+        }
+        world.state.lock().can_capture = true;
+        settle(&world);
+        assert_eq!(problems(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn a_bad_segment_is_uploaded_again_or_else_causes_a_backup() {
+    for (fault, is_in_wal) in FAULTS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let world = World::new(1, 10_000);
+        world.run(8, "write");
+        settle(&world);
+        if !is_in_wal {
+            world.truncate_logs(|it| it.retained_after);
+        }
+        spoil(&world, &world.keys("/wal/")[1], fault);
+        if !is_in_wal {
+            world.run_until("mark", || reports(&world, 2, "cannot be restored"));
+            assert!(world.status(2).restorable_ms < Some(START_MS + 4_000));
+        }
+        world.run_until("mark", || {
+            restored_index(&world, target(Until::End)).is_ok()
+        });
+        settle(&world);
+        assert_eq!(
+            backups(&world).len(),
+            if is_in_wal { 1 } else { 2 },
+            "{fault:?}"
+        );
+    }
+}
+
+#[test]
+fn the_last_verified_backup_stays_and_is_restored_while_new_ones_are_bad() {
+    let world = World::new(1, 20);
+    world.run(30, "write");
+    let good = *backups(&world).last().expect("a backup");
+    // Member 3 takes the backups from now on, and the store archives its objects at once.
+    world.state.lock().leader = 2;
+    world.state.lock().members.entry(1).or_default().is_cut_off = true;
+    world.state.lock().archives_uploads = Some("/data/");
+    world.run(300, "write");
+    assert!(backups(&world).len() < 25, "repairs back off");
+    world.run_until("write", || reports(&world, 3, "InvalidObjectState"));
+    let plan = world.repository().plan(target(Until::End));
+    assert_eq!(plan.expect("restorable").backup(), good);
+    assert!(world.status(3).restorable_ms > Some(START_MS + 300_000));
+    assert_figure_is_true(&world);
+
+    world.state.lock().archives_uploads = None;
+    world.run_until("write", || !backups(&world).contains(&good));
+}
+
+#[test]
+fn one_member_reads_back_within_the_rate_limit_and_another_takes_over() {
+    let world = World::new(1, 10_000);
+    // Allows one request per second.
+    world.reconfigure(2, |it| it.bytes_per_second = 64 << 10);
+    (0..2_000).for_each(|_| world.state.lock().append("write"));
+    world.run(80, "mark");
+    let gets = std::mem::take(&mut world.state.lock().gets);
+    let is_content = |key: &str| key.contains("/data/") || key.contains("/wal/");
+    let readers: Vec<_> = gets
+        .iter()
+        .filter(|it| is_content(&it.1))
+        .map(|it| it.0)
+        .collect();
+    assert!(
+        (70..=82).contains(&readers.len()) && readers.iter().all(|id| *id == 2),
+        "{readers:?}"
+    );
+    assert_eq!(world.status(1).restorable_ms, None);
+    world.state.lock().members.entry(2).or_default().is_cut_off = true;
+    world.run_until("mark", || world.status(3).restorable_ms.is_some());
+}
+
+#[test]
+fn the_repository_recovers_from_random_bad_objects() {
+    for seed in seeds(3) {
+        let world = World::new(seed, 20);
+        world.state.lock().shares_state = seed % 3 != 2;
+        world.run(10, "write");
+        world.state.lock().fault_percent = 2;
+        for _ in 0..30 {
+            let mut keys = world.keys("");
+            keys.retain(|key| !key.ends_with("key-check"));
+            let mut state = world.state.lock();
+            let key = state.random.choose(&keys).expect("not empty");
+            let fault = *state.random.choose(&FAULTS).expect("not empty");
+            drop(state);
+            spoil(&world, key, fault);
+            (0..3).for_each(|_| inject_fault(&world, true));
+            world.run(2, "write");
+        }
+        world.heal();
+        let healed = end(&world);
+        world.run_until("write", || {
+            backups(&world).first().is_some_and(|it| it.index > healed)
+        });
+        settle(&world);
+        assert_eq!(problems(&world), [""; 0]);
+    }
+}

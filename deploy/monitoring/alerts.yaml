@@ -138,6 +138,17 @@ groups:
             Point-in-time recovery cannot reach the present. `cstore status` shows the cause. After a gap, take a new backup
             with `cstore backup`.
 
+      - alert: CstoreBackupNotRestorable
+        expr: time() - max by (job) (cstore_backup_restorable_timestamp_seconds) > 300
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: recent writes cannot be restored from a verified backup"
+          description: >-
+            No backup has been verified, its WAL is incomplete, or no member can check the repository. `cstore status` shows the
+            cause. Raise the threshold if backup_wal_interval is above two minutes.
+
       - alert: CstoreBackupWalBehind
         expr: max by (job) (cstore_backup_wal_lag_seconds) > 120
         for: 1m

@@ -178,6 +178,20 @@ tests:
           - { labels: 'ALERTS{alertname="CstoreBackupOld", alertstate="firing", job="all", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreBackupWalBehind", alertstate="firing", job="all", severity="critical"}', value: 1 }
 
+  - name: a restorable point that is stuck or missing, but not because of a restart or one member that is cut off
+    interval: 1m
+    input_series:
+      - { series: 'cstore_backup_restorable_timestamp_seconds{job="restarted", instance="a"}', values: "0+60x16 0 0 1140" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{job="stuck", instance="b"}', values: "0+60x5 300x14" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{job="restarted", instance="c"}', values: "60x20" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{job="none", instance="d"}', values: "0x20" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 18m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreBackupNotRestorable", alertstate="firing", job="none", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreBackupNotRestorable", alertstate="firing", job="stuck", severity="critical"}', value: 1 }
+
   - name: a search index that has failed on one member
     interval: 30s
     input_series:

@@ -109,7 +109,7 @@ async function failOver(browser) {
     for (const [place, span] of [['#members-title', 'last 5 s'], ['#operations h2', 'last second'], ['#collections-title', 'last 5-10 s']]) {
       await shows(page, place, span);
     }
-    await shows(page, '#backups tbody tr', /backups.* old.* old/);
+    await shows(page, '#backups tbody tr', /backups.* ago.* old.* old/);
     await checkLegends(page);
     await picture(page, 'working');
 

@@ -318,7 +318,7 @@ async fn a_backup_of_files_is_incremental_and_restores_a_cluster_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_a_rolled_back_member_is_not_continued_with_the_old_wal() {
+async fn after_a_rollback_both_histories_restore_until_the_fork_is_resolved() {
     let repository = Repository::new(None, false);
     let mut cluster = repository.cluster(1, &[]).await;
     until("the first backup", || !repository.backups().is_empty()).await;
@@ -354,15 +354,39 @@ async fn a_backup_of_a_rolled_back_member_is_not_continued_with_the_old_wal() {
         .cstore(&repository.arguments(&["backup", "--out"], &[]))
         .await;
     let error = repository.restore_error(&[]);
-    assert!(error.contains("belongs to another history"), "{error}");
+    let (_, choices) = error.split_once("--history: ").expect(&error);
+    let own = ["--history", &choices[..8]];
     assert!(
         !run(&repository.arguments(&["backup", "--verify"], &[]))
             .status
             .success()
     );
-    let index = repository.backups().last().expect("a backup").to_string();
-    let new = repository.restored(1, &["--to-index", &index]).await;
-    assert_eq!((count(&new, "old").await, count(&new, "new").await), (0, 1));
+    let list = repository.arguments(&["backup", "--list"], &own);
+    until("the backup is attributed", || {
+        succeeds(&list).contains("-manual")
+    })
+    .await;
+    let counts = async |more: &[&str]| {
+        let new = repository.restored(1, more).await;
+        (count(&new, "old").await, count(&new, "new").await)
+    };
+    assert_eq!(counts(&own).await, (0, 1));
+    assert_eq!(counts(&["--history=continued"]).await, (20, 0));
+
+    let resolve = repository.arguments(&["backup", "--resolve-fork"], &own);
+    assert!(!run(&resolve).status.success());
+    succeeds(&[&resolve[..], &["--force"]].concat());
+    insert(&cluster.client().await, "new", 1..2).await;
+    let written_s = DateTime::now().timestamp_millis() / 1_000;
+    let restorable = || metric(&cluster, 0, "cstore_backup_restorable_timestamp_seconds");
+    until("the write is restorable", || restorable() > Some(written_s)).await;
+    assert!(
+        cluster
+            .cstore(&["status"])
+            .await
+            .contains("restorable up to ")
+    );
+    assert_eq!(counts(&[]).await, (0, 2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

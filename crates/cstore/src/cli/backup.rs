@@ -23,6 +23,7 @@ use offline_tools::{BackupHead, BackupReader, BackupSummary, BackupWriter};
 use super::repository::{self, RepositoryArgs};
 use super::status::MemberStatus;
 use super::{CliError, ClusterArgs, counted, status};
+use crate::serve::Period;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that sends no chunk within this time is considered unreachable.
@@ -30,13 +31,13 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The flags of `backup`.
 #[derive(clap::Args, Debug)]
-#[command(group = clap::ArgGroup::new("what").required(true).args(["out", "verify", "list"]))]
+#[command(group = clap::ArgGroup::new("what").required(true).args(["out", "verify", "list", "resolve_fork", "shorten_retention"]))]
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
     /// Backup file to write, - for standard output, or a repository: s3://BUCKET/PREFIX or an
     /// existing directory
-    #[arg(long, value_name = "LOCATION", conflicts_with = "cluster_id")]
+    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["cluster_id", "history"])]
     out: Option<PathBuf>,
     /// Verify a backup file, or all backups and WAL in a repository; - reads standard input
     #[arg(long, value_name = "LOCATION")]
@@ -44,8 +45,18 @@ pub(crate) struct BackupArgs {
     /// List the backups in a repository, and the periods that can be restored
     #[arg(long, value_name = "LOCATION")]
     list: Option<PathBuf>,
-    /// Overwrite the output file if it exists
-    #[arg(long, requires = "out")]
+    /// Keep only the history that --history names in a repository; without --force, only show what
+    /// would be deleted
+    #[arg(long, value_name = "LOCATION", requires = "history")]
+    resolve_fork: Option<PathBuf>,
+    /// Reduce the retention period that is recorded in a repository to --retention
+    #[arg(long, value_name = "LOCATION", requires = "retention")]
+    shorten_retention: Option<PathBuf>,
+    /// New retention period, in s, m, h or d
+    #[arg(long, value_name = "PERIOD", conflicts_with_all = ["out", "verify", "list", "resolve_fork"])]
+    retention: Option<Period>,
+    /// Overwrite the output file if it exists; with --resolve-fork, delete the other histories
+    #[arg(long)]
     force: bool,
     /// Client address of the member to back up [default: a follower]
     #[arg(long, value_name = "HOST:PORT", requires = "out")]
@@ -76,7 +87,11 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
             }
             None => into_file(args, place)?,
         },
-        (None, None, None) => unreachable!("clap demands one of them"),
+        (None, None, None) => match (&args.resolve_fork, &args.shorten_retention, args.retention) {
+            (Some(place), ..) => repository::resolve_fork(place, access, args.force)?,
+            (_, Some(place), Some(period)) => repository::shorten_retention(place, access, period)?,
+            _ => unreachable!("clap demands one of them"),
+        },
     }
     Ok(ExitCode::SUCCESS)
 }

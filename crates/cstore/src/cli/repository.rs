@@ -1,5 +1,5 @@
-//! Access to backup repositories, shared by `backup` and `restore`. Also implements `backup --list`
-//! and `backup --verify` for a repository.
+//! Access to backup repositories, shared by `backup` and `restore`. Also implements the modes of
+//! `backup` that need only a repository, such as `--list` and `--verify`.
 
 use std::path::{Path, PathBuf};
 
@@ -11,6 +11,7 @@ use object_storage::{Location, Options};
 
 use super::import_export::warn;
 use super::{CliError, counted, print, table};
+use crate::serve::Period;
 
 /// The flags that give access to a repository.
 #[derive(clap::Args, Debug)]
@@ -24,6 +25,9 @@ pub(crate) struct RepositoryArgs {
     /// ID of the cluster whose backups to read, if the repository has several
     #[arg(long, value_name = "ID", value_parser = parse_cluster, help_heading = "Backup repository")]
     pub cluster_id: Option<[u8; 16]>,
+    /// History to use if a clone or a rollback has forked it, as cstore backup --list names it
+    #[arg(long, value_name = "NAME", help_heading = "Backup repository")]
+    history: Option<String>,
 }
 
 fn parse_cluster(text: &str) -> Result<[u8; 16], &'static str> {
@@ -50,6 +54,7 @@ impl RepositoryArgs {
             ("backup-key-file", self.backup_key_file.is_some()),
             ("s3-credentials-file", self.s3_credentials_file.is_some()),
             ("cluster-id", self.cluster_id.is_some()),
+            ("history", self.history.is_some()),
         ];
         match flags.into_iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) => Err(CliError::Failed(format!(
@@ -66,7 +71,8 @@ impl RepositoryArgs {
         };
         let credentials_file = self.s3_credentials_file.clone();
         let (options, key_file) = (Options { credentials_file }, &self.backup_key_file);
-        Ok(Repository::open(&location, &options, key_file.as_deref())?)
+        let repository = Repository::open(&location, &options, key_file.as_deref())?;
+        Ok(repository.with_history(self.history.clone()))
     }
 }
 
@@ -78,7 +84,8 @@ pub(super) fn is_url(place: &Path) -> bool {
 pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(), CliError> {
     let mut problems = Vec::new();
     let mut texts = Vec::new();
-    for inventory in repository.inventory(args.cluster_id)? {
+    for mut inventory in repository.inventory(args.cluster_id)? {
+        problems.extend(inventory.exclude_bad_objects()?);
         let head = ["backup", "taken", "entry", "size", "uploaded"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         for backup in &inventory.backups {
@@ -91,13 +98,70 @@ pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(),
             row.extend(sizes.unwrap_or_else(|_| ["-", "-"].map(str::to_owned)));
             rows.push(row);
         }
-        let (id, bytes) = (inventory.cluster_id(), inventory.wal_bytes());
+        let heading = heading(&inventory, args, &mut problems);
         let (rows, windows) = (table(&rows), windows(&inventory));
-        let (id, bytes) = (hex(&id), HumanBytes(bytes));
-        texts.push(format!("cluster {id}\n{rows}WAL: {bytes}\n{windows}"));
+        let bytes = HumanBytes(inventory.wal_bytes());
+        let retention = inventory.retention()?.map(Period);
+        let retention = retention.map_or(String::new(), |it| format!("retention: {it}\n"));
+        texts.push(format!("{heading}{rows}WAL: {bytes}\n{retention}{windows}"));
     }
     print(&texts.join("\n"))?;
     conclude(repository, &problems)
+}
+
+/// Names the cluster and its history. A fork is a problem unless a history was chosen, because a
+/// restore with the same flags would fail.
+fn heading(inventory: &Inventory, args: &RepositoryArgs, problems: &mut Vec<String>) -> String {
+    let id = hex(&inventory.cluster_id());
+    let Some(history) = inventory.history() else {
+        return format!("cluster {id}\n");
+    };
+    let problem = format!("the history of cluster {id} has forked; choose one with --history");
+    if args.history.is_none() && !problems.contains(&problem) {
+        problems.push(problem);
+    }
+    format!("cluster {id}, history {history}\n")
+}
+
+/// Deletes the histories other than the chosen one, or without `force` only shows their objects.
+pub(super) fn resolve_fork(
+    place: &Path,
+    args: &RepositoryArgs,
+    force: bool,
+) -> Result<(), CliError> {
+    let resolution = args.open(place)?.resolve_fork(args.cluster_id)?;
+    let mut text = String::new();
+    for backup in &resolution.backups {
+        text.push_str(&format!("  backup {backup}\n"));
+    }
+    let segments = counted(resolution.segments.len(), "WAL segment", "WAL segments");
+    text.push_str(&format!("  {segments}\n"));
+    if !force {
+        print(&format!("would delete:\n{text}"))?;
+        let advice =
+            "nothing was deleted; stop the members of the other histories, then add --force";
+        return Err(CliError::Failed(advice.to_owned()));
+    }
+    resolution.apply()?;
+    print(&format!("deleted:\n{text}"))
+}
+
+pub(super) fn shorten_retention(
+    place: &Path,
+    args: &RepositoryArgs,
+    period: Period,
+) -> Result<(), CliError> {
+    let members = args
+        .open(place)?
+        .shorten_retention(args.cluster_id, period.0)?;
+    if members.is_empty() {
+        return print(&format!("no recorded retention is longer than {period}\n"));
+    }
+    let members = counted(members.len(), "member", "members");
+    print(&format!(
+        "shortened the recorded retention of {members} to {period}; a member with a longer \
+         backup_retention records it again after the next backup\n"
+    ))
 }
 
 fn windows(inventory: &Inventory) -> String {
@@ -121,7 +185,7 @@ pub(super) fn verify(
         let verified = inventory.verify(|done, total| progress.at_of(done, total));
         progress.finish();
         let verified = verified?;
-        let mut text = format!("cluster {}\n", hex(&inventory.cluster_id()));
+        let mut text = heading(&inventory, args, &mut problems);
         for backup in &verified.backups {
             text.push_str(&format!("backup {backup}: verified\n"));
         }

@@ -69,6 +69,7 @@ pub(crate) struct MemberStatus {
 #[serde(default)]
 pub(crate) struct BackupStatus {
     pub location: String,
+    pub restorable_age_s: Option<u64>,
     pub backup_age_s: Option<u64>,
     pub shipped_index: Option<u64>,
     pub shipped_age_s: Option<u64>,
@@ -296,19 +297,22 @@ fn member_table(document: &Document) -> Result<String, CliError> {
     Ok(super::table(&rows))
 }
 
-/// One line per backup repository, with the most recent backup and shipped entry that any member
-/// reports.
+/// One line per backup repository, with the most recent backup, shipped entry and restorable point
+/// that any member reports.
 pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Vec<String> {
     let mut by_location: BTreeMap<&str, Vec<&BackupStatus>> = BTreeMap::new();
     for view in members.filter_map(|member| member.backup.as_ref()) {
         by_location.entry(&view.location).or_default().push(view);
     }
+    let period = |seconds: u64| match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3_600),
+    };
     let age = |seconds: Option<u64>, is_failing: bool| match seconds {
         None if is_failing => "unknown".to_owned(),
         None => "none yet".to_owned(),
-        Some(seconds @ ..120) => format!("{seconds} s old"),
-        Some(seconds @ ..7_200) => format!("{} min old", seconds / 60),
-        Some(seconds) => format!("{} h old", seconds / 3_600),
+        Some(seconds) => format!("{} old", period(seconds)),
     };
     let line = |(location, views): (&str, Vec<&BackupStatus>)| {
         let is_failing = views.iter().all(|it| it.error.is_some());
@@ -318,7 +322,13 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
         );
         let furthest = views.iter().max_by_key(|it| it.shipped_index);
         let entry = age(furthest.and_then(|it| it.shipped_age_s), is_failing);
-        format!("backup to {location}: last backup {backup}, last shipped entry {entry}")
+        let restorable = match views.iter().filter_map(|it| it.restorable_age_s).min() {
+            Some(seconds) => format!("restorable up to {} ago", period(seconds)),
+            None => "no verified backup".to_owned(),
+        };
+        format!(
+            "backup to {location}: last backup {backup}, last shipped entry {entry}, {restorable}"
+        )
     };
     by_location.into_iter().map(line).collect()
 }

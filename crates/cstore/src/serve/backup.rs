@@ -1,5 +1,6 @@
 //! Validates the options of continuous backup.
 
+use std::fmt;
 use std::path::{Path, absolute};
 use std::str::FromStr;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const PERIOD_SECONDS_MAX: u64 = 100 * 366 * 86_400;
 /// A positive duration with a unit, such as `10s` or `7d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Period(Duration);
+pub(crate) struct Period(pub Duration);
 
 impl FromStr for Period {
     type Err = &'static str;
@@ -31,6 +32,15 @@ impl FromStr for Period {
         let seconds =
             seconds.ok_or("expected a positive whole number and s, m, h or d, such as 12h")?;
         Ok(Period(Duration::from_secs(seconds)))
+    }
+}
+
+impl fmt::Display for Period {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.0.as_secs();
+        let largest = UNITS.into_iter().rfind(|it| seconds.is_multiple_of(it.1));
+        let (unit, size) = largest.unwrap_or(UNITS[0]);
+        write!(f, "{}{unit}", seconds / size)
     }
 }
 

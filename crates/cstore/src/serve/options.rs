@@ -279,7 +279,8 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "PERIOD", default_value = "24h")]
     #[arg(help_heading = "Backup")]
     pub backup_interval: Period,
-    /// How far back a restore must reach; older backups and WAL are deleted.
+    /// How far back a restore must reach; older backups and WAL are deleted. The longest setting
+    /// of any member applies.
     #[arg(long, value_name = "PERIOD", default_value = "7d")]
     #[arg(help_heading = "Backup")]
     pub backup_retention: Period,
@@ -287,7 +288,7 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "PERIOD", default_value = "10s")]
     #[arg(help_heading = "Backup")]
     pub backup_wal_interval: Period,
-    /// Rate limit of scheduled backups; 0 for no limit.
+    /// Rate limit of scheduled backups, and of reading them back; 0 for no limit.
     #[arg(long, value_name = "MIB", default_value_t = 32)]
     #[arg(help_heading = "Backup")]
     pub backup_mib_per_second: u64,

@@ -11,6 +11,11 @@ pub(super) fn write(text: &mut String, diagnostics: &Diagnostics) {
     let shipped_ms = status.shipped.map(|(_, time_ms)| time_ms);
     for (name, help, value) in [
         (
+            "cstore_backup_restorable_timestamp_seconds",
+            "Unix time up to which a verified backup and its WAL restore every write; 0 if the member knows of no such backup.",
+            u64::try_from(status.restorable_ms.unwrap_or(0) / 1_000).unwrap_or(0),
+        ),
+        (
             "cstore_backup_age_seconds",
             "Age of the newest backup; the member's uptime if it knows of none.",
             age_s(status.backup_ms.unwrap_or(status.started_ms)),
@@ -32,7 +37,7 @@ pub(super) fn write(text: &mut String, diagnostics: &Diagnostics) {
         ),
         (
             "cstore_backup_failing",
-            "1 while WAL shipping, a scheduled backup or retention fails on this member.",
+            "1 while a backup task fails on this member, the newest backup or its WAL cannot be restored, or the history has forked.",
             u64::from(status.error.is_some()),
         ),
     ] {

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct BackupReport {
     /// The location of the backup repository.
     pub location: String,
+    /// The age of the last point to which a verified backup can be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restorable_age_s: Option<u64>,
     /// The age of the newest backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_age_s: Option<u64>,
@@ -21,7 +24,7 @@ pub(crate) struct BackupReport {
     pub shipped_age_s: Option<u64>,
     /// The age of the oldest write that is not known to be shipped; 0 if there is none.
     pub lag_s: u64,
-    /// The error message, while WAL shipping, a scheduled backup or retention is failing.
+    /// The error message, while a backup task is failing or a restore would fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -35,6 +38,7 @@ impl From<BackupStatus> for BackupReport {
     fn from(status: BackupStatus) -> Self {
         BackupReport {
             location: status.location,
+            restorable_age_s: status.restorable_ms.map(age_s),
             backup_age_s: status.backup_ms.map(age_s),
             shipped_index: status.shipped.map(|(index, _)| index),
             shipped_age_s: status.shipped.map(|(_, time_ms)| age_s(time_ms)),

@@ -109,9 +109,11 @@ export function events({ events: all, members: { length }, now_ms: now }) {
 
 export function backups({ members: all }) {
   const age = (seconds) => (seconds === undefined ? 'none known' : `${duration(seconds)} old`);
+  const ago = (seconds) => (seconds === undefined ? 'no verified backup' : `${duration(seconds)} ago`);
   return table([
     ['member', ({ id }) => String(id)],
     ['repository', ({ backup }) => backup.location, 'long'],
+    ['restorable up to', ({ backup }) => ago(backup.restorable_age_s), 'number'],
     ['last backup', ({ backup }) => age(backup.backup_age_s), 'number'],
     ['last shipped entry', ({ backup }) => age(backup.shipped_age_s), 'number'],
     ['oldest unshipped write', ({ backup }) => (backup.lag_s > 0 ? age(backup.lag_s) : 'none'), 'number'],

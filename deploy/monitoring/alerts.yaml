@@ -185,6 +185,7 @@ groups:
           description: >-
             A member that differs from a majority exits, and resyncs at its next start. If the alert persists, that member has not
             been restarted or there is no such majority: see `cstore status`, and compare the members with `cstore check`.
+            Without a majority, writes are suspended.
 
       - alert: CstoreDiverged
         expr: cstore_diverged_copies > 0

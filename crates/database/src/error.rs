@@ -215,6 +215,11 @@ pub enum Resource {
     /// The memory of open transactions.
     #[error("open transactions have exhausted this node's transaction memory: try again later")]
     TransactionMemory,
+    /// A majority of the voters whose checksum equals the leader's.
+    #[error(
+        "writes are suspended: the members' data differs, and no majority agrees with the leader; see `cstore status`"
+    )]
+    AgreeingMajority,
 }
 
 impl Error {

@@ -244,7 +244,7 @@ pub(crate) async fn propose_noting(
         on_lock,
     };
     let mut evaluation = (feature_level >= FEATURE_LEVEL_RESULTS && command.needs_evaluation())
-        .then(|| evaluation::Attempts::new(gates));
+        .then(|| evaluation::Attempts::new(gates, feature_level));
     term = term.or(evaluation.as_ref().and_then(|it| it.term()));
     loop {
         let encoded = match (&evaluation, command) {
@@ -327,7 +327,7 @@ pub(crate) async fn propose_noting(
                     (start, overloads) = (None, overloads + 1);
                 }
                 if waited(&mut start) >= OVERLOAD_TIMEOUT {
-                    return Err(Resource::Queue.into());
+                    return Err(overload(database).into());
                 }
                 let _queued = database.queue.writer();
                 database
@@ -483,6 +483,15 @@ async fn propose_once(
         }
     });
     outcome.await.unwrap_or(ProposeOutcome::Unknown)
+}
+
+/// The reason why the node keeps rejecting proposals as `Overloaded`.
+pub(crate) fn overload(database: &Database) -> Resource {
+    if database.node.checksum_status().is_disputed {
+        Resource::AgreeingMajority
+    } else {
+        Resource::Queue
+    }
 }
 
 /// The error for an outcome that only a transaction's commit can have.

@@ -111,6 +111,8 @@ pub(crate) struct Core {
     /// The status flags as last published: `(writable, settled, removed, caught_up)`.
     shown: (bool, bool, bool, bool),
     stopping: bool,
+    /// See [`crate::ChecksumStatus::is_disputed`].
+    is_disputed: bool,
 }
 
 impl Core {
@@ -159,6 +161,7 @@ impl Core {
             told_removed: false,
             shown: (false, false, false, false),
             stopping: false,
+            is_disputed: false,
         }
     }
 
@@ -195,6 +198,12 @@ impl Core {
     /// Rejects new requests from now on; those in flight still complete.
     pub fn set_stopping(&mut self) {
         self.stopping = true;
+    }
+
+    /// Rejects commands while set. Membership changes continue, because they can end the dispute.
+    /// Returns whether the setting has changed.
+    pub fn set_disputed(&mut self, is_disputed: bool) -> bool {
+        std::mem::replace(&mut self.is_disputed, is_disputed) != is_disputed
     }
 
     /// Handles the effects that consensus returned when it was created.

@@ -36,7 +36,8 @@ pub enum ProposeOutcome {
         leader: Option<NodeId>,
     },
     /// Leadership was lost after the proposal was made, and the new leader's log did not arrive in
-    /// time to show the outcome. The proposal may or may not take effect.
+    /// time to show the outcome. The proposal may or may not take effect. Also the outcome of an
+    /// entry that was applied while this member's checksum was disputed.
     Unknown,
     /// The given transaction holds a conflicting lock; nothing was proposed. Retry after that
     /// transaction has ended.
@@ -50,7 +51,8 @@ pub enum ProposeOutcome {
     /// For a commit: the transaction is no longer open, or a concurrent change has invalidated it;
     /// nothing was proposed.
     TransactionOvertaken,
-    /// The queues are full; nothing was proposed. Retry after a pause.
+    /// The queues are full, or the leader's checksum is disputed; nothing was proposed. Retry after
+    /// a pause.
     Overloaded,
     /// The disk is full on this member, or on so many members that no majority can write; nothing
     /// was proposed.

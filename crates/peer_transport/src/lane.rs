@@ -91,6 +91,8 @@ struct State {
     removed: bool,
     /// Whether the peer was heard from during the current backoff, which cuts the backoff short.
     dial_soon: bool,
+    /// Whether to send the next ping without waiting for its interval.
+    ping_now: bool,
     since: Instant,
     last_error: Option<String>,
     /// The peer's capabilities, from the latest handshake.
@@ -152,6 +154,7 @@ impl Lane {
                 direct_buffer: Vec::new(),
                 removed: false,
                 dial_soon: false,
+                ping_now: false,
                 since: Instant::now(),
                 last_error: None,
                 peer: None,
@@ -257,6 +260,12 @@ impl Lane {
             self.state.lock().dial_soon = true;
             self.wake.notify_all();
         }
+    }
+
+    /// Sends the next ping at once.
+    pub fn ping(&self) {
+        self.state.lock().ping_now = true;
+        self.wake.notify_all();
     }
 
     /// Closes the connection and stops this lane's threads.
@@ -464,7 +473,7 @@ impl Lane {
             {
                 let mut state = self.state.lock();
                 state.writing = false;
-                while state.idle() && state.carries(channel) {
+                while state.idle() && state.carries(channel) && !state.ping_now {
                     match next_ping {
                         Some(at) if at <= Instant::now() => break,
                         Some(at) => drop(self.wake.wait_until(&mut state, at)),
@@ -473,6 +482,9 @@ impl Lane {
                 }
                 if !state.carries(channel) {
                     return;
+                }
+                if std::mem::take(&mut state.ping_now) {
+                    next_ping = Some(Instant::now());
                 }
                 buffer.clear();
                 buffer.append(&mut state.unsent);

@@ -93,6 +93,11 @@ impl Peer {
         self.bulk.heard();
     }
 
+    /// See [`Lane::ping`].
+    pub fn ping(&self) {
+        self.messages.ping();
+    }
+
     /// Closes the connections and stops the threads of this peer.
     pub fn remove(&self) {
         self.messages.remove();

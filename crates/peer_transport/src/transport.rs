@@ -155,6 +155,13 @@ impl Transport {
         }
     }
 
+    /// Pings every peer now, so that it gets the handler's current payload. Never blocks.
+    pub fn ping(&self) {
+        for peer in self.shared.peers.read().values() {
+            peer.ping();
+        }
+    }
+
     /// The state of every peer's connection.
     pub fn health(&self) -> BTreeMap<NodeId, PeerHealth> {
         let peers = self.shared.peers.read();

@@ -4,12 +4,15 @@
 //! member and one that every member can read. It depends only on the log and on apply's writes: not
 //! on the engine, and not on counters or the applied position, which are written when a memtable
 //! rotates. Each value seeds the next, so a difference persists in all later values.
+//! From format 8 on, it also covers data at rest (`apply/compare_data.rs`).
 //!
 //! The algorithm is part of the log format: members with different algorithms would falsely report
 //! divergence.
 
 use storage_engine::Batch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::reply::Reply;
 
 /// The checksum of all writes up to one log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,6 +30,16 @@ impl Checksum {
             };
         }
         Checksum(sum)
+    }
+
+    /// Adds what an entry of format 8 has found out about the stored data.
+    pub(crate) fn with_findings(self, reply: &Reply) -> Checksum {
+        let finding = match reply {
+            Reply::DataCompared(slice) => slice.hash,
+            Reply::Results(reply) if reply.differences > 0 => reply.differences,
+            _ => return self,
+        };
+        Checksum(xxh3_64_with_seed(&finding.to_le_bytes(), self.0))
     }
 }
 

@@ -81,8 +81,8 @@ pub use reader::{
     ReadableState, Reader, RetainedVersion, Snapshot,
 };
 pub use reply::{
-    CatalogReply, IndexBefore, IndexBuildProgress, Reply, ResultsReply, StatementProgress,
-    StatementResult, WriteReply,
+    CatalogReply, ComparedSlice, IndexBefore, IndexBuildProgress, Reply, ResultsReply,
+    StatementProgress, StatementResult, WriteReply,
 };
 pub use series_expiry::SeriesSearch;
 pub use snapshot_transfer::{

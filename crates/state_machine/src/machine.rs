@@ -14,7 +14,7 @@ use document::Edition;
 use storage_engine::{Engine, MemoryEngine, StorageFault};
 
 use crate::applied_position::{AppliedPosition, encode_applied};
-use crate::apply::{self, Effect, KeyCeilings, SessionCache, ValidationWarning};
+use crate::apply::{self, Differences, Effect, KeyCeilings, SessionCache, ValidationWarning};
 use crate::catalog::{encode_counts, load};
 use crate::changes::ChangeCounts;
 use crate::checksum::Checksum;
@@ -36,6 +36,7 @@ pub struct StateMachine {
     applied: PublishedState,
     sessions: SessionCache,
     ceilings: KeyCeilings,
+    differences: Differences,
     validation_warning: Option<ValidationWarning>,
     /// Collections whose counters changed since they were last written.
     dirty_counters: BTreeSet<u32>,
@@ -69,8 +70,10 @@ impl StateMachine {
             clock: Clock::load(&*engine, durable)?,
             reclaim_pending: apply::reclaim_pending(&*engine, durable)?,
         };
+        let shared = Arc::new(Shared::new(engine.clone(), applied.clone()));
         Ok(StateMachine {
-            shared: Arc::new(Shared::new(engine.clone(), applied.clone())),
+            differences: Differences::new(Reader::new(shared.clone())),
+            shared,
             engine,
             meta_written_at: applied.index,
             applied,
@@ -133,8 +136,12 @@ impl StateMachine {
         let is_build_step = matches!(command, Command::IndexBuildChunk { .. });
         let position = (index, term);
         let effect = apply::run(
-            &*self.engine,
-            &mut self.ceilings,
+            &apply::AppliedEntries {
+                engine: &*self.engine,
+                ceilings: &self.ceilings,
+                differences: &self.differences,
+                as_of: index - 1,
+            },
             &self.applied.catalog,
             &mut self.sessions,
             position,
@@ -151,6 +158,7 @@ impl StateMachine {
             reclaimed,
             changes,
         } = effect;
+        self.ceilings.cover(&batch);
         self.change_counts = changes.counts;
         let times = self.tick(planned);
         self.changes = changes.finish(self.planned_ms, times);
@@ -167,7 +175,7 @@ impl StateMachine {
         }
         let start = (edition >= Edition::Fourth).then(Checksum::default);
         let checksum = self.applied.checksum.or(start);
-        self.applied.checksum = checksum.map(|sum| sum.after(index, &batch));
+        self.applied.checksum = checksum.map(|sum| sum.after(index, &batch).with_findings(&reply));
         if let Some(written) = &mut self.written {
             let before = &*self.applied.catalog;
             *written = WriteSet::of_applied(&batch, before, catalog.as_ref().unwrap_or(before));

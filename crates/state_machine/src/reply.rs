@@ -48,9 +48,29 @@ pub enum Reply {
     ClockSet,
     /// The reply to [`crate::Command::ScanForArrays`].
     ArraysScanned,
+    /// The reply to [`crate::Command::CompareData`].
+    DataCompared(ComparedSlice),
     /// The whole command was rejected. Nothing changed, except that a failed index build step drops
     /// the build's indexes.
     Failed(CommandError),
+}
+
+impl Reply {
+    /// Whether the entry was computed from a document of which this member has another copy.
+    pub fn shows_divergence(&self) -> bool {
+        matches!(self, Reply::Results(reply) if reply.differences > 0)
+    }
+}
+
+/// The part of the stored data that one command has hashed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ComparedSlice {
+    /// The hash of its keys and values.
+    pub hash: u64,
+    /// Its size, with an overhead for each key.
+    pub bytes: u64,
+    /// The key to resume from; `None` at the end of the data.
+    pub next: Option<Vec<u8>>,
 }
 
 /// Results per statement, in order. Statements after the one at which execution stopped are
@@ -73,6 +93,8 @@ pub struct ResultsReply {
     /// Whether every step was performed, apart from rejected inserts, so that the document versions
     /// that the leader predicted are correct.
     pub is_complete: bool,
+    /// The number of steps that were skipped because this member and the leader have diverged.
+    pub differences: u64,
 }
 
 /// The steps of one statement that were performed.

@@ -59,6 +59,8 @@ pub(crate) struct MemberStatus {
     pub disk_full: Option<String>,
     /// The IDs of the members whose checksum differs from this member's.
     pub checksum_mismatches: Vec<i64>,
+    /// Whether no majority has confirmed the member's checksum since a mismatch.
+    pub checksum_disputed: bool,
     /// Why the member is unreachable.
     pub error: Option<String>,
     pub space: SpaceStatus,
@@ -352,6 +354,11 @@ fn member_notes(members: &[MemberStatus]) -> String {
         for peer in &member.checksum_mismatches {
             text.push_str(&format!(
                 "\nmember {id}: checksum mismatch with member {peer} (see docs/recovery.md)\n"
+            ));
+        }
+        if member.checksum_disputed {
+            text.push_str(&format!(
+                "\nmember {id}: no majority agrees with its data; it acknowledges no writes\n"
             ));
         }
         if member.space.diverged_copies > 0 {

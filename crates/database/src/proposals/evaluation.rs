@@ -7,9 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use node::{ProposalKind, ProposeOutcome, Term};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
-use state_machine::{
-    Command, Evaluation, FEATURE_LEVEL_RESULTS, LatchKey, Outcomes, Watch, WriteSet, Writer,
-};
+use state_machine::{Command, Evaluation, LatchKey, Outcomes, Watch, WriteSet, Writer};
 use tokio::sync::oneshot;
 
 use super::blocked_writers::Waiter;
@@ -33,6 +31,7 @@ const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 /// The attempts to get the results of one command into the log.
 pub(super) struct Attempts<'a> {
     gates: Gates<'a>,
+    feature_level: u32,
     watch: Option<(Term, Arc<Watch>)>,
     /// The number of evaluations that other writes have invalidated.
     invalidated: u32,
@@ -62,11 +61,12 @@ enum Step<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(super) fn new(gates: Gates<'a>) -> Self {
+    pub(super) fn new(gates: Gates<'a>, feature_level: u32) -> Self {
         let has_claims = matches!(gates.command, Command::Write(it) if it.terms.claims.is_some());
         let context = gates.context.filter(|_| has_claims);
         Attempts {
             gates,
+            feature_level,
             watch: context.and_then(|context| context.write.claim_watch.get()),
             invalidated: 0,
             denied: 0,
@@ -144,7 +144,7 @@ impl<'a> Attempts<'a> {
             Evaluation::Busy(latch) => return Ok(Step::Busy(latch)),
         };
         context.map_or(Ok(()), check_not_cut_short)?;
-        let payload = evaluated.command().encode_for(FEATURE_LEVEL_RESULTS)?;
+        let payload = evaluated.command().encode_for(self.feature_level)?;
         if self.invalidated > 0 || matches!(on_lock, OnLock::Wait) {
             self.documents = WriteSet::documents_read_by(evaluated.command());
         }

@@ -19,9 +19,7 @@ use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
     unexpected,
 };
-use crate::{
-    Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
-};
+use crate::{Database, Error, ErrorKind, OperationContext, Retry, cluster_time, read_point};
 
 /// Commits a transaction, and returns once its writes are visible. A retry gets the same outcome.
 pub async fn commit(
@@ -254,7 +252,7 @@ async fn write(
             }
             ProposeOutcome::Overloaded if database.runtime.since(start) >= OVERLOAD_TIMEOUT => {
                 database.node.end_transaction(transaction.id);
-                let mut failure = Error::from(Resource::Queue);
+                let mut failure = Error::from(crate::proposals::overload(database));
                 failure.retry = Some(Retry::Transaction);
                 return Err(failure);
             }

@@ -15,6 +15,8 @@ pub type SnapshotDone = Box<dyn FnOnce(bool) + Send>;
 pub trait Peers: Send + Sync + 'static {
     /// Sends each envelope to its recipient.
     fn send(&self, envelopes: Vec<Envelope>);
+    /// Sends this member's checksum report ahead of the next regular ping.
+    fn ping(&self) {}
     /// Replaces the addresses of the other members.
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>);
     /// Streams a snapshot; `done` is called once.
@@ -34,6 +36,10 @@ pub trait Peers: Send + Sync + 'static {
 impl Peers for Transport {
     fn send(&self, envelopes: Vec<Envelope>) {
         Transport::send(self, GROUP, envelopes);
+    }
+
+    fn ping(&self) {
+        Transport::ping(self);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

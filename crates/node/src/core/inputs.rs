@@ -189,7 +189,8 @@ impl Core {
             return Some(ProposeOutcome::Stopping);
         }
         let leads = self.replica.role() == RoleName::Leader;
-        let is_overloaded = || leads && self.backlog.is_full_for_a_leader();
+        // Most disputes end with the next report, so the proposer should wait and retry.
+        let is_overloaded = || leads && (self.is_disputed || self.backlog.is_full_for_a_leader());
         self.refusal_for_full_disk()
             .or_else(|| is_overloaded().then_some(ProposeOutcome::Overloaded))
     }

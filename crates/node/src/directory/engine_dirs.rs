@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use consensus::LogIndex;
 use platform::Disk;
 
+use crate::directory::layout::{ASIDE_PREFIX, DIVERGED};
 use crate::directory::small_file;
 use crate::error::StartError;
 
@@ -37,11 +38,28 @@ pub fn open<D: Disk>(disk: &D, root: &Path) -> Result<PathBuf, StartError> {
     for name in generations(disk, root)? {
         if name != keep {
             let path = root.join(&name);
-            disk.remove_dir_all(&path)
-                .map_err(|source| StartError::io("remove", &path, source))?;
+            discard(disk, &path).map_err(|source| StartError::io("remove", &path, source))?;
         }
     }
     Ok(root.join(keep))
+}
+
+/// Removes a generation that is no longer used. One that holds a `diverged` marker is instead renamed
+/// to `damaged-<n>/` in the data directory.
+pub(crate) fn discard<D: Disk>(disk: &D, generation: &Path) -> std::io::Result<()> {
+    if !disk.exists(&generation.join(DIVERGED))? {
+        return disk.remove_dir_all(generation);
+    }
+    let root = generation.parent().expect("it is in the engine's root");
+    let data_dir = root.parent().expect("that is in the data directory");
+    let aside = |number: u64| data_dir.join(format!("{ASIDE_PREFIX}{number}"));
+    let mut number = 1;
+    while disk.exists(&aside(number))? {
+        number += 1;
+    }
+    disk.rename(generation, &aside(number))?;
+    disk.sync_dir(data_dir)?;
+    disk.sync_dir(root)
 }
 
 /// Names of the generations' directories.

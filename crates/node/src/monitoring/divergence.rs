@@ -12,12 +12,18 @@
 //! difference persists in all later checksums.
 //!
 //! A member is *outvoted* if a majority of the voters, and at least two, agree on another checksum.
-//! Leadership plays no part. Without such a majority, a mismatch is only reported.
+//! Leadership plays no part.
+//!
+//! A member is *disputed* while it differs from a voter, and no majority has confirmed its checksum
+//! since. It may yet be outvoted, so as the leader it acknowledges no write. Only a mismatch starts
+//! a dispute: missing or late reports never do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use consensus::{LogIndex, LogPosition, Membership, NodeId, Term};
-use state_machine::{Checksum, StateMachine};
+use state_machine::{Checksum, Reply, StateMachine};
+
+use super::data_comparison::DataComparison;
 
 const REPORT_VERSION: u8 = 1;
 /// The encoded size of a checkpoint: log index, term and checksum, each a u64.
@@ -27,6 +33,8 @@ const CHECKPOINTS_MAX: usize = u64::BITS as usize;
 /// The minimum number of peers that must agree on another checksum to outvote a member. A single
 /// peer cannot show which of the two is wrong.
 const WITNESSES_MIN: usize = 2;
+/// The number of latest entries whose checkpoints are all kept: 96 KiB.
+const RECENT_MAX: usize = 4_096;
 
 /// The result of comparing this member's checksum with those of the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,6 +44,16 @@ pub struct ChecksumStatus {
     pub verified_index: Option<u64>,
     /// The members whose checksum differs, each with the first log index at which that was seen.
     pub mismatches: BTreeMap<NodeId, u64>,
+    /// Whether a voter's checksum differs and no majority agrees with this member. A leader then
+    /// acknowledges no write.
+    pub is_disputed: bool,
+    /// The log index at which the last comparison of the whole data ended, since this process
+    /// started. Its result is known once `verified_index` reaches it.
+    pub data_compared_index: Option<u64>,
+    /// The bytes that such comparisons have read since this process started.
+    pub data_compared_bytes: u64,
+    /// The last log entry that the leader computed from a document that differs on this member.
+    pub skipped_index: Option<u64>,
 }
 
 /// The result of one comparison.
@@ -62,6 +80,14 @@ pub(crate) struct Comparison {
     own: Report,
     reports: BTreeMap<NodeId, Report>,
     status: ChecksumStatus,
+    /// Consecutive checkpoints. With them, a peer that is slightly behind is compared at its very
+    /// last entry.
+    recent: VecDeque<Checkpoint>,
+    /// Whether a report has not been compared up to its end.
+    has_news: bool,
+    /// Whether the peers should get a report now, because it may show them a mismatch.
+    is_report_urgent: bool,
+    pub data: DataComparison,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +108,7 @@ impl Comparison {
     /// Resets this member's checkpoints after the state was opened or replaced by a snapshot.
     pub fn restart(&mut self, machine: &StateMachine) {
         self.own.checkpoints.clear();
+        self.recent.clear();
         let applied = machine.applied();
         let position = LogPosition {
             index: LogIndex(applied.index),
@@ -100,6 +127,47 @@ impl Comparison {
         while checkpoints.pop_if(is_superseded).is_some() {}
         checkpoints.push(Checkpoint { position, checksum });
         assert!(checkpoints.len() <= CHECKPOINTS_MAX, "alignments decrease");
+        if self.recent.len() == RECENT_MAX {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(Checkpoint { position, checksum });
+    }
+
+    /// Records the reply to the command at `index`, and returns whether a client may be given it.
+    pub fn replied(&mut self, index: u64, reply: &Reply) -> bool {
+        match reply {
+            Reply::DataCompared(slice) => {
+                self.data.applied(slice);
+                self.status.data_compared_bytes += slice.bytes;
+                if slice.next.is_none() {
+                    self.status.data_compared_index = Some(index);
+                    self.is_report_urgent = true;
+                }
+            }
+            // The leader may have applied what this member has not, and be building on it.
+            Reply::Results(results) => self.is_report_urgent |= !results.is_complete,
+            Reply::Failed(_) => self.is_report_urgent = true,
+            _ => {}
+        }
+        if reply.shows_divergence() {
+            self.status.skipped_index = Some(index);
+            return false;
+        }
+        !self.status.is_disputed
+    }
+
+    pub fn is_disputed(&self) -> bool {
+        self.status.is_disputed
+    }
+
+    /// Whether a comparison is worthwhile before the next regular one.
+    pub fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    /// Whether to send a report before the next regular one; the caller must then do so.
+    pub fn take_urgent_report(&mut self) -> bool {
+        std::mem::take(&mut self.is_report_urgent)
     }
 
     /// The encoded report for the peers; empty while the state machine has no checksum yet.
@@ -111,6 +179,7 @@ impl Comparison {
     pub fn received(&mut self, peer: NodeId, report: &[u8]) {
         if let Some(report) = Report::decode(report) {
             self.reports.insert(peer, report);
+            self.has_news = true;
         }
     }
 
@@ -125,17 +194,38 @@ impl Comparison {
         self.reports.retain(|id, _| is_peer(id));
         self.status.mismatches.retain(|id, _| is_peer(id));
 
-        let mut newest_first = self.own.checkpoints.iter().rev();
+        let own = self.comparable();
+        let mut newest_first = own.iter().rev();
         let verified = newest_first.clone().find(|own| {
             let agrees = |report: &Report| report.at(own.position) == Some(own.checksum);
             membership.has_quorum(|id| id == me || self.reports.get(&id).is_some_and(agrees))
         });
         let verified_index = verified.map(|own| own.position.index.0);
         self.status.verified_index = self.status.verified_index.max(verified_index);
+        let new_mismatches = self.update_mismatches(&own);
+        let is_open = |(peer, index): (&NodeId, &u64)| {
+            membership.is_voter(*peer) && self.status.verified_index < Some(*index)
+        };
+        self.status.is_disputed = self.status.mismatches.iter().any(is_open);
+        // This member's report may settle the dispute of another.
+        self.is_report_urgent |= !new_mismatches.is_empty();
+        self.has_news = self.reports.values().any(|it| it.end() > self.own.end());
         Findings {
             outvoted: newest_first.find_map(|own| self.outvoted_at(*own, membership)),
-            new_mismatches: self.update_mismatches(),
+            new_mismatches,
         }
+    }
+
+    /// This member's checkpoints at which a report may have one too, oldest first.
+    fn comparable(&self) -> Vec<Checkpoint> {
+        let at_ends = self.reports.values().filter_map(|report| {
+            let first = self.recent.front()?.position.index;
+            let offset = report.end()?.0.checked_sub(first.0)?;
+            self.recent.get(usize::try_from(offset).ok()?)
+        });
+        let mut own: Vec<_> = at_ends.chain(&self.own.checkpoints).copied().collect();
+        own.sort_unstable_by_key(|it| it.position.index);
+        own
     }
 
     fn outvoted_at(&self, own: Checkpoint, membership: &Membership) -> Option<Outvoted> {
@@ -162,10 +252,10 @@ impl Comparison {
 
     /// Compares each peer at the newest checkpoint that it shares with this member, and returns the
     /// new mismatches.
-    fn update_mismatches(&mut self) -> Vec<(NodeId, LogIndex)> {
+    fn update_mismatches(&mut self, own: &[Checkpoint]) -> Vec<(NodeId, LogIndex)> {
         let mut new = Vec::new();
         for (peer, report) in &self.reports {
-            let mut newest_first = self.own.checkpoints.iter().rev();
+            let mut newest_first = own.iter().rev();
             let common = newest_first.find_map(|own| Some((own, report.at(own.position)?)));
             let Some((own, theirs)) = common else {
                 continue;
@@ -189,6 +279,10 @@ impl Comparison {
 }
 
 impl Report {
+    fn end(&self) -> Option<LogIndex> {
+        self.checkpoints.last().map(|it| it.position.index)
+    }
+
     fn at(&self, position: LogPosition) -> Option<Checksum> {
         let found = self.checkpoints.iter().find(|it| it.position == position);
         found.map(|checkpoint| checkpoint.checksum)

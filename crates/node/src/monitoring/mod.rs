@@ -1,6 +1,7 @@
 //! What a node reports: status, metrics, cluster events and divergence.
 
 pub(crate) mod cluster_events;
+pub(crate) mod data_comparison;
 pub(crate) mod divergence;
 pub(crate) mod metrics;
 pub(crate) mod status;

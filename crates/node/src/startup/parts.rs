@@ -347,6 +347,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             exit: self.exit.clone(),
             next_tick: Duration::ZERO,
             ticks_to_housekeeping: 0,
+            ticks_to_report: 0,
             upkeep: self.upkeep.clone(),
             let_apply_work: Box::new(|| {}),
             // If the marker cannot be written, the problem is detected again after the restart.

@@ -15,6 +15,7 @@ use crate::cluster::peers::SnapshotDone;
 use crate::{Addresses, ProposeOutcome};
 
 mod disk_faults;
+mod disputed_install;
 mod drops;
 mod failed_install;
 

@@ -35,6 +35,11 @@ impl Cluster {
         let last = (0..WRITTEN).fold(0, |_, id| write(&nodes, id));
         let altered = nodes.pop().expect("a member");
         await_applied(&altered, last);
+        // The first comparison must be over, or it could find the stray document.
+        eventually("the data is compared", || {
+            nodes[0].checksum_status().data_compared_index.is_some()
+        });
+        await_applied(&altered, nodes[0].indices().commit);
         altered.stop();
         drop(altered);
         add_stray_document(&paths[size - 1]);
@@ -182,17 +187,18 @@ fn a_follower_that_diverges_stops_and_is_repaired() {
 }
 
 #[test]
-fn a_leader_that_diverges_stops_and_its_followers_continue() {
+fn a_leader_whose_data_differs_stops_and_its_followers_continue() {
     let mut cluster = Cluster::with_altered_member(3, 5);
-    assert!(cluster.nodes[2].wait_until(PATIENCE, |status| status.writable));
+    // No write touches the difference: the new leader starts a comparison of the data.
+    eventually("it stops", || cluster.nodes[2].exit_reason().is_some());
     cluster.diverge();
     cluster.configs[2].priority = 1;
     cluster.expect_repair();
 }
 
 #[test]
-fn two_members_that_differ_both_report_it_and_keep_their_data() {
-    let cluster = Cluster::with_altered_member(2, 1);
+fn two_members_that_differ_keep_their_data_and_suspend_writes_until_one_is_removed() {
+    let cluster = Cluster::with_altered_member(2, 0);
     let index = cluster.diverge();
     for node in &cluster.nodes {
         eventually("the mismatch is seen", || {
@@ -201,6 +207,17 @@ fn two_members_that_differ_both_report_it_and_keep_their_data() {
         assert!(node.checksum_status().verified_index < Some(index));
     }
     eventually("it is logged", || cluster.has_logged("checksum mismatch"));
-    write(&cluster.nodes, WRITTEN);
+    let leader = &cluster.nodes[0];
+    eventually("writes are rejected", || {
+        let outcome = propose(leader, insert(-1));
+        assert!(!matches!(outcome, ProposeOutcome::Applied { .. }));
+        matches!(outcome, ProposeOutcome::Overloaded)
+    });
+    let removal = consensus::MembershipChange::Remove(cluster.nodes[1].status().id);
+    eventually("the dispute ends", || {
+        leader.change_membership(removal.clone(), Box::new(drop));
+        !leader.checksum_status().is_disputed
+    });
+    commit(&cluster.nodes, &insert(WRITTEN));
     cluster.stop();
 }

@@ -21,9 +21,12 @@ use crate::change_history::ChangeHistory;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{decode_membership, encode_membership};
 use crate::directory::feature_floor::FeatureFloor;
+use crate::directory::markers::{self, Marker};
 use crate::error::{ExitReason, Fault};
 use crate::events::waiter::Waiter;
-use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine, StagedSnapshot};
+use crate::events::{
+    ApplyWork, BackgroundWork, Event, ProposeOutcome, RetiredEngine, StagedSnapshot,
+};
 use crate::exit::Exit;
 use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
@@ -109,10 +112,10 @@ impl<D: Disk> ApplyWorker<D> {
         for item in work.drain(..) {
             match item {
                 ApplyWork::Entry { entry, waiter } => {
-                    let (index, position) = (entry.index.0, entry.position());
+                    let index = entry.index.0;
                     self.check_format(&entry)?;
                     if let EntryKind::Command(command) = &entry.kind {
-                        if !Command::is_time_mark(command) {
+                        if !Command::is_time_mark(command) && !Command::is_comparison(command) {
                             self.gauges.worked.store(index, Ordering::Release);
                         }
                         last_command = Some(command.clone());
@@ -124,8 +127,6 @@ impl<D: Disk> ApplyWorker<D> {
                     }
                     self.apply(entry, waiter, &mut written)
                         .map_err(Fault::from)?;
-                    let checksum = self.machine.checksum();
-                    self.gauges.checksums.lock().applied(position, checksum);
                     if is_of_others {
                         self.gauges.replicated.add(self.machine.change_counts());
                     } else if let Some(warning) = self.machine.validation_warning() {
@@ -267,10 +268,32 @@ impl<D: Disk> ApplyWorker<D> {
                         self.report(written);
                     }
                 }
-                waiter.command_applied(index, reply);
+                let mut checksums = self.gauges.checksums.lock();
+                checksums.applied(position, self.machine.checksum());
+                let is_reliable = checksums.replied(index, &reply);
+                drop(checksums);
+                if is_reliable {
+                    waiter.command_applied(index, reply);
+                } else {
+                    waiter.not_applied(ProposeOutcome::Unknown);
+                }
+                return Ok(());
             }
         }
+        let checksum = self.machine.checksum();
+        self.gauges.checksums.lock().applied(position, checksum);
         written.extend(self.machine.take_written().map(|it| (position.index, it)));
+        Ok(())
+    }
+
+    /// Has the state quarantined instead of removed once a snapshot replaces it. It may be the only
+    /// correct copy.
+    fn keep_disputed_state(&mut self) -> Result<(), Fault> {
+        self.finish()?;
+        let cause = "a snapshot replaced the data while its checksum was disputed";
+        markers::mark(&self.disk, &self.directory, Marker::Diverged, cause)?;
+        let sentence = format!("{cause}; the old data is kept in damaged-*");
+        self.notices.warn(Part::Replication, sentence);
         Ok(())
     }
 
@@ -282,6 +305,9 @@ impl<D: Disk> ApplyWorker<D> {
             index.0 > replaced,
             "a snapshot at entry {index} would replace the state at entry {replaced}"
         );
+        if self.gauges.checksums.lock().is_disputed() {
+            self.keep_disputed_state()?;
+        }
         engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
         let engine = (self.open_engine)(&staged.directory)?;
         let mut machine = StateMachine::open(engine.clone())?;

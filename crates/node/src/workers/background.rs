@@ -19,6 +19,7 @@ use crate::cluster::peers::Peers;
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
 use crate::config::GROUP;
+use crate::directory::engine_dirs;
 use crate::directory::entry_codec::decode_entry;
 use crate::directory::layout::log_dir;
 use crate::error::Fault;
@@ -172,7 +173,7 @@ impl<D: Disk> BackgroundWorker<D> {
                 retired.seen_closed = true;
                 return true;
             }
-            disk.remove_dir_all(&retired.directory).ok();
+            engine_dirs::discard(disk, &retired.directory).ok();
             false
         });
     }

@@ -33,6 +33,8 @@ use crate::workers::housekeeping::Housekeeping;
 const TICKS_PER_WAKE_MAX: u32 = 2;
 /// Ticks between housekeeping passes, in which the leader proposes background commands.
 const HOUSEKEEPING_TICKS: u32 = 10;
+/// The minimum number of ticks between extra checksum reports, which write conflicts also cause.
+const URGENT_REPORT_TICKS: u32 = 10;
 /// The minimum number of times that the thread must have been scheduled before its mean scheduling
 /// delay is sampled.
 const SCHEDULINGS_PER_SAMPLE_MIN: u64 = 8;
@@ -58,6 +60,7 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub exit: Arc<Exit>,
     pub next_tick: Duration,
     pub ticks_to_housekeeping: u32,
+    pub ticks_to_report: u32,
     /// Set while the background worker has cleanup pending.
     pub upkeep: Arc<AtomicBool>,
     /// Called before the core waits for the apply worker. Runs that worker if it has no thread of
@@ -112,8 +115,9 @@ impl<C: Clock> CoreWorker<C> {
             // Must precede the reads that arrived meanwhile, because a lease may have expired.
             events.insert(0, Event::TicksSkipped);
         }
-        if ticks >= self.ticks_to_housekeeping {
-            events.extend(self.compare_checksums().map(Event::End));
+        if ticks > 0 {
+            events.extend(self.compare_checksums(ticks).map(Event::End));
+            self.send_urgent_report(ticks);
         }
         if let Some(reason) = exit_reason_in(events) {
             self.end(reason, events);
@@ -144,10 +148,17 @@ impl<C: Clock> CoreWorker<C> {
 
     /// Compares state checksums with the other members, and logs new mismatches. Returns an exit
     /// reason if this member is the one that has diverged.
-    fn compare_checksums(&self) -> Option<ExitReason> {
+    fn compare_checksums(&mut self, ticks: u32) -> Option<ExitReason> {
         let replica = self.core.replica();
         let (id, membership) = (replica.id(), replica.membership());
-        let findings = self.gauges.checksums.lock().compare(id, membership);
+        let mut checksums = self.gauges.checksums.lock();
+        if ticks < self.ticks_to_housekeeping && !checksums.has_news() {
+            return None;
+        }
+        checksums.data.tick(self.clock.monotonic());
+        let findings = checksums.compare(id, membership);
+        let is_disputed = checksums.is_disputed();
+        drop(checksums);
         for (peer, index) in findings.new_mismatches {
             let sentence = format!(
                 "checksum mismatch with member {} at log entry {}: one of the two has applied the \
@@ -156,9 +167,25 @@ impl<C: Clock> CoreWorker<C> {
             );
             self.notices.warn(Part::Replication, sentence);
         }
+        if self.core.set_disputed(is_disputed) {
+            let sentence = if is_disputed {
+                "no majority has confirmed this member's checksum: as the leader, it suspends writes"
+            } else {
+                "this member's checksum is no longer disputed"
+            };
+            self.notices.warn(Part::Replication, sentence.to_owned());
+        }
         let reason = ExitReason::Diverged(findings.outvoted?.to_string());
         self.notices.warn(Part::Replication, reason.to_string());
         Some(reason)
+    }
+
+    fn send_urgent_report(&mut self, ticks: u32) {
+        self.ticks_to_report = self.ticks_to_report.saturating_sub(ticks);
+        if self.ticks_to_report == 0 && self.gauges.checksums.lock().take_urgent_report() {
+            self.ticks_to_report = URGENT_REPORT_TICKS;
+            self.peers.ping();
+        }
     }
 
     fn sample_scheduling_delay(&mut self) {
@@ -210,7 +237,13 @@ impl<C: Clock> CoreWorker<C> {
         let marks = level >= Command::time_mark(0).feature_level()
             && self.core.replica().membership().members.len() > 1;
         let written_ms = marks.then(|| self.gauges.written_ms());
-        self.housekeeping.next(level, written_ms)
+        let own = self.housekeeping.next(level, written_ms);
+        if own.is_some() || self.core.replica().membership().members.len() == 1 {
+            return own;
+        }
+        let now = self.clock.monotonic();
+        let comparison = self.gauges.checksums.lock().data.next(now)?;
+        self.housekeeping.propose(&comparison, level)
     }
 
     fn release_versions_when_idle(&mut self) {

@@ -117,8 +117,15 @@ impl<C: Clock> Housekeeping<C> {
         let mark = written_ms.and_then(|written_ms| self.mark(written_ms));
         let command = mark.or_else(|| self.next_command());
         let command = command.or_else(|| self.reader.read().array_scan_command())?;
+        self.propose(&command, feature_level)
+    }
+
+    /// The proposal of `command`; `None` if another is in flight or the feature level is too low.
+    pub fn propose(&mut self, command: &Command, feature_level: u32) -> Option<Event> {
         let payload = command.encode_for(feature_level).ok()?;
-        self.under_way.store(true, Ordering::Release);
+        if self.under_way.swap(true, Ordering::AcqRel) {
+            return None;
+        }
         self.has_built.store(false, Ordering::Release);
         self.build_steps = 0;
         let has_built = self.has_built.clone();

@@ -98,6 +98,21 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
             "Index of the last entry at which a majority had this member's checksum.",
             checksums.verified_index.unwrap_or(0),
         ),
+        (
+            "cstore_checksum_disputed",
+            "1 while a voter's checksum differs and no majority agrees with this member; a leader then suspends writes.",
+            u64::from(checksums.is_disputed),
+        ),
+        (
+            "cstore_data_compared_bytes",
+            "Bytes that background comparisons of the members' data have read since the start.",
+            checksums.data_compared_bytes,
+        ),
+        (
+            "cstore_data_compared_index",
+            "Index of the entry that ended the last comparison of all data; 0 if none has ended since the start.",
+            checksums.data_compared_index.unwrap_or(0),
+        ),
         ("cstore_term", "Current Raft term.", view.term),
         (
             "cstore_members_voting",

@@ -22,7 +22,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let indices = diagnostics.node.indices();
     let time = diagnostics.node.reader().clock().time;
     let settings = &diagnostics.settings;
-    let mismatches = diagnostics.node.checksum_status().mismatches;
+    let checksums = diagnostics.node.checksum_status();
     let archive = diagnostics.node.archive();
     let recorded = recorded(&status, status.id);
     let configured = status.member(status.id).and_then(|own| own.configured);
@@ -74,7 +74,9 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         archive_error: archive.and_then(|archive| archive.trouble()),
         backup: diagnostics.node.backup_status().map(Into::into),
         disk_full: status.disk_full.clone(),
-        checksum_mismatches: mismatches.into_keys().map(|id| id.0).collect(),
+        checksum_disputed: checksums.is_disputed,
+        data_compared_index: checksums.data_compared_index,
+        checksum_mismatches: checksums.mismatches.into_keys().map(|id| id.0).collect(),
         space: named_numbers(space_report::of_member(diagnostics)),
         reachable: true,
         lag_entries: None,

@@ -96,6 +96,12 @@ pub(crate) struct MemberStatus {
     /// The ids of the peers whose checksum of the applied writes differs from this member's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checksum_mismatches: Vec<u64>,
+    /// Whether no majority has confirmed the member's checksum since a mismatch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub checksum_disputed: bool,
+    /// The log index at which the last comparison of all data ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_compared_index: Option<u64>,
     /// The member's disk usage, as computed by the `space_report` module.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub space: Document,

@@ -58,7 +58,7 @@ impl KeyCeilings {
 
     /// Raises the bounds to cover `batch`, which is in key order. Must be called after each log
     /// entry.
-    pub(super) fn cover(&mut self, batch: &Batch) {
+    pub(crate) fn cover(&mut self, batch: &Batch) {
         self.misses.set(0);
         let bounds = self.bounds.get_mut();
         let mut rest = batch;

@@ -13,7 +13,9 @@ mod capped;
 mod ceilings;
 mod commit;
 mod commit_events;
+mod compare_data;
 mod ddl;
+mod differences;
 mod documents;
 mod expire;
 mod index_build;
@@ -36,7 +38,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use document::Edition;
-use storage_engine::{Engine, StorageFault};
+use storage_engine::StorageFault;
 
 use crate::catalog::{Catalog, CountsChange};
 use crate::changes::ChangeRecord;
@@ -46,6 +48,7 @@ use crate::keyspace::DroppedSpace;
 use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
+pub(crate) use differences::Differences;
 pub(crate) use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use sequences::{encode_next, read_next};
@@ -53,8 +56,8 @@ pub(crate) use sessions::SessionCache;
 pub use sessions::is_statement_recorded;
 pub use validation_warning::ValidationWarning;
 
-pub(crate) use overlay::Base;
-use overlay::{AppliedEntries, Overlay};
+use overlay::Overlay;
+pub(crate) use overlay::{AppliedEntries, Base};
 
 /// All effects of one command.
 pub(crate) struct Effect {
@@ -102,25 +105,15 @@ impl<T> OrFault<T> for Result<T, StorageFault> {
 /// Evaluates `command` at `position` (log index and term), under the rules of `edition`. The caller
 /// writes the batch and publishes.
 pub(crate) fn run(
-    engine: &dyn Engine,
-    ceilings: &mut KeyCeilings,
+    base: &AppliedEntries<'_>,
     catalog: &Arc<Catalog>,
     sessions: &mut SessionCache,
     position: (u64, u64),
     edition: Edition,
     command: Command,
 ) -> Result<Effect, StorageFault> {
-    let base = AppliedEntries {
-        engine,
-        ceilings,
-        as_of: position.0 - 1,
-    };
     let changes = ChangeRecord::new(edition);
-    let effect = run_on(
-        &base, catalog, sessions, position, edition, command, changes,
-    )?;
-    ceilings.cover(&effect.batch);
-    Ok(effect)
+    run_on(base, catalog, sessions, position, edition, command, changes)
 }
 
 /// Like `run`, but reads from any `Base`, such as a transaction's view.
@@ -211,6 +204,9 @@ fn evaluate(
         Command::SetClock { .. } => return Ok(Reply::ClockSet),
         Command::ScanForArrays { collection_id } => {
             return array_paths::scan(overlay, collection_id).map(|()| Reply::ArraysScanned);
+        }
+        Command::CompareData { from } => {
+            return compare_data::run(overlay, &from).map(Reply::DataCompared);
         }
         Command::ExpireMeasurements {
             collection_id,

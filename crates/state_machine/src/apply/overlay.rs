@@ -9,6 +9,7 @@ use document::Edition;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
+use super::differences::{Differences, LeaderRead};
 use super::write_buffer::WriteBuffer;
 use super::{Effect, KeyCeilings, ValidationWarning};
 use crate::catalog::{
@@ -33,13 +34,19 @@ pub(crate) trait Base {
     fn is_isolated(&self) -> bool {
         true
     }
+
+    /// The check for divergence; `None` if the command was evaluated on this very state.
+    fn differences(&self) -> Option<&Differences> {
+        None
+    }
 }
 
 /// The state as of the log entry before the one being applied.
-pub(super) struct AppliedEntries<'a> {
-    pub(super) engine: &'a dyn Engine,
-    pub(super) ceilings: &'a KeyCeilings,
-    pub(super) as_of: u64,
+pub(crate) struct AppliedEntries<'a> {
+    pub(crate) engine: &'a dyn Engine,
+    pub(crate) ceilings: &'a KeyCeilings,
+    pub(crate) differences: &'a Differences,
+    pub(crate) as_of: u64,
 }
 
 impl Base for AppliedEntries<'_> {
@@ -53,6 +60,10 @@ impl Base for AppliedEntries<'_> {
 
     fn is_isolated(&self) -> bool {
         false
+    }
+
+    fn differences(&self) -> Option<&Differences> {
+        Some(self.differences)
     }
 }
 
@@ -136,6 +147,12 @@ impl<'a> Overlay<'a> {
         id: &IdKey,
     ) -> Result<Option<StoredDocument>, StorageFault> {
         collection.find_by_id(id, |key| self.below.get(key))
+    }
+
+    /// See [`Differences::is_shown_by`].
+    pub(super) fn shows_difference(&self, read: &LeaderRead<'_>) -> Result<bool, StorageFault> {
+        let differences = self.below.differences();
+        differences.map_or(Ok(false), |it| it.is_shown_by(read, self.position))
     }
 
     /// Keys and values between the bounds *without* this command's own writes.

@@ -5,12 +5,16 @@
 //! evaluated the write. That ends the entry: the earlier steps remain in effect, and the leader
 //! evaluates the rest again. A small batch of statements is instead discarded as a whole, so that
 //! readers do not see it half applied.
+//!
+//! A precondition also fails if this member and the leader have diverged (`differences`). Then only
+//! that step is skipped, because the leader acknowledges the others.
 
 use std::sync::Arc;
 
 use bson::{Bson, RawDocument, RawDocumentBuf};
 use document::DocumentError;
 
+use super::differences::LeaderRead;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents, measurements, sequences};
@@ -63,11 +67,23 @@ pub(super) fn run(
             ending: statement.ending,
             may_discard,
             progress: StatementProgress::default(),
+            differences: 0,
             upserted: None,
             image: None,
         };
         let outcome = execution.run(overlay, statement.steps);
         steps_left = steps_left.saturating_sub(execution.progress.steps);
+        reply.differences += execution.differences;
+        // Such a statement is not recorded in the session, so that a retry executes it.
+        let is_skipped = execution.differences > 0
+            && execution.progress.matched == 0
+            && !matches!(
+                outcome,
+                Ok(Some(StatementResult::Updated {
+                    upserted: Some(_),
+                    ..
+                }))
+            );
         let result = match outcome {
             Ok(Some(result)) => result,
             Ok(None) => {
@@ -86,7 +102,7 @@ pub(super) fn run(
         };
         let failed = matches!(result, StatementResult::Failed(_) | StatementResult::Stale);
         may_discard &= !failed;
-        if let Some(session) = session.as_mut().filter(|_| !failed) {
+        if let Some(session) = session.as_mut().filter(|_| !failed && !is_skipped) {
             session.record(id, &result);
         }
         reply.results.push((id, result));
@@ -97,7 +113,7 @@ pub(super) fn run(
     if let Some(session) = session {
         session.finish(overlay, sessions);
     }
-    reply.is_complete = steps_left == 0;
+    reply.is_complete = steps_left == 0 && reply.differences == 0;
     Ok(reply)
 }
 
@@ -109,6 +125,8 @@ struct Execution<'e> {
     ending: Ending,
     may_discard: bool,
     progress: StatementProgress,
+    /// See [`ResultsReply::differences`].
+    differences: u64,
     upserted: Option<Bson>,
     image: Option<RawDocumentBuf>,
 }
@@ -151,17 +169,26 @@ impl Execution<'_> {
     fn perform(&mut self, overlay: &mut Overlay<'_>, step: WriteStep) -> Result<bool, Stop> {
         match step {
             WriteStep::Insert(document) => self.insert(overlay, document).map(|()| true),
-            WriteStep::Skip { id, digest } => {
+            WriteStep::Skip {
+                id,
+                digest,
+                read_at,
+            } => {
                 if self.find(overlay, &id)?.map(|(_, found)| found) == digest {
                     return Ok(true);
                 }
-                self.mispredicted(overlay, &id)
+                self.mismatched(overlay, &id, digest, read_at)
             }
-            WriteStep::Match { id, digest, change } => match self.find(overlay, &id)? {
+            WriteStep::Match {
+                id,
+                digest,
+                read_at,
+                change,
+            } => match self.find(overlay, &id)? {
                 Some((stored, found)) if found == digest => {
                     self.change(overlay, &stored, change).map(|()| true)
                 }
-                _ => self.mispredicted(overlay, &id),
+                _ => self.mismatched(overlay, &id, Some(digest), read_at),
             },
             WriteStep::Equivalent { id, found } => {
                 let Some(collection) = &self.collection else {
@@ -183,6 +210,31 @@ impl Execution<'_> {
                 }
             }
         }
+    }
+
+    /// Handles a step whose digest does not match. Returns whether the entry continues without it.
+    fn mismatched(
+        &mut self,
+        overlay: &Overlay<'_>,
+        id: &IdKey,
+        digest: Option<Digest>,
+        read_at: Option<u64>,
+    ) -> Result<bool, Stop> {
+        let Some(collection) = &self.collection else {
+            return Ok(false);
+        };
+        let read = LeaderRead {
+            collection,
+            id,
+            digest,
+            read_at,
+            now_ms: self.now_ms,
+        };
+        if overlay.shows_difference(&read).or_fault()? {
+            self.differences += 1;
+            return Ok(true);
+        }
+        self.mispredicted(overlay, id)
     }
 
     /// Handles a document that differs from the leader's prediction. If an earlier log entry caused

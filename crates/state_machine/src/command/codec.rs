@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use super::format::{NEWEST, VERSION_OF_IDENTITIES};
+use super::format::{NEWEST, VERSION_OF_COMPARISONS, VERSION_OF_IDENTITIES};
 use super::{
     CollectionDefinition, Command, IndexChange, IndexSelection, NO_INDEX, SearchIndexChange,
     SessionStamp, Statement, WriteCommand, WriteTerms, claims, operations, results, transaction,
@@ -56,6 +56,8 @@ mod kind {
     pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
     pub(super) const EXPIRE_MEASUREMENTS: u8 = 37;
     pub(super) const CHANGE_SEARCH_INDEXES: u8 = 38;
+    /// From version 8 on.
+    pub(super) const COMPARE_DATA: u8 = 39;
 }
 
 impl Command {
@@ -79,7 +81,7 @@ impl Command {
             Command::Write(write) => encode_write(&mut output, write, version),
             Command::Results(entry) => {
                 output.u8(kind::RESULTS);
-                results::encode(&mut output, entry);
+                results::encode(&mut output, entry, version);
             }
             Command::CreateCollection { namespace, options } => {
                 output.u8(kind::CREATE_COLLECTION);
@@ -151,6 +153,10 @@ impl Command {
                 output.u8(kind::START_INDEX_BUILD);
                 output.namespace(namespace);
                 output.documents(specs);
+            }
+            Command::CompareData { from } => {
+                output.u8(kind::COMPARE_DATA);
+                output.bytes(from);
             }
             Command::ScanForArrays { collection_id } => {
                 output.u8(kind::SCAN_FOR_ARRAYS);
@@ -293,6 +299,11 @@ impl Command {
         matches!(bytes, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))
     }
 
+    /// Whether an encoded command is a [`Command::CompareData`].
+    pub fn is_comparison(bytes: &[u8]) -> bool {
+        matches!(bytes, [_, kind::COMPARE_DATA, ..])
+    }
+
     /// Clears [`super::Claims::may_pick_unnamed`] in an encoded command, so that it writes only
     /// documents in its [`crate::WriteSet`]. Required while a transaction may hold locks.
     pub fn restrict_to_named(bytes: &mut Arc<[u8]>) {
@@ -344,7 +355,7 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
             Command::Write(decode_write(input, version)?)
         }
         kind::RESULTS if version >= VERSION_OF_IDENTITIES => {
-            Command::Results(results::decode(input)?)
+            Command::Results(results::decode(input, version)?)
         }
         kind::CREATE_COLLECTION => Command::CreateCollection {
             namespace: input.namespace()?,
@@ -389,6 +400,9 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         },
         kind::ABORT_INDEX_BUILD if version >= VERSION_OF_IDENTITIES => Command::AbortIndexBuild {
             index_id: input.u32("index id")?,
+        },
+        kind::COMPARE_DATA if version >= VERSION_OF_COMPARISONS => Command::CompareData {
+            from: input.bytes("key")?.to_vec(),
         },
         kind::SCAN_FOR_ARRAYS if version >= VERSION_OF_IDENTITIES => Command::ScanForArrays {
             collection_id: input.u32("collection id")?,

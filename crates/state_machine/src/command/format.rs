@@ -30,6 +30,7 @@ pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
 /// From this level on, the log carries the results of writes instead of their statements.
 pub const FEATURE_LEVEL_RESULTS: u32 = FEATURE_LEVEL_IDENTITIES;
 pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
+pub(super) const VERSION_OF_COMPARISONS: u8 = 8;
 
 /// All formats, oldest first.
 pub(super) const FORMATS: &[Format] = &[
@@ -73,6 +74,12 @@ pub(super) const FORMATS: &[Format] = &[
     Format {
         version: VERSION_OF_IDENTITIES,
         feature_level: FEATURE_LEVEL_IDENTITIES,
+        edition: Edition::Fourth,
+    },
+    // `CompareData`, and results that name the log index of each read.
+    Format {
+        version: VERSION_OF_COMPARISONS,
+        feature_level: 10,
         edition: Edition::Fourth,
     },
 ];
@@ -155,6 +162,12 @@ impl Command {
 
     /// The format version in which this command is encoded for a cluster at `feature_level`.
     pub(super) fn version_for(&self, feature_level: u32) -> u8 {
+        // Results also fit the previous format, without the log indexes of their reads.
+        if matches!(self, Command::Results(_))
+            && feature_level >= format(VERSION_OF_COMPARISONS).feature_level
+        {
+            return VERSION_OF_COMPARISONS;
+        }
         self.version_in(Command::edition_for(feature_level))
     }
 

@@ -113,6 +113,8 @@ pub struct WriteTerms {
     pub collection_id: Option<u32>,
     /// Seeds `$rand` on the leader; differs between requests. Not in the log.
     pub random_seed: u64,
+    /// The log index of the state in which `searched` was read.
+    pub searched_at: Option<u64>,
     /// For a command with a single statement: its first candidate documents, as the planner's
     /// search read them. They save the leader a second read; if one is outdated, apply rejects the
     /// change to it. Not in the log.
@@ -137,6 +139,7 @@ impl WriteTerms {
             claims: _,
             collection_id: _,
             random_seed: _,
+            searched_at: _,
             searched: _,
         } = self;
         !bypass_validation
@@ -340,6 +343,12 @@ pub enum Command {
         /// The collection to scan.
         collection_id: u32,
     },
+    /// Add the hash of the next slice of the stored data to the running checksum. Writes nothing.
+    /// (Since version 8.)
+    CompareData {
+        /// The key to start from; empty for the first slice.
+        from: Vec<u8>,
+    },
     /// Delete the next expired documents of a time series or a clustered collection. (Since version
     /// 7.)
     ExpireMeasurements {
@@ -479,6 +488,7 @@ impl Command {
             Command::ScanForArrays { collection_id } => {
                 format!("a scan of collection {collection_id} for arrays")
             }
+            Command::CompareData { .. } => "a comparison of the stored data".to_owned(),
             Command::ExpireSessions { .. } => "expiry of sessions".to_owned(),
             Command::SetClock { .. } => "a step of the cluster time".to_owned(),
             Command::Reclaim { .. } => "removal of dropped data".to_owned(),
@@ -541,6 +551,7 @@ impl Command {
             | Command::ChangeSearchIndexes { .. }
             | Command::ExpireMeasurements { .. }
             | Command::ScanForArrays { .. } => format::VERSION_OF_IDENTITIES,
+            Command::CompareData { .. } => format::VERSION_OF_COMPARISONS,
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {
                 order: EventOrder::Statements(_),

@@ -10,6 +10,7 @@ use bson::{RawBson, RawDocumentBuf};
 use query_language::update::Diff;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::format::VERSION_OF_COMPARISONS;
 use super::operations::{decode_image, image_byte};
 use super::{Delta, Image, SessionStamp};
 use crate::catalog::{CollectionEntry, IdKey, Namespace};
@@ -73,6 +74,9 @@ pub enum WriteStep {
         id: IdKey,
         /// The digest of its contents; `None` if it did not exist.
         digest: Option<Digest>,
+        /// The log index of the state in which the leader read it; `None` for a pending version,
+        /// and before format 8.
+        read_at: Option<u64>,
     },
     /// A document that the statement matched.
     Match {
@@ -80,6 +84,8 @@ pub enum WriteStep {
         id: IdKey,
         /// The digest of its contents.
         digest: Digest,
+        /// As in `Skip`.
+        read_at: Option<u64>,
         /// The change to apply.
         change: MatchChange,
     },
@@ -170,6 +176,8 @@ mod step {
     pub(super) const DELETE: u8 = 5;
     pub(super) const EQUIVALENT: u8 = 6;
     pub(super) const SEQUENCE: u8 = 7;
+    /// From version 8 on. Not a step: precedes one, and sets `read_at` for the rest of the entry.
+    pub(super) const READ_AT: u8 = 8;
 }
 
 mod ending {
@@ -180,7 +188,7 @@ mod ending {
     pub(super) const UNFINISHED: u8 = 5;
 }
 
-pub(super) fn encode(output: &mut Output, results: &WriteResults) {
+pub(super) fn encode(output: &mut Output, results: &WriteResults, version: u8) {
     // The time comes first, so that `Command::planned_ms` can read it without decoding the rest.
     output.i64(results.now_ms);
     output.namespace(&results.namespace);
@@ -192,10 +200,19 @@ pub(super) fn encode(output: &mut Output, results: &WriteResults) {
     });
     output.bool(results.ordered);
     output.count(results.statements.len());
+    let mut last_read_at = None;
     for statement in &results.statements {
         output.i32(statement.statement_id);
         output.count(statement.steps.len());
         for step in &statement.steps {
+            if let WriteStep::Skip { read_at, .. } | WriteStep::Match { read_at, .. } = step
+                && version >= VERSION_OF_COMPARISONS
+                && *read_at != last_read_at
+            {
+                output.u8(step::READ_AT);
+                output.optional(*read_at, Output::u64);
+                last_read_at = *read_at;
+            }
             encode_step(output, step);
         }
         let (kind, image) = match statement.ending {
@@ -218,12 +235,14 @@ fn encode_step(output: &mut Output, step: &WriteStep) {
             output.u8(step::INSERT);
             output.document(document);
         }
-        WriteStep::Skip { id, digest } => {
+        WriteStep::Skip { id, digest, .. } => {
             output.u8(step::SKIP);
             output.bytes(id.as_bytes());
             output.optional(digest.map(|it| it.0), Output::u64);
         }
-        WriteStep::Match { id, digest, change } => {
+        WriteStep::Match {
+            id, digest, change, ..
+        } => {
             output.u8(match change {
                 MatchChange::Keep => step::KEEP,
                 MatchChange::Update { .. } => step::UPDATE,
@@ -249,7 +268,7 @@ fn encode_step(output: &mut Output, step: &WriteStep) {
     }
 }
 
-pub(super) fn decode(input: &mut Input<'_>) -> Result<WriteResults, DecodeError> {
+pub(super) fn decode(input: &mut Input<'_>, version: u8) -> Result<WriteResults, DecodeError> {
     Ok(WriteResults {
         now_ms: input.i64("time")?,
         namespace: input.namespace()?,
@@ -264,19 +283,29 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<WriteResults, DecodeError>
         ordered: input.bool("ordered")?,
         statements: {
             let count = input.count(9, "statements")?;
-            let statements = (0..count).map(|_| decode_statement(input));
+            let mut read_at = None;
+            let statements = (0..count).map(|_| decode_statement(input, version, &mut read_at));
             statements.collect::<Result<_, _>>()?
         },
     })
 }
 
-fn decode_statement(input: &mut Input<'_>) -> Result<EvaluatedStatement, DecodeError> {
+fn decode_statement(
+    input: &mut Input<'_>,
+    version: u8,
+    read_at: &mut Option<u64>,
+) -> Result<EvaluatedStatement, DecodeError> {
     const FIELD: &str = "ending";
     let statement_id = input.i32("statement id")?;
     let count = input.count(6, "steps")?;
     let mut steps = Vec::with_capacity(count.min(1));
     for _ in 0..count {
-        steps.push(decode_step(input)?);
+        let mut kind = input.u8("step")?;
+        if kind == step::READ_AT && version >= VERSION_OF_COMPARISONS {
+            *read_at = input.optional("read index", |input| input.u64("read index"))?;
+            kind = input.u8("step")?;
+        }
+        steps.push(decode_step(input, kind, *read_at)?);
     }
     let ending = match input.u8(FIELD)? {
         ending::INSERTED => Ending::Inserted,
@@ -298,17 +327,23 @@ fn decode_statement(input: &mut Input<'_>) -> Result<EvaluatedStatement, DecodeE
     })
 }
 
-fn decode_step(input: &mut Input<'_>) -> Result<WriteStep, DecodeError> {
+fn decode_step(
+    input: &mut Input<'_>,
+    kind: u8,
+    read_at: Option<u64>,
+) -> Result<WriteStep, DecodeError> {
     const FIELD: &str = "step";
-    Ok(match input.u8(FIELD)? {
+    Ok(match kind {
         step::INSERT => WriteStep::Insert(input.document("document")?.to_owned()),
         step::SKIP => WriteStep::Skip {
             id: decode_id(input)?,
             digest: input.optional("digest", decode_digest)?,
+            read_at,
         },
-        kind @ (step::KEEP | step::UPDATE | step::DELETE) => WriteStep::Match {
+        step::KEEP | step::UPDATE | step::DELETE => WriteStep::Match {
             id: decode_id(input)?,
             digest: decode_digest(input)?,
+            read_at,
             change: match kind {
                 step::KEEP => MatchChange::Keep,
                 step::DELETE => MatchChange::Delete,

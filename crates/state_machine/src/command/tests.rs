@@ -126,6 +126,7 @@ fn write() -> impl Strategy<Value = Command> {
                 now_ms,
                 terms: WriteTerms {
                     random_seed: 0,
+                    searched_at: None,
                     searched: Vec::new(),
                     bypass_validation: terms.0,
                     variables: terms.1,
@@ -260,6 +261,7 @@ fn step() -> impl Strategy<Value = WriteStep> {
     let bytes = || prop::collection::vec(any::<u8>(), 0..9);
     let id = || bytes().prop_map(IdKey::from_bytes);
     let digest = || bytes().prop_map(|bytes| Digest::of_document(&bytes, 0));
+    let read_at = || prop::option::of(0..2u64);
     let change = prop_oneof![
         Just(MatchChange::Keep),
         Just(MatchChange::Delete),
@@ -270,11 +272,20 @@ fn step() -> impl Strategy<Value = WriteStep> {
     ];
     prop_oneof![
         document().prop_map(WriteStep::Insert),
-        (id(), prop::option::of(digest())).prop_map(|(id, digest)| WriteStep::Skip { id, digest }),
-        (id(), digest(), change).prop_map(|(id, digest, change)| WriteStep::Match {
-            id,
-            digest,
-            change
+        (id(), prop::option::of(digest()), read_at()).prop_map(|(id, digest, read_at)| {
+            WriteStep::Skip {
+                id,
+                digest,
+                read_at,
+            }
+        }),
+        (id(), digest(), read_at(), change).prop_map(|(id, digest, read_at, change)| {
+            WriteStep::Match {
+                id,
+                digest,
+                read_at,
+                change,
+            }
         }),
         (raw_value(), prop::option::of(id()))
             .prop_map(|(id, found)| WriteStep::Equivalent { id, found }),
@@ -369,8 +380,18 @@ fn format_7_command() -> impl Strategy<Value = Command> {
 proptest! {
     #[test]
     fn format_7_commands_round_trip(command in format_7_command(), cut in any::<prop::sample::Index>()) {
-        let bytes = command.encode();
+        prop_assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
+        let bytes = command.encode_for(9).expect("the level has it");
         prop_assert_eq!(bytes[0], 7);
+        // Format 7 lacks the log indexes of reads.
+        let mut command = command;
+        if let Command::Results(results) = &mut command {
+            for step in results.statements.iter_mut().flat_map(|it| &mut it.steps) {
+                if let WriteStep::Skip { read_at, .. } | WriteStep::Match { read_at, .. } = step {
+                    *read_at = None;
+                }
+            }
+        }
         prop_assert_eq!(Command::decode(&bytes), Ok(command));
         prop_assert!(Command::decode(&bytes[..cut.index(bytes.len())]).is_err());
     }
@@ -495,6 +516,7 @@ fn one_of_each_format() -> Vec<(u8, Command)> {
             },
         ),
         (7, Command::AbortIndexBuild { index_id: 1 }),
+        (8, Command::CompareData { from: vec![3] }),
     ]
 }
 
@@ -541,6 +563,7 @@ fn the_format_table_is_stable() {
         (5, 6, Edition::Second),
         (6, 7, Edition::Third),
         (7, 9, Edition::Fourth),
+        (8, 10, Edition::Fourth),
     ];
     assert_eq!(table[..known.len()], known);
     assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 7);

@@ -262,7 +262,7 @@ impl<'a> Evaluator<'a> {
 
     fn take(&mut self, pick: claim::Pick) -> Candidates {
         for (id, document) in pick.passed {
-            self.skip(id, document.as_deref());
+            self.skip(id, document.as_deref(), None);
         }
         self.guards.extend(pick.guard);
         let (key, picked) = pick.first.unzip();
@@ -292,7 +292,7 @@ impl<'a> Evaluator<'a> {
             return Ok(false);
         };
         let document = self.view.read(&other)?;
-        self.skip(other, document.as_deref());
+        self.skip(other, document.as_deref(), None);
         Ok(document.map_or(Ok(false), |it| filter.try_matches(raw(&it)?))?)
     }
 
@@ -322,26 +322,29 @@ impl<'a> Evaluator<'a> {
             if may_stop && self.is_full() {
                 return Ok(None);
             }
+            let assumed = searched
+                .get(place)
+                .map(|it| (it, self.write.terms.searched_at));
             let read = match candidates.picked.take() {
-                Some(picked) => self.view.latch(&id).map(|_| Some(picked)),
-                None => self.view.read_or_assume(&id, searched.get(place)),
+                Some(picked) => self.view.latch(&id).map(|_| (Some(picked), None)),
+                None => self.view.read_or_assume(&id, assumed),
             };
             // The first candidate is always read, so that every entry makes progress. The search's
             // versions of the other candidates are used only if the first is unchanged; otherwise
             // they have probably changed too.
-            if let (0, true, Ok(Some(first))) = (place, may_assume, &read)
+            if let (0, true, Ok((Some(first), _))) = (place, may_assume, &read)
                 && self.write.terms.searched.first().map(|it| &it[..]) == Some(&first[..])
             {
                 searched = &self.write.terms.searched;
             }
-            let outcome = read.and_then(|document| {
+            let outcome = read.and_then(|(document, read_at)| {
                 if let Some(continuation) = &mut self.continuation
                     && document.is_none()
                     && is_series
                 {
                     continuation.vanished.push(place);
                 }
-                self.change_if_match(change, id, document)
+                self.change_if_match(change, id, document, read_at)
             });
             match outcome {
                 // Propose the steps so far, which releases their latches.
@@ -362,9 +365,10 @@ impl<'a> Evaluator<'a> {
         change: &Change,
         id: IdKey,
         document: Option<Contents>,
+        read_at: Option<u64>,
     ) -> Result<bool, Halt> {
         let Some(before) = document else {
-            self.skip(id, None);
+            self.skip(id, None, read_at);
             return Ok(false);
         };
         let steps_before = self.steps.len();
@@ -375,18 +379,29 @@ impl<'a> Evaluator<'a> {
                     // Check the digest before the step that advances the auto-increment counter,
                     // which must not advance unless the document is as predicted.
                     let (id, digest) = (id.clone(), Some(digest));
-                    self.steps
-                        .insert(steps_before, WriteStep::Skip { id, digest });
+                    self.steps.insert(
+                        steps_before,
+                        WriteStep::Skip {
+                            id,
+                            digest,
+                            read_at,
+                        },
+                    );
                 }
                 self.entry_bytes += STEP_BYTES + id.as_bytes().len();
-                self.steps.push(WriteStep::Match { id, digest, change });
+                self.steps.push(WriteStep::Match {
+                    id,
+                    digest,
+                    read_at,
+                    change,
+                });
                 Ok(true)
             }
             Err(busy @ Halt::Busy(_)) => Err(busy),
             // Record the version that was read: both a mismatch and an error hold only for that
             // version.
             outcome => {
-                self.skip(id, Some(&before));
+                self.skip(id, Some(&before), read_at);
                 outcome.map(|_| false)
             }
         }
@@ -445,10 +460,14 @@ impl<'a> Evaluator<'a> {
         Ok(Some(MatchChange::Update { delta, diff }))
     }
 
-    fn skip(&mut self, id: IdKey, document: Option<&[u8]>) {
+    fn skip(&mut self, id: IdKey, document: Option<&[u8]>, read_at: Option<u64>) {
         let digest = document.map(|it| Digest::of_document(it, self.write.now_ms));
         self.entry_bytes += STEP_BYTES + id.as_bytes().len();
-        self.steps.push(WriteStep::Skip { id, digest });
+        self.steps.push(WriteStep::Skip {
+            id,
+            digest,
+            read_at,
+        });
     }
 
     /// The document that an upsert inserts.

@@ -96,35 +96,35 @@ impl<'a> View<'a> {
 
     /// Latches a document and reads it.
     pub(super) fn read(&mut self, id: &IdKey) -> Result<Option<Contents>, Halt> {
-        self.read_or_assume(id, None)
+        Ok(self.read_or_assume(id, None)?.0)
     }
 
-    /// Like `read`, but uses `assumed`, if given, as the applied version.
+    /// Like `read`, but uses `assumed`, if given, as the applied version. Also returns the log
+    /// index of the state that the document is from, unless it is a pending version.
     pub(super) fn read_or_assume(
         &mut self,
         id: &IdKey,
-        assumed: Option<&Slice>,
-    ) -> Result<Option<Contents>, Halt> {
-        let document = match (self.latch(id)?, assumed) {
-            (Some(predicted), _) => predicted,
-            (None, Some(assumed)) => Some(assumed.clone().into()),
+        assumed: Option<(&Slice, Option<u64>)>,
+    ) -> Result<(Option<Contents>, Option<u64>), Halt> {
+        let (document, read_at) = match (self.latch(id)?, assumed) {
+            (Some(predicted), _) => (predicted, None),
+            (None, Some((assumed, read_at))) => (Some(assumed.clone().into()), read_at),
             (None, None) => self.read_applied(id)?,
         };
         let bytes = document.as_ref().map_or(0, |it| it.len());
         self.bytes += bytes;
         interruption::count(STEPS_PER_DOCUMENT + bytes / 64)?;
-        Ok(document)
+        Ok((document, read_at))
     }
 
-    pub(super) fn read_applied(&mut self, id: &IdKey) -> Result<Option<Contents>, Halt> {
+    fn read_applied(&mut self, id: &IdKey) -> Result<(Option<Contents>, Option<u64>), Halt> {
         let Some(collection) = self.collection.clone() else {
-            return Ok(None);
+            return Ok((None, None));
         };
         let state = self.applied();
         let stored = collection.find_by_id(id, |key| state.get_key(key));
-        Ok(stored
-            .map_err(Halt::Fault)?
-            .map(|stored| stored.bytes.into()))
+        let document = stored.map_err(Halt::Fault)?.map(|it| it.bytes.into());
+        Ok((document, Some(state.as_of())))
     }
 
     /// The writer's own version of a document, if the writer has changed the document.

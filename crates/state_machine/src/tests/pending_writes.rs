@@ -15,6 +15,7 @@ use crate::{
     Operation, Outcomes, PendingWrites, Reply, StatementResult, Watch, WriteCommand, Writer,
 };
 
+mod divergence;
 mod races;
 
 /// A leader whose entries the test proposes and applies one by one.

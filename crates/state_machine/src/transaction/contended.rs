@@ -114,6 +114,7 @@ impl WriteCommand {
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
                 collection_id: terms.collection_id,
                 random_seed: terms.random_seed,
+                searched_at: None,
                 searched: Vec::new(),
             },
             statements: tail(&mut self.statements, at),

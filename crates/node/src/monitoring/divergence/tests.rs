@@ -141,6 +141,22 @@ fn a_mismatch_is_reported_once_and_lasts_until_a_later_checkpoint_agrees() {
 }
 
 #[test]
+fn a_mismatch_with_a_voter_suspends_replies_until_a_majority_agrees() {
+    let three = membership(&[1, 2, 3], &[4]);
+    let mut own = member(120, 0);
+    let mut replies_after = |id, other| {
+        deliver(&mut own, id, other, &three);
+        own.compare(ME, &three);
+        own.replied(121, &Reply::Committed)
+    };
+    assert!(replies_after(4, member(120, 1)), "a learner has no vote");
+    assert!(!replies_after(2, member(101, 1)), "at its last entry");
+    assert!(!replies_after(3, member(99, 0)), "before the mismatch");
+    assert!(replies_after(3, member(103, 0)));
+    assert!(replies_after(2, member(120, 1)), "it is settled");
+}
+
+#[test]
 fn reports_that_cannot_be_read_are_ignored() {
     assert!(Comparison::default().report().is_empty());
     let report = member(13, 0).report();

@@ -49,6 +49,7 @@ impl WritePlanner {
                 let statements = vec![self.statement(first, operation)];
                 let mut command = self.command(&[first], statements, environment.now_ms);
                 command.terms.searched = documents;
+                command.terms.searched_at = self.search.as_ref().and_then(|it| it.read_at);
                 Ok(Some(command))
             }
             Ok(None) => {
@@ -103,6 +104,7 @@ impl WritePlanner {
                 if snapshot.catalog().time_series(&request.namespace).is_some() {
                     search.moved.get_or_insert_default();
                 }
+                search.read_at = Some(snapshot.as_of());
                 none.insert(find(&**snapshot, request)?)
             }
         };

@@ -17,7 +17,7 @@ cargo sim prove [--within N] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
-  --workload W   runs only the workload `fixed`, `replay` or `search`, instead of one after the other
+  --workload W   runs only the workload `fixed`, `replay`, `search` or `divergence`, instead of one after the other
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -46,6 +46,7 @@ fn parse() -> Result<Arguments, String> {
             ("fixed", Workload::Fixed),
             ("replay", Workload::Replay),
             ("search", Workload::Search),
+            ("divergence", Workload::Divergence),
         ],
         settings: Settings::default(),
         keep_going: false,
@@ -74,7 +75,7 @@ fn parse() -> Result<Arguments, String> {
                 arguments.workloads.retain(|(name, _)| *name == wanted);
                 if arguments.workloads.is_empty() {
                     return Err(format!(
-                        "--workload is fixed, replay or search, not {wanted}"
+                        "--workload is fixed, replay, search or divergence, not {wanted}"
                     ));
                 }
             }

@@ -203,6 +203,8 @@ impl Network {
 pub enum Outgoing {
     /// Messages to several members.
     Messages(Vec<Envelope>),
+    /// An extra ping to every peer.
+    Pings,
     /// A snapshot.
     Snapshot {
         /// The receiver.
@@ -260,6 +262,10 @@ pub struct SimulatedPeers(pub Arc<Outbox>);
 impl Peers for SimulatedPeers {
     fn send(&self, envelopes: Vec<Envelope>) {
         self.0.outgoing.lock().push(Outgoing::Messages(envelopes));
+    }
+
+    fn ping(&self) {
+        self.0.outgoing.lock().push(Outgoing::Pings);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

@@ -1,5 +1,7 @@
 //! One run: a cluster forms, is used while things go wrong, heals, must make progress, comes to rest, and is judged.
 
+mod divergence;
+
 use std::collections::BTreeMap;
 
 use crate::Random;
@@ -33,6 +35,8 @@ pub enum Workload {
     Replay,
     /// Searches, which are compared with [`crate::search_model`].
     Search,
+    /// Increments, while one document differs on one member.
+    Divergence,
 }
 
 /// What to run.
@@ -76,7 +80,7 @@ pub fn run(seed: u64, settings: &Settings, checkers: Vec<Box<dyn Checker>>) -> R
 pub fn run_planned(
     seed: u64,
     settings: &Settings,
-    checkers: Vec<Box<dyn Checker>>,
+    mut checkers: Vec<Box<dyn Checker>>,
     change: impl FnOnce(&mut Plan),
 ) -> Report {
     let mut random = Random::new(seed);
@@ -85,6 +89,7 @@ pub fn run_planned(
         Workload::Fixed => {}
         Workload::Replay => random = random.split("replay"),
         Workload::Search => random = random.split("search"),
+        Workload::Divergence => random = random.split("divergence"),
     }
     let mut plan = Plan::draw(&mut random.split("plan"), settings.members);
     if let Some(level) = settings.feature_level {
@@ -102,6 +107,10 @@ pub fn run_planned(
     if settings.workload == Workload::Search {
         plan.feature_levels.fill(node::FEATURE_LEVEL);
     }
+    if settings.workload == Workload::Divergence {
+        divergence::adapt(&mut plan);
+        checkers.retain(|checker| !checker.needs_equal_states());
+    }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
     let mut draw = random.split("clients");
@@ -113,14 +122,21 @@ pub fn run_planned(
         Workload::Fixed => (Mixed::new(&mut workloads, operations), 2..8),
         Workload::Replay => (Mixed::replay(&mut workloads, operations), 4..12),
         Workload::Search => (Mixed::searches(&mut workloads, operations), 2..6),
+        Workload::Divergence => (
+            Mixed::increments(operations.max(divergence::OPERATIONS_MIN)),
+            2..12,
+        ),
     };
     let clients = Clients::new(draw.within(clients) as usize, workload, draw);
     if settings.prints {
         println!("{plan:?}");
     }
     let mut world = World::new(&mut random, plan.settings, clients, checkers, trace);
-    let mut injector = Injector::new(plan, random.split("faults"));
-    let finding = stages(&mut world, &mut injector).err();
+    let mut faults = random.split("faults");
+    let finding = match settings.workload {
+        Workload::Divergence => divergence::stages(&mut world, &plan, &mut faults).err(),
+        _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
+    };
     Report {
         hash: world.trace.hash(),
         steps: world.trace.steps(),

@@ -55,6 +55,11 @@ pub type CheckResult = Result<(), String>;
 
 /// Judges the cluster while it runs. A finding ends the simulation.
 pub trait Checker {
+    /// Whether it must be left out of a run with a divergent member.
+    fn needs_equal_states(&self) -> bool {
+        false
+    }
+
     /// A process started on this machine, after a crash, a stop or for the first time. `wiped`: its directory was emptied
     /// since the last one.
     fn started(&mut self, view: &WorldView<'_>, machine: usize, wiped: bool) -> CheckResult {

@@ -12,6 +12,7 @@ mod client_transaction;
 mod counters;
 mod documents;
 mod generated;
+pub(crate) mod increments;
 mod insertion_order;
 mod ledgers;
 mod lists;

@@ -37,6 +37,10 @@ pub(super) struct Changes {
 }
 
 impl Checker for Changes {
+    fn needs_equal_states(&self) -> bool {
+        true
+    }
+
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
         let Some(node) = &view.machines[machine].node else {
             return Ok(());

@@ -30,12 +30,20 @@ pub(super) struct States {
 }
 
 impl Checker for States {
+    fn needs_equal_states(&self) -> bool {
+        true
+    }
+
     fn stepped(&mut self, view: &WorldView<'_>, machine: usize) -> CheckResult {
         let Some(node) = &view.machines[machine].node else {
             return Ok(());
         };
         // No simulated fault changes what apply writes, so every alarm is a finding.
-        if let Some((peer, index)) = node.checksum_status().mismatches.pop_first() {
+        let mut status = node.checksum_status();
+        if let Some(index) = status.skipped_index {
+            return Err(format!("machine {machine} skips a step of entry {index}"));
+        }
+        if let Some((peer, index)) = status.mismatches.pop_first() {
             return Err(format!(
                 "machine {machine} reports a checksum mismatch with member {peer} at entry {index}"
             ));

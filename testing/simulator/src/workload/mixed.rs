@@ -7,6 +7,7 @@ use state_machine::{Reader, SessionStamp};
 use super::client_transaction::{ClientTransaction, Next};
 use super::documents::create_clustered;
 use super::generated::Generated;
+use super::increments::Increments;
 use super::searches::Searches;
 use super::{Activity, Answer, Call, Request, find};
 use crate::history::Outcome;
@@ -83,6 +84,11 @@ impl Mixed {
     /// The search workload alone.
     pub fn searches(random: &mut Random, operations: u32) -> Mixed {
         Mixed::of(vec![Box::new(Searches::new(random))], operations)
+    }
+
+    /// The workload of a run with a divergent member.
+    pub fn increments(operations: u32) -> Mixed {
+        Mixed::of(vec![Box::new(Increments::default())], operations)
     }
 
     pub(super) fn of(mut activities: Vec<Box<dyn Activity>>, operations: u32) -> Mixed {

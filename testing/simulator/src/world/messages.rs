@@ -18,6 +18,7 @@ impl World {
                         self.send(at, envelope)?;
                     }
                 }
+                Outgoing::Pings => self.send_pings(self.process(at)),
                 Outgoing::Snapshot {
                     to,
                     meta,

@@ -341,7 +341,8 @@ impl World {
                 .say(self.now, || format!("machine {at} exits: {reason}"));
             // A full disk is no reason.
             let failed = matches!(reason, node::ExitReason::StorageFault(_));
-            let diverged = matches!(reason, node::ExitReason::Diverged(_));
+            let diverged = matches!(reason, node::ExitReason::Diverged(_))
+                && !std::mem::take(&mut self.hosts[at].is_altered);
             if diverged || (failed && !self.hosts[at].sync_may_fail) {
                 return Err(format!("machine {at} ends though nothing failed: {reason}"));
             }

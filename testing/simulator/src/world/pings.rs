@@ -42,9 +42,12 @@ impl World {
             return;
         }
         self.plan(PING_INTERVAL, Event::PingPeers(asker));
-        if self.machines[asker.machine].paused {
-            return;
+        if !self.machines[asker.machine].paused {
+            self.send_pings(asker);
         }
+    }
+
+    pub(super) fn send_pings(&mut self, asker: Process) {
         let Some(handler) = self.handler(asker.machine) else {
             return;
         };

@@ -63,6 +63,8 @@ pub struct Host {
     pub wiped: bool,
     /// Something on its disk was changed; the member that was there then.
     pub damaged: Option<NodeId>,
+    /// One of its documents was made to differ, so it may be outvoted once.
+    pub is_altered: bool,
     /// Its process ends after a clean stop and comes back after this time.
     pub restart_after: Option<Micros>,
     pub(super) disk_crashes: u64,
@@ -134,6 +136,7 @@ impl World {
             non_voting: false,
             wiped: false,
             damaged: None,
+            is_altered: false,
             restart_after: None,
             disk_crashes: disk.crashes(),
             due: [None; 5],

@@ -318,7 +318,7 @@ pub(crate) async fn propose_noting(
                     (start, overloads) = (None, overloads + 1);
                 }
                 if waited(&mut start) >= OVERLOAD_TIMEOUT {
-                    return Err(Resource::Queue.into());
+                    return Err(overload(database).into());
                 }
                 let _queued = database.queue.writer();
                 database
@@ -473,6 +473,15 @@ async fn propose_once(
         }
     });
     outcome.await.unwrap_or(ProposeOutcome::Unknown)
+}
+
+/// The reason why the node keeps rejecting proposals as `Overloaded`.
+pub(crate) fn overload(database: &Database) -> Resource {
+    if database.node.checksum_status().is_disputed {
+        Resource::AgreeingMajority
+    } else {
+        Resource::Queue
+    }
 }
 
 /// The error for an outcome that only a transaction's commit can have.

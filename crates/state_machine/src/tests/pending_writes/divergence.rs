@@ -131,5 +131,8 @@ fn a_comparison_finds_a_difference_in_any_document_or_index_entry() {
 #[test]
 fn the_comparison_is_frozen() {
     let slices = compare_all(&mut member().host);
-    assert_eq!((slices[0].hash, slices[0].bytes), (4_870_719_590_324_306_560, 13_385));
+    assert_eq!(
+        (slices[0].hash, slices[0].bytes),
+        (4_870_719_590_324_306_560, 13_385)
+    );
 }

@@ -18,9 +18,6 @@ const KIND_MEMBERSHIP: u8 = 2;
 /// The size of an entry's header: version (u8), kind (u8), term (u64).
 pub const HEADER_BYTES: usize = 10;
 
-const _: () =
-    assert!(HEADER_BYTES + crate::config::COMMAND_BYTES_MAX <= write_ahead_log::RECORD_BYTES_MAX);
-
 /// A record that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {

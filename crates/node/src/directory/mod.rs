@@ -10,3 +10,8 @@ pub mod markers;
 pub mod peers_file;
 pub mod small_file;
 pub(crate) mod space;
+
+const _: () = assert!(
+    entry_codec::HEADER_BYTES + crate::config::COMMAND_BYTES_MAX
+        <= write_ahead_log::RECORD_BYTES_MAX
+);

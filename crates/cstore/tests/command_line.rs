@@ -100,7 +100,7 @@ fn check_reports_a_lost_wal_and_a_lost_engine_pointer() {
         assert!(!output.status.success() && text.contains(what), "{text}");
     };
     std::fs::write(format!("{data}/wal/0000000000000001.wal"), "garbage").expect("writable");
-    assert_reported("the WAL is empty");
+    assert_reported("0000000000000001.wal (7 bytes) has no records");
     std::fs::remove_dir_all(format!("{data}/wal")).expect("writable");
     assert_reported("the WAL is empty");
     std::fs::create_dir_all(format!("{data}/engine/1")).expect("writable");

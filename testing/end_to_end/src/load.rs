@@ -19,6 +19,43 @@ pub struct Load {
     tasks: Vec<tokio::task::JoinHandle<Written>>,
 }
 
+/// Watches a counter rise. The time limit applies to each step, because a busy machine is slow without being stuck.
+pub struct Progress<'a> {
+    counter: &'a AtomicU64,
+    goal: u64,
+    patience: Duration,
+    last_value: u64,
+    last_rise: Instant,
+}
+
+impl<'a> Progress<'a> {
+    /// Begins to wait for `counter` to rise by `count`.
+    pub fn towards(counter: &'a AtomicU64, count: u64, patience: Duration) -> Self {
+        let last_value = counter.load(Ordering::Acquire);
+        Progress {
+            counter,
+            goal: last_value + count,
+            patience,
+            last_value,
+            last_rise: Instant::now(),
+        }
+    }
+
+    /// Whether the goal is reached. Panics if the counter has stopped.
+    pub fn is_complete(&mut self) -> bool {
+        let value = self.counter.load(Ordering::Acquire);
+        if value > self.last_value {
+            (self.last_value, self.last_rise) = (value, Instant::now());
+        }
+        let (stalled, goal) = (self.last_rise.elapsed(), self.goal);
+        assert!(
+            stalled < self.patience,
+            "no progress for {stalled:?}, at {value} of {goal}"
+        );
+        value >= goal
+    }
+}
+
 /// What one writer was told had happened.
 pub struct Written {
     writer: i64,
@@ -54,12 +91,11 @@ impl Load {
         }
     }
 
-    /// Waits until `count` more operations are acknowledged.
+    /// Waits until `count` more operations are acknowledged. Fails if they stop, however slow they are.
     pub async fn progress(&self, count: u64) -> Duration {
         let start = Instant::now();
-        let goal = self.acknowledged.load(Ordering::Acquire) + count;
-        while self.acknowledged.load(Ordering::Acquire) < goal {
-            assert!(start.elapsed() < PATIENCE, "no progress");
+        let mut progress = Progress::towards(&self.acknowledged, count, PATIENCE);
+        while !progress.is_complete() {
             assert!(
                 !self.tasks.iter().any(tokio::task::JoinHandle::is_finished),
                 "a writer failed"

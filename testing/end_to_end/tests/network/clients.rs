@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bson::{Bson, Document, doc};
+use end_to_end::load::Progress;
 use end_to_end::network::Network;
 use mongodb::options::{ClientOptions, ReturnDocument};
 use mongodb::{Client, Collection};
@@ -51,12 +52,8 @@ impl Done {
     /// How long it takes until `count` more are done, each begun after now.
     pub async fn more(&self, count: u64, patience: Duration) -> Duration {
         let start = Instant::now();
-        let goal = self.count() + count;
-        while self.count() < goal {
-            assert!(
-                start.elapsed() < patience,
-                "no progress within {patience:?}"
-            );
+        let mut progress = Progress::towards(&self.0, count, patience);
+        while !progress.is_complete() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         start.elapsed()

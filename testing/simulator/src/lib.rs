@@ -23,6 +23,7 @@ mod random;
 pub mod replay;
 pub mod scenario;
 pub mod search_model;
+mod switches;
 pub mod view;
 pub mod workload;
 pub mod world;

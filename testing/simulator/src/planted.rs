@@ -1,5 +1,5 @@
 //! Planted faults: patches against production code that a simulator worth its name must notice. They live in `planted/`, outside
-//! every build; [`crate::prove`] applies them to a copy of the sources, one at a time.
+//! every build; [`crate::prove`] applies them to a copy of the sources. A patch changes only function bodies.
 //!
 //! A patch is a unified diff whose lines before the first `---` say what it breaks. Its hunks are found by their lines, not by
 //! their numbers, so that a patch outlives changes elsewhere in its file. A line `Arguments: …` there is passed to the
@@ -184,7 +184,7 @@ mod tests {
         assert!(patches.len() >= 14, "{} patches", patches.len());
         let broken: Vec<String> = patches
             .iter()
-            .filter_map(|patch| patch.applied(&root).err())
+            .filter_map(|patch| crate::switches::combine(std::slice::from_ref(patch), &root).err())
             .collect();
         assert!(broken.is_empty(), "{broken:#?}");
     }

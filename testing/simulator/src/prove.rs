@@ -1,10 +1,10 @@
 //! `cargo sim prove`: shows that every planted fault is found.
 //!
-//! Copies the workspace's sources below the target directory, and for each patch: applies it to the copy, builds what changed, runs
-//! seeds until one finds something, and restores the copy. Fails if the sources as they are give a finding, if a patch no
-//! longer fits, if it does not compile, or if no seed below the bound notices it.
+//! Builds a copy of the workspace's sources that has every fault behind a switch, and runs seeds with each fault until one finds
+//! something. Fails if there is a finding without a fault, if a patch no longer fits or compiles, or if no seed below the bound
+//! notices it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::ops::Range;
@@ -15,6 +15,7 @@ use std::thread;
 use std::time::Instant;
 
 use crate::planted::{self, Patch};
+use crate::switches;
 
 /// Seeds that the sources as they are must pass first.
 const SOUND_SEEDS: u64 = 50;
@@ -49,22 +50,24 @@ pub fn root() -> PathBuf {
 /// Runs the proof; prints a line per fault as it goes, and the table at the end.
 pub fn run(options: &Options) -> Result<(), String> {
     let root = root();
-    let patches: Vec<Patch> = planted::load(&root.join("testing/simulator/planted"))?
+    let mut patches = planted::load(&root.join("testing/simulator/planted"))?;
+    let patched = switches::combine(&patches, &root)?
         .into_iter()
-        .filter(|patch| options.names.is_empty() || options.names.contains(&patch.name))
+        .map(|(path, text)| (root.join(path), text))
         .collect();
-    // All at once, before any long work.
-    for patch in &patches {
-        patch.applied(&root)?;
+    let is_unknown = |name: &&String| patches.iter().all(|patch| patch.name != **name);
+    if let Some(name) = options.names.iter().find(is_unknown) {
+        return Err(format!("there is no planted fault {name}"));
     }
+    patches.retain(|patch| options.names.is_empty() || options.names.contains(&patch.name));
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
     let place = Place {
         sources: target.join("planted/sources"),
         build: target.join("planted/build"),
     };
-    place.copy(&root)?;
+    place.copy(&root, &patched)?;
     place.build()?;
-    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, &[])? {
+    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, None)? {
         return Err(format!(
             "without any planted fault seed {seed} finds: {finding}"
         ));
@@ -92,44 +95,34 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
 }
 
+/// The text to copy in place of a source file's own.
+type Patched = BTreeMap<PathBuf, String>;
+
 struct Place {
     sources: PathBuf,
     build: PathBuf,
 }
 
 impl Place {
-    /// Makes the copy equal to the sources; touches only files that differ, so that only what changed is built again.
-    fn copy(&self, root: &Path) -> Result<(), String> {
+    /// Updates the copy; touches only files that differ, so that only what changed is built again.
+    fn copy(&self, root: &Path, patched: &Patched) -> Result<(), String> {
         for name in ["Cargo.toml", "Cargo.lock"] {
             copy_file(&root.join(name), &self.sources.join(name))?;
         }
-        ["crates", "testing"]
-            .iter()
-            .try_for_each(|name| copy_directory(&root.join(name), &self.sources.join(name)))
+        ["crates", "testing"].iter().try_for_each(|name| {
+            copy_directory(&root.join(name), &self.sources.join(name), patched)
+        })
     }
 
     fn build(&self) -> Result<(), String> {
-        // After an interrupted build, the incremental cache can bring its fault back in later ones.
-        let unfinished = self.build.join("unfinished");
-        if unfinished.exists() {
-            fs::remove_dir_all(&self.build)
-                .map_err(|error| format!("cannot remove {}: {error}", self.build.display()))?;
-        }
-        write_if_different(&unfinished, b"")?;
         let output = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
             .args(["build", "--quiet", "--profile", "sim", "-p", "simulator"])
-            // Many builds and few seeds each: quick builds are worth more than quick seeds.
-            .args(["--config", "profile.sim.opt-level=1"])
             .args(["--config", "profile.sim.debug=false"])
             .arg("--target-dir")
             .arg(&self.build)
             .current_dir(&self.sources)
             .output()
             .map_err(|error| format!("cannot run cargo: {error}"))?;
-        if output.status.code().is_some() {
-            fs::remove_file(&unfinished)
-                .map_err(|error| format!("cannot remove {}: {error}", unfinished.display()))?;
-        }
         match output.status.success() {
             true => Ok(()),
             false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
@@ -137,14 +130,14 @@ impl Place {
     }
 
     /// The first seed that finds something, and what. Uses every CPU.
-    fn hunt(&self, seeds_max: u64, arguments: &[String]) -> Result<Option<(u64, String)>, String> {
+    fn hunt(&self, seeds_max: u64, fault: Option<&Patch>) -> Result<Option<(u64, String)>, String> {
         let next = AtomicU64::new(0);
         let search = || loop {
             let first = next.fetch_add(SEEDS_PER_RUN, Ordering::Relaxed);
             if first >= seeds_max {
                 return (first, Ok(None));
             }
-            let found = self.run_seeds(first..seeds_max.min(first + SEEDS_PER_RUN), arguments);
+            let found = self.run_seeds(first..seeds_max.min(first + SEEDS_PER_RUN), fault);
             if found != Ok(None) {
                 next.fetch_max(seeds_max, Ordering::Relaxed);
                 return (first, found);
@@ -164,11 +157,12 @@ impl Place {
     fn run_seeds(
         &self,
         seeds: Range<u64>,
-        arguments: &[String],
+        fault: Option<&Patch>,
     ) -> Result<Option<(u64, String)>, String> {
         let mut child = Command::new(self.build.join("sim/simulator"))
             .args(["--seeds", &format!("{seeds:?}")])
-            .args(arguments)
+            .args(fault.iter().flat_map(|it| &it.arguments))
+            .env(switches::VARIABLE, fault.map_or("", |it| &it.name))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -194,24 +188,9 @@ impl Place {
     }
 
     fn prove(&self, patch: &Patch, seeds_max: u64) -> Result<Row, String> {
-        let mut originals = Vec::new();
-        for (path, text) in patch.applied(&self.sources)? {
-            let path = self.sources.join(path);
-            let original = fs::read(&path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-            write_if_different(&path, text.as_bytes())?;
-            originals.push((path, original));
-        }
-        let built = self.build();
         let began = Instant::now();
-        let found = built
-            .map_err(|errors| format!("{} does not compile:\n{errors}", patch.name))
-            .and_then(|()| self.hunt(seeds_max, &patch.arguments));
+        let found = self.hunt(seeds_max, Some(patch))?;
         let seconds = began.elapsed().as_secs_f64();
-        for (path, original) in originals {
-            write_if_different(&path, &original)?;
-        }
-        let found = found?;
         Ok(Row {
             name: patch.name.clone(),
             seeds: found.as_ref().map(|(seed, _)| seed + 1),
@@ -243,7 +222,7 @@ fn print_table(rows: &[Row]) {
     }
 }
 
-fn copy_directory(from: &Path, to: &Path) -> Result<(), String> {
+fn copy_directory(from: &Path, to: &Path, patched: &Patched) -> Result<(), String> {
     let list = |directory: &Path| -> Result<BTreeSet<PathBuf>, String> {
         let entries = fs::read_dir(directory)
             .map_err(|error| format!("cannot list {}: {error}", directory.display()))?;
@@ -264,9 +243,10 @@ fn copy_directory(from: &Path, to: &Path) -> Result<(), String> {
     }
     for name in names {
         let (from, to) = (from.join(&name), to.join(&name));
-        match from.is_dir() {
-            true => copy_directory(&from, &to)?,
-            false => copy_file(&from, &to)?,
+        match patched.get(&from) {
+            Some(text) => write_if_different(&to, text.as_bytes())?,
+            None if from.is_dir() => copy_directory(&from, &to, patched)?,
+            None => copy_file(&from, &to)?,
         }
     }
     Ok(())

@@ -650,6 +650,15 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        const LOG_LINES_SHOWN: usize = 40;
+        if std::thread::panicking() {
+            for member in 0..self.size() {
+                let log = self.log(member);
+                let lines: Vec<&str> = log.lines().collect();
+                let last = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
+                eprintln!("--- end of the log of node {member}:\n{}", last.join("\n"));
+            }
+        }
         for member in &mut self.members {
             if let Some(mut process) = member.process.take() {
                 // It may have ended by itself.

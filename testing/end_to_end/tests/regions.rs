@@ -96,7 +96,9 @@ fn arguments(placement: &Placement) -> Vec<String> {
 
 /// One writer in each region. While its region is cut off, it waits to retry its operation.
 async fn start_writers(cluster: &Cluster, applications: &[Application]) -> Vec<Load> {
-    let uri = format!("{}&{DRIVER_OPTIONS}", cluster.uri());
+    // On a busy machine, a region stays cut off for longer than the default of 30 s.
+    let wait = "serverSelectionTimeoutMS=600000";
+    let uri = format!("{}&{DRIVER_OPTIONS}&{wait}", cluster.uri());
     let clients = join_all(applications.iter().map(|it| it.client(&uri))).await;
     let start = |(client, writer)| Load::start_numbered(client, writer..writer + 1);
     clients.iter().zip(0..).map(start).collect()

@@ -49,7 +49,11 @@ fits() {
 # Usage: record_outcome STEP OUTCOME SECONDS
 record_outcome() {
     local lines
-    [ "$2" = passed ] || return 0
+    if [ "$2" != passed ]; then
+        # An earlier pass of the same sources, with another seed, must not hide the failure.
+        ! is_unchanged_since "$(recorded "$1" 2)" || sed -i "s/^$1 [^ ]*/$1 FAILED/" "$record"
+        return 0
+    fi
     if ! is_unchanged_since "$tested_commit"; then
         echo "=== $1 is not recorded: the sources have uncommitted changes, or have changed during the run"
         return 0

@@ -93,9 +93,13 @@ def main() -> None:
         print(f"| {case.name} | {times} | {ratios[case.name]:.2f} | {len(rounds)} |", flush=True)
     if not ratios:
         parser.error(f"no workload has {args.only!r} in its name")
-    print(f"geometric mean: {statistics.geometric_mean(ratios.values()):.2f}")
+    mean = statistics.geometric_mean(ratios.values())
+    print(f"geometric mean: {mean:.2f}")
     if slower := [name for name, ratio in ratios.items() if ratio > args.tolerance]:
         raise SystemExit(f"slower than the previous release: {'; '.join(slower)}")
+    # Noise partly cancels out in the mean, so it gets half of the tolerance.
+    if not args.only and mean > (1 + args.tolerance) / 2:
+        raise SystemExit("slower than the previous release on average")
 
 
 if __name__ == "__main__":

@@ -87,6 +87,21 @@ pub trait Engine: Send + Sync + 'static {
         self.get(key, as_of)
     }
 
+    /// The version that wrote the value which `key` has as of `as_of`. Restarts, compactions and
+    /// checkpoints preserve it. `None` if there is no value, or if it may be from a bulk load.
+    fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault>;
+
+    /// Subtracts the size of the stored entries between the bounds from `budget_bytes`, including
+    /// the tombstones and old versions that a scan must pass. Returns the key at which it runs out.
+    fn measure_scan(
+        &self,
+        _from: Bound<&[u8]>,
+        _to: Bound<&[u8]>,
+        _budget_bytes: &mut u64,
+    ) -> Result<Option<Slice>, StorageFault> {
+        Ok(None)
+    }
+
     /// The entries between the bounds as of a version. Bounds may be longer than any stored key.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator;
 

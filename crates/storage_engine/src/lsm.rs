@@ -32,7 +32,6 @@ use crate::lsm::deletion::Deletions;
 use crate::lsm::garbage::Garbage;
 use crate::lsm::list::{Lists, TableList};
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
-use crate::lsm::order::Versioned;
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
 use crate::lsm::table::TableStore;
@@ -57,6 +56,7 @@ pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod memtable;
 pub(crate) mod order;
+mod point_read;
 pub(crate) mod prefetch_cache;
 pub(crate) mod run_writer;
 pub(crate) mod scan;
@@ -359,32 +359,6 @@ impl LsmEngine {
         FaultContext::new(&self.shared.store.dir)
     }
 
-    /// The value of `key` as of a version. Given the key's hash, `known` may return a prefetched
-    /// result in place of the table lookup.
-    fn read(
-        &self,
-        key: &[u8],
-        as_of: Version,
-        known: impl FnOnce(u64, &Tables) -> Option<Option<Versioned>>,
-    ) -> Result<Option<Slice>, StorageFault> {
-        if !is_callers_key(key) {
-            return Ok(None);
-        }
-        let view = self.shared.views.current();
-        let hash = memtable::hash(key);
-        let found = match view.find_in_memory(key, hash, as_of) {
-            Some(found) => Some(found),
-            None => match known(hash, &view.tables) {
-                Some(known) => known,
-                None => view
-                    .tables
-                    .get_hashed(key, hash, as_of)
-                    .map_err(|error| maintenance::report(&self.shared, "get", error))?,
-            },
-        };
-        Ok(found.and_then(|entry| entry.value))
-    }
-
     /// Merges all tables into one sorted run, dropping what no reader needs. Blocks; for tools and
     /// tests.
     pub fn compact_all(&self) -> Result<(), StorageFault> {
@@ -422,7 +396,7 @@ fn write_marker(view: &View, version: Version) {
 
 impl Engine for LsmEngine {
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
-        self.read(key, as_of, |_, _| None)
+        Ok(self.read(key, as_of, |_, _| None)?.and_then(|it| it.value))
     }
 
     fn lookup(&self, as_of: Version) -> Option<Lookup> {
@@ -472,11 +446,27 @@ impl Engine for LsmEngine {
     }
 
     fn get_ahead(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
-        self.read(key, as_of, |hash, tables| {
+        let entry = self.read(key, as_of, |hash, tables| {
             let found = self.shared.prefetched.take(hash, key, tables.number);
             // The prefetched entry is the newest in the tables; use it only if visible at `as_of`.
             found.filter(|entry| entry.as_ref().is_none_or(|it| it.version <= as_of))
-        })
+        })?;
+        Ok(entry.and_then(|it| it.value))
+    }
+
+    fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault> {
+        let entry = self.read(key, as_of, |_, _| None)?;
+        let entry = entry.filter(|it| it.value.is_some() && it.version > BULK_VERSION);
+        Ok(entry.map(|it| it.version))
+    }
+
+    fn measure_scan(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        budget_bytes: &mut u64,
+    ) -> Result<Option<Slice>, StorageFault> {
+        MergeScan::between(&self.shared, from, to, Version::MAX, 0).measure(budget_bytes)
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {

@@ -48,6 +48,10 @@ impl Engine for MemoryEngine {
         Ok(self.state.read().keys.get(key, as_of))
     }
 
+    fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault> {
+        Ok(self.state.read().keys.written_at(key, as_of))
+    }
+
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
         let state = self.state.read();
         let found: Vec<_> = state.keys.range(from, to, as_of).map(Ok).collect();

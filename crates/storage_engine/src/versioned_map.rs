@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use crate::lsm::BULK_VERSION;
 use crate::{Batch, Readers, Slice, Version};
 
 type Versions = BTreeMap<Version, Option<Slice>>;
@@ -31,6 +32,13 @@ impl VersionedMap {
     pub fn get(&self, key: &[u8], as_of: Version) -> Option<Slice> {
         self.check_readable(as_of);
         visible(self.keys.get(key)?, as_of).cloned()
+    }
+
+    /// See [`crate::Engine::written_at`].
+    pub fn written_at(&self, key: &[u8], as_of: Version) -> Option<Version> {
+        self.check_readable(as_of);
+        let (version, value) = self.keys.get(key)?.range(..=as_of).next_back()?;
+        (value.is_some() && *version > BULK_VERSION).then_some(*version)
     }
 
     /// See [`crate::Engine::range`].

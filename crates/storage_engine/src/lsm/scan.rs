@@ -24,6 +24,8 @@ use crate::{Slice, StorageFault};
 /// are checked. The range is not cached if those entries exceed this limit plus the number of its
 /// tombstones.
 const CHECKED_ENTRIES_MAX: usize = 1024;
+/// Added to the size of each entry that is measured, which takes time however small it is.
+const MEASURED_ENTRY_BYTES: u64 = 64;
 
 /// The live keys of a range as of a version.
 pub(crate) struct MergeScan {
@@ -83,6 +85,30 @@ impl MergeScan {
             front: None,
             back: None,
         }
+    }
+
+    /// See [`crate::Engine::measure_scan`]. Ignores the cache of dead ranges, which the scan may
+    /// not have.
+    pub fn measure(self, budget_bytes: &mut u64) -> Result<Option<Slice>, StorageFault> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let origin = &self.origin;
+        let report = |error| maintenance::report(&origin.shared, "scan", error);
+        let mut merge = Merge::new(origin, &self.range, Direction::Forward, self.as_of);
+        while merge.next_key(&origin.view).map_err(report)? {
+            let mut bytes = std::mem::take(&mut merge.context.skipped) * MEASURED_ENTRY_BYTES;
+            for (_, source) in &mut merge.sources[..merge.on_key] {
+                let value = source.visible.take().and_then(|it| it.value);
+                let length = source.key.len() + value.map_or(0, |it| it.len());
+                bytes += length as u64 + MEASURED_ENTRY_BYTES;
+            }
+            *budget_bytes = budget_bytes.saturating_sub(bytes);
+            if *budget_bytes == 0 {
+                return Ok(Some(Slice::from(merge.key())));
+            }
+        }
+        Ok(None)
     }
 
     #[inline]

@@ -254,6 +254,10 @@ impl Engine for ModelEngine {
         Ok(content.keys.get(key, as_of))
     }
 
+    fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault> {
+        Ok(self.content.lock().keys.written_at(key, as_of))
+    }
+
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
         Box::new(Range {
             dir: self.dir.clone(),

@@ -29,6 +29,10 @@ impl Engine for PreemptedEngine {
         self.engine.get(key, as_of)
     }
 
+    fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault> {
+        self.engine.written_at(key, as_of)
+    }
+
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {
         self.engine.range(from, to, as_of)
     }

@@ -420,7 +420,8 @@ impl Core {
 
     /// Promotes a learner that has caught up, unless it is a permanent non-voting member.
     pub(super) fn promote_caught_up_learner(&mut self, inputs: &mut Vec<Input>) {
-        if !self.writable() {
+        // A new member has all its data from this leader, so it must not decide a dispute.
+        if !self.writable() || self.is_disputed {
             return;
         }
         let membership = self.replica.membership();

@@ -37,6 +37,16 @@ fn only_an_operator_promotes_a_non_voting_member() {
 }
 
 #[test]
+fn a_disputed_leader_promotes_no_learner() {
+    let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
+    for is_disputed in [true, false] {
+        core.set_disputed(is_disputed);
+        pass_in_touch(&mut core, 50);
+        assert_eq!(core.replica.membership().is_learner(OTHER), is_disputed);
+    }
+}
+
+#[test]
 fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     pass_in_touch(&mut core, 1);

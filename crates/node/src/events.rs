@@ -425,6 +425,10 @@ pub(crate) enum BackgroundWork {
     },
     /// The node has been idle for a while: release the old MVCC versions that no reader uses.
     ReleaseVersions,
+    /// Plan the slice of the data comparison that starts at this key.
+    PlanComparison(Vec<u8>),
+    /// The data is no longer an unconfirmed copy of another member's.
+    ForgetSnapshotSource,
     /// Write the peers file, which a repair uses to find the other members.
     RecordPeers(String),
     /// Record in the data directory that the cluster has reached this feature level.

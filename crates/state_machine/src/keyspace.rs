@@ -12,7 +12,7 @@
 //! | `0x06` session details | lsid length u8 · lsid · u32 BE | results that outgrew the record |
 //! | `0x07` dropped | kind · id, u32 BE | last key reclaimed, or empty |
 //! | `0x08` counters | collection id, u32 BE | documents and bytes |
-//! | `0x09` meta | name | next ids, applied position, cluster time |
+//! | `0x09` meta | name | next ids, applied position, cluster time, differing documents |
 //! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
 //!
 //! The *id part* of a document is the key encoding of its `_id` or its record id, u64 BE, depending
@@ -83,6 +83,7 @@ key_bytes! {
     MetaKey {
         Applied = b'a',
         Clock = b'c',
+        Differences = b'd',
         NextIds = b'n',
     }
 }

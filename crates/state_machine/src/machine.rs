@@ -114,6 +114,13 @@ impl StateMachine {
         self.applied.checksum
     }
 
+    /// The last term whose leader computed a write from a document that differs in this state.
+    pub fn diverged_term(&self) -> Result<Option<u64>, StorageFault> {
+        let key = keyspace::MetaKey::Differences.key();
+        let record = self.engine.get(&key, self.applied.index)?;
+        Ok(record.map(|it| apply::KnownDifferences::decode(&it).term))
+    }
+
     /// Applies a command of the log. Panics unless `index` is the next one.
     pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, ApplyError> {
         self.advance(index, term);

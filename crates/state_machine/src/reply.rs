@@ -65,6 +65,8 @@ impl Reply {
 /// The part of the stored data that one command has hashed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComparedSlice {
+    /// Whether it starts at the beginning of the data.
+    pub is_first: bool,
     /// The hash of its keys and values.
     pub hash: u64,
     /// Its size, with an overhead for each key.

@@ -310,7 +310,10 @@ pub(crate) fn commands() -> Vec<Command> {
         },
         Command::AbortIndexBuild { index_id: 3 },
         Command::ScanForArrays { collection_id: 1 },
-        Command::CompareData { from: vec![3] },
+        Command::CompareData {
+            from: vec![3],
+            last: Some(vec![4]),
+        },
         Command::ExpireMeasurements {
             collection_id: 1,
             now_ms: 5,

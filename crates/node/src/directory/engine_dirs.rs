@@ -11,7 +11,7 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus::LogIndex;
+use consensus::{LogIndex, NodeId};
 use platform::Disk;
 
 use crate::directory::layout::{ASIDE_PREFIX, DIVERGED};
@@ -19,6 +19,7 @@ use crate::directory::small_file;
 use crate::error::StartError;
 
 const CURRENT: &str = "CURRENT";
+const COPIED: &str = "copied";
 const INSTALLING: &str = "installing-";
 
 /// Returns the current generation's directory and removes all other generations. On a fresh
@@ -198,6 +199,28 @@ pub fn installed<D: Disk>(disk: &D, root: &Path, index: LogIndex) -> Result<(), 
             .map_err(|source| StartError::io("sync", root, source))?;
     }
     Ok(())
+}
+
+/// Records that the state is an unconfirmed copy of that of the member `source`.
+pub(crate) fn record_source<D: Disk>(
+    disk: &D,
+    root: &Path,
+    source: NodeId,
+) -> Result<(), StartError> {
+    let text = small_file::seal(&format!("source={}\n", source.0));
+    small_file::replace(disk, root, COPIED, &text)
+}
+
+/// The member that [`record_source`] has recorded.
+pub(crate) fn source<D: Disk>(disk: &D, root: &Path) -> Result<Option<NodeId>, StartError> {
+    let text = small_file::read(disk, &root.join(COPIED))?;
+    let text = text.as_deref().and_then(small_file::unseal);
+    let id = text.and_then(|text| small_file::value(text, "source")?.parse().ok());
+    Ok(id.map(NodeId))
+}
+
+pub(crate) fn forget_source<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
+    remove(disk, &root.join(COPIED))
 }
 
 fn read_current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartError> {

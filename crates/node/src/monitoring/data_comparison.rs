@@ -12,6 +12,8 @@ use state_machine::{Command, ComparedSlice};
 const BYTES_PER_SECOND: u64 = 1 << 20;
 /// The time from the end of one pass to the start of the next.
 const PASS_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long before it is due a slice is planned.
+const PLAN_AHEAD: Duration = Duration::from_millis(100);
 
 /// The progress of the comparison on one member.
 #[derive(Debug, Default)]
@@ -21,10 +23,21 @@ pub(crate) struct DataComparison {
     /// The pause after the last slice, until `tick` turns it into `due`. Apply has no clock.
     pause: Option<Duration>,
     due: Duration,
+    plan: Plan,
+}
+
+/// The command for the next slice, which the leader's background thread prepares.
+#[derive(Debug, Default, PartialEq)]
+enum Plan {
+    #[default]
+    Missing,
+    Requested,
+    Ready(Box<Command>),
 }
 
 impl DataComparison {
     pub fn applied(&mut self, slice: &ComparedSlice) {
+        self.plan = Plan::Missing;
         self.from = slice.next.clone().unwrap_or_default();
         self.pause = Some(match slice.next {
             Some(_) => Duration::from_millis(slice.bytes * 1_000 / BYTES_PER_SECOND),
@@ -39,12 +52,36 @@ impl DataComparison {
         }
     }
 
-    /// The command for the next slice, if it is due.
-    pub fn next(&self, now: Duration) -> Option<Command> {
-        (self.pause.is_none() && now >= self.due).then(|| Command::CompareData {
-            from: self.from.clone(),
-        })
+    /// The first key of the next slice, if the caller must now have it planned.
+    pub fn request_plan(&mut self, now: Duration) -> Option<Vec<u8>> {
+        if self.plan != Plan::Missing || self.pause.is_some() || now + PLAN_AHEAD < self.due {
+            return None;
+        }
+        self.plan = Plan::Requested;
+        Some(self.from.clone())
     }
+
+    /// Ignores a plan that an applied slice has made obsolete.
+    pub fn planned(&mut self, command: Command) {
+        let is_next = matches!(&command, Command::CompareData { from, .. } if *from == self.from);
+        if self.plan == Plan::Requested && is_next {
+            self.plan = Plan::Ready(Box::new(command));
+        }
+    }
+
+    /// The command for the next slice, if it is planned and due.
+    pub fn next(&self, now: Duration) -> Option<Command> {
+        match &self.plan {
+            Plan::Ready(command) if now >= self.due => Some(Command::clone(command)),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a cluster at this feature level compares its data.
+pub(crate) fn is_enabled(feature_level: u32) -> bool {
+    let (from, last) = (Vec::new(), None);
+    feature_level >= Command::CompareData { from, last }.feature_level()
 }
 
 #[cfg(test)]
@@ -57,12 +94,22 @@ mod tests {
         for (next, pause) in [(Some(vec![3]), Duration::from_secs(16)), (None, PASS_PAUSE)] {
             let from = next.clone().unwrap_or_default();
             let (hash, bytes) = (0, 16 << 20);
-            comparison.applied(&ComparedSlice { hash, bytes, next });
-            assert_eq!(comparison.next(now), None);
+            comparison.applied(&ComparedSlice {
+                is_first: false,
+                hash,
+                bytes,
+                next,
+            });
+            assert_eq!(comparison.request_plan(now), None);
             comparison.tick(now);
+            assert_eq!(comparison.request_plan(now), None);
             now += pause;
+            assert_eq!(comparison.request_plan(now), Some(from.clone()));
+            assert_eq!(comparison.request_plan(now), None);
+            let command = Command::CompareData { from, last: None };
+            comparison.planned(command.clone());
             assert_eq!(comparison.next(now - Duration::from_millis(1)), None);
-            assert_eq!(comparison.next(now), Some(Command::CompareData { from }));
+            assert_eq!(comparison.next(now), Some(command));
         }
     }
 }

@@ -17,11 +17,14 @@
 //! A member is *disputed* while it differs from a voter, and no majority has confirmed its checksum
 //! since. It may yet be outvoted, so as the leader it acknowledges no write. Only a mismatch starts
 //! a dispute: missing or late reports never do.
+//!
+//! A snapshot copies its sender's faults. The receiver therefore *abstains* from both majorities
+//! until its whole data has matched that of every voter, or until it differs from the sender.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use consensus::{LogIndex, LogPosition, Membership, NodeId, Term};
-use state_machine::{Checksum, Reply, StateMachine};
+use state_machine::{Checksum, Reply, StateMachine, StatementResult};
 
 use super::data_comparison::DataComparison;
 
@@ -35,6 +38,8 @@ const CHECKPOINTS_MAX: usize = u64::BITS as usize;
 const WITNESSES_MIN: usize = 2;
 /// The number of latest entries whose checkpoints are all kept: 96 KiB.
 const RECENT_MAX: usize = 4_096;
+/// The minimum number of ticks between the extra reports that routine failures of writes cause.
+const URGENT_REPORT_TICKS: u32 = 10;
 
 /// The result of comparing this member's checksum with those of the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -87,7 +92,23 @@ pub(crate) struct Comparison {
     has_news: bool,
     /// Whether the peers should get a report now, because it may show them a mismatch.
     is_report_urgent: bool,
+    ticks_to_report: u32,
+    /// The other voters, as of the last comparison.
+    voters: Vec<NodeId>,
+    /// Like `verified_index`, without the members that abstain.
+    confirmed_index: Option<u64>,
+    /// Set while this member abstains.
+    copy: Option<UnconfirmedCopy>,
     pub data: DataComparison,
+}
+
+/// A state that came from a snapshot.
+#[derive(Debug)]
+struct UnconfirmedCopy {
+    source: NodeId,
+    /// Whether a comparison of the whole data has begun since, and the log index at which it ended.
+    has_pass_begun: bool,
+    pass_end: Option<LogIndex>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +119,8 @@ struct Checkpoint {
 
 #[derive(Debug, Default)]
 struct Report {
-    /// A digest of the set of voters that the sender knows.
+    /// A digest of the set of voters that the sender knows. A sender that abstains inverts it, so
+    /// that no release counts it as a witness.
     voters: u32,
     /// The sender's checkpoints, oldest first.
     checkpoints: Vec<Checkpoint>,
@@ -106,7 +128,14 @@ struct Report {
 
 impl Comparison {
     /// Resets this member's checkpoints after the state was opened or replaced by a snapshot.
-    pub fn restart(&mut self, machine: &StateMachine) {
+    /// `source` is the member of whose state it is an unconfirmed copy.
+    pub fn restart(&mut self, machine: &StateMachine, source: Option<NodeId>) {
+        self.copy = source.map(|source| UnconfirmedCopy {
+            source,
+            has_pass_begun: false,
+            pass_end: None,
+        });
+        self.status.mismatches.retain(|id, _| Some(*id) != source);
         self.own.checkpoints.clear();
         self.recent.clear();
         let applied = machine.applied();
@@ -139,17 +168,31 @@ impl Comparison {
             Reply::DataCompared(slice) => {
                 self.data.applied(slice);
                 self.status.data_compared_bytes += slice.bytes;
+                if let Some(copy) = &mut self.copy {
+                    copy.has_pass_begun |= slice.is_first;
+                    if copy.has_pass_begun && slice.next.is_none() {
+                        copy.pass_end = Some(LogIndex(index));
+                    }
+                }
                 if slice.next.is_none() {
                     self.status.data_compared_index = Some(index);
                     self.is_report_urgent = true;
                 }
             }
             // The leader may have applied what this member has not, and be building on it.
-            Reply::Results(results) => self.is_report_urgent |= !results.is_complete,
+            Reply::Results(results) => {
+                let has_failed =
+                    |(_, it): &(_, StatementResult)| matches!(it, StatementResult::Failed(_));
+                self.is_report_urgent |=
+                    !results.is_complete || results.results.iter().any(has_failed);
+            }
             Reply::Failed(_) => self.is_report_urgent = true,
             _ => {}
         }
         if reply.shows_divergence() {
+            if self.status.skipped_index <= self.status.verified_index {
+                self.ticks_to_report = 0;
+            }
             self.status.skipped_index = Some(index);
             return false;
         }
@@ -166,18 +209,33 @@ impl Comparison {
     }
 
     /// Whether to send a report before the next regular one; the caller must then do so.
-    pub fn take_urgent_report(&mut self) -> bool {
-        std::mem::take(&mut self.is_report_urgent)
+    /// `ticks` have passed since the last call.
+    pub fn take_urgent_report(&mut self, ticks: u32) -> bool {
+        self.ticks_to_report = self.ticks_to_report.saturating_sub(ticks);
+        let is_due = self.ticks_to_report == 0 && std::mem::take(&mut self.is_report_urgent);
+        if is_due {
+            self.ticks_to_report = URGENT_REPORT_TICKS;
+        }
+        is_due
     }
 
     /// The encoded report for the peers; empty while the state machine has no checksum yet.
     pub fn report(&self) -> Vec<u8> {
-        self.own.encode()
+        self.own.encode(self.copy.is_some())
     }
 
     /// Stores a peer's report for the next comparison. A report that cannot be decoded is ignored.
     pub fn received(&mut self, peer: NodeId, report: &[u8]) {
         if let Some(report) = Report::decode(report) {
+            // Stop acknowledging now, instead of at the next tick.
+            let differs = |own: &Checkpoint| {
+                self.confirmed_index < Some(own.position.index.0)
+                    && report.at(own.position).is_some_and(|it| it != own.checksum)
+            };
+            let is_new = self.voters.contains(&peer) && !self.status.mismatches.contains_key(&peer);
+            if is_new && self.at_end_of(&report).is_some_and(differs) {
+                self.status.is_disputed = true;
+            }
             self.reports.insert(peer, report);
             self.has_news = true;
         }
@@ -193,36 +251,74 @@ impl Comparison {
         let is_peer = |id: &NodeId| *id != me && membership.members.contains_key(id);
         self.reports.retain(|id, _| is_peer(id));
         self.status.mismatches.retain(|id, _| is_peer(id));
+        let peers = membership.members.keys().copied().filter(is_peer);
+        self.voters = peers.filter(|id| membership.is_voter(*id)).collect();
 
         let own = self.comparable();
-        let mut newest_first = own.iter().rev();
-        let verified = newest_first.clone().find(|own| {
-            let agrees = |report: &Report| report.at(own.position) == Some(own.checksum);
-            membership.has_quorum(|id| id == me || self.reports.get(&id).is_some_and(agrees))
-        });
-        let verified_index = verified.map(|own| own.position.index.0);
+        let agreed_index = |counts_all: bool| {
+            let counts = |report: &&Report| counts_all || report.voters == self.own.voters;
+            let agreed = own.iter().rev().find(|own| {
+                membership.has_quorum(|id| {
+                    let report = self.reports.get(&id).filter(counts);
+                    (id == me && (counts_all || self.copy.is_none()))
+                        || report.is_some_and(|it| it.has(own))
+                })
+            });
+            agreed.map(|own| own.position.index.0)
+        };
+        let (verified_index, confirmed_index) = (agreed_index(true), agreed_index(false));
         self.status.verified_index = self.status.verified_index.max(verified_index);
+        self.confirmed_index = self.confirmed_index.max(confirmed_index);
         let new_mismatches = self.update_mismatches(&own);
         let is_open = |(peer, index): (&NodeId, &u64)| {
-            membership.is_voter(*peer) && self.status.verified_index < Some(*index)
+            membership.is_voter(*peer) && self.confirmed_index < Some(*index)
         };
         self.status.is_disputed = self.status.mismatches.iter().any(is_open);
         // This member's report may settle the dispute of another.
-        self.is_report_urgent |= !new_mismatches.is_empty();
+        if !new_mismatches.is_empty() {
+            (self.is_report_urgent, self.ticks_to_report) = (true, 0);
+        }
         self.has_news = self.reports.values().any(|it| it.end() > self.own.end());
         Findings {
-            outvoted: newest_first.find_map(|own| self.outvoted_at(*own, membership)),
+            outvoted: own
+                .iter()
+                .rev()
+                .find_map(|own| self.outvoted_at(*own, membership)),
             new_mismatches,
         }
     }
 
+    /// Ends the abstention if its reason is gone, and returns whether it did. Call after `compare`.
+    /// A cluster that does not compare its data has only the checksum of its writes as evidence.
+    pub fn confirm_copy(&mut self, compares_data: impl FnOnce() -> bool) -> bool {
+        let Some(copy) = &self.copy else { return false };
+        let since = if compares_data() {
+            copy.pass_end
+        } else {
+            Some(LogIndex(0))
+        };
+        let all_agree = since.is_some_and(|since| {
+            let mut own = self.comparable();
+            own.retain(|it| it.position.index >= since);
+            let agrees = |report: &Report| own.iter().any(|it| report.has(it));
+            self.voters.iter().all(|id| {
+                !self.status.mismatches.contains_key(id) && self.reports.get(id).is_some_and(agrees)
+            })
+        });
+        let is_confirmed = all_agree || self.status.mismatches.contains_key(&copy.source);
+        self.copy.take_if(|_| is_confirmed).is_some()
+    }
+
+    /// This member's checkpoint at the last entry of a report.
+    fn at_end_of(&self, report: &Report) -> Option<&Checkpoint> {
+        let first = self.recent.front()?.position.index;
+        let offset = report.end()?.0.checked_sub(first.0)?;
+        self.recent.get(usize::try_from(offset).ok()?)
+    }
+
     /// This member's checkpoints at which a report may have one too, oldest first.
     fn comparable(&self) -> Vec<Checkpoint> {
-        let at_ends = self.reports.values().filter_map(|report| {
-            let first = self.recent.front()?.position.index;
-            let offset = report.end()?.0.checked_sub(first.0)?;
-            self.recent.get(usize::try_from(offset).ok()?)
-        });
+        let at_ends = self.reports.values().filter_map(|it| self.at_end_of(it));
         let mut own: Vec<_> = at_ends.chain(&self.own.checkpoints).copied().collect();
         own.sort_unstable_by_key(|it| it.position.index);
         own
@@ -288,12 +384,17 @@ impl Report {
         found.map(|checkpoint| checkpoint.checksum)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn has(&self, checkpoint: &Checkpoint) -> bool {
+        self.checkpoints.contains(checkpoint)
+    }
+
+    fn encode(&self, abstains: bool) -> Vec<u8> {
         if self.checkpoints.is_empty() {
             return Vec::new();
         }
         let mut bytes = vec![REPORT_VERSION];
-        bytes.extend(self.voters.to_le_bytes());
+        let voters = if abstains { !self.voters } else { self.voters };
+        bytes.extend(voters.to_le_bytes());
         for Checkpoint { position, checksum } in &self.checkpoints {
             let words = [position.index.0, position.term.0, checksum.0];
             bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));

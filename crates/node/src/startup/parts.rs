@@ -75,7 +75,8 @@ pub(crate) fn build<D: Disk, C: Clock>(
 
     // Consensus, restored from the recovered log.
     let gauges = initial_gauges(&recovered);
-    gauges.checksums.lock().restart(&state.machine);
+    let source = engine_dirs::source(&machine.disk, &engine_root)?;
+    gauges.checksums.lock().restart(&state.machine, source);
     let written_ms = written_ms(&log.reader(), recovered.applied);
     gauges.applied_command_of(written_ms);
     state.machine.planned_before(written_ms.unwrap_or_default());
@@ -258,6 +259,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             notices: self.config.notices.clone(),
             staging,
             transfers: self.transfers.clone(),
+            gauges: self.gauges.clone(),
             pins,
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
@@ -311,6 +313,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             reader: self.reader.clone(),
             waiters: self.waiters.clone(),
             core: self.inboxes.core.clone(),
+            peers: self.peers.clone(),
             replay,
             gauges: self.gauges.clone(),
             history,
@@ -341,7 +344,6 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             exit: self.exit.clone(),
             next_tick: Duration::ZERO,
             ticks_to_housekeeping: 0,
-            ticks_to_report: 0,
             upkeep: self.upkeep.clone(),
             let_apply_work: Box::new(|| {}),
             // If the marker cannot be written, the problem is detected again after the restart.

@@ -18,6 +18,7 @@ use state_machine::{ApplyError, Command, Reader, StateMachine, StorageFault, Wri
 use storage_engine::{Engine, TableFormat};
 
 use crate::change_history::ChangeHistory;
+use crate::cluster::peers::Peers;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::{decode_membership, encode_membership};
 use crate::directory::feature_floor::FeatureFloor;
@@ -57,6 +58,7 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub reader: Arc<RwLock<Reader>>,
     pub waiters: Arc<AppliedWaiters>,
     pub core: Arc<Mailbox<Event>>,
+    pub peers: Arc<dyn Peers>,
     pub replay: Replay,
     pub notices: Notices,
     pub gauges: Arc<Gauges>,
@@ -266,7 +268,15 @@ impl<D: Disk> ApplyWorker<D> {
                 let mut checksums = self.gauges.checksums.lock();
                 checksums.applied(position, self.machine.checksum());
                 let is_reliable = checksums.replied(index, &reply);
+                let reports = checksums.take_urgent_report(0);
                 drop(checksums);
+                if reports {
+                    self.peers.ping();
+                    // Shares the rate limit of the reports.
+                    if reply.shows_divergence() {
+                        self.log_skipped(position, &payload);
+                    }
+                }
                 if is_reliable {
                     waiter.command_applied(index, reply);
                 } else {
@@ -281,11 +291,23 @@ impl<D: Disk> ApplyWorker<D> {
         Ok(())
     }
 
+    fn log_skipped(&self, position: LogPosition, command: &[u8]) {
+        let summary = Command::decode(command).map(|it| it.summary());
+        let sentence = format!(
+            "skipped part of log entry {} ({}): the leader of term {} computed it from a document \
+             that differs here, and may have acknowledged it; see docs/recovery.md",
+            position.index.0,
+            summary.unwrap_or_default(),
+            position.term.0
+        );
+        self.notices.warn(Part::Replication, sentence);
+    }
+
     /// Has the state quarantined instead of removed once a snapshot replaces it. It may be the only
     /// correct copy.
     fn keep_disputed_state(&mut self) -> Result<(), Fault> {
         self.finish()?;
-        let cause = "a snapshot replaced the data while its checksum was disputed";
+        let cause = "a snapshot replaced the data while it may have differed from another member's";
         markers::mark(&self.disk, &self.directory, Marker::Diverged, cause)?;
         let sentence = format!("{cause}; the old data is kept in damaged-*");
         self.notices.warn(Part::Replication, sentence);
@@ -300,12 +322,25 @@ impl<D: Disk> ApplyWorker<D> {
             index.0 > replaced,
             "a snapshot at entry {index} would replace the state at entry {replaced}"
         );
-        if self.gauges.checksums.lock().is_disputed() {
+        let is_disputed = self.gauges.checksums.lock().is_disputed();
+        if is_disputed {
             self.keep_disputed_state()?;
+        }
+        // A full disk must not fail the install. The source is then forgotten at a restart.
+        let source = staged.meta.leader;
+        match engine_dirs::record_source(&self.disk, &self.engine_root, source) {
+            Err(error) if !error.is_disk_full() => return Err(error.into()),
+            _ => {}
         }
         engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
         let engine = (self.open_engine)(&staged.directory)?;
         let mut machine = StateMachine::open(engine.clone())?;
+        // A leader that stopped before it saw a mismatch holds writes that the others have skipped.
+        let term = Some(self.machine.applied().term);
+        if !is_disputed && machine.diverged_term()? == term && self.machine.diverged_term()? != term
+        {
+            self.keep_disputed_state()?;
+        }
         machine.planned_before(self.machine.planned_ms());
         let applied = machine.applied();
         // Staging has already verified that the content matches the announced position.
@@ -315,7 +350,7 @@ impl<D: Disk> ApplyWorker<D> {
             "the staged engine holds the snapshot it was staged from"
         );
         self.history.begin_at(applied.index);
-        self.gauges.checksums.lock().restart(&machine);
+        self.gauges.checksums.lock().restart(&machine, Some(source));
         *self.reader.write() = machine.reader();
         self.machine = machine;
         let old_engine = std::mem::replace(&mut self.engine, engine);

@@ -21,10 +21,11 @@ use crate::cluster::staging::Staging;
 use crate::config::GROUP;
 use crate::directory::engine_dirs;
 use crate::directory::entry_codec::decode_entry;
-use crate::directory::layout::log_dir;
+use crate::directory::layout::{engine_root, log_dir};
 use crate::error::Fault;
 use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine};
 use crate::mailbox::Mailbox;
+use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::Transfers;
 use crate::notices::{Notices, Part};
 use crate::recovery::older_log;
@@ -45,6 +46,7 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub notices: Notices,
     pub staging: Arc<Staging<D>>,
     pub transfers: Arc<Transfers>,
+    pub gauges: Arc<Gauges>,
     pub pins: Pins<D>,
     pub retired: Vec<RetiredEngine>,
     /// Set while cleanup is pending.
@@ -97,6 +99,15 @@ impl<D: Disk> BackgroundWorker<D> {
             }
             BackgroundWork::Tidy { now } => self.tidy(now)?,
             BackgroundWork::ReleaseVersions => self.reader.read().close_window(),
+            BackgroundWork::PlanComparison(from) => {
+                let reader = self.reader.read().clone();
+                let command = state_machine::plan_comparison(&reader, from)?;
+                self.gauges.checksums.lock().data.planned(command);
+            }
+            // If the file stays, the copy is confirmed again after the next start.
+            BackgroundWork::ForgetSnapshotSource => {
+                engine_dirs::forget_source(&self.disk, &engine_root(&self.data_dir)).ok();
+            }
             BackgroundWork::RecordPeers(text) => (self.record_peers)(&text),
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }

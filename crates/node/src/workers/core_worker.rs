@@ -23,6 +23,7 @@ use crate::exit::Exit;
 use crate::flow_control::rounds::Hold;
 use crate::membership::member_context::feature_level_of;
 use crate::monitoring::cluster_events::ClusterEvents;
+use crate::monitoring::data_comparison;
 use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard};
 use crate::notices::{Notices, Part};
@@ -33,8 +34,6 @@ use crate::workers::housekeeping::Housekeeping;
 const TICKS_PER_WAKE_MAX: u32 = 2;
 /// Ticks between housekeeping passes, in which the leader proposes background commands.
 const HOUSEKEEPING_TICKS: u32 = 10;
-/// The minimum number of ticks between extra checksum reports, which write conflicts also cause.
-const URGENT_REPORT_TICKS: u32 = 10;
 /// The minimum number of times that the thread must have been scheduled before its mean scheduling
 /// delay is sampled.
 const SCHEDULINGS_PER_SAMPLE_MIN: u64 = 8;
@@ -60,7 +59,6 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub exit: Arc<Exit>,
     pub next_tick: Duration,
     pub ticks_to_housekeeping: u32,
-    pub ticks_to_report: u32,
     /// Set while the background worker has cleanup pending.
     pub upkeep: Arc<AtomicBool>,
     /// Called before the core waits for the apply worker. Runs that worker if it has no thread of
@@ -158,7 +156,15 @@ impl<C: Clock> CoreWorker<C> {
         checksums.data.tick(self.clock.monotonic());
         let findings = checksums.compare(id, membership);
         let is_disputed = checksums.is_disputed();
+        let verified_index = checksums.status().verified_index.unwrap_or(0);
+        let compares_data = || data_comparison::is_enabled(self.core.feature_level().0);
+        let is_confirmed = checksums.confirm_copy(compares_data);
         drop(checksums);
+        if is_confirmed {
+            self.inboxes
+                .background
+                .push(BackgroundWork::ForgetSnapshotSource);
+        }
         for (peer, index) in findings.new_mismatches {
             let sentence = format!(
                 "checksum mismatch with member {} at log entry {}: one of the two has applied the \
@@ -177,13 +183,17 @@ impl<C: Clock> CoreWorker<C> {
         }
         let reason = ExitReason::Diverged(findings.outvoted?.to_string());
         self.notices.warn(Part::Replication, reason.to_string());
+        let sentence = format!(
+            "writes that this member acknowledged after log entry {verified_index} may have \
+             another outcome on the majority; the resync keeps its data in damaged-*, and \
+             docs/recovery.md explains how to read it"
+        );
+        self.notices.warn(Part::Replication, sentence);
         Some(reason)
     }
 
-    fn send_urgent_report(&mut self, ticks: u32) {
-        self.ticks_to_report = self.ticks_to_report.saturating_sub(ticks);
-        if self.ticks_to_report == 0 && self.gauges.checksums.lock().take_urgent_report() {
-            self.ticks_to_report = URGENT_REPORT_TICKS;
+    fn send_urgent_report(&self, ticks: u32) {
+        if self.gauges.checksums.lock().take_urgent_report(ticks) {
             self.peers.ping();
         }
     }
@@ -238,10 +248,17 @@ impl<C: Clock> CoreWorker<C> {
             && self.core.replica().membership().members.len() > 1;
         let written_ms = marks.then(|| self.gauges.written_ms());
         let own = self.housekeeping.next(level, written_ms);
-        if own.is_some() || self.core.replica().membership().members.len() == 1 {
+        let is_alone = self.core.replica().membership().members.len() == 1;
+        if own.is_some() || is_alone || !data_comparison::is_enabled(level) {
             return own;
         }
         let now = self.clock.monotonic();
+        let unplanned = self.gauges.checksums.lock().data.request_plan(now);
+        if let Some(from) = unplanned {
+            self.inboxes
+                .background
+                .push(BackgroundWork::PlanComparison(from));
+        }
         let comparison = self.gauges.checksums.lock().data.next(now)?;
         self.housekeeping.propose(&comparison, level)
     }

@@ -117,8 +117,8 @@ enum InFlight {
 #[derive(Debug, Default)]
 struct Search {
     pub rows: Option<FindCursor>,
-    /// The log index of the state that `rows` are from.
-    pub read_at: Option<u64>,
+    /// The log index and the collection id that `rows` are from.
+    pub read_at: Option<(u64, u32)>,
     /// The id of the collection on which the statement began.
     pub collection_id: Option<u32>,
     /// Candidates that the last command did not reach; they come before `rows`.

@@ -48,7 +48,8 @@ use crate::keyspace::DroppedSpace;
 use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
-pub(crate) use differences::Differences;
+pub use compare_data::plan_comparison;
+pub(crate) use differences::{Differences, KnownDifferences};
 pub(crate) use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use sequences::{encode_next, read_next};
@@ -205,8 +206,8 @@ fn evaluate(
         Command::ScanForArrays { collection_id } => {
             return array_paths::scan(overlay, collection_id).map(|()| Reply::ArraysScanned);
         }
-        Command::CompareData { from } => {
-            return compare_data::run(overlay, &from).map(Reply::DataCompared);
+        Command::CompareData { from, last } => {
+            return compare_data::run(overlay, &from, last.as_deref()).map(Reply::DataCompared);
         }
         Command::ExpireMeasurements {
             collection_id,

@@ -9,7 +9,7 @@ use document::Edition;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
-use super::differences::{Differences, LeaderRead};
+use super::differences::{Differences, KnownDifferences, LeaderRead};
 use super::write_buffer::WriteBuffer;
 use super::{Effect, KeyCeilings, ValidationWarning};
 use crate::catalog::{
@@ -149,10 +149,31 @@ impl<'a> Overlay<'a> {
         collection.find_by_id(id, |key| self.below.get(key))
     }
 
-    /// See [`Differences::is_shown_by`].
-    pub(super) fn shows_difference(&self, read: &LeaderRead<'_>) -> Result<bool, StorageFault> {
-        let differences = self.below.differences();
-        differences.map_or(Ok(false), |it| it.is_shown_by(read, self.position))
+    /// Whether `read` shows that the leader has another document than this member. If so, the
+    /// document is recorded.
+    pub(super) fn shows_difference(&mut self, read: &LeaderRead<'_>) -> Result<bool, StorageFault> {
+        let Some(differences) = self.below.differences() else {
+            return Ok(false);
+        };
+        if let Some(read_at) = read.read_at {
+            let stored = self.find_before(read.collection, read.id)?;
+            if !differences.differs_since(read_at, read, stored.as_ref(), self.position.0)? {
+                return Ok(false);
+            }
+        }
+        let key = keyspace::MetaKey::Differences.key();
+        let old = self.get(&key)?;
+        let old = old.as_deref().unwrap_or_default();
+        let mut known = KnownDifferences::decode(old).at(self.position);
+        if read.read_at.is_none() && !known.contains(read) {
+            return Ok(false);
+        }
+        known.insert(read);
+        let new = known.encode();
+        if new != old {
+            self.put(key, new);
+        }
+        Ok(true)
     }
 
     /// Keys and values between the bounds *without* this command's own writes.

@@ -215,7 +215,7 @@ impl Execution<'_> {
     /// Handles a step whose digest does not match. Returns whether the entry continues without it.
     fn mismatched(
         &mut self,
-        overlay: &Overlay<'_>,
+        overlay: &mut Overlay<'_>,
         id: &IdKey,
         digest: Option<Digest>,
         read_at: Option<u64>,

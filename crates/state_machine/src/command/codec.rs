@@ -164,9 +164,10 @@ impl Command {
                 output.namespace(namespace);
                 output.documents(specs);
             }
-            Command::CompareData { from } => {
+            Command::CompareData { from, last } => {
                 output.u8(kind::COMPARE_DATA);
                 output.bytes(from);
+                output.optional(last.as_deref(), Output::bytes);
             }
             Command::ScanForArrays { collection_id } => {
                 output.u8(kind::SCAN_FOR_ARRAYS);
@@ -315,12 +316,12 @@ impl Command {
 
     /// Whether an encoded command is a [`Command::time_mark`].
     pub fn is_time_mark(bytes: &[u8]) -> bool {
-        matches!(bytes, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))
+        matches!(Timing::split(bytes).1, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))
     }
 
     /// Whether an encoded command is a [`Command::CompareData`].
     pub fn is_comparison(bytes: &[u8]) -> bool {
-        matches!(bytes, [_, kind::COMPARE_DATA, ..])
+        matches!(Timing::split(bytes).1, [_, kind::COMPARE_DATA, ..])
     }
 
     /// Clears [`super::Claims::may_pick_unnamed`] in an encoded command, so that it writes only
@@ -422,6 +423,7 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         },
         kind::COMPARE_DATA if version >= VERSION_OF_COMPARISONS => Command::CompareData {
             from: input.bytes("key")?.to_vec(),
+            last: input.optional("key", |input| Ok(input.bytes("key")?.to_vec()))?,
         },
         kind::SCAN_FOR_ARRAYS if version >= VERSION_OF_IDENTITIES => Command::ScanForArrays {
             collection_id: input.u32("collection id")?,

@@ -369,6 +369,8 @@ pub enum Command {
     CompareData {
         /// The key to start from; empty for the first slice.
         from: Vec<u8>,
+        /// The slice ends with this key at the latest.
+        last: Option<Vec<u8>>,
     },
     /// Delete the next expired documents of a time series or a clustered collection. (Since version
     /// 7.)

@@ -556,7 +556,13 @@ fn one_of_each_format() -> Vec<(u8, Command)> {
             },
         ),
         (7, Command::AbortIndexBuild { index_id: 1 }),
-        (8, Command::CompareData { from: vec![3] }),
+        (
+            8,
+            Command::CompareData {
+                from: vec![3],
+                last: Some(vec![4]),
+            },
+        ),
     ]
 }
 

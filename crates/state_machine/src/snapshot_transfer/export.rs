@@ -158,7 +158,7 @@ impl Export {
             let key = meta.key();
             let value = match meta {
                 MetaKey::Applied => Some(encode_applied(&self.applied)),
-                MetaKey::Clock | MetaKey::NextIds => {
+                MetaKey::Clock | MetaKey::Differences | MetaKey::NextIds => {
                     self.snapshot.get_key(&key)?.map(|it| it.to_vec())
                 }
             };

@@ -26,7 +26,7 @@ pub(super) fn adapt(plan: &mut Plan) {
     plan.feature_levels.fill(node::FEATURE_LEVEL);
     plan.priorities.fill(1);
     // The document is altered in the memtable, and a member that was down must replay the log: with
-    // the leader's snapshot, it would side with the leader.
+    // the leader's snapshot, it would abstain.
     plan.settings.memtable_bytes = 1 << 20;
     plan.settings.log_retained_entries = 10_000;
 }

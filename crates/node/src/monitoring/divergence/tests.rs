@@ -157,6 +157,80 @@ fn a_mismatch_with_a_voter_suspends_replies_until_a_majority_agrees() {
 }
 
 #[test]
+fn a_mismatch_suspends_replies_as_soon_as_it_arrives() {
+    let three = membership(&[1, 2, 3], &[4]);
+    let mut own = member(120, 0);
+    own.compare(ME, &three);
+    for (id, fault, is_disputed) in [(3, 0, false), (4, 1, false), (2, 1, true)] {
+        deliver(&mut own, id, member(101, fault), &three);
+        assert_eq!(own.is_disputed(), is_disputed, "member {id}");
+    }
+}
+
+#[test]
+fn only_routine_reports_are_rate_limited() {
+    let mut own = member(100, 0);
+    let mut reports_after = |differences, ticks| {
+        let reply = state_machine::ResultsReply {
+            differences,
+            ..Default::default()
+        };
+        own.replied(100, &Reply::Results(reply));
+        own.take_urgent_report(ticks)
+    };
+    assert!(reports_after(0, 0));
+    assert!(!reports_after(0, 1));
+    assert!(reports_after(1, 0), "the first difference");
+    assert!(!reports_after(1, 0));
+    assert!(reports_after(0, URGENT_REPORT_TICKS));
+}
+
+/// A member that has the snapshot of member 2.
+fn copy(fault: u64) -> Comparison {
+    let mut copy = Comparison::default();
+    copy.restart(&StateMachine::in_memory(), Some(NodeId(2)));
+    apply(&mut copy, 90..=100, fault);
+    copy
+}
+
+#[test]
+fn a_copy_neither_outvotes_a_member_nor_ends_a_dispute() {
+    let three = membership(&[1, 2, 3], &[]);
+    let views = [
+        [member(100, 0), member(100, 1), copy(1)],
+        [member(100, 1), member(100, 0), copy(1)],
+        [copy(1), member(100, 1), member(100, 0)],
+    ];
+    for [mut own, second, third] in views {
+        deliver(&mut own, 2, second, &three);
+        deliver(&mut own, 3, third, &three);
+        assert_eq!(own.compare(ME, &three).outvoted, None);
+        assert!(own.is_disputed() && !own.confirm_copy(|| false));
+    }
+}
+
+#[test]
+fn a_copy_votes_after_a_whole_pass_or_once_it_differs_from_its_source() {
+    let three = membership(&[1, 2, 3], &[]);
+    let is_confirmed = |is_first, source_fault, third_applied| {
+        let mut own = copy(0);
+        let slice = state_machine::ComparedSlice {
+            is_first,
+            ..Default::default()
+        };
+        own.replied(100, &Reply::DataCompared(slice));
+        deliver(&mut own, 2, member(100, source_fault), &three);
+        deliver(&mut own, 3, member(third_applied, 0), &three);
+        own.compare(ME, &three);
+        own.confirm_copy(|| true)
+    };
+    assert!(is_confirmed(true, 0, 100));
+    assert!(!is_confirmed(false, 0, 100), "the pass began earlier");
+    assert!(!is_confirmed(true, 0, 99), "a voter is behind");
+    assert!(is_confirmed(false, 1, 99));
+}
+
+#[test]
 fn reports_that_cannot_be_read_are_ignored() {
     assert!(Comparison::default().report().is_empty());
     let report = member(13, 0).report();

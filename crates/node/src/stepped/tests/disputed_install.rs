@@ -11,6 +11,15 @@ use crate::monitoring::divergence::Comparison;
 
 #[test]
 fn a_disputed_state_is_quarantined_when_a_snapshot_replaces_it() {
+    expect_quarantine(true);
+}
+
+#[test]
+fn a_leader_that_never_saw_its_mismatch_keeps_its_state_too() {
+    expect_quarantine(false);
+}
+
+fn expect_quarantine(has_seen_mismatch: bool) {
     let directory = tempfile::tempdir().expect("writable");
     let (root, clock) = (directory.path().join("engine"), ManualClock::default());
     let mut node = start(directory.path(), &clock);
@@ -31,11 +40,18 @@ fn a_disputed_state_is_quarantined_when_a_snapshot_replaces_it() {
     });
     own.received(peer, &other.report());
     own.compare(me, &membership);
-    *node.parts().gauges.checksums.lock() = own;
+    if has_seen_mismatch {
+        *node.parts().gauges.checksums.lock() = own;
+    }
 
     let engine = LsmEngine::open(&root.join("2"), Options::default()).expect("opens");
     let mut machine = StateMachine::open(engine.clone()).expect("opens");
     (1..=index.0).for_each(|index| machine.apply_noop(index, term.0));
+    if !has_seen_mismatch {
+        // The record of a skipped step.
+        let record = [applied, term.0].map(u64::to_le_bytes).concat();
+        engine.write(index.0, &[(b"\x09d".to_vec(), Some(record))]);
+    }
     machine.before_rotate();
     engine.flush_all().expect("no fault");
     drop((machine, engine));
@@ -56,6 +72,10 @@ fn a_disputed_state_is_quarantined_when_a_snapshot_replaces_it() {
 
     engine_dirs::open(&OsDisk, &root).expect("discards the old generation");
     assert_eq!(node.space().diverged_copies, 1);
+    assert_eq!(
+        engine_dirs::source(&OsDisk, &root).expect("readable"),
+        Some(peer)
+    );
     let kept = LsmEngine::open(&directory.path().join("damaged-1"), Options::default());
     assert_eq!(kept.expect("opens").durable_version(), Some(applied));
 }

@@ -49,7 +49,10 @@ impl WritePlanner {
                 let statements = vec![self.statement(first, operation)];
                 let mut command = self.command(&[first], statements, environment.now_ms);
                 command.terms.searched = documents;
-                command.terms.searched_at = self.search.as_ref().and_then(|it| it.read_at);
+                // In another collection of that name, the documents would look like divergence.
+                let read_at = self.search.as_ref().and_then(|it| it.read_at);
+                let read_at = read_at.filter(|(_, id)| command.terms.collection_id == Some(*id));
+                command.terms.searched_at = read_at.map(|(index, _)| index);
                 Ok(Some(command))
             }
             Ok(None) => {
@@ -104,7 +107,8 @@ impl WritePlanner {
                 if snapshot.catalog().time_series(&request.namespace).is_some() {
                     search.moved.get_or_insert_default();
                 }
-                search.read_at = Some(snapshot.as_of());
+                let collection = snapshot.catalog().collection(&request.namespace);
+                search.read_at = collection.map(|it| (snapshot.as_of(), it.id));
                 none.insert(find(&**snapshot, request)?)
             }
         };

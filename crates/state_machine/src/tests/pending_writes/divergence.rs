@@ -1,7 +1,9 @@
 //! A leader and a follower whose stored data differs.
 
+use storage_engine::{LsmEngine, Options};
+
 use super::*;
-use crate::{ComparedSlice, keyspace};
+use crate::{ComparedSlice, keyspace, plan_comparison};
 
 fn member() -> Leader {
     Leader::with([1, 2, 3].map(|id| doc! {"_id": id, "n": 0, "text": "a"}))
@@ -85,6 +87,57 @@ fn a_document_that_has_changed_since_it_was_read_is_no_difference() {
 }
 
 #[test]
+fn followers_agree_whether_or_not_they_have_restarted() {
+    let (leader, mut steady, mut restarted) = (member(), member().host, member().host);
+    let wrong = raw(doc! {"_id": 2, "n": 5}).into_bytes();
+    alter(&leader.host, keyspace::DOCUMENTS, 1, Some(wrong));
+    let command = &increments(&leader.host)[0];
+    for proposed in [(); 2].map(|()| propose_all(&leader, command)) {
+        for host in [&mut steady, &mut restarted] {
+            let applied = host.machine.applied().index;
+            host.machine.apply_noop(applied + 1, 1);
+        }
+        restarted.rotate();
+        restarted = Host::on(restarted.engine.clone());
+        for host in [&mut steady, &mut restarted] {
+            apply_at(10, host, &proposed.results);
+        }
+    }
+    assert_eq!(counts(&restarted), [2, 0, 2]);
+    assert_eq!(restarted.machine.checksum(), steady.machine.checksum());
+    assert_eq!(
+        restarted.machine.diverged_term().expect("no fault"),
+        Some(1)
+    );
+}
+
+#[test]
+fn a_change_that_arrives_in_a_bulk_load_is_no_difference() {
+    use std::ops::Bound::Unbounded;
+    use storage_engine::{BulkLoader, TableFormat};
+    let mut leader = member();
+    let proposed = propose_all(&leader, &increments(&leader.host)[0]);
+    leader.host.one(increment(2));
+    leader.host.rotate();
+    let (directory, index) = (
+        tempfile::tempdir().expect("writable"),
+        leader.host.machine.applied().index,
+    );
+    let mut loader = BulkLoader::create(directory.path(), TableFormat::Current).expect("empty");
+    for (key, value) in leader
+        .host
+        .engine
+        .range(Unbounded, Unbounded, index)
+        .flatten()
+    {
+        loader.add(&key, &value).expect("no fault");
+    }
+    loader.finish(index).expect("no fault");
+    let mut copy = Host::on(LsmEngine::open(directory.path(), Options::default()).expect("opens"));
+    assert!(!apply_at(10, &mut copy, &proposed.results).shows_divergence());
+}
+
+#[test]
 fn the_retry_of_a_skipped_write_is_executed() {
     let (leader, mut follower) = (member(), member().host);
     let wrong = raw(doc! {"_id": 2, "n": 5}).into_bytes();
@@ -98,7 +151,8 @@ fn the_retry_of_a_skipped_write_is_executed() {
 fn compare_all(host: &mut Host) -> Vec<ComparedSlice> {
     let (mut slices, mut next) = (Vec::new(), Some(Vec::new()));
     while let Some(from) = next {
-        let Reply::DataCompared(slice) = host.apply(&Command::CompareData { from }) else {
+        let command = plan_comparison(&host.machine.reader(), from).expect("no fault");
+        let Reply::DataCompared(slice) = host.apply(&command) else {
             panic!("a comparison cannot fail");
         };
         next = slice.next.clone();
@@ -125,6 +179,25 @@ fn a_comparison_finds_a_difference_in_any_document_or_index_entry() {
             assert_ne!(checksum_after(&change), sound, "key {position}");
         }
     }
+}
+
+#[test]
+fn tombstones_end_a_slice_and_hide_no_document() {
+    let directory = tempfile::tempdir().expect("writable");
+    let mut host = Host::on(LsmEngine::open(directory.path(), Options::default()).expect("opens"));
+    host.one(insert(doc! {"_id": 1}));
+    let id = host.snapshot().collection(&places()).expect("created").id;
+    let live_bytes = compare_all(&mut host)[0].bytes;
+    let value = |record: u64| record.is_multiple_of(1_000).then(Vec::new);
+    let batch: Vec<_> = (100..=10_000)
+        .map(|record| (keyspace::record_key(id, record), value(record)))
+        .collect();
+    host.engine.write(host.machine.applied().index, &batch);
+    let slices = compare_all(&mut host);
+    assert_eq!(slices.len(), 3);
+    // Ten keys more, and the overhead of the range in two more slices.
+    let bytes: u64 = slices.iter().map(|it| it.bytes).sum();
+    assert_eq!(bytes - live_bytes, 10 * 141 + 2 * 4_106);
 }
 
 /// Members of different releases compare the result.

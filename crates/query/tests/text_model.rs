@@ -2,7 +2,7 @@
 //! as a collection scan, in order of score.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
+use crate::support::{Database, delete, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, doc};
 use proptest::prelude::*;
 use query::FindRequest;
@@ -194,4 +194,41 @@ proptest! {
             check(&database, search)?;
         }
     }
+}
+
+#[test]
+fn the_stemming_of_search_words_is_bounded_for_each_search_and_log_entry() {
+    let mut database = Database::new();
+    database.feature_level = 8;
+    let index = doc! { "key": { "t": "text" }, "name": "t" };
+    database.create_index(raw(&index)).unwrap();
+    let documents = ["red", "wine"].map(|it| raw(&doc! { "t": it })).to_vec();
+    let options = || WriteOptions::new(namespace());
+    database
+        .write(WritePlanner::insert(options(), InsertRequest { documents }))
+        .unwrap();
+    let search = |word: &str, letters: &str, count| {
+        doc! { "$text": { "$search": format!("{word} {}", letters.repeat(count)) } }
+    };
+
+    let snapshot = database.reader().snapshot();
+    let collection = snapshot.catalog().collection(&namespace()).unwrap();
+    let context = Context::checking().with_text(collection.text_rules());
+    let costly = search("red", "ay", 70_000);
+    assert!(Filter::parse_in(&raw(&costly), &context).is_err());
+    assert!(Filter::parse_in(&raw(&search("red", "ai", 70_000)), &context).is_ok());
+
+    let mut entries = |filters: &[Document]| {
+        database.commands.clear();
+        let statements = filters.iter().map(|it| delete(it, false)).collect();
+        database
+            .write(WritePlanner::delete(options(), statements))
+            .unwrap();
+        database.commands.len()
+    };
+    assert_eq!(entries(&[costly]), 0);
+    assert_eq!(
+        entries(&["red", "wine"].map(|it| search(it, "i", 17_000))),
+        2
+    );
 }

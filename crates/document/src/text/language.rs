@@ -133,6 +133,17 @@ impl Language {
         self.0.stemmer.is_some() && word.chars().all(|c| c.is_alphabetic() || c == '\'')
     }
 
+    /// Whether the stemmer may replace `letter` anywhere in a word, and not only in its last suffixes.
+    /// Without a language, whether any stemmer may.
+    pub(super) fn may_replace(language: Option<Language>, letter: char) -> bool {
+        let letter = letter.to_ascii_lowercase();
+        match language.map(|it| it.0.stemmer) {
+            Some(None) => false,
+            Some(Some(Algorithm::English)) => letter == 'y',
+            _ => matches!(letter, 'i' | 'u' | 'y') || !letter.is_ascii(),
+        }
+    }
+
     /// The stem of a word.
     pub(super) fn stem(self, word: Cow<'_, str>) -> Cow<'_, str> {
         let Some(algorithm) = self.0.stemmer.filter(|_| self.stems(&word)) else {

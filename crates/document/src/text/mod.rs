@@ -25,7 +25,7 @@ mod tokens;
 pub use language::{Language, TextVersion};
 pub use query::{TextExpression, TextQuery};
 pub use rules::TextRules;
-pub use stemming::{STEMMING_COST_MAX, Stemming};
+pub use stemming::{STEMMING_COST_MAX, Stemming, check_search_cost};
 pub use stop_words::StopWords;
 pub use tokens::key_of;
 

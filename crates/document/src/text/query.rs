@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::raw::{RawBsonRef, RawDocument};
 
-use super::stemming::SEARCH_WORD_BYTES_MAX;
+use super::stemming::SHORT_WORD_BYTES_MAX;
 use super::term_set::TermSet;
 use super::tokens::{self, Sensitivity};
 use super::{Language, Stemming, TextRules};
@@ -65,6 +65,28 @@ impl TextExpression {
             sensitivity,
         })
     }
+
+    /// An estimate of the bytes that stemming the long words copies: a whole word for each letter that
+    /// is replaced. Without `rules` or `$language`, it holds for every language.
+    pub fn stemming_cost(&self, rules: Option<&TextRules>) -> u64 {
+        if self.search.len() <= SHORT_WORD_BYTES_MAX {
+            return 0;
+        }
+        let language = self.language.or(rules.map(TextRules::default_language));
+        let cost = |word: &str| {
+            let replaced = word
+                .chars()
+                .filter(|it| Language::may_replace(language, *it));
+            replaced.count() as u64 * word.len() as u64
+        };
+        let parts = Parts::of(&self.search);
+        [&parts.wanted, &parts.negated]
+            .into_iter()
+            .flat_map(|words| words.split(|it: char| !it.is_alphabetic() && it != '\''))
+            .filter(|word| word.len() > SHORT_WORD_BYTES_MAX)
+            .map(cost)
+            .sum()
+    }
 }
 
 fn named(name: &str) -> Result<Language, DocumentError> {
@@ -118,10 +140,7 @@ impl TextQuery {
             let long = tokens::words(words, language).filter(|it| tokens::is_long(it, language));
             let unstemmed =
                 long.flat_map(|it| tokens::terms(it, language, sensitivity, Stemming::ShortWords));
-            let stems = tokens::words(words, language)
-                .filter(|it| it.len() <= SEARCH_WORD_BYTES_MAX || !tokens::is_long(it, language))
-                .filter_map(|it| tokens::term(it, language, sensitivity, Stemming::AllWords))
-                .map(String::from);
+            let stems = tokens::terms(words, language, sensitivity, Stemming::AllWords);
             stems.chain(unstemmed).collect()
         };
         let folded = |phrases: Vec<String>| {
@@ -132,10 +151,15 @@ impl TextQuery {
         };
         let indexed: BTreeSet<String> = terms(&parts.wanted, Sensitivity::default());
         let negated = terms(&parts.negated, sensitivity);
+        let wanted = if sensitivity == Sensitivity::default() {
+            TermSet::new(&indexed, sensitivity)
+        } else {
+            TermSet::new(&terms(&parts.wanted, sensitivity), sensitivity)
+        };
         TextQuery {
             scored: TermSet::new(&indexed, Sensitivity::default()),
             terms: indexed,
-            wanted: TermSet::new(&terms(&parts.wanted, sensitivity), sensitivity),
+            wanted,
             negated_set: TermSet::new(&negated, sensitivity),
             negated,
             phrases: folded(parts.phrases),

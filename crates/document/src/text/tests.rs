@@ -204,7 +204,7 @@ fn words_that_are_too_long_to_stem_match_unstemmed() {
     // The first length is just within the stemming cost limit, counting the word "cups" too.
     for (stem_bytes, stemming) in [
         (65_532, Stemming::AllWords),
-        (100_000, Stemming::ShortWords),
+        (140_000, Stemming::ShortWords),
     ] {
         let stem = "ab".repeat(stem_bytes / 2);
         let word = format!("{stem}ing");
@@ -226,11 +226,6 @@ fn words_that_are_too_long_to_stem_match_unstemmed() {
             assert_eq!(terms.keys().filter(is_searched).count(), 1);
         }
     }
-    // No document has the stem of a word this long, so the search does not compute it.
-    let word = "ay".repeat(70_000);
-    let found = search(&word);
-    assert_eq!(found.query().terms().len(), 1);
-    assert!(found.matches(&raw(doc! { "t": word })));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, oid::ObjectId};
 use document::{Collation, DocumentError, Edition, order, validate, work};
 use query_language::Context;
-use query_language::filter::{Filter, PathBounds};
+use query_language::filter::{Filter, PathBounds, TextCondition};
 use query_language::sort::SortSpec;
 use query_language::update::{Update, UpdateContext, check_upsert_filter};
 use state_machine::catalog::time_series::TimeSeries;
@@ -272,10 +272,11 @@ impl Change {
     }
 
     /// Below feature level 9, rejects a statement that apply could not parse, to keep it out of the
-    /// log: one that uses newer syntax or exceeds the work limit.
-    pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
+    /// log: one that uses newer syntax or exceeds the work limit. Returns what stemming its `$text`
+    /// will cost apply.
+    pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<u64, CommandError> {
         if options.edition == Edition::CURRENT {
-            return Ok(());
+            return Ok(0);
         }
         work::metered(work::Limits::for_input(0), || {
             self.parse_in_edition(options)
@@ -283,9 +284,11 @@ impl Change {
         .0?
     }
 
-    fn parse_in_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
+    fn parse_in_edition(&self, options: &WriteOptions) -> Result<u64, CommandError> {
         let context = self.context(options, 0, None);
-        Filter::parse_in(&self.filter, &context)?;
+        let filter = Filter::parse_in(&self.filter, &context)?;
+        let stemming_cost = filter.text().map_or(0, TextCondition::stemming_cost);
+        document::text::check_search_cost(stemming_cost)?;
         if let Action::Update {
             update,
             array_filters,
@@ -299,7 +302,7 @@ impl Change {
                 &context.with_constants(&self.constants),
             )?;
         }
-        Ok(())
+        Ok(stemming_cost)
     }
 
     /// Rejects operations that a time series collection does not support.

@@ -11,12 +11,18 @@ use document::{DocumentError, ErrorKind};
 pub struct TextCondition {
     /// `None` where there is no text index.
     pub(super) search: Option<Arc<TextSearch>>,
+    pub(super) stemming_cost: u64,
 }
 
 impl TextCondition {
     /// The search; `None` where there is no text index.
     pub fn search(&self) -> Option<&Arc<TextSearch>> {
         self.search.as_ref()
+    }
+
+    /// See [`document::text::TextExpression::stemming_cost`].
+    pub fn stemming_cost(&self) -> u64 {
+        self.stemming_cost
     }
 
     pub(super) fn matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {

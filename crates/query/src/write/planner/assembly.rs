@@ -27,6 +27,9 @@ use crate::write::statement::{Change, Work, checking, prepare_insert};
 
 /// A multi-document statement is batched with others only if it has at most this many candidates.
 const FEW_CANDIDATES_MAX: usize = 100;
+/// A command ends once apply would copy this many bytes to stem its `$text` filters, so that other
+/// writes get their turn.
+const COMMAND_STEMMING_COST_MAX: u64 = 1 << 28;
 /// Statements are added to a command until their total size reaches this limit; the last statement
 /// may exceed it.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
@@ -49,6 +52,7 @@ struct Draft {
     bytes: usize,
     /// The total size of the documents that the statements are expected to change.
     rewritten_bytes: usize,
+    stemming_cost: u64,
     /// The planner's examined count when the draft was started.
     examined: u64,
     /// Whether no more statements may be added.
@@ -148,6 +152,7 @@ impl WritePlanner {
             claims: BTreeMap::new(),
             bytes: 0,
             rewritten_bytes: 0,
+            stemming_cost: 0,
             examined: self.examined.load(Ordering::Relaxed),
             is_closed: false,
         })
@@ -169,6 +174,7 @@ impl WritePlanner {
             || draft.statements.len() >= self.statements_max
             || draft.bytes >= COMMAND_BYTES_MAX
             || draft.rewritten_bytes >= REWRITTEN_BYTES_MAX
+            || (draft.stemming_cost >= COMMAND_STEMMING_COST_MAX && !draft.is_empty())
             || self.examined.load(Ordering::Relaxed) - draft.examined > COMMAND_EXAMINED_MAX
     }
 
@@ -190,8 +196,9 @@ impl WritePlanner {
             }
             Work::Insert(_) => Ok(self.add_insert(place, draft, environment)),
             Work::Change(change) => {
-                if let Err(error) = change.check_edition(&self.options) {
-                    return Ok(self.refuse(place, draft, error));
+                match change.check_edition(&self.options) {
+                    Ok(cost) => draft.stemming_cost += cost,
+                    Err(error) => return Ok(self.refuse(place, draft, error)),
                 }
                 match (change.is_direct(), draft.snapshot.clone()) {
                     (true, snapshot) => {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
-use document::DocumentError;
-use document::text::{TextExpression, TextSearch};
+use document::text::{TextExpression, TextSearch, check_search_cost};
+use document::{DocumentError, Edition};
 
 use crate::filter::node::Node;
 use crate::filter::place::{Level, Place};
@@ -18,6 +18,14 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     }
     let expression = TextExpression::parse(value)?;
     let rules = place.context.text();
+    let stemming_cost = expression.stemming_cost(rules.map(Arc::as_ref));
+    // A logged statement must replay at any cost, so the write planner checks the frozen editions.
+    if rules.is_some() && place.context.edition() > Edition::LAST_FROZEN {
+        check_search_cost(stemming_cost)?;
+    }
     let search = rules.map(|rules| Arc::new(TextSearch::new(&expression, rules)));
-    Ok(Node::Text(Box::new(TextCondition { search })))
+    Ok(Node::Text(Box::new(TextCondition {
+        search,
+        stemming_cost,
+    })))
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use node::Notices;
 use parking_lot::Mutex;
 use platform::panics;
-use state_machine::{Export, StorageFault};
+use state_machine::{Export, StorageFault, into_pieces};
 use tokio::sync::mpsc;
 
 use crate::{Error, ErrorKind, Runtime, containment};
@@ -79,7 +79,7 @@ impl Backups {
         Ok(id)
     }
 
-    /// Returns the next chunks, at least one. A finished backup is removed.
+    /// Returns the next chunks or pieces of chunks, at least one. A finished backup is removed.
     pub async fn next(&self, id: i64) -> Result<Vec<Vec<u8>>, Error> {
         let idle = match self.open.lock().get_mut(&id) {
             None => return Err(unknown(id)),
@@ -133,7 +133,7 @@ impl Backups {
 }
 
 fn send(export: Export, chunks: &mpsc::Sender<Result<Vec<u8>, StorageFault>>) {
-    for chunk in export {
+    for chunk in export.flat_map(into_pieces) {
         let failed = chunk.is_err();
         // Stop if the backup was aborted or the export failed.
         if chunks.blocking_send(chunk).is_err() || failed {

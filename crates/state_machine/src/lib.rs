@@ -89,7 +89,7 @@ pub use reply::{
 pub use series_expiry::SeriesSearch;
 pub use snapshot_transfer::{
     CHUNK_HEADER_BYTES, CHUNK_VERSION, ChunkError, CollectionSummary, Export, ImportError,
-    Progress, SnapshotImport, Survey, chunk_bytes,
+    PIECE_BYTES, PieceJoiner, Progress, SnapshotImport, Survey, chunk_bytes, into_pieces,
 };
 pub use storage_engine::{
     ColumnBlock, ColumnScan, EntryTest, ForwardScan, Lookup, Piece, Slice, StorageFault,

@@ -14,7 +14,7 @@ use consensus::{LogPosition, SnapshotContent, SnapshotMeta};
 use parking_lot::Mutex;
 use peer_transport::SnapshotSink;
 use platform::Disk;
-use state_machine::{AppliedPosition, ImportError, SnapshotImport};
+use state_machine::{AppliedPosition, ImportError, PieceJoiner, SnapshotImport};
 use storage_engine::{CheckpointReceiver, Engines, ReceiveError, TableFormat};
 
 use crate::directory::engine_dirs;
@@ -168,6 +168,7 @@ impl<D: Disk> Staging<D> {
         let sink = Sink {
             staging: Arc::clone(self),
             stream: receiving.stream,
+            pieces: matches!(receiving.body, Body::Entries { .. }).then(PieceJoiner::default),
             progress: match &receiving.body {
                 Body::Entries { import, .. } => import.progress().encode(),
                 Body::Files(receiver) => receiver.progress(),
@@ -501,6 +502,8 @@ struct Sink<D: Disk> {
     staging: Arc<Staging<D>>,
     stream: u64,
     progress: Vec<u8>,
+    /// `None` for a checkpoint, whose chunks are small.
+    pieces: Option<PieceJoiner>,
 }
 
 impl<D: Disk> SnapshotSink for Sink<D> {
@@ -509,7 +512,11 @@ impl<D: Disk> SnapshotSink for Sink<D> {
     }
 
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.staging.chunk(self.stream, bytes)
+        let chunk = match &mut self.pieces {
+            Some(pieces) => pieces.push(bytes),
+            None => Some(bytes.into()),
+        };
+        chunk.map_or(Ok(()), |chunk| self.staging.chunk(self.stream, &chunk))
     }
 
     fn finish(self: Box<Self>) -> Result<(), String> {

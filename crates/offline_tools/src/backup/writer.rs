@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use state_machine::{CollectionCounts, Survey};
+use state_machine::{CollectionCounts, PieceJoiner, Survey};
 
 use super::{BackupError, BackupHead, BackupSummary};
 
@@ -10,6 +10,7 @@ use super::{BackupError, BackupHead, BackupSummary};
 pub struct BackupWriter<W> {
     output: W,
     survey: Survey,
+    pieces: PieceJoiner,
     offset: u64,
     chunks: u64,
     chunk_bytes: u64,
@@ -21,6 +22,7 @@ impl<W: Write> BackupWriter<W> {
         let mut writer = BackupWriter {
             output,
             survey: Survey::new(head.index),
+            pieces: PieceJoiner::default(),
             offset: 0,
             chunks: 0,
             chunk_bytes: 0,
@@ -29,10 +31,13 @@ impl<W: Write> BackupWriter<W> {
         Ok(writer)
     }
 
-    /// Writes the next chunk. A corrupt or out-of-order chunk is rejected.
+    /// Writes the next chunk, or takes a piece of it. A corrupt or out-of-order chunk is rejected.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
-        self.survey.chunk(chunk)?;
-        self.write(chunk)?;
+        let Some(chunk) = self.pieces.push(chunk) else {
+            return Ok(());
+        };
+        self.survey.chunk(&chunk)?;
+        self.write(&chunk)?;
         self.chunks += 1;
         self.chunk_bytes += chunk.len() as u64;
         Ok(())

@@ -13,6 +13,7 @@ mod chunk;
 mod error;
 mod export;
 mod import;
+mod pieces;
 mod progress;
 mod survey;
 
@@ -20,5 +21,6 @@ pub use chunk::{CHUNK_HEADER_BYTES, VERSION as CHUNK_VERSION, chunk_bytes};
 pub use error::{ChunkError, ImportError};
 pub use export::Export;
 pub use import::SnapshotImport;
+pub use pieces::{PIECE_BYTES, PieceJoiner, into_pieces};
 pub use progress::Progress;
 pub use survey::{CollectionSummary, Survey};

@@ -12,7 +12,7 @@ use consensus::{LogIndex, LogPosition, NodeId, SnapshotContent, SnapshotMeta, Te
 use parking_lot::Mutex;
 use peer_transport::SnapshotSource;
 use platform::Disk;
-use state_machine::{AppliedPosition, Export, Progress, Snapshot};
+use state_machine::{AppliedPosition, Export, PIECE_BYTES, Progress, Snapshot, into_pieces};
 use storage_engine::{Checkpoint, Engine};
 
 use super::BackgroundWorker;
@@ -20,6 +20,8 @@ use crate::config::GROUP;
 use crate::directory::entry_codec::decode_membership;
 use crate::error::{Fault, StartError};
 use crate::events::{ApplyWork, BackgroundWork, Event};
+
+const _: () = assert!(PIECE_BYTES <= peer_transport::frame::CHUNK_BYTES_MAX);
 
 /// A snapshot that the receiver has yet to accept.
 struct Offer {
@@ -173,9 +175,10 @@ impl<D: Disk> BackgroundWorker<D> {
                     message
                 });
                 let progress = export.progress().entries;
-                Some(chunk.map(|bytes| Chunk { bytes, progress }))
+                let pieces = into_pieces(chunk).into_iter();
+                Some(pieces.map(move |piece| piece.map(|bytes| Chunk { bytes, progress })))
             };
-            let chunks = Box::new(std::iter::from_fn(next));
+            let chunks = Box::new(std::iter::from_fn(next).flatten());
             Ok(Stream { progress, chunks })
         };
         Offer {

@@ -113,21 +113,33 @@ fn an_index_that_does_not_fit_fails_alone_and_recovers_when_its_collection_shrin
 }
 
 #[test]
-fn a_document_that_exceeds_the_search_memory_fails_its_index_until_it_is_deleted() -> Result<()> {
+fn a_document_that_exceeds_the_search_memory_fails_its_index_until_it_shrinks() -> Result<()> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let database = Database::open_with(&directory, Options::new().search_memory_bytes(64 << 20))?;
+    let database = Database::open_with(&directory, Options::new().search_memory_bytes(1 << 20))?;
     let notes = database.collection::<Document>("notes");
-    let votes: Document = (0..50_000).map(|n| (format!("u{n}"), "y".into())).collect();
-    notes.insert_one(&doc! { "_id": 1, "text": "fox" })?;
-    notes.insert_one(&doc! { "_id": 2, "votes".repeat(96): votes })?;
+    // Its analysis takes more than the search memory, but its entries fit. It also keeps the
+    // collection from halving.
+    notes.insert_one(&doc! { "_id": 1, "text": "fox ".repeat(50_000) })?;
     let dynamic = SearchIndex::text(doc! { "mappings": { "dynamic": true } });
     notes.create_search_index(dynamic.name("t"))?;
-    let error = matches(&notes, "t", "fox").expect_err("it has no index");
-    assert!(error.to_string().contains("--search-memory"), "{error}");
-    wait_for_statuses(&notes, &["FAILED"]);
-    notes.delete_one(doc! { "_id": 2 })?;
-    wait_for_statuses(&notes, &["READY"]);
-    assert_eq!(matches(&notes, "t", "fox")?, [1]);
+    // The first is refused during its analysis, and the second overflows the index.
+    for (fields, is_deleted) in [(5_000, true), (1_250, false)] {
+        let votes: Document = (0..fields).map(|n| (format!("u{n}"), "y".into())).collect();
+        notes.insert_one(&doc! { "_id": 2, "votes".repeat(96): votes })?;
+        wait_for_statuses(&notes, &["FAILED"]);
+        let error = matches(&notes, "t", "fox").expect_err("it has no index");
+        assert!(error.to_string().contains("--search-memory"), "{error}");
+        if is_deleted {
+            notes.delete_one(doc! { "_id": 2 })?;
+        } else {
+            notes.update_one(
+                doc! { "_id": 2 },
+                doc! { "$unset": { "votes".repeat(96): 1 } },
+            )?;
+        }
+        wait_for_statuses(&notes, &["READY"]);
+        assert_eq!(matches(&notes, "t", "fox")?, [1]);
+    }
     Ok(())
 }
 

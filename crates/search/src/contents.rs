@@ -12,6 +12,9 @@ use crate::documents::Key;
 
 /// The estimated memory per document in `entries` and `numbers`, excluding the key's bytes.
 const DOCUMENT_OVERHEAD_BYTES: usize = 96;
+/// A document that grows the index by more than this multiple of its size has only triggered the
+/// reallocation of a table.
+const EXPANSION_MAX: usize = 128;
 
 pub(crate) struct Contents {
     pub text: Option<text_search::Index>,
@@ -24,6 +27,18 @@ pub(crate) struct Contents {
     /// ones.
     live_weight: usize,
     total_weight: usize,
+    /// The document that was refused, or else the one that grew the index most since it was loaded or
+    /// compacted.
+    pub heaviest: Option<HeavyDocument>,
+}
+
+/// A document that may be the cause of a memory failure.
+#[derive(Clone)]
+pub(crate) struct HeavyDocument {
+    pub key: Key,
+    pub document_bytes: usize,
+    /// See [`Entry::weight`]; `usize::MAX` if it was refused.
+    pub weight: usize,
 }
 
 #[derive(Clone)]
@@ -69,6 +84,7 @@ impl Contents {
             live_weight: live.map(|it| it.weight).sum(),
             total_weight: entries.iter().map(|it| it.weight).sum(),
             entries,
+            heaviest: None,
         }
     }
 
@@ -93,8 +109,8 @@ impl Contents {
         self.entries.get(number as usize)?.key.as_ref()
     }
 
-    /// Indexes a document in place of its previous version. Returns false, and changes nothing, if
-    /// `reserve` refuses the memory for its text.
+    /// Indexes a document in place of its previous version. Returns false, and indexes nothing, if
+    /// `reserve` refuses the memory for its text or its vectors.
     #[must_use]
     pub fn put(
         &mut self,
@@ -103,26 +119,24 @@ impl Contents {
         document: &RawDocument,
         reserve: text_search::Reserve<'_>,
     ) -> bool {
-        let prepared = match self
-            .text
-            .as_ref()
-            .map(|it| it.prepare_within(document, reserve))
-        {
-            Some(None) => return false,
-            prepared => prepared.flatten(),
+        let Some((terms, vectors)) = self.prepare(document, reserve) else {
+            self.note_weight(&key, document, usize::MAX);
+            return false;
         };
         self.remove(&key);
         let bytes_before = self.memory_bytes();
         let number = u32::try_from(self.entries.len()).expect("the memory limit is reached first");
-        if let Some((text, prepared)) = self.text.as_mut().zip(prepared) {
+        if let Some((text, prepared)) = self.text.as_mut().zip(terms) {
             text.insert(prepared);
         }
-        if let Some(vector) = &mut self.vector {
-            vector.insert(vector.prepare(document));
+        if let Some((vector, prepared)) = self.vector.as_mut().zip(vectors) {
+            vector.insert(prepared);
         }
         self.key_bytes += key.len();
         self.numbers.insert(key.clone(), number);
         let weight = self.memory_bytes().saturating_sub(bytes_before) + DOCUMENT_OVERHEAD_BYTES;
+        let own_weight = weight.min(document.as_bytes().len() * EXPANSION_MAX);
+        self.note_weight(&key, document, own_weight);
         self.live_weight += weight;
         self.total_weight += weight;
         self.entries.push(Entry {
@@ -131,6 +145,35 @@ impl Contents {
             weight,
         });
         true
+    }
+
+    fn prepare(
+        &self,
+        document: &RawDocument,
+        reserve: text_search::Reserve<'_>,
+    ) -> Option<(
+        Option<text_search::Prepared>,
+        Option<vector_search::Prepared>,
+    )> {
+        let terms = match &self.text {
+            Some(text) => Some(text.prepare_within(document, reserve)?),
+            None => None,
+        };
+        let vectors = match &self.vector {
+            Some(vector) => Some(vector.prepare_within(document, reserve)?),
+            None => None,
+        };
+        Some((terms, vectors))
+    }
+
+    fn note_weight(&mut self, key: &Key, document: &RawDocument, weight: usize) {
+        if self.heaviest.as_ref().is_none_or(|it| it.weight < weight) {
+            self.heaviest = Some(HeavyDocument {
+                key: key.clone(),
+                document_bytes: document.as_bytes().len(),
+                weight,
+            });
+        }
     }
 
     /// Removes a document, if it is indexed.

@@ -12,7 +12,7 @@ use state_machine::catalog::SearchIndexEntry;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backlog::Backlog;
-use crate::contents::Contents;
+use crate::contents::{Contents, HeavyDocument};
 use crate::definition::Definition;
 use crate::documents::KeyRange;
 use crate::files::EXTENSION;
@@ -45,12 +45,14 @@ pub(crate) struct Index {
 #[derive(Clone)]
 pub(crate) enum Failure {
     /// The index exceeded the memory limit. The build is retried once the older indexes leave more
-    /// room, or the collection is much smaller.
+    /// room, the collection is much smaller, or `document` has shrunk or is deleted.
     Memory {
         limit_bytes: u64,
         /// The size of the index when it failed.
         index_bytes: u64,
         collection_bytes: u64,
+        /// A document that took much of the memory.
+        document: Option<HeavyDocument>,
     },
     /// Indexing or maintenance panicked; the server log has the location.
     Panic,

@@ -69,7 +69,7 @@ impl SearchIndexes {
             Ok(Progress::Idle)
         });
         if step.is_out_of_memory.get() {
-            self.fail_for_memory(index, work, self.document_bytes_max());
+            self.fail_for_memory(index, work, self.memory_bytes_max);
         }
         progress
     }
@@ -89,7 +89,7 @@ impl Step<'_> {
     fn run(&self, work: &mut Work) -> Result<Progress, QueryError> {
         // The backlog must reach this step's snapshot first, so that it has recorded every version
         // that the step puts into the index.
-        if self.has_failed() || !self.indexes.follow(self.documents.state.as_of(), self.stop) {
+        if self.has_failed()? || !self.indexes.follow(self.documents.state.as_of(), self.stop) {
             return Ok(Progress::Idle);
         }
         let is_lost = self.index.backlog.lock().coverage() == Coverage::Lost;
@@ -110,21 +110,29 @@ impl Step<'_> {
     }
 
     /// Whether the index is in a failed state. A memory failure is cleared first if the collection
-    /// has halved or memory has become available.
-    fn has_failed(&self) -> bool {
+    /// has halved, memory has become available, or the document that caused it has shrunk.
+    fn has_failed(&self) -> Result<bool, QueryError> {
         let failure = self.index.failure.lock().clone();
-        if let Some(Failure::Memory {
+        let Some(Failure::Memory {
             index_bytes,
             collection_bytes,
+            document,
             ..
         }) = failure
-            && (self.documents.bytes() * 2 < collection_bytes
-                || self.indexes.has_room_for(self.index, index_bytes))
-        {
-            *self.index.failure.lock() = None;
-            return false;
+        else {
+            return Ok(failure.is_some());
+        };
+        let mut may_fit = self.documents.bytes() * 2 < collection_bytes
+            || self.indexes.has_room_for(self.index, index_bytes);
+        // Other changes do not count: a document that keeps growing would cause endless builds.
+        if let Some(heavy) = document {
+            let current = self.documents.get(&heavy.key)?;
+            may_fit |= current.is_none_or(|it| it.len() < heavy.document_bytes);
         }
-        failure.is_some()
+        if may_fit {
+            *self.index.failure.lock() = None;
+        }
+        Ok(!may_fit)
     }
 
     fn load(&self) -> Phase {
@@ -328,7 +336,9 @@ impl Step<'_> {
         }
         drop(locked);
         let (sizes, mut rest) = (self.indexes.sizes, &changed[..]);
-        let reserve = &mut |bytes| bytes as u64 <= self.indexes.document_bytes_max();
+        let reserve = &mut |index_bytes, analysis_bytes| {
+            self.indexes.admits_document(index_bytes, analysis_bytes)
+        };
         while !rest.is_empty() {
             if (self.stop)() {
                 return Ok(false);

@@ -12,7 +12,7 @@ use crate::backlog::Coverage;
 use crate::batch_sizes::BatchSizes;
 use crate::files::Directory;
 use crate::history::Host;
-use crate::index::Index;
+use crate::index::{Failure, Index};
 use crate::indexer::Driver;
 use crate::registry::{Registered, Registry};
 
@@ -24,12 +24,18 @@ const PAUSES_MAX: usize = 20_000;
 const BACKOFF: u32 = 10;
 /// One backlog may use at most `1 / BACKLOG_SHARE` of the memory limit.
 const BACKLOG_SHARE: u64 = 8;
+/// How often a failed index reads the large document that caused the failure.
+const DOCUMENT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// All search indexes of one member.
 pub struct SearchIndexes {
     pub(crate) host: Box<dyn Host>,
     pub(crate) directory: Directory,
     pub(crate) memory_bytes_max: u64,
+    /// The limit on the transient memory for analyzing documents: that of the whole member.
+    pub(crate) analysis_bytes_max: u64,
+    /// The transient memory that running text searches use to analyze documents.
+    pub(crate) analysis_bytes: AtomicU64,
     pub(crate) sizes: BatchSizes,
     /// The total memory of the temporary indexes that running text searches have built.
     pub(crate) temporary_bytes: AtomicU64,
@@ -55,12 +61,20 @@ impl SearchIndexes {
             host: Box::new(host),
             directory,
             memory_bytes_max,
+            analysis_bytes_max: u64::MAX,
+            analysis_bytes: AtomicU64::new(0),
             sizes: BatchSizes::for_memory(memory_bytes_max),
             temporary_bytes: AtomicU64::new(0),
             registry: Mutex::default(),
             stepping: Mutex::default(),
             is_closed: AtomicBool::new(false),
         }
+    }
+
+    /// Limits the analysis of documents, given the member's memory budget without search indexes.
+    pub fn with_member_memory(mut self, bytes: u64) -> Self {
+        self.analysis_bytes_max = self.memory_bytes_max.saturating_add(bytes);
+        self
     }
 
     /// Whether no index is defined and no file awaits deletion, so that steps can be skipped. This
@@ -99,6 +113,12 @@ impl SearchIndexes {
         let progress = self.advance(index, work, Driver::Background, &|| self.is_closed())?;
         if let Some(waited) = *index.held_up_for.lock() {
             work.resumes_at = now + waited * BACKOFF;
+        }
+        if let Some(Failure::Memory {
+            document: Some(_), ..
+        }) = *index.failure.lock()
+        {
+            work.resumes_at = now + DOCUMENT_CHECK_PERIOD;
         }
         Ok(progress)
     }

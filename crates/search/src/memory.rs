@@ -5,7 +5,7 @@
 //! of the order in which they build them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::backlog::{Backlog, Coverage};
 use crate::index::{Failure, Index, LOCK_POLL, Work};
@@ -21,43 +21,57 @@ const TEMPORARY_BYTES_MIN: u64 = 64 << 20;
 /// The memory reserved for one temporary index, released on drop.
 pub(crate) struct Reservation<'a> {
     indexes: &'a SearchIndexes,
-    bytes: u64,
+    index_bytes: u64,
+    analysis_bytes: u64,
 }
 
 impl Reservation<'_> {
-    /// Sets the reservation to `bytes`. Returns false if it has grown, and the temporary indexes now
-    /// exceed their limit.
-    pub fn resize(&mut self, bytes: u64) -> bool {
-        let before = std::mem::replace(&mut self.bytes, bytes);
-        let Some(more) = bytes.checked_sub(before) else {
-            self.indexes
-                .temporary_bytes
-                .fetch_sub(before - bytes, Relaxed);
-            return true;
-        };
-        let total = self.indexes.temporary_bytes.fetch_add(more, Relaxed) + more;
-        total <= TEMPORARY_BYTES_MIN || total <= self.indexes.free_memory_bytes()
+    /// Sets the size of the index, and the memory for analyzing its next document. Returns false if
+    /// one of them has grown, and the searches together now exceed its limit.
+    pub fn resize(&mut self, index_bytes: usize, analysis_bytes: usize) -> bool {
+        let all = self.indexes;
+        let indexes = set_share(&all.temporary_bytes, &mut self.index_bytes, index_bytes);
+        let analyses = set_share(
+            &all.analysis_bytes,
+            &mut self.analysis_bytes,
+            analysis_bytes,
+        );
+        indexes.is_none_or(|it| it <= TEMPORARY_BYTES_MIN || it <= all.free_memory_bytes())
+            && analyses.is_none_or(|it| it <= all.analysis_bytes_max)
     }
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.indexes.temporary_bytes.fetch_sub(self.bytes, Relaxed);
+        self.resize(0, 0);
     }
+}
+
+/// Sets one share of `total`. Returns the new total if the share has grown.
+fn set_share(total: &AtomicU64, share: &mut u64, bytes: usize) -> Option<u64> {
+    let before = std::mem::replace(share, bytes as u64);
+    if *share <= before {
+        total.fetch_sub(before - *share, Relaxed);
+        return None;
+    }
+    let more = *share - before;
+    Some(total.fetch_add(more, Relaxed) + more)
 }
 
 impl SearchIndexes {
     pub(crate) fn reservation(&self) -> Reservation<'_> {
         Reservation {
             indexes: self,
-            bytes: 0,
+            index_bytes: 0,
+            analysis_bytes: 0,
         }
     }
 
-    /// The memory for indexing one document. It does not depend on the free memory, so that a
-    /// document fails the same indexes on every member.
-    pub(crate) fn document_bytes_max(&self) -> u64 {
-        self.memory_bytes_max.max(TEMPORARY_BYTES_MIN)
+    /// False if no index with the document would fit, or its analysis alone would exhaust the member.
+    /// The free memory does not count, so that a document fails the same indexes on every member.
+    pub(crate) fn admits_document(&self, index_bytes: usize, analysis_bytes: usize) -> bool {
+        index_bytes as u64 <= self.memory_bytes_max
+            && analysis_bytes as u64 <= self.analysis_bytes_max
     }
 
     pub(crate) fn free_memory_bytes(&self) -> u64 {
@@ -117,7 +131,9 @@ impl SearchIndexes {
         let state = self.host.snapshot();
         let collection = state.catalog().collection_by_id(index.collection_id);
         let counts = collection.and_then(|it| state.counts(&it.namespace));
+        let heaviest = index.contents().read().heaviest.clone();
         let failure = Failure::Memory {
+            document: heaviest.filter(|it| it.weight as u64 >= self.memory_bytes_max / SPARE_SHARE),
             limit_bytes: self.memory_bytes_max,
             index_bytes,
             collection_bytes: counts.unwrap_or_default().bytes,

@@ -348,17 +348,37 @@ fn a_document_takes_about_the_memory_that_it_has_reserved() {
     ] {
         for (limit, fits) in [(1 << 20, false), (usize::MAX, true)] {
             let (mut index, mut reserved) = (Index::new(dynamic([]).definition), 0);
+            let mut least = 0;
             let measured = allocation_counter::measure(|| {
-                let prepared = index.prepare_within(&document, &mut |bytes| {
-                    reserved = bytes.min(limit);
-                    bytes <= limit
-                });
+                let prepared =
+                    index.prepare_within(&document, &mut |index_bytes, analysis_bytes| {
+                        let bytes = index_bytes + analysis_bytes;
+                        least = index_bytes;
+                        reserved = bytes.min(limit);
+                        bytes <= limit
+                    });
                 assert_eq!(prepared.is_some(), fits);
                 prepared.into_iter().for_each(|it| index.insert(it));
             });
+            // An overestimate would reject a document that fits.
+            assert!(!fits || least <= index.memory_bytes());
+            assert!(!fits || reserved as u64 <= measured.bytes_max);
             // A vector that has just doubled counts three times its contents here.
             let ratio = measured.bytes_max as f64 / reserved as f64;
             assert!((0.4..3.0).contains(&ratio), "{ratio} times {reserved}");
         }
     }
+}
+
+#[test]
+fn more_like_this_keeps_no_repeated_words_and_no_unknown_fields() {
+    let fixture = dynamic([rawdoc! { "_id": 1, "t": "a" }]);
+    let mut like = DocumentWriter::new();
+    like.string("t", &"a ".repeat(20_000));
+    like.open_document(&"votes".repeat(96));
+    (0..2_000).for_each(|n| like.string(&format!("u{n}"), "y"));
+    like.close();
+    let query = rawdoc! { "moreLikeThis": { "like": like.finish() } };
+    let measured = allocation_counter::measure(|| assert_eq!(fixture.ids(&query), [1]));
+    assert!(measured.bytes_max < 3 * query.as_bytes().len() as u64);
 }

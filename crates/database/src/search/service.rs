@@ -41,7 +41,8 @@ impl SearchService {
             notices: notices.clone(),
         };
         let directory = Directory::new(disk, config.search_dir.clone());
-        let indexes = SearchIndexes::new(member, directory, config.search_memory_bytes);
+        let indexes = SearchIndexes::new(member, directory, config.search_memory_bytes)
+            .with_member_memory(config.memory.bytes());
         SearchService {
             indexes: Arc::new(indexes),
             wake: Notify::new(),

@@ -207,10 +207,13 @@ impl<'a> Temporary<'a> {
 
     fn add(&mut self, key: Key, document: &RawDocument) -> Result<(), QueryError> {
         let before = self.contents.memory_bytes();
-        let reserve = &mut |bytes| self.memory.resize((before + bytes) as u64);
+        // The document may share its fields and terms with the earlier ones, so the sizes do not add up.
+        let reserve = &mut |index_bytes, analysis_bytes| {
+            self.memory.resize(before.max(index_bytes), analysis_bytes)
+        };
         // The fingerprint is a dummy: those of a temporary index are never compared.
         if !self.contents.put(key, 0, document, reserve)
-            || !self.memory.resize(self.contents.memory_bytes() as u64)
+            || !self.memory.resize(self.contents.memory_bytes(), 0)
         {
             let limit_bytes = self.search.indexes.memory_bytes_max;
             return Err(memory_error(&self.search.name, limit_bytes).into());

@@ -142,6 +142,14 @@ impl Definition {
     }
 }
 
+impl TextType {
+    /// Whether `text` is within `ignoreAbove`.
+    pub fn indexes(&self, text: &str) -> bool {
+        self.chars_max
+            .is_none_or(|max| crate::analysis::first_chars(text, max).len() == text.len())
+    }
+}
+
 impl FieldType {
     pub fn is_indexed(&self) -> bool {
         !matches!(self, FieldType::Unindexed)

@@ -1,17 +1,19 @@
-//! Accounts for the memory of analyzing one document, which can be a hundred times its size.
+//! Accounts for the memory of indexing one document, which can be a hundred times its size.
 
 use std::ops::ControlFlow;
 
 /// Memory is requested in steps of this size, so a small document makes no request.
-const STEP_BYTES: usize = 256 << 10;
+pub(super) const STEP_BYTES: usize = 256 << 10;
 
-/// Decides whether a document may take this many bytes in total.
-pub type Reserve<'a> = &'a mut dyn FnMut(usize) -> bool;
+/// Decides whether a document may take `(index_bytes, analysis_bytes)` in total. Any index with the
+/// document has at least `index_bytes`; `analysis_bytes` are freed once it is inserted.
+pub type Reserve<'a> = &'a mut dyn FnMut(usize, usize) -> bool;
 
 pub(super) struct Meter<'a> {
     reserve: Reserve<'a>,
-    used: usize,
-    granted: usize,
+    index_bytes: usize,
+    analysis_bytes: usize,
+    next_request: usize,
     pub is_exhausted: bool,
 }
 
@@ -19,22 +21,19 @@ impl<'a> Meter<'a> {
     pub fn new(reserve: Reserve<'a>) -> Self {
         Meter {
             reserve,
-            used: 0,
-            granted: STEP_BYTES,
+            index_bytes: 0,
+            analysis_bytes: 0,
+            next_request: STEP_BYTES,
             is_exhausted: false,
         }
     }
 
-    /// Whether `bytes` more would need no request.
-    pub fn covers(&self, bytes: usize) -> bool {
-        self.used + bytes <= self.granted
-    }
-
     /// Breaks once a request has been refused.
     #[inline]
-    pub fn charge(&mut self, bytes: usize) -> ControlFlow<()> {
-        self.used += bytes;
-        if self.used <= self.granted {
+    pub fn charge(&mut self, index_bytes: usize, analysis_bytes: usize) -> ControlFlow<()> {
+        self.index_bytes += index_bytes;
+        self.analysis_bytes += analysis_bytes;
+        if self.index_bytes + self.analysis_bytes < self.next_request {
             return ControlFlow::Continue(());
         }
         self.request()
@@ -42,12 +41,11 @@ impl<'a> Meter<'a> {
 
     #[cold]
     fn request(&mut self) -> ControlFlow<()> {
-        let wanted = self.used.next_multiple_of(STEP_BYTES);
-        if self.is_exhausted || !(self.reserve)(wanted) {
+        if self.is_exhausted || !(self.reserve)(self.index_bytes, self.analysis_bytes) {
             self.is_exhausted = true;
             return ControlFlow::Break(());
         }
-        self.granted = wanted;
+        self.next_request = self.index_bytes + self.analysis_bytes + STEP_BYTES;
         ControlFlow::Continue(())
     }
 }

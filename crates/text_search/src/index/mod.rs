@@ -10,6 +10,7 @@ mod memory;
 mod meter;
 mod postings;
 mod prepare;
+mod walk;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -25,6 +26,7 @@ use memory::{allocated, heap_bytes, push};
 pub use meter::Reserve;
 pub(crate) use postings::{Cursor, Postings, decode_length};
 pub use prepare::Prepared;
+pub(crate) use walk::{Leaf, each_leaf};
 
 /// The amortized memory per entry of `Index::fields`, given that B-tree nodes are about 60% full.
 const FIELD_ENTRY_BYTES: usize = 48;
@@ -94,12 +96,12 @@ impl Index {
     /// Analyzes a document. Values that do not fit their mapping are skipped. The result depends
     /// only on the definition, so any index with that definition can insert it.
     pub fn prepare(&self, document: &RawDocument) -> Prepared {
-        let prepared = self.prepare_within(document, &mut |_| true);
+        let prepared = self.prepare_within(document, &mut |_, _| true);
         prepared.expect("every request is granted")
     }
 
-    /// Like [`Index::prepare`], but returns `None` as soon as `reserve` refuses. The requests cover
-    /// the analysis and the document's entries in an empty index, so they are equal on all members.
+    /// Like [`Index::prepare`], but returns `None` as soon as `reserve` refuses. The requests do not
+    /// depend on the contents of the index, so they are equal on all members.
     pub fn prepare_within(&self, document: &RawDocument, reserve: Reserve<'_>) -> Option<Prepared> {
         Prepared::new(&self.definition, document, reserve)
     }

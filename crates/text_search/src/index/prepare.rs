@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
-use bson::{RawBsonRef, RawDocument};
-use document::raw;
-use document::validate::REQUEST_NESTING_MAX;
+use bson::RawDocument;
 
 use super::column::prefix;
-use super::meter::{Meter, Reserve};
-use crate::analysis::{Token, first_chars};
-use crate::definition::{Definition, Detail, FieldType, Mappings, PATH_BYTES_MAX, ValueType};
+use super::meter::{Meter, Reserve, STEP_BYTES};
+use super::walk::{Leaf, each_leaf};
+use crate::analysis::Token;
+use crate::definition::{Definition, Detail, FieldType, ValueType};
 use crate::query::geo;
 use crate::value::{Kind, Scalar};
 
@@ -19,13 +18,12 @@ const POSITION_GAP: u32 = 100;
 /// The maximum number of n-grams per document, over all `autocomplete` fields. The rest are
 /// skipped.
 const GRAMS_MAX: usize = 1 << 21;
-/// The estimated memory of a field besides its name, here and in the index together.
-const FIELD_BYTES: usize = 400;
-/// The estimated memory of a distinct term in the index, besides its text.
-const TERM_BYTES: usize = 200;
-/// The estimated memory of one value or occurrence of a term besides its text, here and in the
-/// index together.
-const ITEM_BYTES: usize = size_of::<Occurrence>() + 2;
+/// The least memory of a field in the index, besides its name.
+const FIELD_BYTES: usize = 128;
+/// The least memory of a field in [`Prepared`], besides its name.
+const PREPARED_FIELD_BYTES: usize = 160;
+/// The least memory of a distinct term in the index, besides its text.
+const TERM_BYTES: usize = 168;
 
 /// An analyzed document, ready for [`crate::Index::insert`].
 #[derive(Default)]
@@ -55,17 +53,9 @@ pub(super) struct PreparedValues {
     values: Vec<(u64, Range<u32>)>,
 }
 
-/// The mappings that apply to a value.
-#[derive(Clone, Copy)]
-struct Mapped<'a> {
-    types: &'a [FieldType],
-    is_dynamic: bool,
-}
-
-struct Walk<'a> {
+struct Analysis<'a> {
     meter: Meter<'a>,
     prepared: Prepared,
-    path: String,
     /// Scratch space for a field name.
     name: String,
     grams_left: usize,
@@ -78,123 +68,60 @@ impl Prepared {
         document: &RawDocument,
         reserve: Reserve<'_>,
     ) -> Option<Prepared> {
-        let mut walk = Walk {
+        let mut analysis = Analysis {
             meter: Meter::new(reserve),
             prepared: Prepared::default(),
-            path: String::new(),
             name: String::new(),
             grams_left: GRAMS_MAX,
         };
-        walk.fields(document, |name| Mapped::of(&definition.mappings, name), 0);
-        let (mut prepared, mut meter) = (walk.prepared, walk.meter);
-        if meter.is_exhausted {
-            return None;
-        }
+        each_leaf(definition, document, |path, leaf| analysis.leaf(path, leaf)).continue_value()?;
+        let (mut prepared, mut meter) = (analysis.prepared, analysis.meter);
         prepared.texts.values_mut().for_each(PreparedText::sort);
         prepared.values.values_mut().for_each(PreparedValues::sort);
         // Counting the distinct terms takes another pass, which a small document does not need.
         let texts = prepared.texts.values();
         let at_most = |text: &PreparedText| text.occurrences.len() * TERM_BYTES + text.terms.len();
-        if !meter.covers(texts.clone().map(at_most).sum()) {
+        if texts.clone().map(at_most).sum::<usize>() > STEP_BYTES {
             let terms = texts.flat_map(PreparedText::terms);
             let bytes = terms.map(|(term, _)| TERM_BYTES + term.len()).sum();
-            meter.charge(bytes).continue_value()?;
+            meter.charge(bytes, 0).continue_value()?;
         }
         Some(prepared)
     }
 }
 
-impl<'a> Mapped<'a> {
-    fn of(mappings: &'a Mappings, name: &str) -> Option<Mapped<'a>> {
-        match mappings.fields.get(name) {
-            Some(types) => Some(Mapped {
-                types,
-                is_dynamic: false,
-            }),
-            None => Some(Mapped {
-                types: mappings.dynamic.as_ref()?,
-                is_dynamic: true,
-            }),
-        }
-    }
-}
-
-impl<'a> Walk<'a> {
-    fn fields<'m>(
-        &mut self,
-        document: &RawDocument,
-        mapped: impl Fn(&str) -> Option<Mapped<'m>>,
-        depth: usize,
-    ) {
-        if depth > 0 {
-            self.path.push('.');
-        }
-        let prefix_bytes = self.path.len();
-        for field in raw::elements(document) {
-            if prefix_bytes + field.name.len() <= PATH_BYTES_MAX
-                && let Some(mapped) = mapped(field.name)
-                && mapped.types.iter().any(FieldType::is_indexed)
-            {
-                self.path.push_str(field.name);
-                self.value(field.value(), mapped, depth + 1);
-                self.path.truncate(prefix_bytes);
-            }
-        }
-        if depth > 0 {
-            self.path.pop();
-        }
-    }
-
-    fn value(&mut self, value: RawBsonRef<'_>, mapped: Mapped<'_>, depth: usize) {
-        match value {
-            _ if depth > REQUEST_NESTING_MAX || self.meter.is_exhausted => {}
-            RawBsonRef::Array(array) => {
-                raw::members(array).for_each(|member| self.value(member, mapped, depth + 1));
-            }
-            RawBsonRef::Document(document) => {
-                for field_type in mapped.types {
-                    if let FieldType::Document(mappings) = field_type {
-                        self.fields(document, |name| Mapped::of(mappings, name), depth);
-                    } else if let FieldType::Geo { has_shapes } = field_type
-                        && let Some(encoded) = geo::encode(document, *has_shapes)
-                    {
-                        self.push_value(Kind::Geo, "", |out| out.extend(encoded));
-                    }
-                }
-                if mapped.is_dynamic {
-                    self.fields(document, |_| Some(mapped), depth);
+impl<'a> Analysis<'a> {
+    fn leaf(&mut self, path: &str, leaf: Leaf<'_>) -> ControlFlow<()> {
+        match leaf {
+            Leaf::Null => self.push_value(path, Kind::Null, "", |_| {}),
+            Leaf::Geo {
+                document,
+                has_shapes,
+            } => {
+                if let Some(encoded) = geo::encode(document, has_shapes) {
+                    self.push_value(path, Kind::Geo, "", |out| out.extend(encoded));
                 }
             }
-            RawBsonRef::Null => self.push_value(Kind::Null, "", |_| {}),
-            _ => {
-                if let Some(scalar) = Scalar::<&str>::of(value) {
-                    mapped
-                        .types
-                        .iter()
-                        .for_each(|field_type| self.scalar(scalar, field_type));
-                }
-            }
+            Leaf::Scalar(scalar, field_type) => self.scalar(path, scalar, field_type),
         }
+        if self.meter.is_exhausted {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
     }
 
-    fn scalar(&mut self, scalar: Scalar<&str>, field_type: &FieldType) {
+    fn scalar(&mut self, path: &str, scalar: Scalar<&str>, field_type: &FieldType) {
         match (field_type, scalar) {
             (FieldType::Value(value_type @ ValueType { kind, .. }), _)
                 if value_type.indexes(&scalar) =>
             {
-                self.push_value(*kind, value_type.variant(), |out| {
+                self.push_value(path, *kind, value_type.variant(), |out| {
                     value_type.encode(&scalar, out)
                 });
             }
             (FieldType::Text(variants), Scalar::String(text)) => {
-                for variant in variants {
-                    if variant
-                        .chars_max
-                        .is_some_and(|max| first_chars(text, max).len() < text.len())
-                    {
-                        continue;
-                    }
-                    let (field, meter) = self.text(Kind::Text, &variant.variant);
+                for variant in variants.iter().filter(|it| it.indexes(text)) {
+                    let (field, meter) = self.text(path, Kind::Text, &variant.variant);
                     field.ignores_repeats = variant.detail == Detail::Documents;
                     let start = field.next_position;
                     variant
@@ -204,7 +131,7 @@ impl<'a> Walk<'a> {
             }
             (FieldType::Autocomplete(grams), Scalar::String(text)) if self.grams_left > 0 => {
                 let mut left = self.grams_left;
-                let (field, meter) = self.text(Kind::Autocomplete, "");
+                let (field, meter) = self.text(path, Kind::Autocomplete, "");
                 grams.analyze(text, &mut |token| {
                     left = left
                         .checked_sub(1)
@@ -217,33 +144,47 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn text(&mut self, kind: Kind, variant: &str) -> (&mut PreparedText, &mut Meter<'a>) {
-        let entry = self
-            .prepared
-            .texts
-            .entry(kind.field_name(&self.path, variant));
+    fn text(
+        &mut self,
+        path: &str,
+        kind: Kind,
+        variant: &str,
+    ) -> (&mut PreparedText, &mut Meter<'a>) {
+        let entry = self.prepared.texts.entry(kind.field_name(path, variant));
         let field = entry.or_insert_with_key(|name| {
             // A refusal ends the walk at the next term or value.
-            let _ = self.meter.charge(FIELD_BYTES + 2 * name.len());
+            let _ = self
+                .meter
+                .charge(FIELD_BYTES + name.len(), PREPARED_FIELD_BYTES + name.len());
             PreparedText::default()
         });
         (field, &mut self.meter)
     }
 
     /// Allocates a name only for a new field, because an array may have thousands of values.
-    fn push_value(&mut self, kind: Kind, variant: &str, encode: impl FnOnce(&mut Vec<u8>)) {
-        kind.write_field_name(&self.path, variant, &mut self.name);
-        let (fields, mut bytes) = (&mut self.prepared.values, ITEM_BYTES);
+    fn push_value(
+        &mut self,
+        path: &str,
+        kind: Kind,
+        variant: &str,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        kind.write_field_name(path, variant, &mut self.name);
+        let fields = &mut self.prepared.values;
         let field = match fields.get_mut(&self.name) {
             Some(field) => field,
             None => {
-                bytes += FIELD_BYTES + 2 * self.name.len();
+                let bytes = self.name.len();
+                let _ = self
+                    .meter
+                    .charge(FIELD_BYTES + bytes, PREPARED_FIELD_BYTES + bytes);
                 fields.entry(self.name.clone()).or_default()
             }
         };
         let before = field.bytes.len();
         field.push(encode);
-        let _ = self.meter.charge(bytes + 2 * (field.bytes.len() - before));
+        let bytes = size_of::<(u64, Range<u32>)>() + field.bytes.len() - before;
+        let _ = self.meter.charge(0, bytes);
     }
 }
 
@@ -271,7 +212,7 @@ impl PreparedText {
         token: Token<'_>,
         meter: &mut Meter<'_>,
     ) -> ControlFlow<()> {
-        meter.charge(ITEM_BYTES + token.term.len())?;
+        meter.charge(0, size_of::<Occurrence>() + token.term.len())?;
         let start = self.terms.len() as u32;
         let position = first_position.saturating_add(token.position);
         self.terms.extend_from_slice(token.term.as_bytes());

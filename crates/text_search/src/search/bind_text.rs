@@ -1,7 +1,7 @@
 //! Binds the operators on terms: `text`, `phrase`, `term`, `span`, `autocomplete`, `wildcard`,
 //! `regex` and `moreLikeThis`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use super::bind_values::{between, needs_type};
 use super::corpus::FieldStatistics;
 use super::fuzzy;
 use super::highlight::Terms;
+use super::like_terms;
 use super::plan::{FieldScorer, Plan, Scorer, Slot};
 use crate::analysis::{Analyzer, Sink, lowercase};
 use crate::definition::Detail;
-use crate::index::{Postings, Prepared, ValueRange};
+use crate::index::{Postings, ValueRange};
 use crate::query::operator::{CasedPattern, Fuzzy, Path, TextMode};
 use crate::query::pattern::Pattern;
 use crate::query::span::Span;
@@ -26,8 +27,6 @@ use crate::value::Kind;
 
 /// The maximum number of terms that `moreLikeThis` searches for (Lucene's default).
 const LIKE_TERMS_MAX: usize = 25;
-/// The memory for analyzing one document of `moreLikeThis`.
-const LIKE_BYTES_MAX: usize = 128 << 20;
 
 pub(super) struct TextField {
     name: String,
@@ -207,35 +206,15 @@ impl<'a> Binder<'a> {
 
     /// Searches for the terms of `documents` that have the highest TF-IDF weights.
     pub fn more_like_this(&mut self, documents: &[RawDocumentBuf]) -> Result<Plan<'a>> {
-        let mut frequencies = BTreeMap::<String, BTreeMap<String, usize>>::new();
-        for document in documents {
-            self.corpus.poll(document.as_bytes().len() * 8)?;
-            let reserve = &mut |bytes| bytes <= LIKE_BYTES_MAX;
-            let prepared =
-                Prepared::new(self.corpus.definition, document, reserve).ok_or_else(|| {
-                    invalid("a document of moreLikeThis has too many fields or terms")
-                })?;
-            for (name, text) in &prepared.texts {
-                let Some(path) = Kind::Text.path_in(name) else {
-                    continue;
-                };
-                let terms = frequencies.entry(path.to_owned()).or_default();
-                for (term, occurrences) in text.terms() {
-                    *terms
-                        .entry(String::from_utf8_lossy(term).into_owned())
-                        .or_default() += occurrences.len();
-                }
-            }
-        }
         let mut ranked = Vec::new();
-        for (path, terms) in frequencies {
+        for (path, terms) in like_terms::count(self.corpus, documents)? {
             let Some(field) = self.field_with_terms(&path)? else {
                 continue;
             };
             for (term, frequency) in terms {
                 if let documents @ 1.. = self.corpus.term(&field.statistics, &term)?.documents {
                     ranked.push((
-                        frequency as f32 * field.scorer.idf(documents),
+                        frequency.count as f32 * field.scorer.idf(documents),
                         field.clone(),
                         term,
                     ));

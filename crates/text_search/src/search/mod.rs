@@ -10,6 +10,7 @@ mod explain;
 mod facets;
 mod fuzzy;
 mod highlight;
+mod like_terms;
 mod phrase;
 mod plan;
 mod pruning;

@@ -115,9 +115,12 @@ impl Definition {
     pub(crate) fn children<'d>(&self, document: &'d RawDocument) -> Vec<&'d RawDocument> {
         let mut children = Vec::new();
         if let Some(root) = &self.nested_root {
-            path::each_value(document, root, |it| children.extend(it.as_document()));
+            path::each_value(document, root, |it| {
+                if children.len() < CHILDREN_MAX {
+                    children.extend(it.as_document());
+                }
+            });
         }
-        children.truncate(CHILDREN_MAX);
         children
     }
 

@@ -9,6 +9,9 @@ use document::number::Numeric;
 use crate::definition::FilterField;
 use crate::path;
 
+/// The number of keys at which the repeated ones of a row are first dropped.
+const DEDUP_KEYS_MIN: usize = 4096;
+
 pub type Key = Vec<u8>;
 
 /// The distinct keys of one filter field in one row (a document or child), in ascending order.
@@ -32,13 +35,24 @@ impl RowKeys {
     /// `None` if the row lacks the field.
     pub fn read(row: &RawDocument, field: &FilterField) -> Option<RowKeys> {
         let (mut is_present, mut keys) = (false, Vec::new());
+        let mut dedup_at = DEDUP_KEYS_MIN;
         path::each_value(row, &field.path.relative, |value| {
             is_present = true;
             keys.extend(key(value, field));
+            // A key can be twenty times as large as its array element.
+            if keys.len() == dedup_at {
+                keys.sort_unstable();
+                keys.dedup();
+                dedup_at = DEDUP_KEYS_MIN.max(8 * keys.len());
+            }
         });
         keys.sort_unstable();
         keys.dedup();
         is_present.then_some(RowKeys(keys))
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.0.capacity() * size_of::<Key>() + self.0.iter().map(Vec::capacity).sum::<usize>()
     }
 }
 

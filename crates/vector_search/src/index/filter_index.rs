@@ -154,7 +154,7 @@ impl Postings {
 }
 
 /// The memory for a key and its slot in the B-tree, whose nodes are a little more than half full.
-fn entry_bytes(key: &[u8]) -> usize {
+pub(super) fn entry_bytes(key: &[u8]) -> usize {
     key.len() + size_of::<(Box<[u8]>, Postings)>() * 15 / 8
 }
 

@@ -19,7 +19,7 @@ use vector_index::Vector;
 use crate::definition::{Definition, Level};
 use crate::filter::{Filter, RowKeys, Tree};
 use crate::vector::{self, ELEMENT_TYPES};
-use filter_index::FilterIndex;
+use filter_index::{FilterIndex, entry_bytes};
 use row_graph::NewNode;
 pub use row_graph::RowGraph;
 
@@ -74,48 +74,74 @@ impl Index {
     /// Does the costly part of an insertion, the graph search, without changing the index. Unusable
     /// values are skipped.
     pub fn prepare(&self, document: &RawDocument) -> Prepared {
+        let prepared = self.prepare_within(document, &mut |_, _| true);
+        prepared.expect("every request is granted")
+    }
+
+    /// Like [`Index::prepare`], but returns `None` as soon as `reserve` refuses the totals so far:
+    /// the least size of an index with the document, and the size of the prepared document.
+    pub fn prepare_within(
+        &self,
+        document: &RawDocument,
+        reserve: &mut dyn FnMut(usize, usize) -> bool,
+    ) -> Option<Prepared> {
         let (documents, children) = ([document], self.definition.children(document));
         let rows = |level| match level {
             Level::Document => (0..).zip(&documents[..]),
             Level::Child => (0..).zip(&children[..]),
         };
         let (mut vectors, mut keys) = (Vec::new(), Vec::new());
+        let (mut index_bytes, mut prepared_bytes) = (0, 0);
         for (position, field) in self.definition.vectors.iter().enumerate() {
             let level = field.path.level;
-            vectors.extend(rows(level).filter_map(|(row_offset, row)| {
-                let vector = field.read(row)?;
+            for (row_offset, row) in rows(level) {
+                let Some(vector) = field.read(row) else {
+                    continue;
+                };
+                // A node has its edges on the lowest level, and at least a bit for each dimension.
+                let code_bytes = field.graph.dimensions / 8;
+                index_bytes += 2 * field.graph.max_edges * size_of::<u32>() + code_bytes;
+                prepared_bytes += size_of::<Entry<NewNode>>() + code_bytes;
+                reserve(index_bytes, prepared_bytes).then_some(())?;
                 let target = graph_position(position, &vector);
                 let value = if row_offset == 0 {
                     NewNode::Prepared(self.graphs[target].nodes().prepare(&vector))
                 } else {
                     NewNode::Unprepared(vector)
                 };
-                Some(Entry {
+                vectors.push(Entry {
                     target,
                     level,
                     row_offset,
                     value,
-                })
-            }));
+                });
+            }
         }
         for (target, field) in self.definition.filters.iter().enumerate() {
-            let level = field.path.level;
-            keys.extend(rows(level).filter_map(|(row_offset, row)| {
-                let value = RowKeys::read(row, field)?;
-                Some(Entry {
+            let (level, before) = (field.path.level, index_bytes);
+            for (row_offset, row) in rows(level) {
+                let Some(value) = RowKeys::read(row, field) else {
+                    continue;
+                };
+                // Rows may share their keys, so only the largest row is certain to add its size.
+                let row_bytes: usize = value.0.iter().map(|key| entry_bytes(key)).sum();
+                index_bytes = index_bytes.max(before + row_bytes);
+                prepared_bytes += size_of::<Entry<RowKeys>>() + value.heap_bytes();
+                reserve(index_bytes, prepared_bytes).then_some(())?;
+                keys.push(Entry {
                     target,
                     level,
                     row_offset,
                     value,
-                })
-            }));
+                });
+            }
         }
         let children = children.len() as u32;
-        Prepared {
+        Some(Prepared {
             children,
             vectors,
             keys,
-        }
+        })
     }
 
     /// Adds a document that this index prepared. It gets the next number, even if it has no vector.

@@ -63,3 +63,30 @@ fn a_wide_filter_can_be_stopped() {
     assert!(query.candidates_until(&index, &[], &stop).is_empty());
     assert_eq!(polls.get(), 11);
 }
+
+#[test]
+fn a_document_reserves_no_more_than_it_takes_and_can_be_refused() {
+    let fields = rawdoc! { "nestedRoot": "c", "fields": [vector_field("c.v", 2, "euclidean"), filter_field("a")] };
+    let definition = define(fields);
+    let children = RawArrayBuf::from_iter((0..500).map(|_| rawdoc! { "v": [1, 2] }));
+    for document in [
+        rawdoc! { "c": children },
+        rawdoc! { "a": RawArrayBuf::from_iter(0..5000) },
+    ] {
+        let (mut index, mut least) = (index_of(&definition, &[]), 0);
+        assert!(
+            index
+                .prepare_within(&document, &mut |bytes, _| bytes < 50_000)
+                .is_none()
+        );
+        let prepared = index.prepare_within(&document, &mut |bytes, _| {
+            least = bytes;
+            true
+        });
+        index.insert(prepared.unwrap());
+        assert!(least <= index.memory_bytes());
+    }
+    let index = index_of(&definition, &[]);
+    let repeated = rawdoc! { "a": RawArrayBuf::from_iter(std::iter::repeat_n(1, 50_000)) };
+    assert!(measure(|| drop(index.prepare(&repeated))).bytes_max < 300_000);
+}

@@ -123,7 +123,7 @@ fn a_reader_of_later_timestamps_sees_every_write_across_a_failover() {
 }
 
 #[test]
-fn empty_timestamps_are_filled_in_at_older_feature_levels() {
+fn filled_timestamps_rise_across_a_failover_at_older_feature_levels() {
     for level in [8, 9] {
         with_cluster_at(level, |members| {
             let (database, mut position) = (members.all[0].database.clone(), EMPTY);
@@ -132,6 +132,9 @@ fn empty_timestamps_are_filled_in_at_older_feature_levels() {
             let replace = upsert(rawdoc! { "k": 1 }, rawdoc! { "a": EMPTY }, false);
             transact(members, 1, replace, Members::settle);
             assert_eq!(read_on(&database, &mut position), 1);
+            let successor = depose(members);
+            members.write(successor, insert([rawdoc! { "a": EMPTY, "b": EMPTY }]));
+            assert_eq!(read_on(&members.all[successor].database, &mut position), 2);
         });
     }
 }

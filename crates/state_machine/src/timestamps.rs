@@ -9,6 +9,9 @@
 //!   the clock has no state of its own to keep across restarts, snapshots and restores.
 //! - It proposes the entry only for the given term. All entries of earlier terms were then applied
 //!   before the first timestamp was taken.
+//!
+//! A leader below feature level 10 logs no `Timing`, so its successor knows only the second of its
+//! last timestamp. The successor therefore starts at an increment that grows with the term.
 
 use std::cell::Cell;
 
@@ -25,6 +28,11 @@ const EMPTY: Timestamp = Timestamp {
     time: 0,
     increment: 0,
 };
+
+/// How many timestamps of one second a leader can use before it reaches those of the next term.
+const INCREMENTS_PER_TERM: u64 = 1 << 20;
+/// Increments start below this, because some drivers read them as signed.
+const FIRST_INCREMENT_MAX: u64 = 1 << 30;
 
 /// The last timestamp that was filled in for one write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,7 +141,11 @@ impl TimestampSource for WriteClock<'_> {
         };
         let own = previous.filter(|(value, taken_in)| *taken_in == term || is_near(value.time));
         let own = own.map_or(EMPTY, |(value, _)| value);
-        let value = plus(own.max(cluster_time).max(wall), 1);
+        let mut floor = own.max(cluster_time).max(wall);
+        if previous.is_none_or(|(_, taken_in)| taken_in != term) {
+            floor.increment = floor.increment.max(first_increment(term));
+        }
+        let value = plus(floor, 1);
         *previous = Some((value, term));
         let term = self.last().map_or(term, |last| last.term);
         self.last.set(Some(LastTimestamp { value, term }));
@@ -148,4 +160,8 @@ impl std::fmt::Debug for WriteClock<'_> {
             .field(&self.last())
             .finish()
     }
+}
+
+fn first_increment(term: u64) -> u32 {
+    (term.saturating_sub(1).wrapping_mul(INCREMENTS_PER_TERM) % FIRST_INCREMENT_MAX) as u32
 }

@@ -47,6 +47,8 @@ mod tests_cluster;
 mod tests_concurrent_ddl;
 #[cfg(test)]
 mod tests_generated_values;
+#[cfg(test)]
+mod tests_waiting_proposals;
 pub mod time_series;
 mod tokio_executor;
 pub mod topology;

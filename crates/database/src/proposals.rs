@@ -14,6 +14,7 @@ mod claim_queue;
 mod claim_watch;
 mod evaluation;
 mod gates;
+mod hinted;
 mod proposal;
 
 pub(crate) use blocked_writers::BlockedWriters;
@@ -157,8 +158,8 @@ pub(crate) async fn propose_blocked(
         match propose_noting(database, &command, context, OnLock::Wait).await? {
             Attempt::Applied(reply) => return Ok(reply),
             Attempt::Blocked(None) => {}
-            // The command's evaluated results will be stale once the lock is released, so it cannot
-            // wait in the node's core. Wait here, and then evaluate it again.
+            // The entry will be stale once the lock is released, so it cannot wait in the node's
+            // core. Wait here, and then build it again.
             Attempt::Blocked(Some((holder, documents))) => {
                 let left = context.and_then(OperationContext::remaining);
                 let timeout =
@@ -271,9 +272,16 @@ pub(crate) async fn propose_noting(
                 Err(error) => return Ok(Attempt::Applied(Reply::Failed(error))),
             };
             let asked_in = database.topology.view();
-            let encoded = cluster_time::timed(database, encoded);
-            let proposing = propose_once(database, command, encoded, blocked, term);
-            (asked_in, propose_in_time(context, proposing).await)
+            if let Some(write) = hinted::restricted(command) {
+                match Box::pin(hinted::prepare(database, write, feature_level, term)).await? {
+                    Ok(proposing) => (asked_in, propose_in_time(context, proposing).await),
+                    Err(outcome) => (asked_in, outcome),
+                }
+            } else {
+                let encoded = cluster_time::timed(database, encoded);
+                let proposing = propose_once(database, command, encoded, blocked, term);
+                (asked_in, propose_in_time(context, proposing).await)
+            }
         };
         // Timeouts are measured from the first rejection, because the evaluation before it may take
         // arbitrarily long.
@@ -298,8 +306,12 @@ pub(crate) async fn propose_noting(
                 }
             }
             ProposeOutcome::HeldBy(holder) => {
-                let documents = evaluation.map(|it| (holder, it.into_documents()));
-                return Ok(Attempt::Blocked(documents));
+                let hashes = match evaluation {
+                    Some(evaluation) => Some(evaluation.into_documents()),
+                    None if waits_in_core(command) => None,
+                    None => Some(WriteSet::of(command).into_hashes()),
+                };
+                return Ok(Attempt::Blocked(hashes.map(|it| (holder, it))));
             }
             ProposeOutcome::TransactionOvertaken | ProposeOutcome::CheckAgain { .. } => {
                 return Err(unexpected_outcome());
@@ -330,8 +342,14 @@ pub(crate) async fn propose_noting(
     }
 }
 
+/// Whether an unevaluated command can be appended unchanged after a wait for a lock. A catalog
+/// change would keep its earlier time, and a restore to a time during the wait would replay it.
+fn waits_in_core(command: &Command) -> bool {
+    !changes_catalog(command) && hinted::restricted(command).is_none()
+}
+
 /// Builds the data that the node's core needs to queue an unevaluated command behind a lock.
-/// Returns `None` unless `on_lock` is `Wait`.
+/// Returns `None` unless the command is to wait there.
 fn blocked_write(
     database: &Database,
     command: &Command,
@@ -339,9 +357,9 @@ fn blocked_write(
     context: Option<&OperationContext<'_>>,
     on_lock: OnLock,
 ) -> Result<Option<BlockedWrite>, Error> {
-    let OnLock::Wait = on_lock else {
+    if !(matches!(on_lock, OnLock::Wait) && waits_in_core(command)) {
         return Ok(None);
-    };
+    }
     let (snapshot, edition) = (database.local_snapshot(), Command::edition(encoded));
     let left = context.and_then(OperationContext::remaining);
     let prove = || NoOp::prove(command, snapshot, edition);

@@ -177,7 +177,7 @@ impl Transactions {
         others.map(|it| it.progress.memory_bytes()).sum()
     }
 
-    fn next_id(&self) -> TransactionId {
+    pub(crate) fn next_id(&self) -> TransactionId {
         TransactionId(self.issued.fetch_add(1, Ordering::Relaxed) + 1)
     }
 

@@ -4,7 +4,8 @@
 //! candidates.
 //!
 //! From feature level 9, evaluation asks the index. Below it the log carries the statement without
-//! its hint, so the index's conditions are added to the filter.
+//! its hint, so the index's conditions are added to the filter. Where that is not exact, the
+//! proposer also tests the candidates.
 
 use std::sync::Arc;
 
@@ -76,6 +77,11 @@ impl Restriction {
             restriction.add_required_fields();
         }
         Some(restriction)
+    }
+
+    /// The id of the index, unless the narrowed filter is equivalent to it.
+    pub fn index_to_test(&self) -> Option<u32> {
+        (self.omitted.is_empty() || !self.is_exact).then_some(self.index.id)
     }
 
     /// Adds to a statement's filter what apply cannot know otherwise. A negation gives an upsert no

@@ -550,7 +550,7 @@ fn note_direct(
 impl Work {
     fn restricting_index(&self) -> Option<u32> {
         match self {
-            Work::Change(change) => Some(change.restriction.as_ref()?.index.id),
+            Work::Change(change) => change.restriction.as_ref()?.index_to_test(),
             Work::Insert(_) | Work::Refused(_) => None,
         }
     }

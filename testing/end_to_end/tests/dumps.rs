@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use bson::{Document, RawDocumentBuf, doc};
-use end_to_end::program::text;
+use end_to_end::program::{succeeds, text};
 use end_to_end::{Cluster, cstore};
 use futures_util::TryStreamExt;
 use mongodb::{Client, Database};
@@ -456,4 +456,45 @@ async fn an_oplog_restores_the_final_users_and_roles() {
         .run_command(doc! { "dropRole": "r" })
         .await
         .expect("it exists again");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_removes_its_own_user_builds_indexes_and_leaves_no_hashes() {
+    let mut cluster = Cluster::start(1).await;
+    let user = |name, role| doc! { "createUser": name, "pwd": "p", "roles": [role] };
+    let client = cluster.client().await;
+    let (admin, data) = (client.database("admin"), client.database("d"));
+    admin
+        .run_command(user("kept", "root"))
+        .await
+        .expect("created");
+    let index = doc! { "createIndexes": "c", "indexes": [{ "key": { "a": 1 }, "name": "a", "prepareUnique": true }] };
+    data.run_command(index).await.expect("created");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let dump = directory.path().join("dump");
+    cluster.cstore(&["dump", "--out", text(&dump)]).await;
+    admin
+        .run_command(user("removed", "root"))
+        .await
+        .expect("created");
+    cluster.kill(0);
+    cluster.set_arguments(&["--auth"]);
+    cluster.start_member(0);
+    cluster.log_in_as("removed", "p");
+    cluster.leader().await;
+    let uri = cluster.uri().replace("://", "://removed:p@");
+    succeeds(&["restore", "--drop", text(&dump), "--uri", &uri]);
+    cluster.log_in_as("kept", "p");
+    let client = cluster.client().await;
+    let names = client
+        .database("admin")
+        .list_collection_names()
+        .await
+        .expect("listed");
+    assert!(!names.iter().any(|it| it.starts_with("temp")), "{names:?}");
+    let restored = client.database("d").collection::<Document>("c");
+    assert_eq!(
+        restored.list_index_names().await.expect("listed"),
+        ["_id_", "a"]
+    );
 }

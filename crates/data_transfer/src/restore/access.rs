@@ -2,12 +2,24 @@
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
-use client::Client;
+use client::{Access, Client};
 
 use super::plan::{NEW_ROLES, NEW_USERS, Target};
 use crate::TransferError;
 
 const ACCOUNTS_PER_BATCH: usize = 100;
+
+/// Drops the temporary collections, which hold password hashes, when a restore fails.
+pub(super) struct Cleanup<'a>(pub Option<&'a Access>);
+
+impl Drop for Cleanup<'_> {
+    fn drop(&mut self) {
+        if let Some(access) = self.0 {
+            // The restore's own error is reported, and the next restore removes them too.
+            remove(&mut Client::new(access)).ok();
+        }
+    }
+}
 
 /// Merges the restored users and roles, and drops the temporary collections. `targets` lists only
 /// the collections that received documents, so a dump without users removes no existing user.
@@ -71,21 +83,27 @@ fn merge(
     replaces: bool,
 ) -> Result<(), TransferError> {
     let mut command = rawdoc! { "_mergeAuthzCollections": 1, "drop": replaces, "db": database };
-    let mut any = false;
+    let mut sources = 0;
     for (option, collection) in [
         (cstr!("tempUsersCollection"), NEW_USERS),
         (cstr!("tempRolesCollection"), NEW_ROLES),
     ] {
         if is_filled(collection) {
             command.append(option, format!("admin.{collection}"));
-            any = true;
+            sources += 1;
         }
     }
-    if !any {
+    if sources == 0 {
         return Ok(());
     }
     let merged = client.run("admin", &command);
-    remove(client)?;
+    // The server drops the collections if the merge has taken that privilege from this user.
+    if !merged
+        .as_ref()
+        .is_ok_and(|it| it.get_i32("cstoreDropped").ok() == Some(sources))
+    {
+        remove(client)?;
+    }
     merged?;
     Ok(())
 }

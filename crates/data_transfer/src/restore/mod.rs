@@ -186,8 +186,10 @@ fn restore(
     let mut client = Client::new(&access);
     client.primary()?;
     progress.say("creating collections");
+    let mut cleanup = access::Cleanup(None);
     if plan.targets.iter().any(Target::holds_accounts) {
         access::remove(&mut client)?;
+        cleanup.0 = Some(&access);
     }
     make_collections(&access, plan, dump)?;
     progress.say("restoring");
@@ -247,7 +249,6 @@ fn restore(
         true => dump.db.as_deref().unwrap_or_default(),
         false => "",
     };
-    access::merge_restored_accounts(&mut client, &filled, of_database, dump.drop)?;
     restored.refused_indexes = create_search_indexes(&mut client, plan)?;
     let mut indexes = DeferredIndexes::default();
     for target in &plan.targets {
@@ -282,7 +283,9 @@ fn restore(
             .extend(build(&mut client, &indexes, progress)?);
     }
     // Last, because `--drop` may remove the user who runs the restore.
+    access::merge_restored_accounts(&mut client, &filled, of_database, dump.drop)?;
     accounts.import(&mut client, dump.drop, &warn)?;
+    cleanup.0.take();
     Ok(restored)
 }
 

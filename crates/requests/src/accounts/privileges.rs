@@ -126,7 +126,8 @@ impl Need {
 }
 
 impl Target {
-    pub(crate) fn collection(database: &str, collection: &str) -> Target {
+    /// One collection.
+    pub fn collection(database: &str, collection: &str) -> Target {
         Target::Collection {
             database: database.to_owned(),
             collection: collection.to_owned(),

@@ -3,16 +3,20 @@
 //!
 //! Existing users and roles are kept. With `drop` they are replaced, and those that are not in the
 //! dump are removed. All documents are validated before anything changes.
+//!
+//! The two collections hold password hashes, and the client drops them afterwards. If the import
+//! takes that privilege from the client, this command drops them; MongoDB leaves them behind.
 
 use bson::RawDocument;
 use document::raw::DocumentWriter;
-use state_machine::Namespace;
+use state_machine::{Command as Replicated, Namespace};
 
 use super::{Command, Prepared, roles};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::request::{Fields, Request};
+use crate::security::privileges::Target;
 use crate::security::roles::{all_stored, imported, made_in};
 use crate::security::store::Change;
 use crate::security::users;
@@ -69,6 +73,16 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 new_users.push(user);
             }
         }
+        let may_drop = |name: &str| {
+            let target = Target::collection(DATABASE, name);
+            invocation.subject().may(target, actions!("dropCollection"))
+        };
+        let mut temporary = Vec::new();
+        for name in [with_users, with_roles].into_iter().flatten() {
+            if matches!(name, "tempusers" | "temproles") && may_drop(name)? {
+                temporary.push(name);
+            }
+        }
         let old_roles = made_in(&change.snapshot, None)?;
         for (name, document) in &new_roles {
             if replaces || !old_roles.contains(name) {
@@ -95,7 +109,20 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 }
             }
         }
-        Ok(DocumentWriter::new().into())
+        let mut reply = DocumentWriter::new();
+        let mut dropped = 0;
+        for name in temporary {
+            if !may_drop(name)? {
+                let namespace = Namespace::new(DATABASE, name);
+                let command = Replicated::DropCollection { namespace };
+                database::write_path::propose_for(&invocation.context, &command).await?;
+                dropped += 1;
+            }
+        }
+        if dropped > 0 {
+            reply.i32("cstoreDropped", dropped);
+        }
+        Ok(reply.into())
     }))
 }
 

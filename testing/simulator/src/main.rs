@@ -13,7 +13,7 @@ const USAGE: &str = "\
 Runs clusters of production nodes on simulated time, network and disks.
 
 cargo sim [--seed N | --seeds A..B] [--workload W] [--trace] [--nodes N] [--ops N] [--feature-level N] [--keep-going] [--seconds N]
-cargo sim prove [--within N] [FAULT…]
+cargo sim prove [--within N] [--build-only] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
@@ -29,6 +29,7 @@ cargo sim prove [--within N] [FAULT…]
 prove            breaks a copy of the sources on purpose, fault by fault (testing/simulator/planted), and shows that each
                  is found
   --within N     by one of the first N seeds (2,000 if not given)
+  --build-only   only prints the path of the copy's program, in which no fault is active by default
 ";
 
 struct Arguments {
@@ -113,6 +114,7 @@ fn prove(mut words: impl Iterator<Item = String>) -> Result<(), String> {
     let mut options = simulator::prove::Options {
         seeds_max: 2_000,
         names: Default::default(),
+        build_only: false,
     };
     while let Some(word) = words.next() {
         if word == "--within" {
@@ -120,6 +122,8 @@ fn prove(mut words: impl Iterator<Item = String>) -> Result<(), String> {
             options.seeds_max = number
                 .parse()
                 .map_err(|_| format!("{number} is not a number"))?;
+        } else if word == "--build-only" {
+            options.build_only = true;
         } else {
             options.names.insert(word);
         }

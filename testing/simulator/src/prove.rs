@@ -31,6 +31,8 @@ pub struct Options {
     pub seeds_max: u64,
     /// Only these faults; all if empty.
     pub names: BTreeSet<String>,
+    /// Whether to stop after the build and print the program's path. It runs without any fault by default.
+    pub build_only: bool,
 }
 
 /// How a fault fared.
@@ -67,6 +69,10 @@ pub fn run(options: &Options) -> Result<(), String> {
     };
     place.copy(&root, &patched)?;
     place.build()?;
+    if options.build_only {
+        println!("{}", place.program().display());
+        return Ok(());
+    }
     if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, None)? {
         return Err(format!(
             "without any planted fault seed {seed} finds: {finding}"
@@ -114,6 +120,10 @@ impl Place {
         })
     }
 
+    fn program(&self) -> PathBuf {
+        self.build.join("sim/simulator")
+    }
+
     fn build(&self) -> Result<(), String> {
         let output = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
             .args(["build", "--quiet", "--profile", "sim", "-p", "simulator"])
@@ -159,7 +169,7 @@ impl Place {
         seeds: Range<u64>,
         fault: Option<&Patch>,
     ) -> Result<Option<(u64, String)>, String> {
-        let mut child = Command::new(self.build.join("sim/simulator"))
+        let mut child = Command::new(self.program())
             .args(["--seeds", &format!("{seeds:?}")])
             .args(fault.iter().flat_map(|it| &it.arguments))
             .env(switches::VARIABLE, fault.map_or("", |it| &it.name))

@@ -110,7 +110,7 @@ impl Step<'_> {
     }
 
     /// Whether the index is in a failed state. A memory failure is cleared first if the collection
-    /// has halved, memory has become available, or the document that caused it has shrunk.
+    /// has halved, memory has become available, or the document that caused it has shrunk by a tenth.
     fn has_failed(&self) -> Result<bool, QueryError> {
         let failure = self.index.failure.lock().clone();
         let Some(Failure::Memory {
@@ -124,10 +124,10 @@ impl Step<'_> {
         };
         let mut may_fit = self.documents.bytes() * 2 < collection_bytes
             || self.indexes.has_room_for(self.index, index_bytes);
-        // Other changes do not count: a document that keeps growing would cause endless builds.
+        // Smaller changes do not count, or each update of a counter or status could start a build.
         if let Some(heavy) = document {
             let current = self.documents.get(&heavy.key)?;
-            may_fit |= current.is_none_or(|it| it.len() < heavy.document_bytes);
+            may_fit |= current.is_none_or(|it| it.len() * 10 <= heavy.document_bytes * 9);
         }
         if may_fit {
             *self.index.failure.lock() = None;

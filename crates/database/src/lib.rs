@@ -21,6 +21,7 @@ mod concerns;
 pub mod containment;
 mod context;
 pub mod cursors;
+mod definition_size;
 pub mod early_read;
 mod error;
 pub mod fsync_lock;

@@ -134,3 +134,23 @@ fn a_rename_is_encoded_again_after_it_has_waited_for_a_lock() {
         assert!(is_renamed());
     });
 }
+
+#[test]
+fn concurrent_requests_cannot_exceed_the_limit_on_index_definitions() {
+    with_cluster(|members| {
+        let database = members.all[0].database.clone();
+        let context = OperationContext::new(&database, &Uninterrupted);
+        let create = |name: &str, kib: usize| {
+            let filter = rawdoc! { "s": name.repeat(kib << 10) };
+            let spec =
+                rawdoc! { "name": name, "key": { "k": 1 }, "partialFilterExpression": filter };
+            index_build::create_indexes(&context, options().namespace, vec![spec])
+        };
+        let (mut first, mut second) = (pin!(create("a", 200)), pin!(create("b", 16_284)));
+        assert!(poll(first.as_mut()).is_pending() && poll(second.as_mut()).is_pending());
+        let (first, second) = complete(members, async { tokio::join!(first, second) });
+        first.expect("it fits");
+        let error = second.expect_err("it fits only alone");
+        assert!(error.to_string().contains("index definitions"), "{error}");
+    });
+}

@@ -5,12 +5,14 @@
 //! catalog change and a command with expectations are never proposed at the same time. Unlike the
 //! check in apply, this check misses a change that an earlier leader proposed, a change whose
 //! client has stopped waiting, and the rename that ends `convertToCapped`.
+//!
+//! At every level, the size of large index definitions is checked in the same way.
 
 use state_machine::{Command, CommandError, FEATURE_LEVEL_IDENTITIES};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::changes_catalog;
-use crate::Database;
+use crate::{Database, definition_size};
 
 #[derive(Default)]
 pub(crate) struct CatalogGate(RwLock<()>);
@@ -24,22 +26,28 @@ pub(super) struct Passage<'a> {
 
 impl CatalogGate {
     /// Waits for conflicting proposals to finish, and checks the command's expectations. Fails with
-    /// the error that apply would give at feature level 9.
+    /// the error that apply would give at feature level 9, or if an index definition is too large.
     pub(super) async fn enter(
         &self,
         database: &Database,
         command: &Command,
         feature_level: u32,
     ) -> Result<Passage<'_>, CommandError> {
-        if feature_level >= FEATURE_LEVEL_IDENTITIES {
-            return Ok(Passage::default());
-        }
-        let passage = if changes_catalog(command) {
+        let checks_expectations = feature_level < FEATURE_LEVEL_IDENTITIES;
+        let (is_exclusive, is_shared) = if checks_expectations {
+            (changes_catalog(command), command.has_expectations())
+        } else {
+            (
+                definition_size::is_limited(command),
+                changes_catalog(command),
+            )
+        };
+        let passage = if is_exclusive {
             Passage {
                 _shared: None,
                 _exclusive: Some(self.0.write().await),
             }
-        } else if command.has_expectations() {
+        } else if is_shared {
             Passage {
                 _shared: Some(self.0.read().await),
                 _exclusive: None,
@@ -47,7 +55,11 @@ impl CatalogGate {
         } else {
             return Ok(Passage::default());
         };
-        command.check_expectations(&database.catalog())?;
+        let catalog = database.catalog();
+        if checks_expectations {
+            command.check_expectations(&catalog)?;
+        }
+        definition_size::check(command, &catalog)?;
         Ok(passage)
     }
 }

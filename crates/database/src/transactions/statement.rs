@@ -24,7 +24,10 @@ use super::{abort_quietly, no_such, numbers, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
-use crate::{Database, Error, ErrorKind, OperationContext, Resource, cluster_time, proposals};
+use crate::{
+    Database, Error, ErrorKind, OperationContext, Resource, cluster_time, definition_size,
+    proposals,
+};
 
 /// The longest time that a write conflict is withheld from the client while the winning transaction
 /// is still open. An immediate retry would only conflict again.
@@ -84,6 +87,7 @@ async fn write(
 ) -> Result<Written, Error> {
     let database = context.database;
     check_is_new(&work.transaction, command)?;
+    definition_size::check(command, work.transaction.view().catalog())?;
     check_time_series(&work.transaction, command)?;
     let restart = transaction.take_restart();
     let edition = Command::edition_for(database.feature_level());

@@ -1,0 +1,49 @@
+//! Limits the total size of a collection's index definitions. They share one catalog record, which
+//! every member rewrites whole with each change, so that large ones can exhaust its memory.
+//!
+//! The leader checks this before it proposes, because apply must replay the logs of releases that
+//! had no limit. Small definitions are exempt: their number is limited already, and a collection
+//! that such a release took over the limit still accepts them.
+
+use bson::RawDocumentBuf;
+use document::{DocumentError, ErrorKind};
+use state_machine::catalog::Catalog;
+use state_machine::limits::DOCUMENT_BYTES_MAX;
+use state_machine::{Command, CommandError};
+
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// Whether [`check`] can reject the command.
+pub(crate) fn is_limited(command: &Command) -> bool {
+    matches!(command, Command::CreateIndexes { specs, .. } | Command::StartIndexBuild { specs, .. }
+        if specs.iter().any(is_large))
+}
+
+/// Rejects a command that adds a large definition and leaves its collection over the limit.
+pub(crate) fn check(command: &Command, catalog: &Catalog) -> Result<(), CommandError> {
+    let (Command::CreateIndexes { namespace, specs }
+    | Command::StartIndexBuild { namespace, specs }) = command
+    else {
+        return Ok(());
+    };
+    let collection = catalog.collection(namespace);
+    let existing = collection.map_or(&[][..], |it| &it.indexes[..]);
+    let mut added = specs.iter().filter(|spec| {
+        let name = spec.get_str("name").unwrap_or_default();
+        existing.iter().all(|index| index.name != name)
+    });
+    let all = existing.iter().map(|it| &it.spec).chain(added.clone());
+    let bytes: usize = all.map(|spec| spec.as_bytes().len()).sum();
+    if bytes <= DOCUMENT_BYTES_MAX || !added.any(is_large) {
+        return Ok(());
+    }
+    let message = format!(
+        "the index definitions of {namespace} would take {bytes} bytes (limit \
+         {DOCUMENT_BYTES_MAX}); shorten them, or drop an index"
+    );
+    Err(DocumentError::new(ErrorKind::BsonObjectTooLarge, message).into())
+}
+
+fn is_large(spec: &RawDocumentBuf) -> bool {
+    spec.as_bytes().len() > SMALL_BYTES_MAX
+}

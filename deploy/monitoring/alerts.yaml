@@ -147,7 +147,7 @@ groups:
           summary: "{{ $labels.job }}: recent writes cannot be restored from a verified backup"
           description: >-
             No backup has been verified, its WAL is incomplete, or no member can check the repository. `cstore status` shows the
-            cause. Raise the threshold if backup_wal_interval is above two minutes.
+            cause. Raise the threshold if backup_wal_interval is above 30 s.
 
       - alert: CstoreBackupWalBehind
         expr: max by (job) (cstore_backup_wal_lag_seconds) > 120
@@ -177,6 +177,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: continuous backup is failing"
           description: Other members may still be doing the work. `cstore status` shows the cause.
+
+      - alert: CstoreBackupOlderDefect
+        expr: max by (job) (cstore_backup_older_defect) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: an older backup or its WAL cannot be restored"
+          description: The alert ends when the object is put back or expires. `cstore status` names it.
 
       - alert: CstoreDamage
         expr: cstore_damaged_bytes > 0

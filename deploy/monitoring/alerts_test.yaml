@@ -169,6 +169,7 @@ tests:
       - { series: 'cstore_backup_interval_seconds{job="one", instance="b"}', values: "86400x20" }
       - { series: 'cstore_backup_wal_lag_seconds{job="all", instance="c"}', values: "0+60x20" }
       - { series: 'cstore_backup_age_seconds{job="all", instance="c"}', values: "180000x20" }
+      - { series: 'cstore_backup_older_defect{job="all", instance="c"}', values: "1x20" }
       - { series: 'cstore_backup_interval_seconds{job="all", instance="c"}', values: "86400x20" }
     promql_expr_test:
       - expr: 'ALERTS{alertstate="firing"}'
@@ -176,6 +177,7 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="CstoreBackupFailing", alertstate="firing", instance="a", job="one", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreBackupOld", alertstate="firing", job="all", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreBackupOlderDefect", alertstate="firing", job="all", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreBackupWalBehind", alertstate="firing", job="all", severity="critical"}', value: 1 }
 
   - name: a restorable point that is stuck or missing, but not because of a restart or one member that is cut off

@@ -113,7 +113,7 @@ pub enum Error {
     /// The cluster was rolled back, or a copy of it writes to the same repository.
     #[error(
         "{url} has entry {index} of another history of this cluster, as after cstore recover or \
-         the start of an old copy; set backup_to to a new prefix"
+         the start of an old copy"
     )]
     OtherHistory {
         /// The cluster's directory in the repository.

@@ -18,13 +18,15 @@ const READ_ATTEMPTS: u32 = 3;
 pub(crate) struct Findings {
     /// The member that wrote the object.
     pub member: Option<u64>,
-    /// The number of data objects read, which shows that a long verification is progressing.
-    pub reads: u64,
+    /// The backup that is being read, in the order of its objects' ids, and the last id read.
+    pub partial: Option<(BackupName, String)>,
     pub backups: BTreeMap<BackupName, Verdict>,
     /// The WAL has been read up to this log index.
     pub wal_through: u64,
     /// The segments that could be neither read nor replaced, each with its error.
     pub bad_segments: BTreeMap<SegmentName, String>,
+    /// The backups whose WAL does not lead to the next backup, each with the index where it ends.
+    pub gaps: BTreeMap<BackupName, u64>,
 }
 
 /// The outcome of the last reading of a backup.
@@ -49,6 +51,28 @@ impl Findings {
 
     pub fn defect(&self, backup: &BackupName) -> Option<&Defect> {
         self.backups.get(backup)?.defect.as_ref()
+    }
+
+    /// Describes a bad or missing object that only the backups before the newest one need.
+    pub fn older_defect(&self, backups: &[BackupName]) -> Option<String> {
+        backups.windows(2).find_map(|pair| {
+            let (backup, next) = (pair[0], pair[1]);
+            let segment = self
+                .bad_segment_after(backup.index)
+                .filter(|it| it.0.last <= next.index);
+            let error = self
+                .defect(&backup)
+                .map(|it| &it.error)
+                .or(segment.map(|it| it.1));
+            let gap = self
+                .gaps
+                .get(&backup)
+                .map(|end| format!("the WAL has a gap after entry {end}"));
+            let cause = error.cloned().or(gap)?;
+            Some(format!(
+                "the older backup {backup} or its WAL cannot be restored: {cause}"
+            ))
+        })
     }
 
     /// The first bad segment that has entries after `index`, and its error.

@@ -1,21 +1,19 @@
 //! Reads the records of forks (see `history.rs`), and resolves a fork in favor of one history.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use crate::download::in_parallel;
 use crate::error::Error;
-use crate::history::{Fork, History};
+use crate::history::{BRANCHES, Fork, History};
 use crate::names::BackupName;
-use crate::repository::{ClusterDirectory, FORKS, Repository, VERIFICATION, manifest_name};
-use crate::wal::{LogObject, object_name};
-
-/// The length of a stopped history's name, in hexadecimal digits.
-pub(crate) const NAME_DIGITS: usize = 8;
+use crate::repository::{BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL};
 
 /// The objects to delete so that one history remains.
 pub struct Resolution {
-    cluster: ClusterDirectory,
+    kept: ClusterDirectory,
     /// The backups of the other histories.
     pub backups: Vec<BackupName>,
+    manifests: Vec<String>,
     /// The object names of their WAL segments.
     pub segments: Vec<String>,
 }
@@ -23,90 +21,113 @@ pub struct Resolution {
 impl Repository {
     /// Plans to keep only the history chosen by [`Repository::with_history`]. Deletes nothing.
     pub fn resolve_fork(&self, cluster: Option<[u8; 16]>) -> Result<Resolution, Error> {
-        let (cluster, mut backups) = self.only_cluster(self.clusters(cluster)?)?;
-        let segments = cluster.segments_after(0)?;
-        let Some(kept) = cluster.chosen_history()?.history else {
-            let (url, wanted) = (self.url(), "fork".to_owned());
+        let (cluster, _) = self.only_cluster(self.clusters(cluster)?)?;
+        let kept = cluster.chosen_history()?;
+        let (url, history) = (self.url(), kept.history());
+        if history.forks.is_empty() {
+            return Err(Error::NoBackup {
+                url,
+                wanted: "fork".to_owned(),
+            });
+        }
+        if kept.backups()?.is_empty() {
+            let wanted = format!("backup of history {}", history.name());
             return Err(Error::NoBackup { url, wanted });
+        }
+        let others = |directory| -> Result<Vec<String>, Error> {
+            let mut paths = BTreeSet::new();
+            for history in History::all(&history.forks) {
+                paths.extend(cluster.restricted_to(history).paths(directory)?);
+            }
+            // Listed last, because the kept history may still be uploading.
+            Ok(paths.difference(&kept.paths(directory)?).cloned().collect())
         };
-        backups.retain(|it| !kept.includes(&manifest_name(it), it.index));
-        let segments = segments.iter().filter_map(|it| {
-            Some(object_name(&it.name)).filter(|name| !kept.includes(name, it.name.last))
-        });
+        let (manifests, segments) = (others(BACKUPS)?, others(WAL)?);
+        let parse = |path: &String| path.rsplit('/').next()?.parse().ok();
+        let backups = manifests.iter().filter_map(parse).collect();
         Ok(Resolution {
-            cluster,
+            kept,
             backups,
-            segments: segments.collect(),
+            manifests,
+            segments,
         })
     }
 }
 
 impl Resolution {
-    /// Deletes the other histories. Retention later deletes the data objects of their backups.
+    /// Deletes the other histories, and moves the kept one out of its branch. Retention later
+    /// deletes the unused data objects. The kept history is whole at every step.
     pub fn apply(self) -> Result<(), Error> {
-        let cluster = self.cluster;
-        cluster.delete(self.backups.iter().map(manifest_name))?;
-        cluster.delete(self.segments)?;
+        let (root, history) = (self.kept.root(), self.kept.history());
+        root.delete(self.manifests)?;
+        root.delete(self.segments)?;
+        let mut copied = BTreeSet::new();
+        // The second pass copies what the members have uploaded during the first.
+        for _ in 0..2 {
+            copy_out(&self.kept, &mut copied)?;
+        }
         // Its position in the WAL may be that of a deleted history.
-        cluster.delete([VERIFICATION.to_owned()])?;
-        // The records go last, so that an interrupted resolution can be repeated.
-        cluster.delete(cluster.fork_names()?.iter().map(|it| record_name(it)))
+        root.delete([VERIFICATION.to_owned()])?;
+        // Newest first, so that a branch never outlives the record of its parent.
+        for fork in history.forks.iter().rev() {
+            root.delete([record_name(fork.number)])?;
+        }
+        copy_out(&self.kept, &mut copied)?;
+        for fork in &history.forks {
+            let branch = format!("{BRANCHES}/{}", fork.name);
+            let objects = root.list(&branch, None)?;
+            root.delete(objects.iter().map(|it| format!("{branch}/{}", it.key)))?;
+        }
+        Ok(())
     }
 }
 
-pub(crate) fn record_name(history: &str) -> String {
-    format!("{FORKS}/{history}")
+/// Copies a history's segments and manifests from branches to the cluster's directory.
+fn copy_out(kept: &ClusterDirectory, copied: &mut BTreeSet<String>) -> Result<(), Error> {
+    for directory in [WAL, BACKUPS] {
+        let (root, mut paths) = (kept.root(), Vec::from_iter(kept.paths(directory)?));
+        paths.retain(|it| it.starts_with(BRANCHES) && copied.insert(it.clone()));
+        let copy = move |path: String| {
+            let name = path
+                .splitn(3, '/')
+                .nth(2)
+                .expect("a branch's prefix has two parts");
+            root.put(name, &root.get(&path)?)
+        };
+        in_parallel(paths, copy).collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+pub(crate) fn record_name(number: u32) -> String {
+    format!("{FORKS}/{number}")
 }
 
 impl ClusterDirectory {
-    /// The names of the histories that stopped at a fork.
-    pub fn fork_names(&self) -> Result<Vec<String>, Error> {
-        let is_name =
-            |key: &String| key.len() == NAME_DIGITS && key.bytes().all(|it| it.is_ascii_hexdigit());
-        let keys = self.list(FORKS, None)?.into_iter().map(|it| it.key);
-        Ok(keys.filter(is_name).collect())
+    /// The records of all branches, in order.
+    pub fn forks(&self) -> Result<Vec<Fork>, Error> {
+        let listed = self.list(FORKS, None)?;
+        let numbers: BTreeSet<u32> = listed.iter().filter_map(|it| it.key.parse().ok()).collect();
+        numbers
+            .into_iter()
+            .map(|it| self.get_record(&record_name(it)))
+            .collect()
     }
 
-    pub fn forks(&self) -> Result<BTreeMap<String, Fork>, Error> {
-        let read = |name: String| self.get_record(&record_name(&name)).map(|it| (name, it));
-        self.fork_names()?.into_iter().map(read).collect()
-    }
-
-    /// A view of this directory for each history, or only for the chosen one. Without a fork, the
-    /// result is the directory itself.
+    /// A view of this directory for each history, or only for the chosen one.
     pub fn histories(&self) -> Result<Vec<ClusterDirectory>, Error> {
-        let (forks, chosen) = (self.forks()?, &self.repository.chosen_history);
-        if forks.is_empty() && chosen.is_none() {
-            return Ok(vec![self.clone()]);
-        }
-        let continued = self.has_continued(&forks)?.then(|| History::Continued {
-            forks: forks.values().cloned().collect(),
-        });
-        let stopped = |(name, fork)| History::Stopped { name, fork };
-        let mut all: Vec<_> = forks.into_iter().map(stopped).chain(continued).collect();
-        if let Some(chosen) = chosen {
-            all.retain(|it| it.name() == chosen);
+        let forks = self.forks()?;
+        let mut all: Vec<_> = History::all(&forks)
+            .map(|it| self.restricted_to(it))
+            .collect();
+        if let Some(chosen) = &self.repository.chosen_history {
+            all.retain(|it| it.history().name() == chosen);
             if all.is_empty() {
                 let (url, name) = (self.url(""), chosen.clone());
                 return Err(Error::NoHistory { url, name });
             }
         }
-        Ok(all.into_iter().map(|it| self.restricted_to(it)).collect())
-    }
-
-    /// Whether an object belongs to no stopped history. If both sides upload at once, both stop.
-    fn has_continued(&self, forks: &BTreeMap<String, Fork>) -> Result<bool, Error> {
-        let Some(shared) = forks.values().map(|it| it.shared_through).max() else {
-            return Ok(false);
-        };
-        let segments = self.segments_after(shared)?.into_iter();
-        let backups = self.backups()?.into_iter().map(LogObject::Backup);
-        let mut objects = backups.chain(segments.map(|it| LogObject::Segment(it.name)));
-        Ok(objects.any(|object| {
-            !forks
-                .values()
-                .any(|it| it.includes(&object.name(), object.index()))
-        }))
+        Ok(all)
     }
 
     /// The view of the only or chosen history. Nothing in a repository shows which side of a fork
@@ -115,11 +136,18 @@ impl ClusterDirectory {
         match <[_; 1]>::try_from(self.histories()?) {
             Ok([only]) => Ok(only),
             Err(all) => {
-                let histories = all.iter().filter_map(|it| it.history.as_deref());
-                let histories: Vec<_> = histories.map(History::describe).collect();
+                let histories: Vec<_> = all.iter().map(|it| it.history().describe()).collect();
                 let (url, histories) = (self.url(""), histories.join(" or "));
                 Err(Error::SeveralHistories { url, histories })
             }
         }
+    }
+
+    /// Where this history's manifests or segments are stored.
+    fn paths(&self, directory: &str) -> Result<BTreeSet<String>, Error> {
+        let located = self.list_history(directory, None)?.into_iter();
+        Ok(located
+            .map(|(prefix, it)| format!("{prefix}{directory}/{}", it.key))
+            .collect())
     }
 }

@@ -1,8 +1,10 @@
 //! The histories of a cluster after a *fork*: a clone or a rollback keeps the cluster's id, but
 //! uses the same log indexes for other entries.
 //!
-//! A member that finds objects of another history stops uploading and records which objects are its
-//! own. The objects that no such record claims belong to the history that *continued*.
+//! A member that finds objects of another history records which objects are its own, and continues
+//! in a *branch*: a subdirectory with its own manifests, WAL, claims and findings. The history that
+//! *continued* stays in the cluster's directory. All histories share the data objects, which are
+//! named by their content. A branch can fork again.
 
 use std::collections::BTreeSet;
 
@@ -10,59 +12,114 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::format_time;
 
-/// The name of the history whose members have not stopped uploading.
-pub(crate) const CONTINUED: &str = "continued";
+pub(crate) const BRANCHES: &str = "branches";
+/// The name of the history that is not in a branch.
+const CONTINUED: &str = "continued";
 
-/// The record of a history that stopped at a fork.
+/// The record of a branch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Fork {
+    /// The position among the records. Members that find a fork at once compete for one number.
+    pub number: u32,
+    pub name: String,
+    /// The branch in which the fork was found, if any.
+    pub parent: Option<String>,
     /// The member that found the fork.
     pub member: u64,
     pub found_ms: i64,
-    /// The backups and segments that end at or before this log index precede the fork.
+    /// The index and fingerprint of an entry by which the other members recognize their branch.
+    pub witness: (u64, String),
+    /// The parent's backups and segments that end at or before this log index precede the fork.
     pub shared_through: u64,
-    /// The object names of this history's later backups and segments.
+    /// The object names of this history's later backups and segments outside of its branch.
     pub objects: BTreeSet<String>,
 }
 
-#[derive(Debug)]
-pub(crate) enum History {
-    Stopped { name: String, fork: Fork },
-    Continued { forks: Vec<Fork> },
-}
-
-impl Fork {
-    /// Whether the stopped history includes the backup or segment `object`, which ends at `index`.
-    pub fn includes(&self, object: &str, index: u64) -> bool {
-        index <= self.shared_through || self.objects.contains(object)
-    }
+/// One history. The default is that of a cluster without forks.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The records of all branches, in order.
+    pub forks: Vec<Fork>,
+    pub branch: Option<String>,
 }
 
 impl History {
-    pub fn name(&self) -> &str {
-        match self {
-            History::Stopped { name, .. } => name,
-            History::Continued { .. } => CONTINUED,
-        }
+    /// The continued history, and then that of each branch.
+    pub fn all(forks: &[Fork]) -> impl Iterator<Item = History> {
+        let branches = forks.iter().map(|it| Some(it.name.clone()));
+        [None].into_iter().chain(branches).map(|branch| History {
+            forks: forks.to_vec(),
+            branch,
+        })
     }
 
-    /// Whether this history includes the backup or segment `object`, which ends at `index`.
-    pub fn includes(&self, object: &str, index: u64) -> bool {
-        match self {
-            History::Stopped { fork, .. } => fork.includes(object, index),
-            History::Continued { forks } => !forks.iter().any(|it| it.objects.contains(object)),
-        }
+    pub fn name(&self) -> &str {
+        self.branch.as_deref().unwrap_or(CONTINUED)
+    }
+
+    /// The record of this history's branch.
+    pub fn fork(&self) -> Option<&Fork> {
+        self.lineage().first().copied()
+    }
+
+    /// The prefixes of this history's objects: its own, and then those of its ancestors.
+    pub fn prefixes(&self) -> Vec<String> {
+        let branches = self
+            .lineage()
+            .into_iter()
+            .map(|it| format!("{BRANCHES}/{}/", it.name));
+        branches.chain([String::new()]).collect()
+    }
+
+    /// Whether this history includes the backup or segment `object`, which ends at `index` and is
+    /// stored under the prefix at position `depth`.
+    pub fn includes(&self, depth: usize, object: &str, index: u64) -> bool {
+        let lineage = self.lineage();
+        let is_other = |fork: &&Fork| lineage.iter().all(|it| it.number != fork.number);
+        let is_claimed = self
+            .forks
+            .iter()
+            .filter(is_other)
+            .any(|it| it.objects.contains(object));
+        lineage[..depth]
+            .iter()
+            .rfold(!is_claimed, |is_in_parent, fork| {
+                fork.objects.contains(object) || (is_in_parent && index <= fork.shared_through)
+            })
+    }
+
+    /// The log index after which this history shares no object with its parent or its branches.
+    pub fn distinct_after(&self) -> u64 {
+        let children = self.forks.iter().filter(|it| it.parent == self.branch);
+        children
+            .chain(self.fork())
+            .map(|it| it.shared_through)
+            .max()
+            .unwrap_or(0)
     }
 
     pub fn describe(&self) -> String {
-        match self {
-            History::Stopped { name, fork } => format!(
-                "{name} (its member {} found a fork after entry {} and stopped uploading at {})",
+        match self.fork() {
+            Some(fork) => format!(
+                "{} (its member {} found a fork after entry {} at {})",
+                fork.name,
                 fork.member,
                 fork.shared_through,
                 format_time(fork.found_ms)
             ),
-            History::Continued { .. } => format!("{CONTINUED} (uploaded first after the fork)"),
+            None => format!("{CONTINUED} (uploaded first after the fork)"),
         }
+    }
+
+    /// The records of this history's branch and of its ancestors, which have lower numbers.
+    fn lineage(&self) -> Vec<&Fork> {
+        let (mut lineage, mut wanted) = (Vec::new(), self.branch.as_ref());
+        for fork in self.forks.iter().rev() {
+            if Some(&fork.name) == wanted {
+                lineage.push(fork);
+                wanted = fork.parent.as_ref();
+            }
+        }
+        lineage
     }
 }

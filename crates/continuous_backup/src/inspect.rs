@@ -18,6 +18,8 @@ pub struct Inventory {
     /// The complete backups, oldest first.
     pub backups: Vec<ListedBackup>,
     segments: Vec<Segment>,
+    /// Why the records of forks could not be read. Branches are then not listed.
+    pub fork_error: Option<Error>,
 }
 
 /// A complete backup.
@@ -62,14 +64,17 @@ impl Repository {
     /// Reads the manifests of all clusters, or of one. Fails if there are none.
     pub fn inventory(&self, only: Option<[u8; 16]>) -> Result<Vec<Inventory>, Error> {
         let mut all = Vec::new();
-        for (cluster, names) in self.clusters(only)? {
-            for history in cluster.histories()? {
-                let names = names
-                    .iter()
-                    .copied()
-                    .filter(|it| history.includes(it))
-                    .collect();
-                all.push(Inventory::read(history, names)?);
+        for (cluster, _) in self.clusters(only)? {
+            match cluster.histories() {
+                Err(error) if self.chosen_history.is_none() => all.push(Inventory {
+                    fork_error: Some(error),
+                    ..Inventory::read(cluster)?
+                }),
+                histories => {
+                    for history in histories? {
+                        all.push(Inventory::read(history)?);
+                    }
+                }
             }
         }
         Ok(all)
@@ -86,7 +91,8 @@ impl ListedBackup {
 }
 
 impl Inventory {
-    fn read(cluster: ClusterDirectory, names: Vec<BackupName>) -> Result<Self, Error> {
+    fn read(cluster: ClusterDirectory) -> Result<Self, Error> {
+        let names = cluster.backups()?;
         let oldest = names.first().map_or(0, |it| it.index);
         let segments = cluster.segments_after(oldest.saturating_sub(1))?;
         let reader = cluster.clone();
@@ -107,12 +113,14 @@ impl Inventory {
             cluster,
             backups,
             segments,
+            fork_error: None,
         })
     }
 
     /// After a fork, the history's name and a description.
     pub fn history(&self) -> Option<String> {
-        self.cluster.history.as_ref().map(|it| it.describe())
+        let history = self.cluster.history();
+        (!history.forks.is_empty()).then(|| history.describe())
     }
 
     /// The retention period in force, if the members have declared one.

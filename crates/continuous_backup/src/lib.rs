@@ -10,8 +10,9 @@
 //! member stores its backups' data in its own directory and never deletes from that of another
 //! current member.
 //!
-//! From feature level 10, the repository also holds what limits deletion: the members' retention
-//! periods (`policy.rs`), the verified backups (`findings.rs`) and any fork (`history.rs`).
+//! The repository also holds what limits deletion: the members' retention periods (`policy.rs`),
+//! the verified backups (`findings.rs`) and any fork (`history.rs`). Releases that predate these
+//! objects ignore them, so they need no feature level.
 //!
 //! The store's listings must be strongly consistent: an object must appear as soon as its upload
 //! has succeeded.

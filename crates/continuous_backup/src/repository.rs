@@ -8,6 +8,7 @@ use std::sync::Arc;
 use node::{hex, unhex};
 use object_storage::{Location, Object, Options, Store};
 use offline_tools::BackupHead;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,7 +16,7 @@ use crate::envelope::{self, Key};
 use crate::error::Error;
 use crate::history::History;
 use crate::manifest::{DataObject, Manifest};
-use crate::names::{BackupName, format_time};
+use crate::names::{BackupName, SegmentName, format_time};
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CLAIMS: &str = "claims";
@@ -26,6 +27,8 @@ pub(crate) const VERIFICATION: &str = "verification";
 pub(crate) const WAL: &str = "wal";
 /// An empty object whose envelope shows which key the cluster's directory uses.
 const KEY_CHECK: &str = "key-check";
+/// How many manifests, and how many segments, are tried in place of a bad [`KEY_CHECK`].
+const KEY_PROBES: usize = 3;
 /// The first byte of the findings and of a fork's record; JSON follows.
 const RECORD_VERSION: u8 = 1;
 
@@ -42,8 +45,9 @@ pub struct Repository {
 pub(crate) struct ClusterDirectory {
     pub repository: Repository,
     pub id: [u8; 16],
-    /// If set, only the backups and segments of this history are listed.
-    pub history: Option<Arc<History>>,
+    /// The history that is read and written. Clones share it, so that a backup in progress follows
+    /// its member into a branch.
+    history: Arc<Mutex<Arc<History>>>,
 }
 
 /// A cluster's directory, and its backups in order.
@@ -98,18 +102,25 @@ impl Repository {
         ClusterDirectory {
             repository,
             id,
-            history: None,
+            history: Arc::default(),
         }
     }
 
-    /// The clusters that have backups, each with its backups in order. Fails if there are none.
+    /// The clusters that have backups, each with those of all its histories in order. Fails if
+    /// there are none.
     pub(crate) fn clusters(&self, only: Option<[u8; 16]>) -> Result<Vec<ClusterBackups>, Error> {
         let mut clusters = Vec::new();
         let names = self.store.list_directories("")?;
         for id in names.iter().filter_map(|name| unhex(name)) {
             if only.is_none_or(|only| only == id) {
                 let cluster = self.cluster(id);
-                let backups = cluster.backups()?;
+                let mut backups = cluster.backups()?;
+                // The callers that depend on the records report an unreadable one.
+                for branch in History::all(&cluster.forks().unwrap_or_default()).skip(1) {
+                    backups.extend(cluster.restricted_to(branch).backups()?);
+                }
+                backups.sort();
+                backups.dedup();
                 clusters.extend((!backups.is_empty()).then_some((cluster, backups)));
             }
         }
@@ -144,8 +155,22 @@ impl Repository {
 }
 
 impl ClusterDirectory {
+    /// The keys at which an object may be. It is written to the first.
+    fn keys_of(&self, name: &str) -> Vec<String> {
+        let prefixes = self.history().prefixes();
+        let prefixes = match name.split('/').next() {
+            Some(BACKUPS | WAL) => &prefixes[..],
+            Some(CLAIMS | VERIFICATION) => &prefixes[..1],
+            _ => &[String::new()],
+        };
+        prefixes
+            .iter()
+            .map(|it| format!("{}/{it}{name}", hex(&self.id)))
+            .collect()
+    }
+
     fn key_of(&self, name: &str) -> String {
-        format!("{}/{name}", hex(&self.id))
+        self.keys_of(name).swap_remove(0)
     }
 
     fn store(&self) -> &dyn Store {
@@ -169,17 +194,24 @@ impl ClusterDirectory {
         hex(&envelope::fingerprint(self.key(), content))
     }
 
-    pub fn restricted_to(&self, history: History) -> Self {
-        let history = Some(Arc::new(history));
-        ClusterDirectory {
-            history,
-            ..self.clone()
-        }
+    /// An independent view of the directory as it is stored, regardless of histories.
+    pub fn root(&self) -> Self {
+        self.repository.cluster(self.id)
     }
 
-    pub fn includes(&self, backup: &BackupName) -> bool {
-        let history = self.history.as_ref();
-        history.is_none_or(|it| it.includes(&manifest_name(backup), backup.index))
+    /// An independent view of one history.
+    pub fn restricted_to(&self, history: History) -> Self {
+        let view = self.root();
+        view.switch_to(Arc::new(history));
+        view
+    }
+
+    pub fn history(&self) -> Arc<History> {
+        self.history.lock().clone()
+    }
+
+    pub fn switch_to(&self, history: Arc<History>) {
+        *self.history.lock() = history;
     }
 
     /// The objects in a backup's data directory; with `after_ms`, only those stored since then.
@@ -202,12 +234,6 @@ impl ClusterDirectory {
             Err(object_storage::Error::NotFound { .. }) => Ok(false),
             size => Ok(size.map(|_| true)?),
         }
-    }
-
-    pub fn put_record(&self, name: &str, record: &impl Serialize) -> Result<(), Error> {
-        let mut content = vec![RECORD_VERSION];
-        serde_json::to_writer(&mut content, record).expect("the keys of maps are strings");
-        self.put(name, &content)
     }
 
     pub fn get_record<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
@@ -238,8 +264,44 @@ impl ClusterDirectory {
     }
 
     pub fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
-        let key = self.key_of(name);
-        envelope::open(self.key(), &key, &self.url(name), self.store().get(&key)?)
+        for key in self.keys_of(name) {
+            match self.store().get(&key) {
+                Err(object_storage::Error::NotFound { .. }) => {}
+                object => {
+                    return envelope::open(self.key(), &key, &self.store().url(&key), object?);
+                }
+            }
+        }
+        Err(object_storage::Error::NotFound {
+            url: self.url(name),
+        }
+        .into())
+    }
+
+    /// Like `list`, for the history's manifests or segments. Each comes with its prefix.
+    pub fn list_history(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+    ) -> Result<Vec<(String, Object)>, Error> {
+        let (history, root, mut found) = (self.history(), self.root(), BTreeMap::new());
+        if history.forks.is_empty() {
+            let objects = root.list(directory, after)?.into_iter();
+            return Ok(objects.map(|it| (String::new(), it)).collect());
+        }
+        for (depth, prefix) in history.prefixes().iter().enumerate() {
+            for object in root.list(&format!("{prefix}{directory}"), after)? {
+                let index = match directory {
+                    WAL => SegmentName::parse(&object.key).map(|it| it.last),
+                    _ => object.key.parse().ok().map(|it: BackupName| it.index),
+                };
+                let name = format!("{directory}/{}", object.key);
+                if index.is_some_and(|index| history.includes(depth, &name, index)) {
+                    found.entry(name).or_insert((prefix.clone(), object));
+                }
+            }
+        }
+        Ok(found.into_values().collect())
     }
 
     /// The objects below `directory` whose keys sort after `after`. The returned keys and `after`
@@ -265,6 +327,30 @@ impl ClusterDirectory {
     /// Fails unless the cluster's directory is new or uses this repository's encryption key. A
     /// directory with objects under different keys could not be restored.
     pub fn check_key(&self) -> Result<(), Error> {
+        let is_mismatch = |it: &Error| matches!(it, Error::WrongKey { .. } | Error::Newer { .. });
+        match self.examine(|| self.get(KEY_CHECK))? {
+            Err(error) if !is_mismatch(&error) => {}
+            outcome => return outcome.map(drop),
+        }
+        // The object is missing or bad, but any other shows the key as well.
+        for directory in [BACKUPS, WAL] {
+            for (_, object) in self
+                .list_history(directory, None)?
+                .iter()
+                .rev()
+                .take(KEY_PROBES)
+            {
+                match self.get(&format!("{directory}/{}", object.key)) {
+                    Ok(_) => {
+                        // Best effort: a store may forbid overwriting.
+                        self.put(KEY_CHECK, b"").ok();
+                        return Ok(());
+                    }
+                    Err(error) if is_mismatch(&error) => return Err(error),
+                    Err(_) => {}
+                }
+            }
+        }
         if !self.create(KEY_CHECK, b"")? {
             self.get(KEY_CHECK)?;
         }
@@ -273,10 +359,9 @@ impl ClusterDirectory {
 
     /// The complete backups in order, each with its completion time by the store's clock.
     pub fn dated_backups(&self) -> Result<Vec<(BackupName, i64)>, Error> {
-        let objects = self.list(BACKUPS, None)?.into_iter();
+        let objects = self.list_history(BACKUPS, None)?.into_iter().map(|it| it.1);
         let parse = |it: Object| Some((it.key.parse().ok()?, it.modified_ms));
         let mut backups: Vec<_> = objects.filter_map(parse).collect();
-        backups.retain(|(name, _)| self.includes(name));
         backups.sort();
         Ok(backups)
     }
@@ -311,6 +396,12 @@ impl ClusterDirectory {
         }
         Ok(content)
     }
+}
+
+pub(crate) fn encode_record(record: &impl Serialize) -> Vec<u8> {
+    let mut content = vec![RECORD_VERSION];
+    serde_json::to_writer(&mut content, record).expect("the keys of maps are strings");
+    content
 }
 
 pub(crate) fn manifest_name(backup: &BackupName) -> String {

@@ -102,15 +102,22 @@ impl Repository {
         if clusters.is_empty() {
             return Err(no_backup());
         }
-        let (mut cluster, mut backups) = self.only_cluster(clusters)?;
-        // A named backup without any WAL is unambiguous even after a fork.
-        if target
-            .backup
-            .is_none_or(|it| target.until != Until::Index(it.index))
-        {
-            cluster = cluster.chosen_history()?;
-            backups.retain(|it| cluster.includes(it));
+        let (mut cluster, _) = self.only_cluster(clusters)?;
+        match target.backup {
+            // A named backup without any WAL is unambiguous even after a fork.
+            Some(named) if target.until == Until::Index(named.index) => {
+                if !cluster.backups()?.contains(&named) {
+                    for history in cluster.histories()? {
+                        if history.backups()?.contains(&named) {
+                            cluster = history;
+                        }
+                    }
+                }
+            }
+            _ => cluster = cluster.chosen_history()?,
         }
+        let mut backups = cluster.backups()?;
+        backups.retain(|it| target.backup.is_none_or(|wanted| wanted == *it));
         if backups.is_empty() {
             return Err(no_backup());
         }
@@ -176,7 +183,8 @@ impl RestorePlan {
                 Base::Checkpoint(self.head(), Box::new(std::iter::from_fn(next)))
             }
         };
-        let count = self.estimated_last() - self.backup.index;
+        let backup = self.backup.index;
+        let count = self.estimated_last() - backup;
         let mut log = self.into_log();
         let entries = Box::new(log.by_ref().map(|entry| entry.map_err(failed)));
         let (replay, now_ms) = (Some(Replay { entries, count }), OsClock::new().wall_ms());
@@ -185,6 +193,7 @@ impl RestorePlan {
         )?;
         Ok(RestoreSummary {
             ends_before_time: log.ends_before_time,
+            doubtful_through: log.time_target.and_then(|it| it.doubtful_through(backup)),
             ..summary
         })
     }

@@ -33,7 +33,7 @@ impl Ends {
 }
 
 /// An object that has a position in the log.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LogObject {
     Backup(BackupName),
     Segment(SegmentName),
@@ -104,12 +104,9 @@ impl ClusterDirectory {
     /// The segments with entries after `index`, sorted.
     pub fn segments_after(&self, index: u64) -> Result<Vec<Segment>, Error> {
         let mut segments = Vec::new();
-        for object in self.list(WAL, Some(&SegmentName::bound(index)))? {
+        for (_, object) in self.list_history(WAL, Some(&SegmentName::bound(index)))? {
             let (name, bytes) = (SegmentName::parse(&object.key), object.bytes);
             segments.extend(name.map(|name| Segment { name, bytes }));
-        }
-        if let Some(history) = &self.history {
-            segments.retain(|it| history.includes(&object_name(&it.name), it.name.last));
         }
         segments.sort();
         Ok(segments)

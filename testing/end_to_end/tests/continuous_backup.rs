@@ -308,6 +308,11 @@ async fn a_restore_stops_before_a_drop_and_names_what_is_wrong() {
         assert!(String::from_utf8_lossy(&verified.stderr).contains(file.as_str()));
         std::fs::write(file, intact).expect("writable");
     }
+    let (data, moved) = (data.expect("data"), repository.scratch.path().join("moved"));
+    std::fs::rename(data, &moved).expect("movable");
+    let listed = run(&repository.arguments(&["backup", "--list"], &[]));
+    assert!(!listed.status.success() && !repository.backups().is_empty());
+    std::fs::rename(&moved, data).expect("movable");
     std::fs::remove_file(middle).expect("removable");
     let error = repository.restore_error(&[]);
     assert!(
@@ -420,13 +425,14 @@ async fn after_a_rollback_both_histories_restore_until_the_fork_is_resolved() {
         .cstore(&repository.arguments(&["backup", "--out"], &[]))
         .await;
     let error = repository.restore_error(&[]);
-    let (_, choices) = error.split_once("--history: ").expect(&error);
+    let (_, choices) = error.split_once(") or ").expect(&error);
     let own = ["--history", &choices[..8]];
     assert!(
         !run(&repository.arguments(&["backup", "--verify"], &[]))
             .status
             .success()
     );
+    succeeds(&repository.arguments(&["backup", "--list"], &[]));
     let list = repository.arguments(&["backup", "--list"], &own);
     until("the backup is attributed", || {
         succeeds(&list).contains("-manual")

@@ -49,12 +49,12 @@ pub(crate) enum Need {
     ShorterReplay,
 }
 
-/// The last point to which the last verified backup can be restored.
+/// The last point to which the last verified backup can be restored with WAL that was read back.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reach {
     pub index: u64,
     pub time_ms: i64,
-    /// Whether that point is the end of the shipped WAL, so that further shipping extends it.
+    /// Whether the shipped WAL continues from that point without a known gap or bad segment.
     pub is_growing: bool,
 }
 
@@ -84,6 +84,11 @@ pub(crate) struct Progress {
     /// An object of another history. It is remembered because the entry that differs eventually
     /// leaves the WAL and cannot be compared again.
     pub conflict: Option<LogObject>,
+    /// Whether the records of forks have changed since this member chose its history.
+    pub has_new_forks: bool,
+    /// Counts those choices. Each invalidates what is known about the repository.
+    pub epoch: u64,
+    pub older_defect: Option<String>,
     /// The last entry that the shipper has passed without seeing it in the repository.
     pub skipped_to: u64,
     pub findings: Findings,
@@ -97,14 +102,18 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub fn may_write(&self) -> bool {
-        self.is_own_history && self.conflict.is_none()
+        self.is_own_history && !self.must_choose_history()
     }
 
-    /// Extends the reach by what was shipped since the monitor's last poll, and returns its time.
+    pub fn must_choose_history(&self) -> bool {
+        self.conflict.is_some() || self.has_new_forks
+    }
+
+    /// The time of the reach. If that includes all writes, it advances with the clock.
     fn restorable_ms(&mut self) -> Option<i64> {
         let may_write = self.may_write();
         let reach = self.reach.as_mut()?;
-        if may_write && reach.is_growing && reach.index >= self.skipped_to {
+        if may_write && reach.is_growing && reach.index >= self.shipped {
             reach.time_ms = reach.time_ms.max(self.shipped_ms);
         }
         Some(reach.time_ms)
@@ -172,6 +181,7 @@ impl Context {
             backup_ms: progress.newest_backup.map(|it| it.taken_ms),
             shipped: progress.newest_segment,
             unshipped_since_ms: unshipped.map(|it| it.wall_ms),
+            older_defect: progress.older_defect.clone(),
             error: progress.errors.iter().flatten().next().cloned(),
         }
     }

@@ -1,6 +1,6 @@
 //! Compares the repository with this member's log, and records a fork if they differ (see
 //! `history.rs`). Mixing two histories would make a restore silently wrong, so a member that has
-//! found a *conflict* neither uploads nor deletes until the fork is resolved.
+//! found a *conflict* neither uploads nor deletes until it has moved to a branch.
 //!
 //! An object can be compared only while its last entry is in the member's WAL.
 
@@ -8,10 +8,14 @@ use std::collections::BTreeSet;
 
 use super::context::Context;
 use crate::error::Error;
-use crate::forks::{NAME_DIGITS, record_name};
-use crate::history::Fork;
+use crate::forks::record_name;
+use crate::history::{Fork, History};
 use crate::names::{BackupName, SegmentName};
+use crate::repository::{ClusterDirectory, encode_record};
 use crate::wal::{LogObject, Segment};
+
+/// The length of a branch's name, in hexadecimal digits.
+const NAME_DIGITS: usize = 8;
 
 /// The history to which an object belongs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,7 +31,7 @@ pub(super) fn check(
     segments: &[Segment],
     backups: &[BackupName],
 ) -> Result<(), Error> {
-    let mut objects = classify(context, segments, backups)?.into_iter();
+    let mut objects = classify(context, &context.cluster, segments, backups)?.into_iter();
     let foreign = objects.find(|(_, origin)| *origin == Origin::Foreign);
     let conflict = &mut context.progress.lock().conflict;
     *conflict = conflict.take().or(foreign.map(|(object, _)| object));
@@ -35,21 +39,81 @@ pub(super) fn check(
     conflict.map_or(Ok(()), |it| Err(other_history(context, it.index())))
 }
 
-/// Fails if a fork is recorded, unless this member's log shows that it is on the continued side. A
-/// member of a stopped history that restarts may no longer have the entries that conflicted.
-pub(super) fn check_side(context: &Context, segments: &[Segment]) -> Result<(), Error> {
-    let forks = context.cluster.forks()?;
-    let is_proof = |(object, origin): &(LogObject, Origin)| {
-        let is_claimed = |fork: &Fork| fork.includes(&object.name(), object.index());
-        *origin == Origin::Own && !forks.values().any(is_claimed)
-    };
-    if forks.is_empty() || classify(context, segments, &[])?.iter().any(is_proof) {
-        return Ok(());
+/// Switches to the history that matches this member's log, and creates a branch if none does.
+/// Returns false if the log cannot tell yet.
+///
+/// A member that `is_settled` needs no new proof of its current history. One that `must_decide`
+/// creates a branch even without a conflict, which is always safe.
+pub(super) fn choose(
+    context: &Context,
+    is_settled: bool,
+    must_decide: bool,
+) -> Result<bool, Error> {
+    let cluster = &context.cluster;
+    let (forks, current) = (cluster.forks()?, cluster.history());
+    if forks.is_empty() && context.progress.lock().conflict.is_none() {
+        cluster.switch_to(cluster.root().history());
+        return Ok(true);
     }
-    Err(forked(context, "unknown"))
+    let applied = context.member.view().applied;
+    let (mut possible, mut refuted) = (Vec::new(), Vec::new());
+    let mut is_behind = false;
+    for history in History::all(&forks) {
+        let is_current = forks.is_empty() || (is_settled && history.branch == current.branch);
+        let view = cluster.restricted_to(history);
+        let ((own, foreign), history) = (evidence(context, &view)?, view.history());
+        if let Some(foreign) = foreign {
+            refuted.extend((is_current || own.is_some()).then_some((
+                (own, is_current),
+                view,
+                foreign,
+            )));
+            continue;
+        }
+        let witness = history.fork().map(|it| it.witness.0);
+        is_behind |= witness > Some(applied);
+        let proof = own.filter(|it| *it > history.distinct_after() || Some(*it) == witness);
+        possible.extend((is_current || proof.is_some()).then_some((proof, history)));
+    }
+    if let Some((_, history)) = possible.into_iter().max_by_key(|it| it.0) {
+        cluster.switch_to(history);
+        return Ok(true);
+    }
+    // Of equally close histories, the oldest is the parent.
+    match refuted.into_iter().rev().max_by_key(|it| it.0) {
+        Some((_, parent, conflict)) if !is_behind => {
+            let shared = survey(context, &parent, &conflict)?;
+            create_branch(context, forks, parent.history().branch.clone(), shared)
+        }
+        None if must_decide => {
+            let shared_through = forks.iter().map(|it| it.shared_through).min().unwrap_or(0);
+            create_branch(context, forks, None, (shared_through, BTreeSet::new()))
+        }
+        _ => Ok(false),
+    }
 }
 
-pub(super) fn other_history(context: &Context, index: u64) -> Error {
+/// Returns whether the records of forks are still those by which this member chose its history.
+/// First claims this history's backups outside of its branch: manual ones are stored there.
+pub(super) fn refresh(context: &Context) -> Result<bool, Error> {
+    let (root, history) = (context.cluster.root(), context.cluster.history());
+    let mut is_current = root.forks()? == history.forks;
+    if is_current && let Some(mut fork) = history.fork().cloned() {
+        let (mut outside, known) = (root.backups()?, context.cluster.backups()?);
+        outside.retain(|it| !known.contains(it));
+        for (object, origin) in classify(context, &root, &[], &outside)? {
+            is_current &= !(origin == Origin::Own && fork.objects.insert(object.name()));
+        }
+        // A resolution may have moved the backups there, and deleted the record.
+        if !is_current && root.forks()? == history.forks {
+            root.put(&record_name(fork.number), &encode_record(&fork))?;
+        }
+    }
+    context.progress.lock().has_new_forks |= !is_current;
+    Ok(is_current)
+}
+
+fn other_history(context: &Context, index: u64) -> Error {
     let url = context.cluster.url("");
     Error::OtherHistory { url, index }
 }
@@ -59,80 +123,114 @@ pub(super) fn forked(context: &Context, own: &str) -> Error {
     Error::Forked { url, own }
 }
 
-/// This member's side of a fork.
-pub(super) struct StoppedHistory {
-    pub name: String,
-    fork: Fork,
-    /// The backups whose origin is known.
-    classified: BTreeSet<String>,
+/// The last index at which a history matches this member's log, and an object that does not.
+fn evidence(
+    context: &Context,
+    view: &ClusterDirectory,
+) -> Result<(Option<u64>, Option<LogObject>), Error> {
+    let conflict = context.progress.lock().conflict.clone();
+    let log_start = context.member.view().log_start;
+    let after = conflict
+        .as_ref()
+        .map_or(log_start, |it| log_start.min(it.index().saturating_sub(1)));
+    let mut segments = view.segments_after(after)?;
+    if let Some(fork) = view.history().fork() {
+        // The witness is compared like a segment of one entry.
+        let (last, last_entry) = fork.witness.clone();
+        let name = SegmentName {
+            first: last,
+            last,
+            last_ms: fork.found_ms,
+            member: fork.member,
+            last_entry,
+        };
+        segments.push(Segment { name, bytes: 0 });
+    }
+    let objects = classify(context, view, &segments, &view.backups()?)?;
+    let own = objects
+        .iter()
+        .filter(|it| it.1 == Origin::Own)
+        .map(|it| it.0.index())
+        .max();
+    let foreign = objects
+        .into_iter()
+        .find(|it| it.1 == Origin::Foreign || Some(&it.0) == conflict.as_ref());
+    Ok((own, foreign.map(|it| it.0)))
 }
 
-impl StoppedHistory {
-    /// Finds the point of the fork that `conflict` revealed, and this member's objects after it.
-    pub fn survey(context: &Context, conflict: &LogObject) -> Result<Self, Error> {
-        let cluster = &context.cluster;
-        let objects = classify(context, &cluster.segments_after(0)?, &cluster.backups()?)?;
-        let of = |origin| {
-            objects
-                .iter()
-                .filter(move |it| it.1 == origin)
-                .map(|it| &it.0)
-        };
-        let foreign = || of(Origin::Foreign).chain([conflict]);
-        let earliest = foreign().min_by_key(|it| it.first()).unwrap_or(conflict);
-        let mut limit = match earliest {
-            LogObject::Backup(backup) => backup.index,
-            LogObject::Segment(segment) => first_difference(context, segment)?,
-        };
-        limit = foreign().map(LogObject::index).fold(limit, u64::min);
-        let ends = objects.iter().map(|(object, _)| object.index());
-        let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
-        let own = of(Origin::Own).filter(|it| it.index() > shared_through);
+/// Finds the point of the fork that `conflict` revealed, and this member's objects after it.
+fn survey(
+    context: &Context,
+    parent: &ClusterDirectory,
+    conflict: &LogObject,
+) -> Result<(u64, BTreeSet<String>), Error> {
+    let objects = classify(
+        context,
+        parent,
+        &parent.segments_after(0)?,
+        &parent.backups()?,
+    )?;
+    let of = |origin| {
+        objects
+            .iter()
+            .filter(move |it| it.1 == origin)
+            .map(|it| &it.0)
+    };
+    let foreign = || of(Origin::Foreign).chain([conflict]);
+    let limit = match foreign().min_by_key(|it| it.first()).unwrap_or(conflict) {
+        LogObject::Backup(backup) => backup.index,
+        LogObject::Segment(segment) => first_difference(context, parent, segment)?,
+    };
+    let limit = foreign().map(LogObject::index).fold(limit, u64::min);
+    let ends = objects.iter().map(|(object, _)| object.index());
+    let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
+    let own = of(Origin::Own).filter(|it| it.index() > shared_through);
+    Ok((shared_through, own.map(LogObject::name).collect()))
+}
 
-        // The members of one history arrive at the same name, and those of another do not.
-        let entry = context.fingerprint_at(limit)?.unwrap_or_default();
-        let evidence = format!("{} {shared_through} {entry}", earliest.name());
-        Ok(StoppedHistory {
-            name: cluster.fingerprint(evidence.as_bytes())[..NAME_DIGITS].to_owned(),
-            fork: Fork {
-                member: context.member.view().id,
-                found_ms: context.member.wall_ms(),
-                shared_through,
-                objects: own.map(LogObject::name).collect(),
-            },
-            classified: BTreeSet::new(),
-        })
+/// Returns false if another member was faster, whose branch may be the right one.
+fn create_branch(
+    context: &Context,
+    mut forks: Vec<Fork>,
+    parent: Option<String>,
+    (shared_through, objects): (u64, BTreeSet<String>),
+) -> Result<bool, Error> {
+    let (cluster, view, found_ms) = (
+        &context.cluster,
+        context.member.view(),
+        context.member.wall_ms(),
+    );
+    let Some(entry) = context.fingerprint_at(view.applied)? else {
+        return Ok(false);
+    };
+    let number = forks.last().map_or(1, |it| it.number.saturating_add(1));
+    let unique = format!("{number} {found_ms} {entry}");
+    let name = cluster.fingerprint(unique.as_bytes())[..NAME_DIGITS].to_owned();
+    let branch = Some(name.clone());
+    let fork = Fork {
+        number,
+        name,
+        parent,
+        member: view.id,
+        found_ms,
+        witness: (view.applied, entry),
+        shared_through,
+        objects,
+    };
+    let is_created = cluster.create(&record_name(number), &encode_record(&fork))?;
+    if is_created {
+        forks.push(fork);
+        cluster.switch_to(History { forks, branch }.into());
     }
-
-    /// Stores the record unless it is up to date. A stopped history can still gain backups: one
-    /// that was in progress, and manual ones.
-    pub fn record(&mut self, context: &Context) -> Result<(), Error> {
-        let cluster = &context.cluster;
-        let mut backups = cluster.backups()?;
-        backups.retain(|it| it.index > self.fork.shared_through);
-        backups.retain(|it| !self.classified.contains(&LogObject::Backup(*it).name()));
-        for (object, origin) in classify(context, &[], &backups)? {
-            if origin == Origin::Own {
-                self.fork.objects.insert(object.name());
-            }
-            if origin != Origin::Unknown {
-                self.classified.insert(object.name());
-            }
-        }
-        let name = record_name(&self.name);
-        if let Ok(stored) = cluster.examine(|| cluster.get_record::<Fork>(&name))? {
-            if stored.objects.is_superset(&self.fork.objects) {
-                return Ok(());
-            }
-            self.fork.objects.extend(stored.objects);
-        }
-        cluster.put_record(&name, &self.fork)
-    }
+    Ok(is_created)
 }
 
 /// The index of a foreign segment's first entry that is not known to match this member's log.
-fn first_difference(context: &Context, segment: &SegmentName) -> Result<u64, Error> {
-    let cluster = &context.cluster;
+fn first_difference(
+    context: &Context,
+    cluster: &ClusterDirectory,
+    segment: &SegmentName,
+) -> Result<u64, Error> {
     let entries = cluster.examine(|| cluster.entries(segment))?;
     let mut limit = segment.first;
     for (index, entry) in (segment.first..).zip(entries.unwrap_or_default()) {
@@ -147,6 +245,7 @@ fn first_difference(context: &Context, segment: &SegmentName) -> Result<u64, Err
 
 fn classify(
     context: &Context,
+    cluster: &ClusterDirectory,
     segments: &[Segment],
     backups: &[BackupName],
 ) -> Result<Vec<(LogObject, Origin)>, Error> {
@@ -165,7 +264,7 @@ fn classify(
         let origin = if end.is_some_and(|end| object.index() > end) {
             Origin::Foreign
         } else if (view.log_start + 1..=view.applied).contains(&object.index()) {
-            compare(context, &object)?
+            compare(context, cluster, &object)?
         } else {
             Origin::Unknown
         };
@@ -174,8 +273,12 @@ fn classify(
     classified.collect()
 }
 
-fn compare(context: &Context, object: &LogObject) -> Result<Origin, Error> {
-    let (cluster, index) = (&context.cluster, object.index());
+fn compare(
+    context: &Context,
+    cluster: &ClusterDirectory,
+    object: &LogObject,
+) -> Result<Origin, Error> {
+    let index = object.index();
     let own = context.fingerprint_at(index)?;
     let is_same = match object {
         LogObject::Segment(segment) => own.map(|it| it == segment.last_entry),

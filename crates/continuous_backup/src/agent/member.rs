@@ -12,8 +12,6 @@ use platform::{Clock, OsClock};
 
 use crate::error::Error;
 
-/// The feature level from which a repository has retention periods, findings and forks.
-const FEATURE_LEVEL_SHARED_STATE: u32 = 10;
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
 
 /// A snapshot of a member's cluster status and log positions.
@@ -22,8 +20,6 @@ pub(crate) struct View {
     pub id: u64,
     pub leader: Option<u64>,
     pub members: Vec<u64>,
-    /// Whether the cluster is at [`FEATURE_LEVEL_SHARED_STATE`].
-    pub shares_state: bool,
     /// Whether the member belongs to the cluster and has caught up since its start.
     pub is_ready: bool,
     /// Whether the member is the leader and has committed an entry in its term, so that its log
@@ -136,7 +132,6 @@ impl Member for NodeMember {
             id: status.id.0,
             leader: status.leader.map(|id| id.0),
             members: status.membership.members.keys().map(|id| id.0).collect(),
-            shares_state: status.feature_level >= FEATURE_LEVEL_SHARED_STATE,
             is_ready: status.caught_up && is_member && !is_uninitiated,
             is_leader: status.role == RoleName::Leader && status.writable,
             log_start: self.source.log_start(),

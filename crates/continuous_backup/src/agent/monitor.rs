@@ -1,6 +1,6 @@
 //! Works out how far a restore would get: from the last verified backup along the WAL, up to the
-//! first gap or bad segment. Reports what is in the way, and asks the scheduler for a backup if
-//! that is the only repair. Between its polls, it runs the verifier.
+//! first gap, bad or unread segment. Reports what is in the way, and asks the scheduler for a backup
+//! if that is the only repair. Between its polls, it runs the verifier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,6 @@ use super::context::{Context, Need, Reach, Task};
 use super::lineage;
 use super::verifier::{Listing, Step, Verifier};
 use crate::error::Error;
-use crate::history::CONTINUED;
 use crate::names::BackupName;
 use crate::wal::{Chain, SEGMENT_BYTES, chain};
 
@@ -30,6 +29,7 @@ const REPLAY_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Monitor {
     context: Arc<Context>,
+    epoch: u64,
     verifier: Verifier,
     listing: Listing,
     /// The log index after which the last complete listing of the WAL started, and its time.
@@ -38,6 +38,8 @@ pub(crate) struct Monitor {
     compared: u64,
     /// The newest backup and the shipper's last skip. A change of either causes a poll.
     seen: (Option<BackupName>, u64),
+    /// The shipped position before the last listing.
+    shipped: u64,
     next_poll: Duration,
     is_failing: bool,
     /// The log index after which the newest backup's WAL has a gap, and since when.
@@ -48,11 +50,13 @@ impl Monitor {
     pub fn new(context: Arc<Context>) -> Self {
         Monitor {
             context,
+            epoch: 0,
             verifier: Verifier::default(),
             listing: Listing::default(),
             listed: None,
             compared: 0,
             seen: (None, 0),
+            shipped: 0,
             next_poll: Duration::ZERO,
             is_failing: false,
             gap: None,
@@ -64,7 +68,11 @@ impl Monitor {
     pub fn step(&mut self) -> bool {
         let context = self.context.clone();
         let is_ready = context.member.view().is_ready;
-        let progress = context.progress.lock();
+        let mut progress = context.progress.lock();
+        if self.epoch != progress.epoch {
+            *self = Monitor::new(context.clone());
+            (self.epoch, progress.reach) = (progress.epoch, None);
+        }
         if !(is_ready && progress.may_write()) {
             (self.listed, self.next_poll) = (None, Duration::ZERO);
             return false;
@@ -83,6 +91,8 @@ impl Monitor {
         match context.report(Task::Verification, outcome) {
             Some(Step::Idle) => return false,
             Some(Step::Read) => {}
+            Some(Step::Advanced) => self.publish(),
+            Some(Step::Missing) => (self.listed, self.next_poll) = (None, Duration::ZERO),
             Some(Step::Concluded) => self.next_poll = Duration::ZERO,
             None => {
                 self.next_poll = context.member.now() + context.periods(URGENT_POLL);
@@ -102,16 +112,17 @@ impl Monitor {
         {
             context.progress.lock().confirmed = Some((end, asked_ms));
         }
+        if !lineage::refresh(&context)? {
+            return Ok(());
+        }
         // Read before the listing, which must then contain the WAL up to this index.
         let shipped = context.progress.lock().shipped;
         // A store that refuses writes must not hide what this member has found.
         let exchanged = self.verifier.exchange(&context);
         self.list()?;
         self.verifier.take_turn(&context, &self.listing);
-        let reach = self.reach(shipped);
-        let mut progress = context.progress.lock();
-        (progress.reach, progress.findings) = (reach, self.verifier.findings.clone());
-        drop(progress);
+        self.shipped = shipped;
+        self.publish();
 
         let (mut need, mut problem) = (None, None);
         if let Some(&newest) = self.listing.backups.last() {
@@ -119,11 +130,16 @@ impl Monitor {
             need = need.or(self.is_replay_long(newest).then_some(Need::ShorterReplay));
         }
         context.progress.lock().need = self.listing.backups.last().copied().zip(need);
-        if !context.cluster.fork_names()?.is_empty() {
-            problem = Some(lineage::forked(&context, CONTINUED));
+        let history = context.cluster.history();
+        if !history.forks.is_empty() {
+            problem = Some(lineage::forked(&context, history.name()));
         }
         context.report(Task::RestoreCheck, problem.map_or(Ok(()), Err));
-        let is_growing = reach.is_some_and(|it| it.is_growing);
+        let is_growing = context
+            .progress
+            .lock()
+            .reach
+            .is_some_and(|it| it.is_growing);
         let wait = if is_growing { IDLE_POLL } else { URGENT_POLL };
         self.next_poll = context.member.now() + context.periods(wait);
         exchanged
@@ -158,12 +174,32 @@ impl Monitor {
         new_backups
             .retain(|it| it.index > self.compared || known.backups.binary_search(it).is_err());
         lineage::check(context, &new_segments, &new_backups)?;
+        // A segment can appear behind the verifier: in a gap, or from a slow upload.
+        if !known.backups.is_empty() {
+            let added = segments
+                .iter()
+                .filter(|it| known.segments.binary_search(it).is_err());
+            added.for_each(|it| self.verifier.rewind(&it.name));
+        }
         (self.listed, self.compared) = (listed.or(Some((from, now))), applied);
         self.listing = Listing { backups, segments };
         Ok(())
     }
 
-    fn reach(&self, shipped: u64) -> Option<Reach> {
+    fn publish(&self) {
+        let (mut reach, findings) = (self.reach(), &self.verifier.findings);
+        let mut progress = self.context.progress.lock();
+        // The time that passed without writes remains restorable.
+        if let (Some(new), Some(old)) = (&mut reach, progress.reach)
+            && new.index >= old.index
+        {
+            new.time_ms = new.time_ms.max(old.time_ms);
+        }
+        (progress.reach, progress.findings) = (reach, findings.clone());
+        progress.older_defect = findings.older_defect(&self.listing.backups);
+    }
+
+    fn reach(&self) -> Option<Reach> {
         let findings = &self.verifier.findings;
         let base = self
             .listing
@@ -172,12 +208,13 @@ impl Monitor {
             .rfind(|it| findings.is_verified(it))?;
         let bad = findings.bad_segment_after(base.index);
         let chain = chain(&self.listing.segments, base.index);
-        let mut names = chain.segments.iter().map(|it| &it.name);
+        let names = chain.segments.iter().map(|it| &it.name);
+        let mut names = names.filter(|it| it.last <= findings.wal_through);
         let last = names.rfind(|it| bad.is_none_or(|(bad, _)| it.last < bad.first));
         Some(Reach {
             index: last.map_or(base.index, |it| it.last),
             time_ms: last.map_or(0, |it| it.last_ms).max(base.taken_ms),
-            is_growing: bad.is_none() && chain.end >= shipped,
+            is_growing: bad.is_none() && chain.end >= self.shipped,
         })
     }
 

@@ -56,6 +56,11 @@ impl Retention {
         backups: &[(BackupName, i64)],
     ) -> Result<bool, Error> {
         self.declare(context, backups)?;
+        if !context.cluster.history().forks.is_empty() {
+            self.unmark();
+            self.passed.clear();
+            return Ok(true);
+        }
         if context.member.now() < self.not_before {
             return Ok(false);
         }
@@ -83,7 +88,7 @@ impl Retention {
                 Err(error) => drop(unreadable.insert(data_name(backup, ""), error)),
             }
         }
-        if !cluster.fork_names()?.is_empty() || !context.progress.lock().may_write() {
+        if !cluster.forks()?.is_empty() || !context.progress.lock().may_write() {
             return Ok(false);
         }
         // Delete the manifests first, so that a listed backup always has its objects and its WAL.
@@ -113,7 +118,7 @@ impl Retention {
     fn declare(&mut self, context: &Context, backups: &[(BackupName, i64)]) -> Result<(), Error> {
         let (view, own) = (context.member.view(), context.settings.retention);
         let newest = backups.last().map(|(name, _)| *name);
-        if !view.shares_state || self.declared_for == Some(newest) {
+        if self.declared_for == Some(newest) {
             return Ok(());
         }
         context.cluster.declare(view.id, own)?;
@@ -154,11 +159,7 @@ fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> Result<usi
         return Ok(0);
     }
     let declarations = context.cluster.declarations()?;
-    let findings = if context.member.view().shares_state {
-        context.cluster.findings()?
-    } else {
-        context.progress.lock().findings.clone()
-    };
+    let findings = context.cluster.findings()?;
     let Some(verified) = backups
         .iter()
         .rposition(|(name, _)| findings.is_verified(name))
@@ -178,7 +179,7 @@ fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> Result<usi
 }
 
 /// The number of backups, oldest first, that this member may expire. A current member without a
-/// declaration, as below feature level 10, may have a longer setting. So it alone expires its
+/// declaration, as of an earlier release, may have a longer setting. So it alone expires its
 /// backups, and those of manual runs and former members directly before them.
 fn decidable_count(
     context: &Context,

@@ -173,6 +173,15 @@ impl Scheduler {
         let Some(newest) = self.newest else {
             return Some("the first one");
         };
+        // A branch may have inherited objects that were too old to be compared with the log.
+        if context
+            .cluster
+            .history()
+            .fork()
+            .is_some_and(|it| newest.index < it.witness.0)
+        {
+            return Some("after a fork");
+        }
         // After a jump of the wall clock even a new backup can look old, so also require half an
         // interval of monotonic time since this member's last backup.
         let (now, interval) = (context.member.now(), context.settings.interval);

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Context, Task};
-use super::lineage::{self, StoppedHistory};
+use super::lineage;
 use super::member::View;
 use crate::error::Error;
+use crate::forks::record_name;
 use crate::names::{BackupName, SegmentName};
-use crate::wal::{LogObject, SEGMENT_BYTES, Segment, chain};
+use crate::wal::{SEGMENT_BYTES, Segment, chain};
 
 /// The number of unshipped entries at which the leader ships without waiting; followers do so at
 /// twice as many. Both thresholds are below the number of recent entries that a WAL always keeps,
@@ -27,6 +28,8 @@ const FOLLOWER_WAIT: f64 = 1.25;
 const RETRY_WAIT: f64 = 0.25;
 /// How long a follower holds back after seeing that another member is uploading the backlog.
 const YIELD_WAIT: f64 = 3.0;
+/// How long a leader whose log matches no history waits for a follower's upload to reveal one.
+const UNDECIDED_WAIT: f64 = 6.0;
 
 pub(crate) struct Shipper {
     context: Arc<Context>,
@@ -36,7 +39,8 @@ pub(crate) struct Shipper {
     /// The newest backup when this member started, until it has been compared with the log. In an
     /// idle cluster it is ahead of the segments.
     uncompared: Option<BackupName>,
-    stopped: Option<StoppedHistory>,
+    /// Since when this member has been unable to choose a history.
+    undecided_since: Option<Duration>,
     not_before: Duration,
     /// Until this time, uploading is left to another member. Ignored while this member is the
     /// leader.
@@ -50,7 +54,7 @@ impl Shipper {
             context,
             listed: None,
             uncompared: None,
-            stopped: None,
+            undecided_since: None,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
@@ -70,13 +74,9 @@ impl Shipper {
         if !(view.is_ready && is_wanted && is_allowed) {
             return false;
         }
-        let conflict = || context.progress.lock().conflict.clone();
-        let mut outcome = Ok(false);
-        if conflict().is_none() {
+        let mut outcome = self.ship(is_stopping);
+        if matches!(outcome, Err(Error::OtherHistory { .. })) {
             outcome = self.ship(is_stopping);
-        }
-        if let Some(conflict) = conflict() {
-            outcome = self.await_resolution(&view, &conflict).map(|()| false);
         }
         self.is_failing = outcome.is_err();
         if self.is_failing {
@@ -105,6 +105,15 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
+        // An upload to the branch of a resolved fork would be lost.
+        if let Some(fork) = context.cluster.history().fork()
+            && !context.cluster.exists(&record_name(fork.number))?
+        {
+            context.progress.lock().has_new_forks = true;
+        }
+        if context.progress.lock().must_choose_history() {
+            self.listed = None;
+        }
         // Never yield on the first listing: only segments that have appeared since a previous
         // listing show that another member is uploading now.
         let may_yield = self.listed.is_some() && !is_stopping;
@@ -117,9 +126,6 @@ impl Shipper {
         let view = context.member.view();
         lineage::check(&context, &segments, self.uncompared.as_slice())?;
         self.uncompared.take_if(|it| it.index <= view.applied);
-        if self.listed.is_none() {
-            lineage::check_side(&context, &segments)?;
-        }
         if let Some(newest) = segments.iter().max_by_key(|it| it.name.last) {
             self.note_segment(&newest.name);
         }
@@ -153,8 +159,9 @@ impl Shipper {
     /// Initializes the shipper from the repository. Returns the log index after which the first
     /// listing of segments starts.
     fn start(&mut self) -> Result<u64, Error> {
+        self.context.cluster.check_key()?;
+        self.choose_history()?;
         let context = &self.context;
-        context.cluster.check_key()?;
         let backups = context.cluster.backups()?;
         self.uncompared = backups.last().copied();
         let oldest = backups.first().map_or(0, |it| it.index);
@@ -165,30 +172,24 @@ impl Shipper {
         Ok(progress.shipped.saturating_sub(1))
     }
 
-    /// Keeps the fork recorded, and fails until the operator has deleted the other history. The
-    /// shipper then starts afresh.
-    fn await_resolution(&mut self, view: &View, conflict: &LogObject) -> Result<(), Error> {
-        let context = self.context.clone();
-        if !view.shares_state {
-            return Err(lineage::other_history(&context, conflict.index()));
+    fn choose_history(&mut self) -> Result<(), Error> {
+        let (context, now) = (&self.context, self.context.member.now());
+        let has_waited = self
+            .undecided_since
+            .is_some_and(|it| it + context.periods(UNDECIDED_WAIT) <= now);
+        let must_decide = has_waited && context.member.view().is_leader;
+        let is_settled = context.progress.lock().is_own_history;
+        if !lineage::choose(context, is_settled, must_decide)? {
+            self.undecided_since.get_or_insert(now);
+            return Err(lineage::forked(context, "unknown"));
         }
-        if !context.cluster.exists(&conflict.name())? {
-            (self.listed, self.stopped) = (None, None);
-            let mut progress = context.progress.lock();
-            (progress.conflict, progress.is_own_history) = (None, false);
-            (
-                progress.newest_segment,
-                progress.newest_backup,
-                progress.reach,
-            ) = (None, None, None);
-            return Ok(());
-        }
-        let stopped = match &mut self.stopped {
-            Some(stopped) => stopped,
-            none => none.insert(StoppedHistory::survey(&context, conflict)?),
-        };
-        stopped.record(&context)?;
-        Err(lineage::forked(&context, &stopped.name))
+        self.undecided_since = None;
+        let mut progress = context.progress.lock();
+        progress.epoch += 1;
+        (progress.conflict, progress.has_new_forks) = (None, false);
+        (progress.reach, progress.is_own_history) = (None, false);
+        (progress.newest_segment, progress.newest_backup) = (None, None);
+        Ok(())
     }
 
     /// Advances the shipped position past the entries that are in `segments` or no longer in the

@@ -8,7 +8,7 @@
 //! A bad segment is replaced from this member's WAL. Everything else needs a new backup.
 //!
 //! The member that takes the backups does the reading, and stores its findings for the others. One
-//! of them takes over if there is work and the findings stop changing.
+//! of them takes over if there is work and the findings stop changing, and resumes from them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,13 +21,15 @@ use crate::error::Error;
 use crate::findings::{Defect, Findings, Verdict};
 use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
-use crate::repository::{VERIFICATION, data_name};
-use crate::wal::{SEGMENT_BYTES, Segment};
+use crate::repository::{VERIFICATION, data_name, encode_record};
+use crate::wal::{SEGMENT_BYTES, Segment, chain};
 
 // In WAL intervals: the time between spot checks, and the wait before the first and each further
 // member takes over.
 const SPOT_PERIOD: f64 = 60.0;
 const TAKEOVER_WAIT: f64 = 15.0;
+/// That wait if no member has read yet, as when the uploader runs an earlier release.
+const FIRST_READER_WAIT: f64 = 3.0;
 /// The newest backup is read again after two backup intervals, or after this long.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(48 * 3_600);
 /// What a request costs of the rate limit besides its bytes, so that requests are bounded too.
@@ -44,6 +46,10 @@ pub(super) struct Listing {
 pub(super) enum Step {
     Idle,
     Read,
+    /// More of the WAL has been read.
+    Advanced,
+    /// A listed segment does not exist.
+    Missing,
     /// The result changes what can be restored.
     Concluded,
 }
@@ -52,7 +58,10 @@ pub(super) enum Step {
 enum Check {
     /// Queues a backup's objects, except those of another backup that has just been read.
     Begin(BackupName, Option<BackupName>),
+    /// Reads the next object in the order of ids, and records that position.
     Data(BackupName, DataObject),
+    /// Reads an object out of turn.
+    Sample(BackupName, DataObject),
     /// Reached only if all of the backup's objects were intact.
     End(BackupName),
     Spot(BackupName),
@@ -67,6 +76,8 @@ pub(super) struct Verifier {
     /// The findings that this member last read from the repository.
     stored: Option<Findings>,
     is_active: bool,
+    /// Whether this member took the last scheduled backup.
+    is_uploader: bool,
     /// Since when there has been work but no change of the findings.
     stalled_since: Option<Duration>,
     queue: VecDeque<Check>,
@@ -80,21 +91,31 @@ impl Verifier {
     /// Adopts another member's new findings, or stores this member's.
     pub fn exchange(&mut self, context: &Context) -> Result<(), Error> {
         let view = context.member.view();
-        if !view.shares_state {
-            return Ok(());
-        }
         let stored = context.cluster.findings()?;
         let is_news = match self.stored.replace(stored.clone()) {
-            Some(before) => before != stored && stored.member != Some(view.id),
+            Some(before) => before != stored && stored.member.is_some_and(|id| id != view.id),
             None => stored.member.is_some(),
         };
         if is_news {
-            (self.findings, self.stalled_since) = (stored, None);
-        } else if self.is_active && self.findings != stored {
+            (self.findings, self.stalled_since) = (stored.clone(), None);
+            self.is_active = self.is_uploader;
+            self.queue.clear();
+        }
+        // The uploader answers even the news, or else the other member would keep reading too.
+        if self.is_active && (is_news || self.findings != stored) {
             self.findings.member = Some(view.id);
-            context.cluster.put_record(VERIFICATION, &self.findings)?;
+            context
+                .cluster
+                .put(VERIFICATION, &encode_record(&self.findings))?;
         }
         Ok(())
+    }
+
+    /// Makes sure that a segment is still to be read.
+    pub fn rewind(&mut self, segment: &SegmentName) {
+        if self.is_active {
+            self.findings.wal_through = self.findings.wal_through.min(segment.last - 1);
+        }
     }
 
     /// Decides whether this member does the reading. `listing` must be newer than the findings.
@@ -104,15 +125,21 @@ impl Verifier {
             self.next_backup(context, listing).is_some() || self.next_segment(listing).is_some();
         self.stalled_since = has_work.then(|| self.stalled_since.unwrap_or(now));
         let rank = view.members.iter().filter(|id| **id <= view.id).count();
-        let wait = context.periods(TAKEOVER_WAIT * rank as f64);
+        let wait = self
+            .findings
+            .member
+            .map_or(FIRST_READER_WAIT, |_| TAKEOVER_WAIT);
+        let wait = context.periods(wait * rank as f64);
         let scheduled = listing.backups.iter().rfind(|it| it.owner != Owner::Manual);
-        self.is_active = !view.shares_state
-            || scheduled.is_some_and(|it| it.owner == Owner::Member(view.id))
+        self.is_uploader = scheduled.is_some_and(|it| it.owner == Owner::Member(view.id));
+        self.is_active = self.is_uploader
             || self.findings.member == Some(view.id)
             || self.stalled_since.is_some_and(|since| since + wait <= now);
         if self.is_active {
-            let verdicts = &mut self.findings.backups;
-            verdicts.retain(|it, _| listing.backups.binary_search(it).is_ok());
+            let is_listed = |it: &BackupName| listing.backups.binary_search(it).is_ok();
+            self.findings.backups.retain(|it, _| is_listed(it));
+            self.findings.gaps.retain(|it, _| is_listed(it));
+            self.findings.partial.take_if(|it| !is_listed(&it.0));
         } else {
             self.queue.clear();
         }
@@ -131,7 +158,18 @@ impl Verifier {
         if !self.is_queue_next
             && let Some(segment) = self.next_segment(listing)
         {
-            let step = self.read_segment(context, listing, segment)?;
+            // Two members may have shipped up to the same entry, and a restore uses either segment.
+            let mut step = Step::Advanced;
+            for twin in listing
+                .segments
+                .iter()
+                .filter(|it| it.name.last == segment.last)
+            {
+                match self.read_segment(context, listing, &twin.name)? {
+                    Step::Read => {}
+                    other => step = other,
+                }
+            }
             self.findings.wal_through = segment.last;
             return Ok(step);
         }
@@ -167,7 +205,12 @@ impl Verifier {
 
     fn plan(&mut self, context: &Context, listing: &Listing) {
         let now = context.member.now();
-        if let Some(backup) = self.next_backup(context, listing) {
+        let next = self.next_backup(context, listing);
+        if let Some((backup, _)) = self.findings.partial
+            && Some(backup) != next
+        {
+            self.queue.push_back(Check::Begin(backup, None));
+        } else if let Some(backup) = next {
             self.queue.push_back(Check::Begin(backup, None));
             self.queue_retries();
             let older = listing.backups.iter().filter(|it| **it < backup);
@@ -199,6 +242,7 @@ impl Verifier {
 
     fn run(&mut self, context: &Context, listing: &Listing, check: Check) -> Result<Step, Error> {
         let cluster = &context.cluster;
+        let is_in_turn = matches!(check, Check::Data(..));
         match check {
             Check::Begin(backup, _) | Check::Spot(backup) => {
                 self.limit.charge(context, REQUEST_BYTES);
@@ -214,18 +258,14 @@ impl Verifier {
                 };
                 self.queue = checks.into_iter().chain(self.queue.drain(..)).collect();
             }
-            Check::Data(backup, object) => {
+            Check::Data(backup, object) | Check::Sample(backup, object) => {
                 self.limit.charge(context, REQUEST_BYTES + object.bytes);
                 if let Err(error) = cluster.examine(|| cluster.data(&backup, &object))? {
                     return self.reject(context, backup, Some(object), &error);
                 }
-                // A spot check is not progress, so that an idle cluster uploads nothing.
-                let is_whole = self
-                    .queue
-                    .iter()
-                    .rev()
-                    .any(|it| matches!(it, Check::End(_)));
-                self.findings.reads += u64::from(is_whole);
+                if is_in_turn {
+                    self.findings.partial = Some((backup, object.id));
+                }
             }
             Check::End(backup) => return Ok(self.conclude(context, backup, None)),
             Check::Retry(backup, object) => {
@@ -247,7 +287,7 @@ impl Verifier {
 
     /// The checks of a backup, without the objects of `read`, and of its WAL up to the next backup.
     fn whole(
-        &self,
+        &mut self,
         context: &Context,
         listing: &Listing,
         backup: BackupName,
@@ -262,6 +302,10 @@ impl Verifier {
         }
         let mut objects: Vec<_> = manifest.objects().cloned().collect();
         objects.retain(|it| seen.insert(data_name(&backup, &it.id)));
+        objects.sort_by(|a, b| a.id.cmp(&b.id));
+        if let Some((_, last)) = self.findings.partial.as_ref().filter(|it| it.0 == backup) {
+            objects.retain(|it| it.id > *last);
+        }
         // Start with the objects that are known to be bad, which may save reading the others.
         let defects = self
             .findings
@@ -271,15 +315,27 @@ impl Verifier {
         let bad: BTreeSet<_> = defects
             .filter_map(|it| Some(&it.object.as_ref()?.id))
             .collect();
-        objects.sort_by_key(|it| !bad.contains(&it.id));
+        let suspects = objects.iter().filter(|it| bad.contains(&it.id));
+        let mut checks: Vec<_> = suspects
+            .map(|it| Check::Sample(backup, it.clone()))
+            .collect();
 
         let next = listing.backups.iter().find(|it| **it > backup);
         let through = next.map_or(self.findings.wal_through, |it| it.index);
         let mut segments = context.cluster.segments_after(backup.index)?;
+        // A manual backup may predate continuous backup, and then has no WAL.
+        let chain = chain(&segments, backup.index);
+        let has_gap = chain.beyond.is_some() && next.is_some_and(|it| chain.end < it.index);
+        if has_gap && backup.owner != Owner::Manual {
+            self.findings.gaps.insert(backup, chain.end);
+        } else {
+            self.findings.gaps.remove(&backup);
+        }
         segments.retain(|it| it.name.first <= through);
         let data = objects.into_iter().map(|it| Check::Data(backup, it));
         let wal = segments.into_iter().map(|it| Check::Segment(it.name));
-        Ok(data.chain([Check::End(backup)]).chain(wal).collect())
+        checks.extend(data.chain([Check::End(backup)]).chain(wal));
+        Ok(checks)
     }
 
     /// The checks of one segment and one data object: a missing one, or else the next in turn.
@@ -294,7 +350,7 @@ impl Verifier {
         let turn = |count: usize| self.spot_checks % count.max(1);
         let missing = manifest.objects().find(|it| !stored.has(it));
         let object = missing.or_else(|| manifest.objects().nth(turn(manifest.objects().count())));
-        let data = object.map(|it| Check::Data(backup, it.clone()));
+        let data = object.map(|it| Check::Sample(backup, it.clone()));
         let segment = listing.segments.get(turn(listing.segments.len()));
         let wal = segment.map(|it| Check::Segment(it.name.clone()));
         self.spot_checks += 1;
@@ -325,6 +381,7 @@ impl Verifier {
     }
 
     fn conclude(&mut self, context: &Context, backup: BackupName, defect: Option<Defect>) -> Step {
+        self.findings.partial = None;
         let read_ms = context.member.wall_ms();
         self.findings
             .backups
@@ -365,6 +422,7 @@ impl Verifier {
         self.limit.charge(context, REQUEST_BYTES + bytes as u64);
         let bad = &mut self.findings.bad_segments;
         let count = bad.len();
+        let is_missing = outcome.as_ref().is_err_and(Error::is_not_found);
         // A missing segment has expired, or is a gap that the monitor finds.
         if let Err(error) = outcome
             && !error.is_not_found()
@@ -373,14 +431,19 @@ impl Verifier {
                 let text = format!("{error}; this WAL segment cannot be replaced");
                 context.notices.warn(Part::Storage, text);
             }
-        } else {
-            bad.remove(segment);
+        } else if bad.remove(segment).is_some() {
+            // The segments after it were skipped.
+            self.findings.wal_through = self.findings.wal_through.min(segment.last);
         }
-        Ok(if bad.len() == count {
-            Step::Read
-        } else {
-            Step::Concluded
-        })
+        Ok(
+            if is_missing && listing.segments.iter().any(|it| it.name == *segment) {
+                Step::Missing
+            } else if bad.len() == count {
+                Step::Read
+            } else {
+                Step::Concluded
+            },
+        )
     }
 }
 

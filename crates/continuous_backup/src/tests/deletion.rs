@@ -36,6 +36,22 @@ fn tick_both(worlds: [&World; 2], is_race: bool) {
     first.state.lock().objects = second.state.lock().objects.clone();
 }
 
+/// Checks that the members agree on their history, and that it has all but the latest writes.
+pub(super) fn assert_own_history_is_complete(world: &Arc<World>) {
+    let name = history_of(world, 1);
+    assert!(MEMBERS.clone().all(|id| history_of(world, id) == name));
+    let repository = world.repository().with_history(name);
+    let restored = restored_from(world, &repository, target(Until::End)).expect("restorable");
+    let recent_ms = world.state.lock().wall_ms() - 4_000;
+    let is_due = |it: &ArchivedEntry| it.time_ms < recent_ms && it.payload.starts_with(b"write");
+    assert!(
+        !world.state.lock().log[restored as usize..]
+            .iter()
+            .any(is_due)
+    );
+    assert!(world.status(1).restorable_ms > Some(recent_ms - 30_000));
+}
+
 #[test]
 fn the_longest_retention_applies_until_it_lapses_or_is_shortened() {
     for is_shortened in [false, true] {
@@ -59,22 +75,6 @@ fn the_longest_retention_applies_until_it_lapses_or_is_shortened() {
 }
 
 #[test]
-fn level_9_writes_no_new_objects_and_a_member_expires_only_its_own_backups() {
-    let world = World::new(1, 10);
-    world.state.lock().shares_state = false;
-    set_retention(&world, 2, 1_000);
-    world.run(80, "write");
-    let released = ["/backups/", "/claims/", "/data/", "/wal/", "/key-check"];
-    for (_, key) in &world.state.lock().puts {
-        assert!(released.iter().any(|it| key.contains(it)), "{key}");
-    }
-    world.state.lock().shares_state = true;
-    world.run(30, "write");
-    settle(&world);
-    assert!(backups(&world)[0].taken_ms < START_MS + 5_000);
-}
-
-#[test]
 fn a_clone_deletes_nothing_and_either_history_can_be_restored_and_kept() {
     for seed in seeds(6) {
         let original = World::new(seed, 20);
@@ -93,17 +93,22 @@ fn a_clone_deletes_nothing_and_either_history_can_be_restored_and_kept() {
         let error = restored_index(&original, target(Until::End)).expect_err("ambiguous");
         assert!(matches!(error, Error::SeveralHistories { .. }), "{error}");
         for world in [&original, &clone] {
-            let repository = world.repository().with_history(history_of(world, 1));
-            restored_from(world, &repository, target(Until::End)).expect("restorable");
+            assert_own_history_is_complete(world);
         }
 
         let kept = if seed % 4 < 2 { original } else { clone };
         let repository = kept.repository().with_history(history_of(&kept, 1));
+        let reached = restored_from(&kept, &repository, target(Until::End)).expect("restorable");
         repository
             .resolve_fork(None)
             .expect("a fork")
             .apply()
             .expect("deleted");
+        assert_eq!(
+            restored_index(&kept, target(Until::End)).ok(),
+            Some(reached)
+        );
+        assert_eq!(kept.keys("/branches/"), [""; 0]);
         kept.run(30, "write");
         settle(&kept);
         assert_eq!(problems(&kept), [""; 0]);
@@ -112,35 +117,54 @@ fn a_clone_deletes_nothing_and_either_history_can_be_restored_and_kept() {
 }
 
 #[test]
-fn after_a_restart_only_the_continued_history_uploads() {
-    let original = World::new(1, 20);
-    original.run(10, "write");
-    let clone = original.copy(2);
-    original.run(10, "write");
-    let run = || {
-        for _ in 0..40 {
-            original.state.lock().append("write");
-            (0..5).for_each(|_| clone.state.lock().append("write"));
-            tick_both([&original, &clone], false);
+fn clones_of_clones_keep_uploading_under_faults() {
+    let run = |worlds: &[Arc<World>], seconds, has_faults| {
+        for _ in 0..seconds {
+            for (at, world) in worlds.iter().enumerate() {
+                if has_faults {
+                    inject_fault(world, false);
+                }
+                (0..at).for_each(|_| world.state.lock().append("write"));
+                world.run(1, "write");
+                let objects = world.state.lock().objects.clone();
+                worlds[(at + 1) % worlds.len()].state.lock().objects = objects;
+            }
         }
     };
-    run();
-    // The clone's WAL now starts after everything in the repository.
-    clone.truncate_logs(|it| it.applied);
-    for world in [&original, &clone] {
-        MEMBERS.for_each(|id| world.restart(id));
-        world.state.lock().puts.clear();
+    for seed in seeds(4) {
+        let mut worlds = vec![World::new(seed, 20)];
+        run(&worlds, 10, false);
+        for source in [0, seed as usize % 2] {
+            worlds.push(worlds[source].copy(seed + 1_000 * worlds.len() as u64));
+            run(&worlds, 30, true);
+        }
+        worlds.iter().for_each(|it| it.heal());
+        if seed % 4 >= 2 {
+            // This cluster can no longer tell which history is its own.
+            worlds[2].state.lock().append("write");
+            worlds[2].truncate_logs(|it| it.applied);
+            MEMBERS.for_each(|id| worlds[2].restart(id));
+        }
+        run(&worlds, 50, false);
+        worlds.iter().for_each(assert_own_history_is_complete);
+
+        let kept = &worlds[2];
+        let repository = kept.repository().with_history(history_of(kept, 1));
+        repository
+            .resolve_fork(None)
+            .expect("a fork")
+            .apply()
+            .expect("deleted");
+        for backup in backups(kept) {
+            let target = Target {
+                backup: Some(backup),
+                ..target(Until::Index(backup.index))
+            };
+            restored_index(kept, target).expect("restorable");
+        }
+        kept.run(5, "write");
+        settle(kept);
     }
-    run();
-    assert_eq!(clone.state.lock().puts, []);
-    assert!(
-        original
-            .state
-            .lock()
-            .puts
-            .iter()
-            .any(|it| it.1.contains("/wal/"))
-    );
 }
 
 #[test]

@@ -31,9 +31,8 @@ fn shared_object(world: &Arc<World>) -> String {
 
 #[test]
 fn a_bad_data_object_is_reported_and_uploaded_again() {
-    for (fault, shares_state) in FAULTS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+    for fault in FAULTS {
         let world = World::new(1, 10_000);
-        world.state.lock().shares_state = shares_state;
         (0..30).for_each(|_| world.state.lock().append("write"));
         settle(&world);
         let key = shared_object(&world);
@@ -47,10 +46,8 @@ fn a_bad_data_object_is_reported_and_uploaded_again() {
         assert!(MEMBERS.clone().all(|id| world.status(id).error.is_some()));
         assert!(reports(&world, 1, &key), "{fault:?}");
         let mut inventory = world.repository().inventory(None).expect("listed");
-        if shares_state {
-            assert!(inventory[0].exclude_bad_objects().expect("listed")[0].contains(&key));
-            assert_eq!(inventory[0].windows(), []);
-        }
+        assert!(inventory[0].exclude_bad_objects().expect("listed")[0].contains(&key));
+        assert_eq!(inventory[0].windows(), []);
         world.state.lock().can_capture = true;
         settle(&world);
         assert_eq!(problems(&world), [""; 0]);
@@ -125,18 +122,95 @@ fn one_member_reads_back_within_the_rate_limit_and_another_takes_over() {
     assert_eq!(world.status(1).restorable_ms, None);
     world.state.lock().members.entry(2).or_default().is_cut_off = true;
     world.run_until("mark", || world.status(3).restorable_ms.is_some());
+    let reads = world
+        .state
+        .lock()
+        .gets
+        .iter()
+        .filter(|it| it.1.contains("/data/"))
+        .count();
+    assert!(reads < world.keys("/data/").len(), "the reading resumes");
+}
+
+#[test]
+fn a_backup_is_verified_although_its_reader_keeps_restarting() {
+    let world = World::new(1, 10_000);
+    (0..1_000).for_each(|_| world.state.lock().append("write"));
+    for _ in 0..10 {
+        MEMBERS.for_each(|id| world.reconfigure(id, |it| it.bytes_per_second = 64 << 10));
+        world.run(15, "mark");
+    }
+    assert!(world.status(1).restorable_ms.is_some());
+}
+
+#[test]
+fn wal_counts_only_once_it_is_read_back() {
+    let world = World::new(1, 10_000);
+    settle(&world);
+    world.run(30, "mark");
+    let spoiled_ms = world.state.lock().wall_ms();
+    world.state.lock().archives_uploads = Some("/wal/");
+    world.state.lock().can_capture = false;
+    for _ in 0..30 {
+        world.run(1, "write");
+        assert_eq!(world.status(1).restorable_ms, Some(spoiled_ms));
+    }
+}
+
+#[test]
+fn a_bad_object_of_an_older_backup_is_reported_until_it_expires() {
+    for (fault, directory) in FAULTS
+        .into_iter()
+        .flat_map(|it| [(it, "/data/"), (it, "/wal/")])
+    {
+        let world = World::new(1, 20);
+        MEMBERS.for_each(|id| world.reconfigure(id, |it| it.retention *= 2));
+        world.run(30, "write");
+        world.truncate_logs(|it| it.retained_after);
+        let manifest = world
+            .repository()
+            .cluster(CLUSTER)
+            .manifest(&backups(&world)[0]);
+        let key = match directory {
+            "/wal/" => world.keys(directory).remove(3),
+            _ => world
+                .keys(&manifest.expect("readable").sections[0].objects[0].id)
+                .remove(0),
+        };
+        assert_eq!(world.status(1).older_defect, None);
+        spoil(&world, &key, fault);
+        world.run_until("write", || world.status(1).older_defect.is_some());
+        assert_eq!(world.status(1).error, None);
+        world.run_until("write", || world.status(1).older_defect.is_none());
+        assert_eq!(problems(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn a_bad_key_check_neither_stops_shipping_nor_admits_another_key() {
+    for fault in FAULTS {
+        let world = World::new(0, 10_000);
+        settle(&world);
+        spoil(&world, &world.keys("key-check")[0], fault);
+        let keyless = World::new(1, 10_000);
+        keyless.state.lock().objects = world.state.lock().objects.clone();
+        keyless.run(2, "write");
+        assert!(reports(&keyless, 1, "no key file"));
+        assert_eq!(keyless.state.lock().puts, []);
+        MEMBERS.for_each(|id| world.restart(id));
+        world.run(2, "write");
+        settle(&world);
+    }
 }
 
 #[test]
 fn the_repository_recovers_from_random_bad_objects() {
     for seed in seeds(3) {
         let world = World::new(seed, 20);
-        world.state.lock().shares_state = seed % 3 != 2;
         world.run(10, "write");
         world.state.lock().fault_percent = 2;
         for _ in 0..30 {
-            let mut keys = world.keys("");
-            keys.retain(|key| !key.ends_with("key-check"));
+            let keys = world.keys("");
             let mut state = world.state.lock();
             let key = state.random.choose(&keys).expect("not empty");
             let fault = *state.random.choose(&FAULTS).expect("not empty");

@@ -149,6 +149,7 @@ fn every_listed_backup_is_whole_under_faults_and_the_latest_write_is_restorable(
             world.run(1, "write");
             assert_listed_backups_are_whole(&world);
             assert_figure_is_true(&world);
+            assert_eq!(world.keys("/forks/"), [""; 0]);
         }
         world.heal();
         (0..30).for_each(|_| world.tick());
@@ -298,7 +299,7 @@ fn a_collection_drop_that_is_shipped_late_keeps_its_original_time() {
 }
 
 #[test]
-fn a_cluster_that_was_rolled_back_uploads_only_the_record_of_the_fork() {
+fn a_cluster_that_was_rolled_back_continues_in_one_branch() {
     // The periodic no-op entries ("mark") are not shipped, so in that case only a backup reveals
     // the old history.
     for lost in ["write", "mark"] {
@@ -324,9 +325,13 @@ fn a_cluster_that_was_rolled_back_uploads_only_the_record_of_the_fork() {
             world.run(seconds, "write");
             let error = world.status(1).error;
             assert!(error.is_some_and(|it| it.contains("another history")));
-            let puts = &world.state.lock().puts;
-            assert!(!puts.is_empty() && puts.iter().all(|it| it.1.contains("/forks/")));
+            assert_eq!(world.keys("/forks/").len(), 1);
+            for (_, key) in &world.state.lock().puts {
+                let is_log = key.contains("/wal/") || key.contains("/backups/");
+                assert!(!is_log || key.contains("/branches/"), "{key}");
+            }
         }
+        deletion::assert_own_history_is_complete(&world);
     }
 }
 

@@ -51,8 +51,6 @@ pub struct State {
     pub archived: BTreeSet<String>,
     /// Uploads whose key contains this text are archived at once.
     pub archives_uploads: Option<&'static str>,
-    /// False below feature level 10.
-    pub shares_state: bool,
     pub can_capture: bool,
 }
 
@@ -132,7 +130,6 @@ impl World {
                 gets: Vec::new(),
                 archived: BTreeSet::new(),
                 archives_uploads: None,
-                shares_state: true,
                 can_capture: true,
             }),
             settings: AgentSettings {
@@ -391,7 +388,6 @@ impl Member for Port {
                 id: self.1,
                 leader: Some(state.leader),
                 members: MEMBERS.collect(),
-                shares_state: state.shares_state,
                 is_ready: true,
                 is_leader: state.leader == self.1,
                 log_start: own.log_start,

@@ -80,12 +80,19 @@ pub(super) fn is_url(place: &Path) -> bool {
     place.to_str().is_some_and(Location::is_url)
 }
 
-/// Prints the backups and the periods that can be restored.
+/// Prints the backups and the periods that can be restored. Bad objects and forks are warnings,
+/// unless a manifest is unreadable or the latest point cannot be restored.
 pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(), CliError> {
     let mut problems = Vec::new();
-    let mut texts = Vec::new();
+    let (mut texts, mut warnings) = (Vec::new(), Vec::new());
     for mut inventory in repository.inventory(args.cluster_id)? {
-        problems.extend(inventory.exclude_bad_objects()?);
+        let end = |it: &Inventory| it.windows().last().map(|window| window.to.0);
+        let listed_end = end(&inventory);
+        match inventory.exclude_bad_objects() {
+            Ok(bad) if end(&inventory) < listed_end => problems.extend(bad),
+            Ok(bad) => warnings.extend(bad),
+            Err(error) => warnings.push(error.to_string()),
+        }
         let head = ["backup", "taken", "entry", "size", "uploaded"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         for backup in &inventory.backups {
@@ -98,14 +105,18 @@ pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(),
             row.extend(sizes.unwrap_or_else(|_| ["-", "-"].map(str::to_owned)));
             rows.push(row);
         }
-        let heading = heading(&inventory, args, &mut problems);
+        let heading = heading(&inventory, args, &mut warnings);
         let (rows, windows) = (table(&rows), windows(&inventory));
         let bytes = HumanBytes(inventory.wal_bytes());
-        let retention = inventory.retention()?.map(Period);
+        let retention = inventory
+            .retention()
+            .map_err(|it| warnings.push(it.to_string()));
+        let retention = retention.ok().flatten().map(Period);
         let retention = retention.map_or(String::new(), |it| format!("retention: {it}\n"));
         texts.push(format!("{heading}{rows}WAL: {bytes}\n{retention}{windows}"));
     }
     print(&texts.join("\n"))?;
+    warnings.iter().for_each(|it| warn(it));
     conclude(repository, &problems)
 }
 
@@ -113,6 +124,7 @@ pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(),
 /// restore with the same flags would fail.
 fn heading(inventory: &Inventory, args: &RepositoryArgs, problems: &mut Vec<String>) -> String {
     let id = hex(&inventory.cluster_id());
+    problems.extend(inventory.fork_error.as_ref().map(ToString::to_string));
     let Some(history) = inventory.history() else {
         return format!("cluster {id}\n");
     };

@@ -71,6 +71,8 @@ pub(crate) struct MemberStatus {
 #[serde(default)]
 pub(crate) struct BackupStatus {
     pub location: String,
+    pub verifies: bool,
+    pub older_defect: Option<String>,
     pub restorable_age_s: Option<u64>,
     pub backup_age_s: Option<u64>,
     pub shipped_index: Option<u64>,
@@ -325,11 +327,14 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
         let furthest = views.iter().max_by_key(|it| it.shipped_index);
         let entry = age(furthest.and_then(|it| it.shipped_age_s), is_failing);
         let restorable = match views.iter().filter_map(|it| it.restorable_age_s).min() {
-            Some(seconds) => format!("restorable up to {} ago", period(seconds)),
-            None => "no verified backup".to_owned(),
+            Some(seconds) => format!(", restorable up to {} ago", period(seconds)),
+            None if views.iter().any(|it| it.verifies) => ", no verified backup".to_owned(),
+            None => String::new(),
         };
+        let defect = views.iter().find_map(|it| it.older_defect.as_ref());
+        let defect = defect.map_or(String::new(), |it| format!("; {it}"));
         format!(
-            "backup to {location}: last backup {backup}, last shipped entry {entry}, {restorable}"
+            "backup to {location}: last backup {backup}, last shipped entry {entry}{restorable}{defect}"
         )
     };
     by_location.into_iter().map(line).collect()
@@ -488,6 +493,24 @@ pub(crate) fn integer(document: &Document, field: &str) -> Option<i64> {
 mod tests {
     use super::*;
     use bson::doc;
+
+    #[test]
+    fn an_earlier_release_is_not_reported_as_lacking_a_verified_backup() {
+        for verifies in [false, true] {
+            let backup = Some(BackupStatus {
+                verifies,
+                ..BackupStatus::default()
+            });
+            let member = MemberStatus {
+                backup,
+                ..MemberStatus::default()
+            };
+            assert_eq!(
+                backups([member].iter())[0].contains("no verified backup"),
+                verifies
+            );
+        }
+    }
 
     fn status() -> Document {
         doc! {

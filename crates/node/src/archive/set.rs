@@ -38,6 +38,8 @@ pub struct Plan {
     /// Set if the target is a time and the archive has no later entry, so the archive may end
     /// before the target.
     pub ends_before_time: bool,
+    /// See [`TimeTarget::doubtful_through`].
+    pub doubtful_through: Option<u64>,
 }
 
 /// The location of a block.
@@ -223,6 +225,7 @@ impl<D: Disk> Archive<D> {
             last,
             last_ms,
             ends_before_time: false,
+            doubtful_through: None,
         })
     }
 
@@ -232,13 +235,15 @@ impl<D: Disk> Archive<D> {
             last: self.backup,
             last_ms: None,
             ends_before_time: true,
+            doubtful_through: None,
         };
-        let mut index = self.backup + 1;
+        let (backup, mut index) = (self.backup, self.backup + 1);
         while let Some((head, entries)) = self.block_at(index)? {
             let skipped = (index - head.first) as usize;
             for (entry, at) in entries.iter().skip(skipped).zip(index..) {
                 let decision = target.decide(entry);
                 plan.ends_before_time = decision == ReplayDecision::Replay;
+                plan.doubtful_through = target.doubtful_through(backup);
                 match decision {
                     ReplayDecision::Replay => (plan.last, plan.last_ms) = (at, Some(entry.time_ms)),
                     ReplayDecision::Defer => {}

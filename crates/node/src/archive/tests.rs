@@ -279,6 +279,24 @@ fn a_drop_without_a_time_is_replayed_only_if_it_provably_precedes_the_target() {
 }
 
 #[test]
+fn a_plan_names_the_entries_that_it_omits_because_of_a_drop_without_a_time() {
+    let disk = SimulatedDisk::new(1);
+    let mut rig = Rig::new(disk.clone(), 1);
+    for command in [planned_at(1_000), drop_collection(), planned_at(1_500)] {
+        rig.append(EntryKind::Command(Payload::from(command)));
+    }
+    rig.clock.0.store(9_000, Ordering::Relaxed);
+    rig.archive_all();
+    let mut archive = open(&disk, 0).expect("there");
+    let plans =
+        [999, 1_200, 1_500, 2_000].map(|ms| archive.plan(Until::Time(ms), 0).expect("whole"));
+    assert_eq!(
+        plans.map(|it| it.doubtful_through),
+        [None, Some(2), Some(3), None]
+    );
+}
+
+#[test]
 fn a_gap_is_reported_and_another_members_archive_fills_it() {
     let disk = SimulatedDisk::new(1);
     let (mut first, mut second) = (Rig::new(disk.clone(), 1), Rig::new(disk.clone(), 2));

@@ -34,8 +34,10 @@ pub struct TimeTarget {
     target_ms: i64,
     /// The latest own time so far, or the backup's.
     latest_ms: i64,
-    /// Whether a deferred entry is destructive and may have been appended after the target.
-    is_in_doubt: bool,
+    /// The number of entries so far.
+    count: u64,
+    /// Set while a deferred entry is destructive and may have been appended after the target.
+    in_doubt: Option<u64>,
 }
 
 impl TimeTarget {
@@ -44,30 +46,41 @@ impl TimeTarget {
         TimeTarget {
             target_ms,
             latest_ms: backup_ms,
-            is_in_doubt: false,
+            count: 0,
+            in_doubt: None,
         }
     }
 
     /// Decides on the next entry. Call for each entry after the backup, in log order.
     pub fn decide(&mut self, entry: &ArchivedEntry) -> ReplayDecision {
+        self.count += 1;
         let command = command_of(&entry.payload);
         if entry.time_ms > self.target_ms {
             if entry.own_time {
                 return ReplayDecision::Stop;
             }
             let may_be_later = self.latest_ms.saturating_add(UNMARKED_MS_MAX) > self.target_ms;
-            self.is_in_doubt |= may_be_later && command.is_some_and(is_destructive);
+            if may_be_later && command.is_some_and(is_destructive) {
+                self.in_doubt.get_or_insert(self.count);
+            }
             return ReplayDecision::Defer;
         }
         if entry.own_time {
             self.latest_ms = self.latest_ms.max(entry.time_ms);
             // Unlike a write, a time mark is appended as soon as its time is read.
-            if self.is_in_doubt && !command.is_some_and(Command::is_time_mark) {
+            if self.in_doubt.is_some() && !command.is_some_and(Command::is_time_mark) {
+                self.in_doubt = Some(self.count);
                 return ReplayDecision::Defer;
             }
         }
-        self.is_in_doubt = false;
+        self.in_doubt = None;
         ReplayDecision::Replay
+    }
+
+    /// If a destructive command that may precede the target is withheld: the index up to which a
+    /// replay would go if it did. `backup` is the index of the backup.
+    pub fn doubtful_through(&self, backup: u64) -> Option<u64> {
+        self.in_doubt.map(|count| backup + count)
     }
 }
 

@@ -37,6 +37,8 @@ pub struct BackupStatus {
     pub shipped: Option<(u64, i64)>,
     /// When this member applied the oldest write that is not known to be shipped.
     pub unshipped_since_ms: Option<i64>,
+    /// Why a part of the retention period before the newest backup cannot be restored.
+    pub older_defect: Option<String>,
     /// The current failure.
     pub error: Option<String>,
 }

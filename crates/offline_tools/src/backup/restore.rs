@@ -126,6 +126,8 @@ pub struct RestoreSummary {
     pub last_ms: Option<i64>,
     /// Set if the target was a time and the archive ends before it.
     pub ends_before_time: bool,
+    /// The last omitted entry that may precede the target time; see [`node::TimeTarget`].
+    pub doubtful_through: Option<u64>,
 }
 
 /// The progress of a restore.
@@ -167,7 +169,7 @@ pub fn restore<D: Disk, R: Read>(
 ) -> Result<RestoreSummary, RestoreError> {
     require_empty_directory(disk, data_dir)?;
     let head = backup.head().clone();
-    let (mut replay, mut ends_before_time) = (None, false);
+    let (mut replay, mut ends_before_time, mut doubtful_through) = (None, false, None);
     // Nothing is written until the archive is known to hold the requested entries.
     if let Some((directory, until)) = archive {
         let mut archive = Archive::open(disk.clone(), directory, head.cluster_id, head.index)?;
@@ -182,6 +184,7 @@ pub fn restore<D: Disk, R: Read>(
         }
         let plan = archive.plan(until, head.taken_ms)?;
         ends_before_time = plan.ends_before_time;
+        doubtful_through = plan.doubtful_through;
         let indexes = head.index + 1..=plan.last;
         replay = Some(Replay {
             entries: Box::new(indexes.map(move |index| Ok(archive.entry(index)?))),
@@ -192,6 +195,7 @@ pub fn restore<D: Disk, R: Read>(
     let summary = restore_from(disk, entropy, data_dir, base, replay, now_ms, watch)?;
     Ok(RestoreSummary {
         ends_before_time,
+        doubtful_through,
         ..summary
     })
 }
@@ -337,6 +341,7 @@ impl<D: Disk> Work<'_, D> {
             replayed: restored.index - head.index,
             last_ms,
             ends_before_time: false,
+            doubtful_through: None,
         })
     }
 

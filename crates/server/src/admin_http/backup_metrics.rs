@@ -40,6 +40,11 @@ pub(super) fn write(text: &mut String, diagnostics: &Diagnostics) {
             "1 while a backup task fails on this member, the newest backup or its WAL cannot be restored, or the history has forked.",
             u64::from(status.error.is_some()),
         ),
+        (
+            "cstore_backup_older_defect",
+            "1 while a backup or WAL before the newest backup is known to be missing or bad.",
+            u64::from(status.older_defect.is_some()),
+        ),
     ] {
         metric(text, name, help, "gauge", value);
     }

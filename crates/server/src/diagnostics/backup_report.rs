@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct BackupReport {
     /// The location of the backup repository.
     pub location: String,
+    /// False if the report comes from, or through, a release that does not verify backups.
+    pub verifies: bool,
     /// The age of the last point to which a verified backup can be restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restorable_age_s: Option<u64>,
@@ -24,6 +26,9 @@ pub(crate) struct BackupReport {
     pub shipped_age_s: Option<u64>,
     /// The age of the oldest write that is not known to be shipped; 0 if there is none.
     pub lag_s: u64,
+    /// Why a part of the retention period before the newest backup cannot be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub older_defect: Option<String>,
     /// The error message, while a backup task is failing or a restore would fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -38,11 +43,13 @@ impl From<BackupStatus> for BackupReport {
     fn from(status: BackupStatus) -> Self {
         BackupReport {
             location: status.location,
+            verifies: true,
             restorable_age_s: status.restorable_ms.map(age_s),
             backup_age_s: status.backup_ms.map(age_s),
             shipped_index: status.shipped.map(|(index, _)| index),
             shipped_age_s: status.shipped.map(|(_, time_ms)| age_s(time_ms)),
             lag_s: status.unshipped_since_ms.map_or(0, age_s),
+            older_defect: status.older_defect,
             error: status.error,
         }
     }

@@ -165,6 +165,14 @@ fn conclusion(
              restored\n",
         );
     }
+    if let Some(last) = restored.doubtful_through {
+        text.push_str(&format!(
+            "NOTE: entries {} to {last} were not restored, although they may precede the requested \
+             time: they include a drop or a similar change whose exact time is not recorded. To \
+             include that change and the writes after it, restore with --to-index {last} instead\n",
+            restored.index + 1
+        ));
+    }
     if let Some(users) = users(restored) {
         text.push_str(&format!(
             "users restored: {}, with their passwords and roles; enable authentication with \

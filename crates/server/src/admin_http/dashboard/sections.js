@@ -113,7 +113,7 @@ export function backups({ members: all }) {
   return table([
     ['member', ({ id }) => String(id)],
     ['repository', ({ backup }) => backup.location, 'long'],
-    ['restorable up to', ({ backup }) => ago(backup.restorable_age_s), 'number'],
+    ['restorable up to', ({ backup }) => (backup.verifies ? ago(backup.restorable_age_s) : 'unknown'), 'number'],
     ['last backup', ({ backup }) => age(backup.backup_age_s), 'number'],
     ['last shipped entry', ({ backup }) => age(backup.shipped_age_s), 'number'],
     ['oldest unshipped write', ({ backup }) => (backup.lag_s > 0 ? age(backup.lag_s) : 'none'), 'number'],

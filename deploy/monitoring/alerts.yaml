@@ -147,7 +147,7 @@ groups:
           summary: "{{ $labels.job }}: recent writes cannot be restored from a verified backup"
           description: >-
             No backup has been verified, its WAL is incomplete, or no member can check the repository. `cstore status` shows the
-            cause. Raise the threshold if backup_wal_interval is above 30 s.
+            cause. Raise the threshold if backup_wal_interval is above 3 minutes.
 
       - alert: CstoreBackupWalBehind
         expr: max by (job) (cstore_backup_wal_lag_seconds) > 120

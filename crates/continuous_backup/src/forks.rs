@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::download::in_parallel;
 use crate::error::Error;
-use crate::history::{BRANCHES, Fork, History};
+use crate::history::{BRANCHES, Fork, History, is_manual};
 use crate::names::BackupName;
-use crate::repository::{BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL};
+use crate::repository::{
+    BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL, manifest_name,
+};
 
 /// The objects to delete so that one history remains.
 pub struct Resolution {
@@ -44,6 +46,23 @@ impl Repository {
         };
         let (manifests, segments) = (others(BACKUPS)?, others(WAL)?);
         let parse = |path: &String| path.rsplit('/').next()?.parse().ok();
+        // Deleting such a backup could lose data, and keeping it could mix histories.
+        let mut doubtful = cluster.paths(BACKUPS)?;
+        let own = kept.paths(BACKUPS)?;
+        doubtful.retain(|it| is_manual(it) && !own.contains(it) && !manifests.contains(it));
+        let may_own =
+            |path: &&String| parse(path).is_some_and(|it| history.may_own(&manifest_name(&it)));
+        doubtful.extend(manifests.iter().filter(may_own).cloned());
+        if !doubtful.is_empty() {
+            return Err(Error::local(format!(
+                "nothing was deleted: no member could tell whether these backups belong to history \
+                 {}. To keep them, give the cluster a new backup_to; otherwise remove them from {} \
+                 and try again: {}",
+                history.name(),
+                cluster.url(""),
+                Vec::from_iter(doubtful).join(", ")
+            )));
+        }
         let backups = manifests.iter().filter_map(parse).collect();
         Ok(Resolution {
             kept,
@@ -59,6 +78,7 @@ impl Resolution {
     /// deletes the unused data objects. The kept history is whole at every step.
     pub fn apply(self) -> Result<(), Error> {
         let (root, history) = (self.kept.root(), self.kept.history());
+        check_readable(&self.kept)?;
         root.delete(self.manifests)?;
         root.delete(self.segments)?;
         let mut copied = BTreeSet::new();
@@ -80,6 +100,25 @@ impl Resolution {
         }
         Ok(())
     }
+}
+
+/// Reads what `copy_out` will copy, so that a bad object stops a resolution before any deletion.
+fn check_readable(kept: &ClusterDirectory) -> Result<(), Error> {
+    for directory in [WAL, BACKUPS] {
+        let (root, mut paths) = (kept.root(), Vec::from_iter(kept.paths(directory)?));
+        paths.retain(|it| it.starts_with(BRANCHES));
+        let read = move |path: String| {
+            root.examine(|| root.get(&path))?
+                .map(drop)
+                .map_err(|cause| {
+                    Error::local(format!(
+                        "nothing was deleted: {cause}; repair or remove that object and try again"
+                    ))
+                })
+        };
+        in_parallel(paths, read).collect::<Result<(), _>>()?;
+    }
+    Ok(())
 }
 
 /// Copies a history's segments and manifests from branches to the cluster's directory.

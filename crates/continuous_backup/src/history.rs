@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::format_time;
+use crate::names::{BackupName, Owner, format_time};
 
 pub(crate) const BRANCHES: &str = "branches";
 /// The name of the history that is not in a branch.
@@ -33,6 +33,12 @@ pub(crate) struct Fork {
     pub shared_through: u64,
     /// The object names of this history's later backups and segments outside of its branch.
     pub objects: BTreeSet<String>,
+    /// No entry confirmed `shared_through`. The fork may be earlier, so nothing is inherited.
+    pub is_unproven: bool,
+    /// The object names of backups that are not inherited, but may belong to this history.
+    pub doubtful: BTreeSet<String>,
+    /// In the first record, the object names of the continued history's later manual backups.
+    pub continued: BTreeSet<String>,
 }
 
 /// One history. The default is that of a cluster without forks.
@@ -81,10 +87,18 @@ impl History {
             .iter()
             .filter(is_other)
             .any(|it| it.objects.contains(object));
+        // Every history stores its manual backups in the same place, so each needs a claim.
+        let is_included = match self.forks.first() {
+            Some(first) if is_manual(object) && index > first.shared_through => {
+                first.continued.contains(object)
+            }
+            _ => !is_claimed,
+        };
         lineage[..depth]
             .iter()
-            .rfold(!is_claimed, |is_in_parent, fork| {
-                fork.objects.contains(object) || (is_in_parent && index <= fork.shared_through)
+            .rfold(is_included, |is_in_parent, fork| {
+                fork.objects.contains(object)
+                    || (is_in_parent && !fork.is_unproven && index <= fork.shared_through)
             })
     }
 
@@ -96,6 +110,11 @@ impl History {
             .map(|it| it.shared_through)
             .max()
             .unwrap_or(0)
+    }
+
+    /// Whether a backup that this history does not include may still belong to it.
+    pub fn may_own(&self, object: &str) -> bool {
+        self.lineage().iter().any(|it| it.doubtful.contains(object))
     }
 
     pub fn describe(&self) -> String {
@@ -122,4 +141,10 @@ impl History {
         }
         lineage
     }
+}
+
+/// Whether `object` is the manifest of a manual backup.
+pub(crate) fn is_manual(object: &str) -> bool {
+    let backup = object.rsplit('/').next().and_then(|it| it.parse().ok());
+    backup.is_some_and(|it: BackupName| it.owner == Owner::Manual)
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use super::context::Context;
 use crate::error::Error;
 use crate::forks::record_name;
-use crate::history::{Fork, History};
-use crate::names::{BackupName, SegmentName};
+use crate::history::{Fork, History, is_manual};
+use crate::names::{BackupName, Owner, SegmentName};
 use crate::repository::{ClusterDirectory, encode_record};
 use crate::wal::{LogObject, Segment};
 
@@ -23,6 +23,16 @@ enum Origin {
     Own,
     Foreign,
     Unknown,
+}
+
+/// What a new branch knows of the existing objects. The fields are those of [`Fork`].
+#[derive(Default)]
+struct Survey {
+    shared_through: u64,
+    objects: BTreeSet<String>,
+    is_unproven: bool,
+    doubtful: BTreeSet<String>,
+    continued: BTreeSet<String>,
 }
 
 /// Fails if this member has a conflict, or if one of the objects causes one.
@@ -87,7 +97,17 @@ pub(super) fn choose(
         }
         None if must_decide => {
             let shared_through = forks.iter().map(|it| it.shared_through).min().unwrap_or(0);
-            create_branch(context, forks, None, (shared_through, BTreeSet::new()))
+            let mut survey = Survey {
+                shared_through,
+                is_unproven: true,
+                ..Survey::default()
+            };
+            for history in History::all(&forks) {
+                let view = cluster.restricted_to(history);
+                let backups = classify(context, &view, &[], &view.backups()?)?;
+                survey.doubtful.extend(doubtful(&backups, applied));
+            }
+            create_branch(context, forks, None, survey)
         }
         _ => Ok(false),
     }
@@ -98,11 +118,17 @@ pub(super) fn choose(
 pub(super) fn refresh(context: &Context) -> Result<bool, Error> {
     let (root, history) = (context.cluster.root(), context.cluster.history());
     let mut is_current = root.forks()? == history.forks;
-    if is_current && let Some(mut fork) = history.fork().cloned() {
+    if is_current && let Some(mut fork) = history.fork().or(history.forks.first()).cloned() {
         let (mut outside, known) = (root.backups()?, context.cluster.backups()?);
         outside.retain(|it| !known.contains(it));
+        let claimed = if history.branch.is_some() {
+            &mut fork.objects
+        } else {
+            outside.retain(|it| it.owner == Owner::Manual);
+            &mut fork.continued
+        };
         for (object, origin) in classify(context, &root, &[], &outside)? {
-            is_current &= !(origin == Origin::Own && fork.objects.insert(object.name()));
+            is_current &= !(origin == Origin::Own && claimed.insert(object.name()));
         }
         // A resolution may have moved the backups there, and deleted the record.
         if !is_current && root.forks()? == history.forks {
@@ -163,7 +189,7 @@ fn survey(
     context: &Context,
     parent: &ClusterDirectory,
     conflict: &LogObject,
-) -> Result<(u64, BTreeSet<String>), Error> {
+) -> Result<Survey, Error> {
     let objects = classify(
         context,
         parent,
@@ -177,7 +203,8 @@ fn survey(
             .map(|it| &it.0)
     };
     let foreign = || of(Origin::Foreign).chain([conflict]);
-    let limit = match foreign().min_by_key(|it| it.first()).unwrap_or(conflict) {
+    let earliest = foreign().min_by_key(|it| it.first()).unwrap_or(conflict);
+    let limit = match earliest {
         LogObject::Backup(backup) => backup.index,
         LogObject::Segment(segment) => first_difference(context, parent, segment)?,
     };
@@ -185,7 +212,37 @@ fn survey(
     let ends = objects.iter().map(|(object, _)| object.index());
     let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
     let own = of(Origin::Own).filter(|it| it.index() > shared_through);
-    Ok((shared_through, own.map(LogObject::name).collect()))
+    // Objects that are too old to compare are shared only if a later entry of the parent matches.
+    let is_proof = |it: &LogObject| it.index() < limit && !is_manual(&it.name());
+    let view = context.member.view();
+    let is_proven =
+        view.log_start == 0 || limit > earliest.first() || of(Origin::Own).any(is_proof);
+    // Before the first fork, the only other history is the continued one.
+    let is_continued = |it: &String| is_manual(it) && parent.history().forks.is_empty();
+    let uninherited = objects
+        .iter()
+        .filter(|it| it.0 != *conflict && (!is_proven || it.0.index() > shared_through));
+    Ok(Survey {
+        shared_through,
+        objects: own.map(LogObject::name).collect(),
+        is_unproven: !is_proven,
+        doubtful: doubtful(uninherited, view.applied),
+        continued: foreign()
+            .map(LogObject::name)
+            .filter(is_continued)
+            .collect(),
+    })
+}
+
+/// The names of the backups up to `applied` that are not known to be foreign.
+fn doubtful<'a>(
+    objects: impl IntoIterator<Item = &'a (LogObject, Origin)>,
+    applied: u64,
+) -> BTreeSet<String> {
+    let possible = objects.into_iter().filter(|it| it.1 != Origin::Foreign);
+    let backups =
+        possible.filter(|it| matches!(it.0, LogObject::Backup(name) if name.index <= applied));
+    backups.map(|it| it.0.name()).collect()
 }
 
 /// Returns false if another member was faster, whose branch may be the right one.
@@ -193,7 +250,7 @@ fn create_branch(
     context: &Context,
     mut forks: Vec<Fork>,
     parent: Option<String>,
-    (shared_through, objects): (u64, BTreeSet<String>),
+    survey: Survey,
 ) -> Result<bool, Error> {
     let (cluster, view, found_ms) = (
         &context.cluster,
@@ -214,8 +271,11 @@ fn create_branch(
         member: view.id,
         found_ms,
         witness: (view.applied, entry),
-        shared_through,
-        objects,
+        shared_through: survey.shared_through,
+        objects: survey.objects,
+        is_unproven: survey.is_unproven,
+        doubtful: survey.doubtful,
+        continued: survey.continued,
     };
     let is_created = cluster.create(&record_name(number), &encode_record(&fork))?;
     if is_created {

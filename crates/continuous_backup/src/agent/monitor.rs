@@ -22,6 +22,8 @@ const URGENT_POLL: f64 = 1.0;
 const GAP_WAIT: f64 = 3.0;
 /// The time between complete listings of the WAL, which reveal deleted segments.
 const RELIST_PERIOD: f64 = 60.0;
+/// Bounds how long shipped WAL stays unread, because the alert on it has a fixed threshold.
+const POLL_MAX: Duration = Duration::from_secs(60);
 
 /// A backup becomes due when the WAL after the newest backup exceeds both this size and that
 /// backup's size. This bounds the replay during a restore.
@@ -141,7 +143,7 @@ impl Monitor {
             .reach
             .is_some_and(|it| it.is_growing);
         let wait = if is_growing { IDLE_POLL } else { URGENT_POLL };
-        self.next_poll = context.member.now() + context.periods(wait);
+        self.next_poll = context.member.now() + context.periods(wait).min(POLL_MAX);
         exchanged
     }
 

@@ -173,7 +173,7 @@ impl Scheduler {
         let Some(newest) = self.newest else {
             return Some("the first one");
         };
-        // A branch may have inherited objects that were too old to be compared with the log.
+        // A branch may lack the WAL between its inherited backups and its own segments.
         if context
             .cluster
             .history()

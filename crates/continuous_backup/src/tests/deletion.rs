@@ -52,6 +52,143 @@ pub(super) fn assert_own_history_is_complete(world: &Arc<World>) {
     assert!(world.status(1).restorable_ms > Some(recent_ms - 30_000));
 }
 
+/// Checks that a resolution is rejected, and removes the manifests that the error names.
+fn remove_doubtful_backups(world: &World, repository: &Repository) {
+    let error = repository
+        .resolve_fork(None)
+        .err()
+        .expect("rejected")
+        .to_string();
+    let (_, paths) = error.split_once("try again: ").expect("a list");
+    let is_named = |key: &str| paths.split(", ").any(|it| key.ends_with(it));
+    world.state.lock().objects.retain(|key, _| !is_named(key));
+}
+
+fn run_both(worlds: [&World; 2], seconds: u64) {
+    for _ in 0..2 * seconds {
+        worlds.iter().for_each(|it| it.state.lock().append("write"));
+        tick_both(worlds, false);
+    }
+}
+
+/// The cluster whose history continued, and one in a branch.
+fn forked_pair() -> [Arc<World>; 2] {
+    let original = World::new(1, 1_000);
+    original.run(10, "write");
+    let clone = original.copy(2);
+    run_both([&original, &clone], 40);
+    let mut pair = [original, clone];
+    pair.sort_by_key(|it| history_of(it, 1).expect("forked") != "continued");
+    pair
+}
+
+fn manual_backup(world: &Arc<World>) -> BackupName {
+    let last = world.state.lock().log.last().expect("an entry").clone();
+    let head = offline_tools::BackupHead {
+        cluster_id: CLUSTER,
+        index: end(world),
+        term: 1,
+        taken_ms: last.time_ms,
+        replica_set: None,
+    };
+    let digest = ring::digest::digest(&ring::digest::SHA256, &last.payload);
+    let upload = world.repository().upload(&head, Some(digest.as_ref()));
+    upload.expect("begun").finish().expect("stored")
+}
+
+#[test]
+fn a_branch_inherits_nothing_if_the_fork_predates_its_wal() {
+    let original = World::new(1, 1_000);
+    original.run(10, "write");
+    let clone = original.copy(2);
+    original.run(20, "write");
+    let segments = original
+        .repository()
+        .cluster(CLUSTER)
+        .segments_after(end(&clone));
+    let log_start = segments.expect("listed")[1].name.last;
+    (0..40).for_each(|_| clone.state.lock().append("write"));
+    clone.truncate_logs(|_| log_start);
+    clone.state.lock().objects = original.state.lock().objects.clone();
+    clone.state.lock().can_capture = false;
+    clone.run(30, "write");
+    let fork = clone
+        .repository()
+        .cluster(CLUSTER)
+        .forks()
+        .expect("listed")
+        .remove(0);
+    let repository = clone.repository().with_history(Some(fork.name));
+    let error = restored_from(&clone, &repository, target(Until::End)).expect_err("unproven");
+    assert!(matches!(error, Error::NoBackup { .. }), "{error}");
+    assert_eq!(clone.status(1).restorable_ms, None);
+    clone.state.lock().can_capture = true;
+    clone.run_until("write", || clone.status(1).restorable_ms.is_some());
+    remove_doubtful_backups(&clone, &repository);
+    repository
+        .resolve_fork(None)
+        .expect("a fork")
+        .apply()
+        .expect("deleted");
+    settle(&clone);
+}
+
+#[test]
+fn a_manual_backup_belongs_to_no_history_until_it_is_claimed() {
+    let [continued, branch] = forked_pair();
+    let repository = continued
+        .repository()
+        .with_history(history_of(&continued, 1));
+    let base = |it: &Repository| it.plan(target(Until::End)).expect("restorable").backup();
+    let foreign = manual_backup(&branch);
+    continued.state.lock().objects = branch.state.lock().objects.clone();
+    assert_ne!(base(&repository), foreign);
+    continued.run(20, "write");
+    assert_eq!(history_of(&continued, 1).as_deref(), Some("continued"));
+    assert!(repository.resolve_fork(None).is_err());
+    let own = manual_backup(&continued);
+    run_both([&continued, &branch], 30);
+    assert_eq!(base(&repository), own);
+    assert_eq!(
+        base(&branch.repository().with_history(history_of(&branch, 1))),
+        foreign
+    );
+    let doomed = repository.resolve_fork(None).expect("a fork").backups;
+    assert!(doomed.contains(&foreign) && !doomed.contains(&own));
+}
+
+#[test]
+fn a_leader_that_forgot_its_history_does_not_delete_its_earlier_backups() {
+    let [_, world] = forked_pair();
+    let repository = || world.repository().with_history(history_of(&world, 1));
+    let earlier = repository()
+        .plan(target(Until::End))
+        .expect("restorable")
+        .backup();
+    world.state.lock().append("write");
+    world.truncate_logs(|it| it.applied);
+    MEMBERS.for_each(|id| world.restart(id));
+    world.run(50, "write");
+    let error = repository().resolve_fork(None).err().expect("rejected");
+    assert!(error.to_string().contains(&earlier.to_string()), "{error}");
+}
+
+#[test]
+fn a_corrupt_segment_stops_a_resolution_before_any_deletion() {
+    let [_, world] = forked_pair();
+    let name = history_of(&world, 1).expect("forked");
+    let key = world.keys(&format!("{name}/wal/")).remove(0);
+    world.state.lock().objects.get_mut(&key).expect("listed").0[0] = 0;
+    let (repository, before) = (world.repository().with_history(Some(name)), world.keys(""));
+    let resolve = || repository.resolve_fork(None).expect("a fork").apply();
+    assert!(resolve().expect_err("corrupt").to_string().contains(&key));
+    assert_eq!(world.keys(""), before);
+    world.state.lock().objects.remove(&key);
+    resolve().expect("resolved");
+    world.run(5, "write");
+    settle(&world);
+}
+
 #[test]
 fn the_longest_retention_applies_until_it_lapses_or_is_shortened() {
     for is_shortened in [false, true] {
@@ -150,6 +287,9 @@ fn clones_of_clones_keep_uploading_under_faults() {
 
         let kept = &worlds[2];
         let repository = kept.repository().with_history(history_of(kept, 1));
+        if seed % 4 >= 2 {
+            remove_doubtful_backups(kept, &repository);
+        }
         repository
             .resolve_fork(None)
             .expect("a fork")

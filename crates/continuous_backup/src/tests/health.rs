@@ -228,3 +228,17 @@ fn the_repository_recovers_from_random_bad_objects() {
         assert_eq!(problems(&world), [""; 0]);
     }
 }
+
+#[test]
+fn a_long_wal_interval_stays_below_the_threshold_of_the_alert() {
+    let (world, interval) = (World::new(1, 10_000), std::time::Duration::from_secs(200));
+    MEMBERS.for_each(|id| world.reconfigure(id, |it| it.wal_interval = interval));
+    settle(&world);
+    for _ in 0..70 {
+        world.run(10, "write");
+        let best = MEMBERS
+            .filter_map(|id| world.status(id).restorable_ms)
+            .max();
+        assert!(best > Some(world.state.lock().wall_ms() - 300_000));
+    }
+}

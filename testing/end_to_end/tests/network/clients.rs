@@ -44,11 +44,6 @@ pub struct Clients {
 pub struct Done(Arc<AtomicU64>);
 
 impl Done {
-    /// Operations so far.
-    pub fn count(&self) -> u64 {
-        self.0.load(Ordering::Acquire)
-    }
-
     /// How long it takes until `count` more are done, each begun after now.
     pub async fn more(&self, count: u64, patience: Duration) -> Duration {
         let start = Instant::now();

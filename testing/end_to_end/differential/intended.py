@@ -29,6 +29,13 @@ def _has_unsatisfiable_predicate(difference: Difference) -> bool:
     return _contains(difference, "$in", []) or _contains(difference, "$all", [])
 
 
+def _accepts_mixed_all(difference: Difference) -> bool:
+    lists = (it["$all"] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get("$all"), list))
+    is_mixed = any(len({isinstance(member, dict) and "$elemMatch" in member for member in it}) == 2 for it in lists)
+    # In a change stream or the oplog, a rejected write shows only as the lack of an event.
+    return is_mixed and (difference.codes == (2, None) or difference.expected == [])
+
+
 def _mongod_says(difference: Difference, text: str) -> bool:
     return isinstance(difference.expected, Failure) and text in difference.expected.message
 
@@ -245,6 +252,7 @@ RULES = [
         "$densify accepts a step and bounds of different numeric types, as earlier releases did.",
         lambda it: it.codes == (5876900, None),
     ),
+    Rule("$all accepts $elemMatch beside plain values, as earlier releases did.", _accepts_mixed_all),
     Rule(
         "An upsert copies the equalities of its filter as written. MongoDB first simplifies the filter, so an empty $in or $all "
         "discards the other equalities, including _id.",

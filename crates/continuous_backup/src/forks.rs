@@ -50,8 +50,9 @@ impl Repository {
         let mut doubtful = cluster.paths(BACKUPS)?;
         let own = kept.paths(BACKUPS)?;
         doubtful.retain(|it| is_manual(it) && !own.contains(it) && !manifests.contains(it));
-        let may_own =
-            |path: &&String| parse(path).is_some_and(|it| history.may_own(&manifest_name(&it)));
+        let may_own = |path: &&String| {
+            parse(path).is_some_and(|it| history.may_own(&manifest_name(&it), it.index))
+        };
         doubtful.extend(manifests.iter().filter(may_own).cloned());
         if !doubtful.is_empty() {
             return Err(Error::local(format!(

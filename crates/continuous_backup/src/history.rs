@@ -89,7 +89,9 @@ impl History {
             .any(|it| it.objects.contains(object));
         // Every history stores its manual backups in the same place, so each needs a claim.
         let is_included = match self.forks.first() {
-            Some(first) if is_manual(object) && index > first.shared_through => {
+            Some(first)
+                if is_manual(object) && (first.is_unproven || index > first.shared_through) =>
+            {
                 first.continued.contains(object)
             }
             _ => !is_claimed,
@@ -113,8 +115,11 @@ impl History {
     }
 
     /// Whether a backup that this history does not include may still belong to it.
-    pub fn may_own(&self, object: &str) -> bool {
-        self.lineage().iter().any(|it| it.doubtful.contains(object))
+    pub fn may_own(&self, object: &str, index: u64) -> bool {
+        // A branch that inherits nothing also claims backups from before the fork.
+        let may_be_shared = |it: &Fork| index <= it.shared_through && it.objects.contains(object);
+        self.forks.iter().any(may_be_shared)
+            || self.lineage().iter().any(|it| it.doubtful.contains(object))
     }
 
     pub fn describe(&self) -> String {
@@ -147,4 +152,32 @@ impl History {
 pub(crate) fn is_manual(object: &str) -> bool {
     let backup = object.rsplit('/').next().and_then(|it| it.parse().ok());
     backup.is_some_and(|it: BackupName| it.owner == Owner::Manual)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unproven_branch_cannot_take_a_backup_that_may_precede_the_fork() {
+        let fork = Fork {
+            number: 1,
+            name: "branch".to_owned(),
+            parent: None,
+            member: 1,
+            found_ms: 0,
+            witness: (30, String::new()),
+            shared_through: 20,
+            objects: ["early", "late"].map(str::to_owned).into(),
+            is_unproven: true,
+            doubtful: BTreeSet::new(),
+            continued: BTreeSet::new(),
+        };
+        let continued = History {
+            forks: vec![fork],
+            branch: None,
+        };
+        assert!(continued.may_own("early", 20));
+        assert!(!continued.may_own("late", 21));
+    }
 }

@@ -85,7 +85,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n\n")[0])
     target = Path(os.environ.get("CARGO_TARGET_DIR", "target"))
     parser.add_argument("--cstore", type=Path, default=target / "release/cstore", help="the program")
-    parser.add_argument("--base-port", type=int, default=29017)
+    parser.add_argument("--base-port", type=int, default=20417)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--seconds", type=float, default=2.0, help="length of a measurement")
     args = parser.parse_args()

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 
 const PATIENCE = 60_000;
-const BASE_PORT = Number(process.env.CSTORE_BASE_PORT ?? 28217);
+const BASE_PORT = Number(process.env.CSTORE_BASE_PORT ?? 20217);
 
 /** Repeats a question until its answer is not falsy; errors count as no answer yet. */
 export async function until(what, ask) {

@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers
 cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
-port=${CSTORE_AUTH_BASE_PORT:-28117}
+port=${CSTORE_AUTH_BASE_PORT:-20117}
 # Searched for later; with characters that a connection string has to escape.
 export PASSWORD='Wq7:hedge/hog@'
 escaped=Wq7%3Ahedge%2Fhog%40

@@ -6,7 +6,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers
 cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
-base=${CSTORE_REPLICA_SET_BASE_PORT:-28317}
+base=${CSTORE_REPLICA_SET_BASE_PORT:-20317}
 data=$work/replica_set
 pids=()
 

@@ -9,7 +9,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers
 cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
-port=${CSTORE_BASE_PORT:-28017}
+# Peer ports are 10,000 higher, and must stay below 32768, where the ports of outgoing connections begin.
+port=${CSTORE_BASE_PORT:-20017}
 mkdir -p "$work"
 
 python3 -m venv "$work/venv"

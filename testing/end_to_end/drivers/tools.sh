@@ -8,7 +8,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers
 cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
-port=${CSTORE_TOOLS_BASE_PORT:-28217}
+port=${CSTORE_TOOLS_BASE_PORT:-20217}
 
 if ! command -v micromamba >/dev/null; then
   echo "skipped: MongoDB's tools: micromamba is not installed" >&2

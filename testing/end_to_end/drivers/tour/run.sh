@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../../.." && pwd)
 work=${CARGO_TARGET_DIR:-$root/target}/drivers/tour
 cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
-port=${CSTORE_BASE_PORT:-28117}
+port=${CSTORE_BASE_PORT:-20117}
 mkdir -p "$work"
 
 cp "$here"/*.mjs "$here/package.json" "$work"

@@ -229,6 +229,7 @@ impl Expression {
             } => match evaluate {
                 Evaluate::Values(function)
                 | Evaluate::UntilNull(function)
+                | Evaluate::AfterNonNull(_, function)
                 | Evaluate::Deferring(_, function) => {
                     let (mut inline, mut spilled) = ([const { None }; INLINE_OPERANDS], Vec::new());
                     let values = match inline.get_mut(..operands.len()) {
@@ -238,7 +239,7 @@ impl Expression {
                             &mut spilled[..]
                         }
                     };
-                    let (mut count, mut bytes) = (0, 0);
+                    let (mut count, mut bytes, mut has_null) = (0, 0, false);
                     let mut memory = TransientMemory::default();
                     for (position, operand) in operands.iter().enumerate() {
                         let is_shallow = work::is_metered()
@@ -261,10 +262,10 @@ impl Expression {
                             .map_or(0, |value| budget::bytes_of(value.as_ref()));
                         budget::check_bytes(bytes)?;
                         memory.add(budget::owned_bytes(&value))?;
-                        let is_null = is_nullish(&value) && !operand.is_absent();
+                        has_null |= is_nullish(&value) && !operand.is_absent();
                         values[position] = value;
                         count = position + 1;
-                        if evaluate.stops(count, is_null, *edition) {
+                        if evaluate.stops(count, has_null, *edition) {
                             break;
                         }
                     }
@@ -392,6 +393,9 @@ pub(super) enum Evaluate {
     Values(fn(&Operands<'_>) -> Computation),
     /// Operands are evaluated up to the first null, which decides the result.
     UntilNull(fn(&Operands<'_>) -> Computation),
+    /// This many operands are always evaluated, and the rest only if none of those is null.
+    /// Before `Edition::Fourth`, all are evaluated.
+    AfterNonNull(usize, fn(&Operands<'_>) -> Computation),
     /// Only this many operands are evaluated eagerly. The rest are fallbacks, which the function
     /// evaluates through [`Operands::deferred`].
     Deferring(usize, fn(&Operands<'_>) -> Computation),
@@ -402,10 +406,13 @@ pub(super) enum Evaluate {
 impl Evaluate {
     /// Whether to skip the operands after the first `count`. Before `Edition::Third`, all operands
     /// are evaluated.
-    pub fn stops(self, count: usize, is_last_null: bool, edition: Edition) -> bool {
+    pub fn stops(self, count: usize, has_null: bool, edition: Edition) -> bool {
         edition >= Edition::Third
             && match self {
-                Evaluate::UntilNull(_) => is_last_null,
+                Evaluate::UntilNull(_) => has_null,
+                Evaluate::AfterNonNull(eager, _) => {
+                    has_null && count == eager && edition >= Edition::Fourth
+                }
                 Evaluate::Deferring(eager, _) => count == eager,
                 Evaluate::Values(_) | Evaluate::Lazily(_) => false,
             }

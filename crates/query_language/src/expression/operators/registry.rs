@@ -11,7 +11,7 @@ use super::{
     sort_array, string, substring, trigonometry, type_of, variables,
 };
 use crate::expression::scope::Scope;
-use crate::expression::tree::Evaluate::{self, Deferring, Lazily, UntilNull, Values};
+use crate::expression::tree::Evaluate::{self, AfterNonNull, Deferring, Lazily, UntilNull, Values};
 use crate::expression::tree::Expression;
 
 /// How an operator's argument becomes operands.
@@ -153,7 +153,7 @@ const REGISTRY: &[(&str, Entry)] = &[
     ("$sin", Exactly(1, Values(trigonometry::sin))),
     ("$sinh", Exactly(1, Values(trigonometry::sinh))),
     ("$size", Exactly(1, Values(array::size))),
-    ("$slice", Between(2, 3, Values(array::slice))),
+    ("$slice", Between(2, 3, AfterNonNull(2, array::slice))),
     ("$sortArray", Parsed(sort_array::parse)),
     ("$split", Exactly(2, Values(string::split))),
     ("$sqrt", Exactly(1, Values(logarithm::square_root))),

@@ -3,15 +3,18 @@
 //!
 //! The leader checks this before it proposes, because apply must replay the logs of releases that
 //! had no limit. Small definitions are exempt: their number is limited already, and a collection
-//! that such a release took over the limit still accepts them.
+//! that such a release took over the limit still accepts them. So is a copy of another
+//! collection's definitions, which `$out` makes.
 
 use bson::RawDocumentBuf;
 use document::{DocumentError, ErrorKind};
-use state_machine::catalog::Catalog;
+use state_machine::catalog::{Catalog, CollectionEntry};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{Command, CommandError};
 
 const SMALL_BYTES_MAX: usize = 16 << 10;
+/// A copy of a definition may name the simple collation, which the original omits.
+const COPY_EXTRA_BYTES_MAX: usize = 64;
 
 /// Whether [`check`] can reject the command.
 pub(crate) fn is_limited(command: &Command) -> bool {
@@ -33,8 +36,12 @@ pub(crate) fn check(command: &Command, catalog: &Catalog) -> Result<(), CommandE
         existing.iter().all(|index| index.name != name)
     });
     let all = existing.iter().map(|it| &it.spec).chain(added.clone());
-    let bytes: usize = all.map(|spec| spec.as_bytes().len()).sum();
+    let bytes: usize = all.clone().map(|spec| spec.as_bytes().len()).sum();
     if bytes <= DOCUMENT_BYTES_MAX || !added.any(is_large) {
+        return Ok(());
+    }
+    let large: Vec<_> = all.filter(|spec| is_large(spec)).collect();
+    if catalog.collections().any(|it| covers(it, &large)) {
         return Ok(());
     }
     let message = format!(
@@ -42,6 +49,16 @@ pub(crate) fn check(command: &Command, catalog: &Catalog) -> Result<(), CommandE
          {DOCUMENT_BYTES_MAX}); shorten them, or drop an index"
     );
     Err(DocumentError::new(ErrorKind::BsonObjectTooLarge, message).into())
+}
+
+/// Whether the collection has, for each definition, one of the same name that is as large.
+fn covers(collection: &CollectionEntry, specs: &[&RawDocumentBuf]) -> bool {
+    specs.iter().all(|spec| {
+        let original = collection.index(spec.get_str("name").unwrap_or_default());
+        original.is_some_and(|it| {
+            spec.as_bytes().len() <= it.spec.as_bytes().len() + COPY_EXTRA_BYTES_MAX
+        })
+    })
 }
 
 fn is_large(spec: &RawDocumentBuf) -> bool {

@@ -154,3 +154,29 @@ fn concurrent_requests_cannot_exceed_the_limit_on_index_definitions() {
         assert!(error.to_string().contains("index definitions"), "{error}");
     });
 }
+
+#[test]
+fn index_definitions_over_the_limit_can_be_copied_but_not_extended() {
+    with_cluster(|members| {
+        let database = members.all[0].database.clone();
+        let context = OperationContext::new(&database, &Uninterrupted);
+        let spec = |name: &str, kib: usize| {
+            let filter = rawdoc! { "s": name.repeat(kib << 10) };
+            rawdoc! { "name": name, "key": { "k": 1 }, "partialFilterExpression": filter }
+        };
+        let mut create = |collection: &str, specs| {
+            let namespace = Namespace::new("test", collection);
+            complete(
+                members,
+                index_build::create_indexes(&context, namespace, specs),
+            )
+        };
+        let both = || vec![spec("a", 16_380), spec("b", 10)];
+        create("copy", both()).expect_err("there is no original");
+        for spec in both() {
+            create("original", vec![spec]).expect("a small definition is exempt");
+        }
+        create("copy", both()).expect("the original has them");
+        create("copy", vec![spec("c", 20)]).expect_err("the original lacks it");
+    });
+}

@@ -1,5 +1,6 @@
 //! What members promised each other holds, over restarts too:
 //! - a member votes for one candidate per term, and a leader has the votes of a quorum of both halves of its membership;
+//! - a member votes for no candidate whose log ends before an entry that the member has acknowledged;
 //! - what a leader commits is acknowledged by a quorum of both halves, itself included where it is on its own disk;
 //! - a member that comes back has everything in its log that it acknowledged, no older term than it has spoken in, and still
 //!   knows whom it voted for in that.
@@ -18,6 +19,8 @@ use crate::view::{CheckResult, Checker, WorldView};
 pub(super) struct Promises {
     /// Whom a member voted for, by member and term.
     votes: BTreeMap<(NodeId, Term), NodeId>,
+    /// The end of a candidate's log, by candidate and term.
+    candidacies: BTreeMap<(NodeId, Term), LogPosition>,
     /// Who voted for a candidate.
     supporters: BTreeMap<(NodeId, Term), BTreeSet<NodeId>>,
     /// The highest index a member acknowledged to the leader of a term.
@@ -27,6 +30,8 @@ pub(super) struct Promises {
     members: BTreeMap<NodeId, Promise>,
     leading: BTreeMap<NodeId, Term>,
     commits: BTreeMap<NodeId, LogIndex>,
+    /// A leader's uncommitted joint membership, as of its last step.
+    joint: BTreeMap<(NodeId, Term), Membership>,
 }
 
 /// What must be found again after a restart.
@@ -86,6 +91,7 @@ impl Checker for Promises {
                 self.check_election(replica)?;
             }
             self.check_quorum(replica, node.indices().durable)?;
+            self.check_joint_quorum(replica, node.indices().durable)?;
         } else if was.is_some() {
             self.leading.remove(&id);
         }
@@ -101,8 +107,14 @@ impl Checker for Promises {
             message,
         } = envelope;
         match message {
-            Message::VoteRequest { .. } => self.vote(*from, *from, *term)?,
-            Message::VoteReply { granted: true } => self.vote(*from, *to, *term)?,
+            Message::VoteRequest { last, .. } => {
+                self.candidacies.insert((*from, *term), *last);
+                self.vote(*from, *from, *term)?;
+            }
+            Message::VoteReply { granted: true } => {
+                self.vote(*from, *to, *term)?;
+                self.check_candidate(*from, *to, *term)?;
+            }
             Message::AppendReply {
                 outcome: AppendOutcome::Accepted { match_index },
             } => {
@@ -132,6 +144,22 @@ impl Promises {
         let promised = self.members.entry(voter).or_default();
         promised.term = promised.term.max(term);
         Ok(())
+    }
+
+    fn check_candidate(&self, voter: NodeId, candidate: NodeId, term: Term) -> CheckResult {
+        let promised = &self.members[&voter];
+        let order = |it: LogPosition| (it.term, it.index);
+        match self.candidacies.get(&(candidate, term)) {
+            Some(last)
+                if promised.acknowledged_in < term && order(*last) < order(promised.entry) =>
+            {
+                Err(format!(
+                    "{voter} voted in {term} for {candidate}, whose log ends at {last:?}, but had acknowledged {:?}",
+                    promised.entry
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn note_promise(&mut self, replica: &Replica, durable: u64) -> CheckResult {
@@ -192,19 +220,42 @@ impl Promises {
         ))
     }
 
+    /// The last entry of the leader's log that the voter has stored.
+    fn stored(&self, voter: NodeId, leader: &Replica, durable: u64) -> LogIndex {
+        if voter == leader.id() {
+            return LogIndex(durable);
+        }
+        let acknowledged = self.acknowledged.get(&(voter, leader.term()));
+        acknowledged.copied().unwrap_or_default()
+    }
+
+    /// The step that commits a joint membership also leaves it, after which `check_quorum` accepts
+    /// the new half alone. At least the first entry that this step commits needs both halves.
+    fn check_joint_quorum(&mut self, leader: &Replica, durable: u64) -> CheckResult {
+        let (id, term, membership) = (leader.id(), leader.term(), leader.membership());
+        let before = self.commits.get(&id).copied().unwrap_or_default();
+        if let Some(joint) = self.joint.remove(&(id, term))
+            && leader.commit() > before
+            && !has_quorum(&joint, |voter| self.stored(voter, leader, durable) > before)
+        {
+            return Err(format!(
+                "{id} commits past {before} in {term} without a quorum of both {:?} and {:?}",
+                joint.voters, joint.outgoing
+            ));
+        }
+        if membership.outgoing.is_some() && membership != leader.committed_membership() {
+            self.joint.insert((id, term), membership.clone());
+        }
+        Ok(())
+    }
+
     fn check_quorum(&self, leader: &Replica, durable: u64) -> CheckResult {
         let commit = leader.commit();
         let before = self.commits.get(&leader.id()).copied().unwrap_or_default();
         if commit <= before || leader.term_at(commit) != Some(leader.term()) {
             return Ok(());
         }
-        let holds = |voter: NodeId| {
-            if voter == leader.id() {
-                return durable >= commit.0;
-            }
-            let acknowledged = self.acknowledged.get(&(voter, leader.term()));
-            acknowledged.is_some_and(|index| *index >= commit)
-        };
+        let holds = |voter: NodeId| self.stored(voter, leader, durable) >= commit;
         let memberships = [leader.membership(), leader.committed_membership()];
         if memberships.iter().any(|it| has_quorum(it, holds)) {
             return Ok(());

@@ -129,6 +129,7 @@ impl Generator {
         let statement = match self.random.below(100) {
             0..=6 if !self.epoch.is_queue => self.ddl(),
             0..=44 => self.statement(&search),
+            45..=74 if search.is_by_key => self.count_by_key(search),
             _ => return self.transaction(search),
         };
         self.single(statement)
@@ -248,6 +249,21 @@ impl Generator {
         let is_side = self.random.chance(1, 8);
         let role = if is_side { Role::Side } else { Role::Main };
         self.epoch.statement(role, action)
+    }
+
+    /// An upsert that increments every match. If the unique index is partial, a match can enter it
+    /// and fail after other matches were changed.
+    fn count_by_key(&self, search: Search) -> Statement {
+        let modify = Modify {
+            filter: search.filter,
+            sort: None,
+            mutation: Mutation::Update {
+                update: doc! { "$inc": { "n": 2 } }.into(),
+                upsert: true,
+            },
+            scope: Scope::Many,
+        };
+        self.epoch.statement(Role::Main, Action::Modify(modify))
     }
 
     fn read(&mut self, search: &Search) -> Action {

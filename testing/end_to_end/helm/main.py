@@ -156,8 +156,11 @@ def scrape(release: Release, ordinal: int, with_token: bool) -> tuple[int, str]:
     target = next(it["targetPort"] for it in service["spec"]["ports"] if it["name"] == endpoint["port"])
     port = next(it["containerPort"] for it in pod["spec"]["containers"][0]["ports"] if it["name"] == target)
 
+    # Read before connecting, because the member closes a connection that sends no request for 5 s.
+    secrets = release.secrets()
+
     def secret(reference: Object) -> str:
-        return release.secrets()[reference["name"]][reference["key"]]
+        return secrets[reference["name"]][reference["key"]]
 
     connection = http.client.HTTPConnection(address(ordinal))
     connection.sock = socket.create_connection((address(ordinal), PORTS[port]), timeout=30)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::download::in_parallel;
 use crate::error::Error;
 use crate::history::{BRANCHES, Fork, History, is_manual};
-use crate::names::BackupName;
+use crate::names::{BackupName, SegmentName};
 use crate::repository::{
     BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL, manifest_name,
 };
@@ -87,6 +87,7 @@ impl Resolution {
         for _ in 0..2 {
             copy_out(&self.kept, &mut copied)?;
         }
+        check_alone(&self.kept)?;
         // Its position in the WAL may be that of a deleted history.
         root.delete([VERIFICATION.to_owned()])?;
         // Newest first, so that a branch never outlives the record of its parent.
@@ -118,6 +119,28 @@ fn check_readable(kept: &ClusterDirectory) -> Result<(), Error> {
                 })
         };
         in_parallel(paths, read).collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+/// Fails if another history has uploaded since the resolution was planned. Without the records of
+/// forks, its objects would count as those of the kept history.
+fn check_alone(kept: &ClusterDirectory) -> Result<(), Error> {
+    for directory in [WAL, BACKUPS] {
+        let mut others = kept.root().paths(directory)?;
+        let is_log =
+            |name: &str| SegmentName::parse(name).is_some() || name.parse::<BackupName>().is_ok();
+        others.retain(|it| is_log(&it[directory.len() + 1..]));
+        for (_, own) in kept.list_history(directory, None)? {
+            others.remove(&format!("{directory}/{}", own.key));
+        }
+        if let Some(path) = others.first() {
+            return Err(Error::local(format!(
+                "the fork is not resolved: {} was uploaded in the meantime; stop the members of \
+                 the other histories and try again",
+                kept.root().url(path)
+            )));
+        }
     }
     Ok(())
 }

@@ -116,10 +116,21 @@ impl History {
 
     /// Whether a backup that this history does not include may still belong to it.
     pub fn may_own(&self, object: &str, index: u64) -> bool {
-        // A branch that inherits nothing also claims backups from before the fork.
-        let may_be_shared = |it: &Fork| index <= it.shared_through && it.objects.contains(object);
+        // A branch that inherits nothing also claims backups from before its fork, which may be
+        // as late as any other fork.
+        let precedes = |it: &Fork| index <= it.shared_through;
+        let precedes_any = self.forks.iter().any(precedes);
+        let may_be_shared = |it: &Fork| {
+            it.objects.contains(object) && (precedes(it) || (it.is_unproven && precedes_any))
+        };
         self.forks.iter().any(may_be_shared)
             || self.lineage().iter().any(|it| it.doubtful.contains(object))
+    }
+
+    /// Whether a backup, if it has no fingerprint, may come from either side of a fork.
+    pub fn is_disputed(&self, object: &str) -> bool {
+        let names = |it: &Fork| it.doubtful.contains(object) || it.continued.contains(object);
+        self.forks.iter().any(names)
     }
 
     pub fn describe(&self) -> String {
@@ -173,11 +184,20 @@ mod tests {
             doubtful: BTreeSet::new(),
             continued: BTreeSet::new(),
         };
-        let continued = History {
-            forks: vec![fork],
+        let mut continued = History {
+            forks: vec![fork.clone()],
             branch: None,
         };
         assert!(continued.may_own("early", 20));
         assert!(!continued.may_own("late", 21));
+        assert!(!continued.includes(0, "backups/20231114T221320.000Z-5-manual", 5));
+        continued.forks.push(Fork {
+            number: 2,
+            shared_through: 25,
+            objects: BTreeSet::new(),
+            is_unproven: false,
+            ..fork
+        });
+        assert!(continued.may_own("late", 21));
     }
 }

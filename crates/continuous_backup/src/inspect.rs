@@ -18,6 +18,8 @@ pub struct Inventory {
     /// The complete backups, oldest first.
     pub backups: Vec<ListedBackup>,
     segments: Vec<Segment>,
+    /// Whether these are the manual backups that belong to no history.
+    is_unclaimed: bool,
     /// Why the records of forks could not be read. Branches are then not listed.
     pub fork_error: Option<Error>,
 }
@@ -64,15 +66,26 @@ impl Repository {
     /// Reads the manifests of all clusters, or of one. Fails if there are none.
     pub fn inventory(&self, only: Option<[u8; 16]>) -> Result<Vec<Inventory>, Error> {
         let mut all = Vec::new();
-        for (cluster, _) in self.clusters(only)? {
+        for (cluster, mut unclaimed) in self.clusters(only)? {
             match cluster.histories() {
                 Err(error) if self.chosen_history.is_none() => all.push(Inventory {
                     fork_error: Some(error),
                     ..Inventory::read(cluster)?
                 }),
                 histories => {
-                    for history in histories? {
-                        all.push(Inventory::read(history)?);
+                    let histories = histories?;
+                    unclaimed.retain(|it| histories.len() > 1 && it.owner == Owner::Manual);
+                    for history in histories {
+                        let inventory = Inventory::read(history)?;
+                        unclaimed
+                            .retain(|name| inventory.backups.iter().all(|it| it.name != *name));
+                        all.push(inventory);
+                    }
+                    if !unclaimed.is_empty() {
+                        all.push(Inventory {
+                            is_unclaimed: true,
+                            ..Inventory::of(cluster, unclaimed, Vec::new())?
+                        });
                     }
                 }
             }
@@ -95,6 +108,14 @@ impl Inventory {
         let names = cluster.backups()?;
         let oldest = names.first().map_or(0, |it| it.index);
         let segments = cluster.segments_after(oldest.saturating_sub(1))?;
+        Self::of(cluster, names, segments)
+    }
+
+    fn of(
+        cluster: ClusterDirectory,
+        names: Vec<BackupName>,
+        segments: Vec<Segment>,
+    ) -> Result<Self, Error> {
         let reader = cluster.clone();
         let read = move |name| Ok((name, reader.examine(|| reader.manifest(&name))?));
         let mut backups = Vec::new();
@@ -113,12 +134,16 @@ impl Inventory {
             cluster,
             backups,
             segments,
+            is_unclaimed: false,
             fork_error: None,
         })
     }
 
     /// After a fork, the history's name and a description.
     pub fn history(&self) -> Option<String> {
+        if self.is_unclaimed {
+            return Some("unknown (restore with --backup NAME --to-index ENTRY)".to_owned());
+        }
         let history = self.cluster.history();
         (!history.forks.is_empty()).then(|| history.describe())
     }

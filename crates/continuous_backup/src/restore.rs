@@ -15,7 +15,7 @@ use crate::download::{ContentReader, in_parallel};
 use crate::error::Error;
 use crate::manifest::{Content, Manifest};
 use crate::names::{BackupName, SegmentName};
-use crate::repository::{ClusterDirectory, Repository};
+use crate::repository::{ClusterDirectory, Repository, manifest_name};
 use crate::wal::{Ends, chain};
 
 /// What to restore.
@@ -48,6 +48,15 @@ impl Repository {
     pub fn plan(&self, target: Target) -> Result<RestorePlan, Error> {
         let (cluster, backup) = self.choose(target)?;
         let manifest = cluster.manifest(&backup)?;
+        let is_exact = target.backup.is_some() && target.until == Until::Index(backup.index);
+        let is_disputed = cluster.history().is_disputed(&manifest_name(&backup));
+        if manifest.last_entry.is_none() && is_disputed && !is_exact {
+            return Err(Error::local(format!(
+                "backup {backup} may belong to another history of the cluster; restore it without \
+                 the WAL (--backup {backup} --to-index {}), or choose another one with --backup",
+                backup.index
+            )));
+        }
         let listed = cluster.segments_after(backup.index.saturating_sub(1))?;
         let chain = chain(&listed, backup.index);
         let mut segments: Vec<_> = chain.segments.iter().map(|it| it.name.clone()).collect();

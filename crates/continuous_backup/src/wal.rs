@@ -122,6 +122,15 @@ impl ClusterDirectory {
         self.fingerprint(digest)[..FINGERPRINT_DIGITS].to_owned()
     }
 
+    /// The fingerprint of the entry at `index`, which `segment` must contain.
+    pub fn fingerprint_in(&self, segment: &SegmentName, index: u64) -> Result<String, Error> {
+        if segment.last == index {
+            return Ok(segment.last_entry.clone());
+        }
+        let entries = self.entries(segment)?;
+        Ok(self.entry_fingerprint(&entries[(index - segment.first) as usize]))
+    }
+
     /// Fails if the shipped entry at the backup's index differs from the backup's last entry. The
     /// later WAL then belongs to another history, and must not be replayed onto this backup.
     pub fn check_history(
@@ -135,13 +144,7 @@ impl ClusterDirectory {
         let (Some(segment), Some(expected)) = (holding, &manifest.last_entry) else {
             return Ok(());
         };
-        let found = if segment.last == backup.index {
-            segment.last_entry.clone()
-        } else {
-            let entries = self.entries(segment)?;
-            self.entry_fingerprint(&entries[(backup.index - segment.first) as usize])
-        };
-        if found != *expected {
+        if self.fingerprint_in(segment, backup.index)? != *expected {
             let segment = self.url(&object_name(segment));
             return Err(Error::ForeignBackup { backup, segment });
         }

@@ -49,6 +49,18 @@ pub(super) fn check(
     conflict.map_or(Ok(()), |it| Err(other_history(context, it.index())))
 }
 
+/// Whether this member may upload a segment that starts right after `index`. A restore would join
+/// it to any object that ends there, so the member must have been able to compare that object.
+pub(super) fn may_continue(context: &Context, index: u64) -> Result<bool, Error> {
+    if index == 0 || index > context.member.view().log_start {
+        return Ok(true);
+    }
+    let segments = context.cluster.segments_after(index - 1)?;
+    let backups = context.cluster.backups()?;
+    Ok(segments.iter().all(|it| it.name.last != index)
+        && backups.iter().all(|it| it.index != index))
+}
+
 /// Switches to the history that matches this member's log, and creates a branch if none does.
 /// Returns false if the log cannot tell yet.
 ///
@@ -61,7 +73,9 @@ pub(super) fn choose(
 ) -> Result<bool, Error> {
     let cluster = &context.cluster;
     let (forks, current) = (cluster.forks()?, cluster.history());
-    if forks.is_empty() && context.progress.lock().conflict.is_none() {
+    // A resolution may have discarded this member's history, so the remaining one needs proof.
+    let is_resolved = forks.is_empty() && !current.forks.is_empty();
+    if forks.is_empty() && !is_resolved && context.progress.lock().conflict.is_none() {
         cluster.switch_to(cluster.root().history());
         return Ok(true);
     }
@@ -83,7 +97,8 @@ pub(super) fn choose(
         let witness = history.fork().map(|it| it.witness.0);
         is_behind |= witness > Some(applied);
         let proof = own.filter(|it| *it > history.distinct_after() || Some(*it) == witness);
-        possible.extend((is_current || proof.is_some()).then_some((proof, history)));
+        let is_possible = (is_current && !is_resolved) || proof.is_some();
+        possible.extend(is_possible.then_some((proof, history)));
     }
     if let Some((_, history)) = possible.into_iter().max_by_key(|it| it.0) {
         cluster.switch_to(history);
@@ -209,7 +224,11 @@ fn survey(
         LogObject::Segment(segment) => first_difference(context, parent, segment)?,
     };
     let limit = foreign().map(LogObject::index).fold(limit, u64::min);
-    let ends = objects.iter().map(|(object, _)| object.index());
+    // A manual backup that cannot be compared may come from either side.
+    let placed = objects
+        .iter()
+        .filter(|it| it.1 != Origin::Unknown || !is_manual(&it.0.name()));
+    let ends = placed.map(|(object, _)| object.index());
     let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
     let own = of(Origin::Own).filter(|it| it.index() > shared_through);
     // Objects that are too old to compare are shared only if a later entry of the parent matches.
@@ -217,8 +236,6 @@ fn survey(
     let view = context.member.view();
     let is_proven =
         view.log_start == 0 || limit > earliest.first() || of(Origin::Own).any(is_proof);
-    // Before the first fork, the only other history is the continued one.
-    let is_continued = |it: &String| is_manual(it) && parent.history().forks.is_empty();
     let uninherited = objects
         .iter()
         .filter(|it| it.0 != *conflict && (!is_proven || it.0.index() > shared_through));
@@ -227,11 +244,39 @@ fn survey(
         objects: own.map(LogObject::name).collect(),
         is_unproven: !is_proven,
         doubtful: doubtful(uninherited, view.applied),
-        continued: foreign()
-            .map(LogObject::name)
-            .filter(is_continued)
-            .collect(),
+        continued: continued(parent, &Vec::from_iter(foreign()), conflict)?,
     })
+}
+
+/// At the first fork, the names of the `foreign` manual backups that belong to the continued
+/// history. Any other may come from a third copy.
+fn continued(
+    parent: &ClusterDirectory,
+    foreign: &[&LogObject],
+    conflict: &LogObject,
+) -> Result<BTreeSet<String>, Error> {
+    let mut names = BTreeSet::new();
+    if !parent.history().forks.is_empty() {
+        return Ok(names);
+    }
+    // No other member has uploaded anything, so this backup defines the continued history.
+    if foreign.iter().all(|it| is_manual(&it.name())) {
+        return Ok([conflict.name()].into());
+    }
+    for object in foreign.iter().filter(|it| is_manual(&it.name())) {
+        let holding = foreign.iter().find_map(|it| match it {
+            LogObject::Segment(it) if (it.first..=it.last).contains(&object.index()) => Some(it),
+            _ => None,
+        });
+        if let (LogObject::Backup(backup), Some(segment)) = (object, holding) {
+            let is_same = parent.examine(|| {
+                let shipped = parent.fingerprint_in(segment, backup.index)?;
+                Ok(parent.manifest(backup)?.last_entry == Some(shipped))
+            })?;
+            names.extend(is_same.unwrap_or(false).then(|| object.name()));
+        }
+    }
+    Ok(names)
 }
 
 /// The names of the backups up to `applied` that are not known to be foreign.
@@ -345,7 +390,11 @@ fn compare(
         LogObject::Backup(backup) => match cluster.examine(|| cluster.manifest(backup))? {
             Ok(manifest) => match manifest.last_entry {
                 Some(expected) => own.map(|it| it == expected),
-                None => context.member.term_at(index)?.map(|it| it == manifest.term),
+                // Both sides of a fork can use the same term, so only a different one is evidence.
+                None => {
+                    let term = context.member.term_at(index)?;
+                    term.is_some_and(|it| it != manifest.term).then_some(false)
+                }
             },
             // A bad manifest must not stop WAL shipping; the verifier reports it.
             Err(_) => None,

@@ -270,7 +270,7 @@ fn fill(context: &Context, chain: &Chain<'_>, shipped: u64) -> Result<bool, Erro
     };
     let mut entries = member.entries(first, SEGMENT_BYTES, &|_| before_ms)?;
     entries.truncate(last.saturating_sub(chain.end) as usize);
-    if entries.is_empty() {
+    if entries.is_empty() || !lineage::may_continue(context, chain.end)? {
         return Ok(false);
     }
     let last = context

@@ -61,8 +61,8 @@ impl Shipper {
         }
     }
 
-    /// Uploads a segment if one is due, and returns whether it did. When the member `is_stopping`,
-    /// every write is due.
+    /// Uploads a segment if one is due, and returns whether shipping advanced. When the member
+    /// `is_stopping`, every write is due.
     pub fn step(&mut self, is_stopping: bool) -> bool {
         let context = self.context.clone();
         let view = context.member.view();
@@ -105,8 +105,10 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
-        // An upload to the branch of a resolved fork would be lost.
-        if let Some(fork) = context.cluster.history().fork()
+        // An upload to the branch of a resolved fork would be lost, and one from the discarded
+        // history would join the kept one.
+        let history = context.cluster.history();
+        if let Some(fork) = history.fork().or(history.forks.first())
             && !context.cluster.exists(&record_name(fork.number))?
         {
             context.progress.lock().has_new_forks = true;
@@ -139,7 +141,9 @@ impl Shipper {
         self.listed = Some(shipped);
         let is_behind = ahead.is_some() || self.uncompared.is_some();
         context.progress.lock().is_own_history |= !is_behind;
-        if ahead.is_some_and(|first| first <= shipped + 1) || self.uncompared.is_some() {
+        // Filling the gap before a segment that has not been compared could join two histories.
+        let is_next = |first| hole_end.is_none() || first <= shipped + 1;
+        if ahead.is_some_and(is_next) || self.uncompared.is_some() {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
@@ -152,8 +156,14 @@ impl Shipper {
             self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
             return Ok(false);
         }
-        let next = hole_end.or(ahead).unwrap_or(u64::MAX);
-        self.upload(&view, shipped + 1, next)
+        if shipped < view.applied && !lineage::may_continue(&context, shipped)? {
+            // Leave a gap of one entry. A member with a longer WAL fills it or finds the fork;
+            // otherwise a new backup follows.
+            context.progress.lock().skipped_to = shipped + 1;
+            self.advance(shipped + 1, None);
+            return Ok(true);
+        }
+        self.upload(&view, shipped + 1, hole_end.unwrap_or(u64::MAX))
     }
 
     /// Initializes the shipper from the repository. Returns the log index after which the first

@@ -9,7 +9,7 @@ fn set_retention(world: &Arc<World>, id: u64, seconds: u64) {
 }
 
 /// The history that a member's status names as its own.
-fn history_of(world: &World, id: u64) -> Option<String> {
+pub(super) fn history_of(world: &World, id: u64) -> Option<String> {
     let error = world.status(id).error?;
     error
         .split('"')
@@ -64,7 +64,7 @@ fn remove_doubtful_backups(world: &World, repository: &Repository) {
     world.state.lock().objects.retain(|key, _| !is_named(key));
 }
 
-fn run_both(worlds: [&World; 2], seconds: u64) {
+pub(super) fn run_both(worlds: [&World; 2], seconds: u64) {
     for _ in 0..2 * seconds {
         worlds.iter().for_each(|it| it.state.lock().append("write"));
         tick_both(worlds, false);
@@ -72,7 +72,7 @@ fn run_both(worlds: [&World; 2], seconds: u64) {
 }
 
 /// The cluster whose history continued, and one in a branch.
-fn forked_pair() -> [Arc<World>; 2] {
+pub(super) fn forked_pair() -> [Arc<World>; 2] {
     let original = World::new(1, 1_000);
     original.run(10, "write");
     let clone = original.copy(2);
@@ -82,7 +82,7 @@ fn forked_pair() -> [Arc<World>; 2] {
     pair
 }
 
-fn manual_backup(world: &Arc<World>) -> BackupName {
+pub(super) fn manual_backup(world: &Arc<World>) -> BackupName {
     let last = world.state.lock().log.last().expect("an entry").clone();
     let head = offline_tools::BackupHead {
         cluster_id: CLUSTER,

@@ -1,5 +1,6 @@
 //! The production agent and restore planning, on a simulated cluster and store.
 
+mod attribution;
 mod deletion;
 mod health;
 mod world;

@@ -39,6 +39,17 @@ pub(crate) struct Fork {
     pub doubtful: BTreeSet<String>,
     /// In the first record, the object names of the continued history's later manual backups.
     pub continued: BTreeSet<String>,
+    /// In the first record, the object names of manual backups that may come from a third copy.
+    /// They need a claim even if they precede `shared_through`.
+    #[serde(default)]
+    pub unshared: BTreeSet<String>,
+}
+
+impl Fork {
+    /// Whether the branch inherits its parent's `object`, which ends at `index`.
+    fn shares(&self, object: &str, index: u64) -> bool {
+        !self.is_unproven && index <= self.shared_through && !self.unshared.contains(object)
+    }
 }
 
 /// One history. The default is that of a cluster without forks.
@@ -89,9 +100,7 @@ impl History {
             .any(|it| it.objects.contains(object));
         // Every history stores its manual backups in the same place, so each needs a claim.
         let is_included = match self.forks.first() {
-            Some(first)
-                if is_manual(object) && (first.is_unproven || index > first.shared_through) =>
-            {
+            Some(first) if is_manual(object) && !first.shares(object, index) => {
                 first.continued.contains(object)
             }
             _ => !is_claimed,
@@ -99,8 +108,7 @@ impl History {
         lineage[..depth]
             .iter()
             .rfold(is_included, |is_in_parent, fork| {
-                fork.objects.contains(object)
-                    || (is_in_parent && !fork.is_unproven && index <= fork.shared_through)
+                fork.objects.contains(object) || (is_in_parent && fork.shares(object, index))
             })
     }
 
@@ -183,6 +191,7 @@ mod tests {
             is_unproven: true,
             doubtful: BTreeSet::new(),
             continued: BTreeSet::new(),
+            unshared: BTreeSet::new(),
         };
         let mut continued = History {
             forks: vec![fork.clone()],

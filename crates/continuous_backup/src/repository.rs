@@ -16,12 +16,13 @@ use crate::envelope::{self, Key};
 use crate::error::Error;
 use crate::history::History;
 use crate::manifest::{DataObject, Manifest};
-use crate::names::{BackupName, SegmentName, format_time};
+use crate::names::{BackupName, Owner, SegmentName, format_time};
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const CLAIMS: &str = "claims";
 pub(crate) const DATA: &str = "data";
 pub(crate) const FORKS: &str = "forks";
+pub(crate) const PREDECESSORS: &str = "predecessors";
 pub(crate) const RETENTION: &str = "retention";
 pub(crate) const VERIFICATION: &str = "verification";
 pub(crate) const WAL: &str = "wal";
@@ -376,6 +377,30 @@ impl ClusterDirectory {
         let is_valid = |it: &DataObject| is_object_id(&it.id) && it.bytes <= u32::MAX.into();
         let manifest = manifest.filter(|it| it.objects().all(is_valid));
         manifest.ok_or_else(|| self.altered(&name, "it is not a valid manifest"))
+    }
+
+    /// Whether `backup` is a manual one without a fingerprint, which a clone may have uploaded
+    /// without any member noticing.
+    pub fn is_unattributable(&self, backup: &BackupName) -> Result<bool, Error> {
+        if backup.owner != Owner::Manual {
+            return Ok(false);
+        }
+        let manifest = self.examine(|| self.manifest(backup))?;
+        Ok(manifest.is_ok_and(|it| it.last_entry.is_none()))
+    }
+
+    /// The position of the last of `backups` that `is_usable` and is not unattributable.
+    pub fn last_attributable(
+        &self,
+        backups: &[BackupName],
+        is_usable: impl Fn(&BackupName) -> bool,
+    ) -> Result<Option<usize>, Error> {
+        for (position, backup) in backups.iter().enumerate().rev() {
+            if is_usable(backup) && !self.is_unattributable(backup)? {
+                return Ok(Some(position));
+            }
+        }
+        Ok(None)
     }
 
     pub fn head(&self, backup: &BackupName, manifest: &Manifest) -> BackupHead {

@@ -58,9 +58,10 @@ impl Repository {
             )));
         }
         let listed = cluster.segments_after(backup.index.saturating_sub(1))?;
-        let chain = chain(&listed, backup.index);
+        let mut chain = chain(&listed, backup.index);
+        let mixed = cluster.cut_at_foreign_segment(backup, &manifest, &mut chain)?;
         let mut segments: Vec<_> = chain.segments.iter().map(|it| it.name.clone()).collect();
-        let mut gap = cluster.gap(&chain);
+        let mut gap = mixed.or_else(|| cluster.gap(&chain));
         let may_reach_target = match target.until {
             Until::End => false,
             Until::Time(asked) => segments.iter().any(|it| it.last_ms > asked),
@@ -142,21 +143,33 @@ impl Repository {
     }
 }
 
-/// If `wanted` is known to be bad, an older backup from which the WAL leads to the same state.
+/// If `wanted` is known to be bad or may be a clone's, an older backup from which the WAL leads to
+/// the same index.
 fn substitute(
     cluster: &ClusterDirectory,
     backups: &[BackupName],
     wanted: BackupName,
 ) -> Result<Option<BackupName>, Error> {
     let findings = cluster.findings()?;
-    let older = backups
-        .iter()
-        .rfind(|it| **it < wanted && findings.is_verified(it));
-    let (Some(_), Some(older)) = (findings.defect(&wanted), older) else {
+    let is_bad = findings.defect(&wanted).is_some();
+    if !is_bad && !cluster.is_unattributable(&wanted)? {
+        return Ok(None);
+    }
+    let older = &backups[..backups.partition_point(|it| *it < wanted)];
+    let is_usable = |it: &BackupName| {
+        if is_bad {
+            return findings.is_verified(it);
+        }
+        let bad = findings.bad_segment_after(it.index);
+        findings.defect(it).is_none() && bad.is_none_or(|(bad, _)| bad.first > wanted.index)
+    };
+    let attributable = cluster.last_attributable(older, is_usable)?;
+    let fallback = || older.iter().rposition(is_usable).filter(|_| is_bad);
+    let Some(older) = attributable.or_else(fallback).map(|at| older[at]) else {
         return Ok(None);
     };
     let end = chain(&cluster.segments_after(older.index)?, older.index).end;
-    Ok((end >= wanted.index).then_some(*older))
+    Ok((end >= wanted.index).then_some(older))
 }
 
 impl RestorePlan {

@@ -1,13 +1,15 @@
 //! Shipped WAL: segments, each a small archive file, and the chains that they form. Segments of
 //! different members may overlap.
 
+use std::collections::BTreeMap;
+
 use node::{ArchiveFile, ArchivedEntry};
 use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::names::{BackupName, SegmentName};
-use crate::repository::{ClusterDirectory, WAL, manifest_name};
+use crate::repository::{ClusterDirectory, PREDECESSORS, WAL, manifest_name};
 
 /// The size limit for the entries of one segment.
 pub(crate) const SEGMENT_BYTES: usize = 8 << 20;
@@ -100,6 +102,10 @@ pub(crate) fn object_name(segment: &SegmentName) -> String {
     format!("{WAL}/{segment}")
 }
 
+pub(crate) fn predecessor_name(segment: &SegmentName, fingerprint: &str) -> String {
+    format!("{PREDECESSORS}/{segment}-{fingerprint}")
+}
+
 impl ClusterDirectory {
     /// The segments with entries after `index`, sorted.
     pub fn segments_after(&self, index: u64) -> Result<Vec<Segment>, Error> {
@@ -152,12 +158,13 @@ impl ClusterDirectory {
     }
 
     /// Stores `entries`, which start at the log index `first`, as one segment. Panics if there are
-    /// none.
+    /// none. After a gap, `predecessor` is the fingerprint of the entry before them.
     pub fn put_segment(
         &self,
         member: u64,
         first: u64,
         entries: Vec<ArchivedEntry>,
+        predecessor: Option<&str>,
     ) -> Result<SegmentName, Error> {
         let last = entries.last().expect("a segment has entries");
         let name = SegmentName {
@@ -167,6 +174,9 @@ impl ClusterDirectory {
             member,
             last_entry: self.entry_fingerprint(last),
         };
+        if let Some(fingerprint) = predecessor {
+            self.put(&predecessor_name(&name, fingerprint), b"")?;
+        }
         self.write_segment(&name, entries)?;
         Ok(name)
     }
@@ -213,6 +223,40 @@ impl ClusterDirectory {
             }
         }
         Ok(entries)
+    }
+
+    /// For each segment that was uploaded after a gap, the fingerprint of the entry before it.
+    pub fn predecessors(&self) -> Result<BTreeMap<SegmentName, String>, Error> {
+        let listed = self.list(PREDECESSORS, None)?;
+        let parsed = listed.iter().filter_map(|it| {
+            let (segment, fingerprint) = it.key.rsplit_once('-')?;
+            let segment = SegmentName::parse(segment)?;
+            (fingerprint.len() == FINGERPRINT_DIGITS).then(|| (segment, fingerprint.to_owned()))
+        });
+        Ok(parsed.collect())
+    }
+
+    /// Ends a backup's chain before the first segment that adjoins an object other than its
+    /// recorded predecessor. Returns the error for a restore that needs that segment.
+    pub fn cut_at_foreign_segment(
+        &self,
+        backup: BackupName,
+        manifest: &Manifest,
+        chain: &mut Chain<'_>,
+    ) -> Result<Option<Error>, Error> {
+        let predecessors = self.predecessors()?;
+        let (mut before, mut entry) = (LogObject::Backup(backup), manifest.last_entry.as_ref());
+        for (position, &Segment { name, .. }) in chain.segments.iter().enumerate() {
+            let compared = predecessors.get(name).zip(entry);
+            if name.first == before.index() + 1 && compared.is_some_and(|(a, b)| a != b) {
+                let [one, other] = [before.name(), object_name(name)].map(|it| self.url(&it));
+                chain.segments.truncate(position);
+                chain.end = before.index();
+                return Ok(Some(Error::MixedHistories { one, other }));
+            }
+            (before, entry) = (LogObject::Segment(name.clone()), Some(&name.last_entry));
+        }
+        Ok(None)
     }
 
     /// The error for the gap that ends a chain, if there is one.

@@ -1,5 +1,6 @@
 //! The settings and the state that a member's shipper, scheduler and monitor share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,6 +92,9 @@ pub(crate) struct Progress {
     pub older_defect: Option<String>,
     /// The last entry that the shipper has passed without seeing it in the repository.
     pub skipped_to: u64,
+    /// This member's fingerprints at the ends of objects, from `shipped` on. They outlive the WAL's
+    /// entries, so that a truncation up to such an end causes no gap.
+    pub fingerprints: BTreeMap<u64, String>,
     pub findings: Findings,
     pub reach: Option<Reach>,
     /// A backup that needs a successor, and why.

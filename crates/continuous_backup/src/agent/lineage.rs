@@ -33,6 +33,7 @@ struct Survey {
     is_unproven: bool,
     doubtful: BTreeSet<String>,
     continued: BTreeSet<String>,
+    unshared: BTreeSet<String>,
 }
 
 /// Fails if this member has a conflict, or if one of the objects causes one.
@@ -50,15 +51,26 @@ pub(super) fn check(
 }
 
 /// Whether this member may upload a segment that starts right after `index`. A restore would join
-/// it to any object that ends there, so the member must have been able to compare that object.
+/// it to any object that ends there, even one whose upload is still in flight.
 pub(super) fn may_continue(context: &Context, index: u64) -> Result<bool, Error> {
     if index == 0 || index > context.member.view().log_start {
         return Ok(true);
     }
-    let segments = context.cluster.segments_after(index - 1)?;
-    let backups = context.cluster.backups()?;
-    Ok(segments.iter().all(|it| it.name.last != index)
-        && backups.iter().all(|it| it.index != index))
+    let cluster = &context.cluster;
+    let (segments, backups) = (cluster.segments_after(index - 1)?, cluster.backups()?);
+    let adjoining = segments.into_iter().filter(|it| it.name.last == index);
+    let mut ends: Vec<_> = adjoining.map(|it| Some(it.name.last_entry)).collect();
+    for backup in backups.iter().filter(|it| it.index == index) {
+        let manifest = cluster.examine(|| cluster.manifest(backup))?;
+        ends.extend(manifest.ok().map(|it| it.last_entry));
+    }
+    if ends.is_empty() {
+        // Without an earlier backup, this is the start of the WAL and not a gap.
+        return Ok(backups.iter().all(|it| it.index > index));
+    }
+    // A backup at the start of the WAL has no fingerprint, so no member could ever compare it.
+    let own = context.progress.lock().fingerprints.get(&index).cloned();
+    Ok(ends.iter().all(|it| it.is_none() || *it == own))
 }
 
 /// Switches to the history that matches this member's log, and creates a branch if none does.
@@ -107,6 +119,15 @@ pub(super) fn choose(
     // Of equally close histories, the oldest is the parent.
     match refuted.into_iter().rev().max_by_key(|it| it.0) {
         Some((_, parent, conflict)) if !is_behind => {
+            // A manual backup may come from a third copy. The later WAL shows whether it does, but
+            // only a leader can judge segments beyond its own log.
+            if is_manual(&conflict.name()) && !context.member.view().is_leader {
+                let later = parent.segments_after(applied)?;
+                let applied = context.member.view().applied;
+                if later.iter().any(|it| it.name.last > applied) {
+                    return Ok(false);
+                }
+            }
             let shared = survey(context, &parent, &conflict)?;
             create_branch(context, forks, parent.history().branch.clone(), shared)
         }
@@ -218,6 +239,18 @@ fn survey(
             .map(|it| &it.0)
     };
     let foreign = || of(Origin::Foreign).chain([conflict]);
+    let continued = continued(parent, &Vec::from_iter(foreign()), conflict)?;
+    // A manual backup that may come from a third copy does not show where these two histories fork.
+    let is_stray = |it: &LogObject| {
+        parent.history().forks.is_empty()
+            && is_manual(&it.name())
+            && !continued.contains(&it.name())
+    };
+    let unshared = foreign()
+        .filter(|it| is_stray(it))
+        .map(LogObject::name)
+        .collect();
+    let foreign = || foreign().filter(|it| !is_stray(it));
     let earliest = foreign().min_by_key(|it| it.first()).unwrap_or(conflict);
     let limit = match earliest {
         LogObject::Backup(backup) => backup.index,
@@ -227,7 +260,7 @@ fn survey(
     // A manual backup that cannot be compared may come from either side.
     let placed = objects
         .iter()
-        .filter(|it| it.1 != Origin::Unknown || !is_manual(&it.0.name()));
+        .filter(|it| it.1 == Origin::Own || !is_manual(&it.0.name()));
     let ends = placed.map(|(object, _)| object.index());
     let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
     let own = of(Origin::Own).filter(|it| it.index() > shared_through);
@@ -244,7 +277,8 @@ fn survey(
         objects: own.map(LogObject::name).collect(),
         is_unproven: !is_proven,
         doubtful: doubtful(uninherited, view.applied),
-        continued: continued(parent, &Vec::from_iter(foreign()), conflict)?,
+        continued,
+        unshared,
     })
 }
 
@@ -321,6 +355,7 @@ fn create_branch(
         is_unproven: survey.is_unproven,
         doubtful: survey.doubtful,
         continued: survey.continued,
+        unshared: survey.unshared,
     };
     let is_created = cluster.create(&record_name(number), &encode_record(&fork))?;
     if is_created {
@@ -385,6 +420,8 @@ fn compare(
 ) -> Result<Origin, Error> {
     let index = object.index();
     let own = context.fingerprint_at(index)?;
+    let known = own.clone().map(|it| (index, it));
+    context.progress.lock().fingerprints.extend(known);
     let is_same = match object {
         LogObject::Segment(segment) => own.map(|it| it == segment.last_entry),
         LogObject::Backup(backup) => match cluster.examine(|| cluster.manifest(backup))? {

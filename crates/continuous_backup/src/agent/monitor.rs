@@ -275,7 +275,7 @@ fn fill(context: &Context, chain: &Chain<'_>, shipped: u64) -> Result<bool, Erro
     }
     let last = context
         .cluster
-        .put_segment(member.view().id, first, entries)?
+        .put_segment(member.view().id, first, entries, None)?
         .last;
     let text =
         format!("entries {first} to {last} were missing from the shipped WAL; uploaded them again");

@@ -100,6 +100,9 @@ impl Retention {
         let segments = cluster.segments_after(0)?;
         let obsolete = segments.iter().filter(|it| it.name.last < oldest.index);
         cluster.delete(obsolete.map(|it| wal::object_name(&it.name)))?;
+        let predecessors = cluster.predecessors()?;
+        let obsolete = predecessors.iter().filter(|it| it.0.last < oldest.index);
+        cluster.delete(obsolete.map(|(segment, entry)| wal::predecessor_name(segment, entry)))?;
         claim::delete_fulfilled(context, *newest)?;
 
         let mut unreferenced = deletable_objects(context)?;
@@ -160,10 +163,11 @@ fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> Result<usi
     }
     let declarations = context.cluster.declarations()?;
     let findings = context.cluster.findings()?;
-    let Some(verified) = backups
-        .iter()
-        .rposition(|(name, _)| findings.is_verified(name))
-    else {
+    let (cluster, names) = (
+        &context.cluster,
+        Vec::from_iter(backups.iter().map(|it| it.0)),
+    );
+    let Some(verified) = cluster.last_attributable(&names, |it| findings.is_verified(it))? else {
         return Ok(0);
     };
     // The period ends at that backup, so backups expire just after a newer one was read in full.
@@ -175,7 +179,13 @@ fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> Result<usi
         .rposition(|(name, _)| findings.defect(name).is_none());
     let by_age = usable.unwrap_or(old.len().saturating_sub(1));
     let decidable = decidable_count(context, backups, &declarations);
-    Ok(by_age.min(verified).min(decidable))
+    let count = by_age.min(verified).min(decidable);
+    if !cluster.is_unattributable(&names[count])? {
+        return Ok(count);
+    }
+    // A restore prefers an older base to a backup that may be a clone's.
+    let base = cluster.last_attributable(&names[..count], |it| findings.defect(it).is_none())?;
+    Ok(base.unwrap_or(count))
 }
 
 /// The number of backups, oldest first, that this member may expire. A current member without a

@@ -41,6 +41,8 @@ pub(crate) struct Shipper {
     uncompared: Option<BackupName>,
     /// Since when this member has been unable to choose a history.
     undecided_since: Option<Duration>,
+    /// The index and fingerprint of the entry that was last left out to keep two histories apart.
+    omitted: Option<(u64, String)>,
     not_before: Duration,
     /// Until this time, uploading is left to another member. Ignored while this member is the
     /// leader.
@@ -55,6 +57,7 @@ impl Shipper {
             listed: None,
             uncompared: None,
             undecided_since: None,
+            omitted: None,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
@@ -157,8 +160,11 @@ impl Shipper {
             return Ok(false);
         }
         if shipped < view.applied && !lineage::may_continue(&context, shipped)? {
-            // Leave a gap of one entry. A member with a longer WAL fills it or finds the fork;
-            // otherwise a new backup follows.
+            // Omit one entry, so that the next segment has a known predecessor. A member with a
+            // longer WAL fills the gap or finds the fork; otherwise a new backup follows.
+            self.omitted = context
+                .fingerprint_at(shipped + 1)?
+                .map(|it| (shipped + 1, it));
             context.progress.lock().skipped_to = shipped + 1;
             self.advance(shipped + 1, None);
             return Ok(true);
@@ -229,7 +235,17 @@ impl Shipper {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
-        let name = context.cluster.put_segment(view.id, first, entries)?;
+        let omitted = self.omitted.as_ref().filter(|it| it.0 + 1 == first);
+        let predecessor = omitted.map(|it| it.1.as_str());
+        let name = context
+            .cluster
+            .put_segment(view.id, first, entries, predecessor)?;
+        let entry = name.last_entry.clone();
+        context
+            .progress
+            .lock()
+            .fingerprints
+            .insert(name.last, entry);
         self.note_segment(&name);
         self.advance(name.last, Some(name.last_ms));
         Ok(true)
@@ -246,6 +262,7 @@ impl Shipper {
         progress.shipped = index;
         progress.shipped_ms = time_ms.unwrap_or(progress.shipped_ms);
         progress.timeline.forget_through(index);
+        progress.fingerprints.retain(|at, _| *at >= index);
         drop(progress);
         // Retain the last shipped entry too, so that it can be compared with the repository after a
         // restart.

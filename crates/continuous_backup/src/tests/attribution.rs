@@ -209,3 +209,116 @@ fn a_discarded_history_that_keeps_running_forks_again() {
         deletion::assert_own_history_is_complete(discarded);
     }
 }
+
+#[test]
+fn a_wal_that_is_truncated_up_to_the_shipped_entry_leaves_no_gap() {
+    for is_restarted in [false, true] {
+        let [world, _] = diverged_pair();
+        if is_restarted {
+            world.truncate_logs(|it| it.retained_after);
+            MEMBERS.for_each(|id| world.restart(id));
+            world.tick();
+        }
+        world.truncate_logs(|it| it.applied);
+        world.run(10, "write");
+        settle(&world);
+        assert_eq!(problems(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn a_first_backup_at_the_start_of_the_wal_is_continued() {
+    let world = World::new(1, 1_000);
+    world.truncate_logs(|it| it.applied);
+    (0..10).for_each(|_| world.tick());
+    assert_eq!(backups(&world)[0].index, end(&world));
+    world.run(10, "write");
+    settle(&world);
+    assert_eq!(problems(&world), [""; 0]);
+}
+
+#[test]
+fn a_follower_that_ships_first_after_a_snapshot_leaves_no_gap() {
+    for unshipped in [0, 3] {
+        let [world, _] = diverged_pair();
+        let snapshot = end(&world) + unshipped;
+        write_through(&world, snapshot);
+        for (id, member) in &mut world.state.lock().members {
+            member.is_cut_off = *id != 3;
+            member.log_start = if *id == 3 { snapshot } else { 0 };
+        }
+        world.restart(3);
+        world.run(5, "write");
+        assert_eq!(world.keys("/predecessors/").len(), 1);
+        world.heal();
+        settle(&world);
+        assert_eq!(problems(&world), [""; 0]);
+    }
+}
+
+#[test]
+fn a_late_upload_does_not_close_the_gap_before_the_wal_of_a_clone() {
+    for overlap in 0..3 {
+        let [original, clone] = diverged_pair();
+        copy_store(&original, &clone);
+        original.run(2, "write");
+        (0..10).for_each(|_| original.tick());
+        let last = end(&original);
+        write_through(&clone, last + 5);
+        clone.truncate_logs(|_| last - overlap);
+        clone.state.lock().can_capture = false;
+        clone.run(10, "write");
+        let uploaded = clone.state.lock().objects.clone();
+        original.state.lock().objects.extend(uploaded);
+        let at = |until| restored_index(&original, target(until));
+        let error = at(Until::End).expect_err("two histories");
+        assert!(matches!(
+            error,
+            Error::Gap { .. } | Error::MixedHistories { .. }
+        ));
+        assert_eq!(at(Until::Index(last - 1)).ok(), Some(last - 1));
+    }
+}
+
+#[test]
+fn neither_a_restore_nor_retention_relies_on_a_manual_backup_without_a_fingerprint() {
+    let original = World::new(1, 20);
+    original.run(10, "write");
+    let clone = original.copy(2);
+    write_through(&clone, 25);
+    let backup = manual_backup(&clone);
+    remove_fingerprint(&clone, backup);
+    write_through(&original, 30);
+    copy_store(&clone, &original);
+    original.run(5, "write");
+    assert!(original.repository().plan(exactly(backup)).is_ok());
+    original.run_until("write", || {
+        let restored = restored_index(&original, target(Until::Index(30)));
+        assert_eq!(restored.is_ok(), backups(&original).contains(&backup));
+        restored.is_err()
+    });
+}
+
+#[test]
+fn an_old_manual_backup_of_a_third_copy_does_not_move_the_fork() {
+    let [original, third] = diverged_pair();
+    let clone = original.copy(3);
+    original.run(5, "write");
+    write_through(&third, 23);
+    copy_store(&original, &third);
+    let stray = manual_backup(&third);
+    copy_store(&third, &clone);
+    clone.run(20, "write");
+    assert_eq!(unclaimed(&clone), [stray]);
+    let repository = clone
+        .repository()
+        .with_history(Some("continued".to_owned()));
+    assert!(repository.resolve_fork(None).is_err());
+    let cluster = repository.cluster(CLUSTER);
+    cluster.delete([manifest_name(&stray)]).expect("deleted");
+    let resolution = repository.resolve_fork(None).expect("a fork");
+    resolution.apply().expect("resolved");
+    for index in 20..35 {
+        restored_from(&original, &repository, target(Until::Index(index))).expect("restorable");
+    }
+}

@@ -243,7 +243,8 @@ fn a_gap_after_an_outage_is_reported_and_starts_a_backup() {
     cut_off(false);
     world.run(4, "write");
     let error = restored_index(&world, target(Until::End)).expect_err("a gap");
-    assert!(matches!(error, Error::Gap { to: 53, .. }), "{error}");
+    // The WAL starts with entry 54, which serves as the predecessor of the next segment.
+    assert!(matches!(error, Error::Gap { to: 54, .. }), "{error}");
     assert_eq!(verify(&world).problems, [error.to_string()]);
     assert!(
         MEMBERS

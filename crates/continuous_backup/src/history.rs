@@ -39,6 +39,17 @@ pub(crate) struct Fork {
     pub doubtful: BTreeSet<String>,
     /// In the first record, the object names of the continued history's later manual backups.
     pub continued: BTreeSet<String>,
+    /// In the first record, the object names of manual backups that may come from a third copy.
+    /// They need a claim even if they precede `shared_through`.
+    #[serde(default)]
+    pub unshared: BTreeSet<String>,
+}
+
+impl Fork {
+    /// Whether the branch inherits its parent's `object`, which ends at `index`.
+    fn shares(&self, object: &str, index: u64) -> bool {
+        !self.is_unproven && index <= self.shared_through && !self.unshared.contains(object)
+    }
 }
 
 /// One history. The default is that of a cluster without forks.
@@ -89,9 +100,7 @@ impl History {
             .any(|it| it.objects.contains(object));
         // Every history stores its manual backups in the same place, so each needs a claim.
         let is_included = match self.forks.first() {
-            Some(first)
-                if is_manual(object) && (first.is_unproven || index > first.shared_through) =>
-            {
+            Some(first) if is_manual(object) && !first.shares(object, index) => {
                 first.continued.contains(object)
             }
             _ => !is_claimed,
@@ -99,8 +108,7 @@ impl History {
         lineage[..depth]
             .iter()
             .rfold(is_included, |is_in_parent, fork| {
-                fork.objects.contains(object)
-                    || (is_in_parent && !fork.is_unproven && index <= fork.shared_through)
+                fork.objects.contains(object) || (is_in_parent && fork.shares(object, index))
             })
     }
 
@@ -116,10 +124,21 @@ impl History {
 
     /// Whether a backup that this history does not include may still belong to it.
     pub fn may_own(&self, object: &str, index: u64) -> bool {
-        // A branch that inherits nothing also claims backups from before the fork.
-        let may_be_shared = |it: &Fork| index <= it.shared_through && it.objects.contains(object);
+        // A branch that inherits nothing also claims backups from before its fork, which may be
+        // as late as any other fork.
+        let precedes = |it: &Fork| index <= it.shared_through;
+        let precedes_any = self.forks.iter().any(precedes);
+        let may_be_shared = |it: &Fork| {
+            it.objects.contains(object) && (precedes(it) || (it.is_unproven && precedes_any))
+        };
         self.forks.iter().any(may_be_shared)
             || self.lineage().iter().any(|it| it.doubtful.contains(object))
+    }
+
+    /// Whether a backup, if it has no fingerprint, may come from either side of a fork.
+    pub fn is_disputed(&self, object: &str) -> bool {
+        let names = |it: &Fork| it.doubtful.contains(object) || it.continued.contains(object);
+        self.forks.iter().any(names)
     }
 
     pub fn describe(&self) -> String {
@@ -172,12 +191,22 @@ mod tests {
             is_unproven: true,
             doubtful: BTreeSet::new(),
             continued: BTreeSet::new(),
+            unshared: BTreeSet::new(),
         };
-        let continued = History {
-            forks: vec![fork],
+        let mut continued = History {
+            forks: vec![fork.clone()],
             branch: None,
         };
         assert!(continued.may_own("early", 20));
         assert!(!continued.may_own("late", 21));
+        assert!(!continued.includes(0, "backups/20231114T221320.000Z-5-manual", 5));
+        continued.forks.push(Fork {
+            number: 2,
+            shared_through: 25,
+            objects: BTreeSet::new(),
+            is_unproven: false,
+            ..fork
+        });
+        assert!(continued.may_own("late", 21));
     }
 }

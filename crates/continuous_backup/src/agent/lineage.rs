@@ -33,6 +33,7 @@ struct Survey {
     is_unproven: bool,
     doubtful: BTreeSet<String>,
     continued: BTreeSet<String>,
+    unshared: BTreeSet<String>,
 }
 
 /// Fails if this member has a conflict, or if one of the objects causes one.
@@ -49,6 +50,29 @@ pub(super) fn check(
     conflict.map_or(Ok(()), |it| Err(other_history(context, it.index())))
 }
 
+/// Whether this member may upload a segment that starts right after `index`. A restore would join
+/// it to any object that ends there, even one whose upload is still in flight.
+pub(super) fn may_continue(context: &Context, index: u64) -> Result<bool, Error> {
+    if index == 0 || index > context.member.view().log_start {
+        return Ok(true);
+    }
+    let cluster = &context.cluster;
+    let (segments, backups) = (cluster.segments_after(index - 1)?, cluster.backups()?);
+    let adjoining = segments.into_iter().filter(|it| it.name.last == index);
+    let mut ends: Vec<_> = adjoining.map(|it| Some(it.name.last_entry)).collect();
+    for backup in backups.iter().filter(|it| it.index == index) {
+        let manifest = cluster.examine(|| cluster.manifest(backup))?;
+        ends.extend(manifest.ok().map(|it| it.last_entry));
+    }
+    if ends.is_empty() {
+        // Without an earlier backup, this is the start of the WAL and not a gap.
+        return Ok(backups.iter().all(|it| it.index > index));
+    }
+    // A backup at the start of the WAL has no fingerprint, so no member could ever compare it.
+    let own = context.progress.lock().fingerprints.get(&index).cloned();
+    Ok(ends.iter().all(|it| it.is_none() || *it == own))
+}
+
 /// Switches to the history that matches this member's log, and creates a branch if none does.
 /// Returns false if the log cannot tell yet.
 ///
@@ -61,7 +85,9 @@ pub(super) fn choose(
 ) -> Result<bool, Error> {
     let cluster = &context.cluster;
     let (forks, current) = (cluster.forks()?, cluster.history());
-    if forks.is_empty() && context.progress.lock().conflict.is_none() {
+    // A resolution may have discarded this member's history, so the remaining one needs proof.
+    let is_resolved = forks.is_empty() && !current.forks.is_empty();
+    if forks.is_empty() && !is_resolved && context.progress.lock().conflict.is_none() {
         cluster.switch_to(cluster.root().history());
         return Ok(true);
     }
@@ -83,7 +109,8 @@ pub(super) fn choose(
         let witness = history.fork().map(|it| it.witness.0);
         is_behind |= witness > Some(applied);
         let proof = own.filter(|it| *it > history.distinct_after() || Some(*it) == witness);
-        possible.extend((is_current || proof.is_some()).then_some((proof, history)));
+        let is_possible = (is_current && !is_resolved) || proof.is_some();
+        possible.extend(is_possible.then_some((proof, history)));
     }
     if let Some((_, history)) = possible.into_iter().max_by_key(|it| it.0) {
         cluster.switch_to(history);
@@ -92,6 +119,15 @@ pub(super) fn choose(
     // Of equally close histories, the oldest is the parent.
     match refuted.into_iter().rev().max_by_key(|it| it.0) {
         Some((_, parent, conflict)) if !is_behind => {
+            // A manual backup may come from a third copy. The later WAL shows whether it does, but
+            // only a leader can judge segments beyond its own log.
+            if is_manual(&conflict.name()) && !context.member.view().is_leader {
+                let later = parent.segments_after(applied)?;
+                let applied = context.member.view().applied;
+                if later.iter().any(|it| it.name.last > applied) {
+                    return Ok(false);
+                }
+            }
             let shared = survey(context, &parent, &conflict)?;
             create_branch(context, forks, parent.history().branch.clone(), shared)
         }
@@ -203,13 +239,29 @@ fn survey(
             .map(|it| &it.0)
     };
     let foreign = || of(Origin::Foreign).chain([conflict]);
+    let continued = continued(parent, &Vec::from_iter(foreign()), conflict)?;
+    // A manual backup that may come from a third copy does not show where these two histories fork.
+    let is_stray = |it: &LogObject| {
+        parent.history().forks.is_empty()
+            && is_manual(&it.name())
+            && !continued.contains(&it.name())
+    };
+    let unshared = foreign()
+        .filter(|it| is_stray(it))
+        .map(LogObject::name)
+        .collect();
+    let foreign = || foreign().filter(|it| !is_stray(it));
     let earliest = foreign().min_by_key(|it| it.first()).unwrap_or(conflict);
     let limit = match earliest {
         LogObject::Backup(backup) => backup.index,
         LogObject::Segment(segment) => first_difference(context, parent, segment)?,
     };
     let limit = foreign().map(LogObject::index).fold(limit, u64::min);
-    let ends = objects.iter().map(|(object, _)| object.index());
+    // A manual backup that cannot be compared may come from either side.
+    let placed = objects
+        .iter()
+        .filter(|it| it.1 == Origin::Own || !is_manual(&it.0.name()));
+    let ends = placed.map(|(object, _)| object.index());
     let shared_through = ends.filter(|end| *end < limit).max().unwrap_or(0);
     let own = of(Origin::Own).filter(|it| it.index() > shared_through);
     // Objects that are too old to compare are shared only if a later entry of the parent matches.
@@ -217,8 +269,6 @@ fn survey(
     let view = context.member.view();
     let is_proven =
         view.log_start == 0 || limit > earliest.first() || of(Origin::Own).any(is_proof);
-    // Before the first fork, the only other history is the continued one.
-    let is_continued = |it: &String| is_manual(it) && parent.history().forks.is_empty();
     let uninherited = objects
         .iter()
         .filter(|it| it.0 != *conflict && (!is_proven || it.0.index() > shared_through));
@@ -227,11 +277,40 @@ fn survey(
         objects: own.map(LogObject::name).collect(),
         is_unproven: !is_proven,
         doubtful: doubtful(uninherited, view.applied),
-        continued: foreign()
-            .map(LogObject::name)
-            .filter(is_continued)
-            .collect(),
+        continued,
+        unshared,
     })
+}
+
+/// At the first fork, the names of the `foreign` manual backups that belong to the continued
+/// history. Any other may come from a third copy.
+fn continued(
+    parent: &ClusterDirectory,
+    foreign: &[&LogObject],
+    conflict: &LogObject,
+) -> Result<BTreeSet<String>, Error> {
+    let mut names = BTreeSet::new();
+    if !parent.history().forks.is_empty() {
+        return Ok(names);
+    }
+    // No other member has uploaded anything, so this backup defines the continued history.
+    if foreign.iter().all(|it| is_manual(&it.name())) {
+        return Ok([conflict.name()].into());
+    }
+    for object in foreign.iter().filter(|it| is_manual(&it.name())) {
+        let holding = foreign.iter().find_map(|it| match it {
+            LogObject::Segment(it) if (it.first..=it.last).contains(&object.index()) => Some(it),
+            _ => None,
+        });
+        if let (LogObject::Backup(backup), Some(segment)) = (object, holding) {
+            let is_same = parent.examine(|| {
+                let shipped = parent.fingerprint_in(segment, backup.index)?;
+                Ok(parent.manifest(backup)?.last_entry == Some(shipped))
+            })?;
+            names.extend(is_same.unwrap_or(false).then(|| object.name()));
+        }
+    }
+    Ok(names)
 }
 
 /// The names of the backups up to `applied` that are not known to be foreign.
@@ -276,6 +355,7 @@ fn create_branch(
         is_unproven: survey.is_unproven,
         doubtful: survey.doubtful,
         continued: survey.continued,
+        unshared: survey.unshared,
     };
     let is_created = cluster.create(&record_name(number), &encode_record(&fork))?;
     if is_created {
@@ -340,12 +420,18 @@ fn compare(
 ) -> Result<Origin, Error> {
     let index = object.index();
     let own = context.fingerprint_at(index)?;
+    let known = own.clone().map(|it| (index, it));
+    context.progress.lock().fingerprints.extend(known);
     let is_same = match object {
         LogObject::Segment(segment) => own.map(|it| it == segment.last_entry),
         LogObject::Backup(backup) => match cluster.examine(|| cluster.manifest(backup))? {
             Ok(manifest) => match manifest.last_entry {
                 Some(expected) => own.map(|it| it == expected),
-                None => context.member.term_at(index)?.map(|it| it == manifest.term),
+                // Both sides of a fork can use the same term, so only a different one is evidence.
+                None => {
+                    let term = context.member.term_at(index)?;
+                    term.is_some_and(|it| it != manifest.term).then_some(false)
+                }
             },
             // A bad manifest must not stop WAL shipping; the verifier reports it.
             Err(_) => None,

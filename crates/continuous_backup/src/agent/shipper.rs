@@ -41,6 +41,8 @@ pub(crate) struct Shipper {
     uncompared: Option<BackupName>,
     /// Since when this member has been unable to choose a history.
     undecided_since: Option<Duration>,
+    /// The index and fingerprint of the entry that was last left out to keep two histories apart.
+    omitted: Option<(u64, String)>,
     not_before: Duration,
     /// Until this time, uploading is left to another member. Ignored while this member is the
     /// leader.
@@ -55,14 +57,15 @@ impl Shipper {
             listed: None,
             uncompared: None,
             undecided_since: None,
+            omitted: None,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
         }
     }
 
-    /// Uploads a segment if one is due, and returns whether it did. When the member `is_stopping`,
-    /// every write is due.
+    /// Uploads a segment if one is due, and returns whether shipping advanced. When the member
+    /// `is_stopping`, every write is due.
     pub fn step(&mut self, is_stopping: bool) -> bool {
         let context = self.context.clone();
         let view = context.member.view();
@@ -105,8 +108,10 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
-        // An upload to the branch of a resolved fork would be lost.
-        if let Some(fork) = context.cluster.history().fork()
+        // An upload to the branch of a resolved fork would be lost, and one from the discarded
+        // history would join the kept one.
+        let history = context.cluster.history();
+        if let Some(fork) = history.fork().or(history.forks.first())
             && !context.cluster.exists(&record_name(fork.number))?
         {
             context.progress.lock().has_new_forks = true;
@@ -139,7 +144,9 @@ impl Shipper {
         self.listed = Some(shipped);
         let is_behind = ahead.is_some() || self.uncompared.is_some();
         context.progress.lock().is_own_history |= !is_behind;
-        if ahead.is_some_and(|first| first <= shipped + 1) || self.uncompared.is_some() {
+        // Filling the gap before a segment that has not been compared could join two histories.
+        let is_next = |first| hole_end.is_none() || first <= shipped + 1;
+        if ahead.is_some_and(is_next) || self.uncompared.is_some() {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
@@ -152,8 +159,17 @@ impl Shipper {
             self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
             return Ok(false);
         }
-        let next = hole_end.or(ahead).unwrap_or(u64::MAX);
-        self.upload(&view, shipped + 1, next)
+        if shipped < view.applied && !lineage::may_continue(&context, shipped)? {
+            // Omit one entry, so that the next segment has a known predecessor. A member with a
+            // longer WAL fills the gap or finds the fork; otherwise a new backup follows.
+            self.omitted = context
+                .fingerprint_at(shipped + 1)?
+                .map(|it| (shipped + 1, it));
+            context.progress.lock().skipped_to = shipped + 1;
+            self.advance(shipped + 1, None);
+            return Ok(true);
+        }
+        self.upload(&view, shipped + 1, hole_end.unwrap_or(u64::MAX))
     }
 
     /// Initializes the shipper from the repository. Returns the log index after which the first
@@ -219,7 +235,17 @@ impl Shipper {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
-        let name = context.cluster.put_segment(view.id, first, entries)?;
+        let omitted = self.omitted.as_ref().filter(|it| it.0 + 1 == first);
+        let predecessor = omitted.map(|it| it.1.as_str());
+        let name = context
+            .cluster
+            .put_segment(view.id, first, entries, predecessor)?;
+        let entry = name.last_entry.clone();
+        context
+            .progress
+            .lock()
+            .fingerprints
+            .insert(name.last, entry);
         self.note_segment(&name);
         self.advance(name.last, Some(name.last_ms));
         Ok(true)
@@ -236,6 +262,7 @@ impl Shipper {
         progress.shipped = index;
         progress.shipped_ms = time_ms.unwrap_or(progress.shipped_ms);
         progress.timeline.forget_through(index);
+        progress.fingerprints.retain(|at, _| *at >= index);
         drop(progress);
         // Retain the last shipped entry too, so that it can be compared with the repository after a
         // restart.

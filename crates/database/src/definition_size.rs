@@ -6,15 +6,13 @@
 //! that such a release took over the limit still accepts them. So is a copy of another
 //! collection's definitions, which `$out` makes.
 
-use bson::RawDocumentBuf;
+use bson::{RawDocumentBuf, rawdoc};
 use document::{DocumentError, ErrorKind};
 use state_machine::catalog::{Catalog, CollectionEntry};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{Command, CommandError};
 
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// A copy of a definition may name the simple collation, which the original omits.
-const COPY_EXTRA_BYTES_MAX: usize = 64;
 
 /// Whether [`check`] can reject the command.
 pub(crate) fn is_limited(command: &Command) -> bool {
@@ -55,10 +53,16 @@ pub(crate) fn check(command: &Command, catalog: &Catalog) -> Result<(), CommandE
 fn covers(collection: &CollectionEntry, specs: &[&RawDocumentBuf]) -> bool {
     specs.iter().all(|spec| {
         let original = collection.index(spec.get_str("name").unwrap_or_default());
-        original.is_some_and(|it| {
-            spec.as_bytes().len() <= it.spec.as_bytes().len() + COPY_EXTRA_BYTES_MAX
-        })
+        original.is_some_and(|it| stored_bytes(spec) <= stored_bytes(&it.spec))
     })
+}
+
+/// A copy of a definition may name the simple collation, which the catalog omits.
+fn stored_bytes(spec: &RawDocumentBuf) -> usize {
+    let simple = rawdoc! { "collation": { "locale": "simple" } };
+    let is_simple = spec.get_document("collation").ok() == simple.get_document("collation").ok();
+    let field_bytes = simple.as_bytes().len() - RawDocumentBuf::new().as_bytes().len();
+    spec.as_bytes().len() - if is_simple { field_bytes } else { 0 }
 }
 
 fn is_large(spec: &RawDocumentBuf) -> bool {

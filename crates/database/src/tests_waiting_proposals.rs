@@ -176,6 +176,7 @@ fn index_definitions_over_the_limit_can_be_copied_but_not_extended() {
         for spec in both() {
             create("original", vec![spec]).expect("a small definition is exempt");
         }
+        create("copy", vec![spec("a", 16_381), spec("b", 10)]).expect_err("it is larger");
         create("copy", both()).expect("the original has them");
         create("copy", vec![spec("c", 20)]).expect_err("the original lacks it");
     });

@@ -76,6 +76,11 @@ pub trait Checker {
         Ok(())
     }
 
+    /// This is about to reach its receiver.
+    fn delivered(&mut self, envelope: &Envelope) {
+        let _ = envelope;
+    }
+
     /// Everything has healed and is at rest.
     fn at_rest(&mut self, view: &WorldView<'_>) -> CheckResult {
         let _ = view;

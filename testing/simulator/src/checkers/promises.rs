@@ -23,7 +23,7 @@ pub(super) struct Promises {
     candidacies: BTreeMap<(NodeId, Term), LogPosition>,
     /// Who voted for a candidate.
     supporters: BTreeMap<(NodeId, Term), BTreeSet<NodeId>>,
-    /// The highest index a member acknowledged to the leader of a term.
+    /// The highest index whose acknowledgement by a member has reached the leader of a term.
     acknowledged: BTreeMap<(NodeId, Term), LogIndex>,
     /// Acknowledgements that have not been looked up in their senders' logs.
     fresh: BTreeMap<NodeId, (Term, LogIndex)>,
@@ -41,6 +41,8 @@ struct Promise {
     entry: LogPosition,
     /// The term in which the entry was acknowledged: its leader never takes it back.
     acknowledged_in: Term,
+    /// A snapshot may have replaced the entry.
+    is_compacted: bool,
     /// Terms of what stood before the entry and was not known to be committed then.
     before: BTreeMap<LogIndex, Term>,
 }
@@ -99,6 +101,19 @@ impl Checker for Promises {
         Ok(())
     }
 
+    fn delivered(&mut self, envelope: &Envelope) {
+        if let Message::AppendReply {
+            outcome: AppendOutcome::Accepted { match_index },
+        } = envelope.message
+        {
+            let known = self
+                .acknowledged
+                .entry((envelope.from, envelope.term))
+                .or_default();
+            *known = (*known).max(match_index);
+        }
+    }
+
     fn sent(&mut self, envelope: &Envelope) -> CheckResult {
         let Envelope {
             from,
@@ -118,8 +133,6 @@ impl Checker for Promises {
             Message::AppendReply {
                 outcome: AppendOutcome::Accepted { match_index },
             } => {
-                let known = self.acknowledged.entry((*from, *term)).or_default();
-                *known = (*known).max(*match_index);
                 let newest = self.fresh.entry(*from).or_default();
                 *newest = (*newest).max((*term, *match_index));
                 let promised = self.members.entry(*from).or_default();
@@ -151,7 +164,9 @@ impl Promises {
         let order = |it: LogPosition| (it.term, it.index);
         match self.candidacies.get(&(candidate, term)) {
             Some(last)
-                if promised.acknowledged_in < term && order(*last) < order(promised.entry) =>
+                if promised.acknowledged_in < term
+                    && !promised.is_compacted
+                    && order(*last) < order(promised.entry) =>
             {
                 Err(format!(
                     "{voter} voted in {term} for {candidate}, whose log ends at {last:?}, but had acknowledged {:?}",
@@ -167,6 +182,7 @@ impl Promises {
         if promised.acknowledged_in == replica.term() {
             check_entry(replica, promised.entry)?;
         }
+        promised.is_compacted = promised.entry.index < replica.first_index();
         // What was truncated since was not committed, and is promised no longer.
         while promised.entry.index >= replica.first_index()
             && replica.term_at(promised.entry.index) != Some(promised.entry.term)

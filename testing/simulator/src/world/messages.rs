@@ -76,6 +76,9 @@ impl World {
         if self.hosts[to].heard_from.insert(sender, from) != Some(from) {
             handler.introduced(sender, PeerAddress(address_of(from.machine)));
         }
+        for checker in &mut self.checkers {
+            checker.delivered(&envelope);
+        }
         handler.received(GROUP, vec![envelope]);
         self.settle(to)
     }

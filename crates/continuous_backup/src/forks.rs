@@ -10,6 +10,9 @@ use crate::repository::{
     BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL, manifest_name,
 };
 
+/// How often a resolution empties the branches. A later upload stays there, and nothing reads it.
+const SWEEPS_MAX: usize = 8;
+
 /// The objects to delete so that one history remains.
 pub struct Resolution {
     kept: ClusterDirectory,
@@ -94,11 +97,21 @@ impl Resolution {
         for fork in history.forks.iter().rev() {
             root.delete([record_name(fork.number)])?;
         }
-        copy_out(&self.kept, &mut copied)?;
-        for fork in &history.forks {
-            let branch = format!("{BRANCHES}/{}", fork.name);
-            let objects = root.list(&branch, None)?;
-            root.delete(objects.iter().map(|it| format!("{branch}/{}", it.key)))?;
+        // Members upload to their branch until they notice that its record is gone. Listing before
+        // the copy means that nothing of the kept history is deleted without having been copied.
+        for _ in 0..SWEEPS_MAX {
+            // This includes a branch whose record another fork has overwritten. A branch that was
+            // recorded in the meantime stays.
+            let mut objects = root.list(BRANCHES, None)?;
+            for fork in root.forks()? {
+                objects.retain(|it| !it.key.starts_with(&fork.name));
+            }
+            let paths = Vec::from_iter(objects.iter().map(|it| format!("{BRANCHES}/{}", it.key)));
+            if paths.is_empty() {
+                break;
+            }
+            copy_out(&self.kept, &mut copied)?;
+            root.delete(paths)?;
         }
         Ok(())
     }

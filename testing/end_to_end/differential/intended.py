@@ -268,7 +268,7 @@ RULES = [
     ),
     Rule(
         "A $sort by an array position sees the element. Between two other stages, MongoDB has already projected it away.",
-        lambda it: it.family.name == "pipelines" and _sorts_by_array_position(it),
+        lambda it: it.family.name in ("pipelines", "windows") and _sorts_by_array_position(it),
     ),
     Rule(
         "In a $sort by a path through an array, a scalar element counts as null, as in `find`. Between two other stages, MongoDB "

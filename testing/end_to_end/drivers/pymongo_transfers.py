@@ -117,15 +117,23 @@ class Auditor(Worker):
 
     def __init__(self, host):
         super().__init__()
-        self.client = pymongo.MongoClient(f"mongodb://{host}/?directConnection=true", serverSelectionTimeoutMS=1000)
-        self.host, self.database = host, self.client.transfers
-        self.reads = collections.Counter()
+        self.host, self.reads = host, collections.Counter()
+        self.connect()
+
+    def connect(self):
+        self.client = pymongo.MongoClient(f"mongodb://{self.host}/?directConnection=true", serverSelectionTimeoutMS=1000)
+        self.database = self.client.transfers
 
     def step(self):
         for read in (self.in_one_command, self.at_one_time, self.of_a_majority):
             try:
                 total = read()
-            except (ConnectionFailure, ConfigurationError):  # the latter: no sessions with a member that is starting
+            except ConfigurationError:
+                # PyMongo never uses sessions on a connection that it opened while the member was recovering.
+                self.client.close()
+                self.connect()
+                continue
+            except ConnectionFailure:
                 time.sleep(0.01)
                 continue
             except OperationFailure as error:

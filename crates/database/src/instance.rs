@@ -183,6 +183,11 @@ impl Database {
         self.node.reader().applied_index()
     }
 
+    /// Whether the members have started the checksum by which they detect divergence.
+    pub fn has_checksum(&self) -> bool {
+        self.node.reader().checksum().is_some()
+    }
+
     /// The state at an earlier log index; `None` if it is not applied yet or no longer retained.
     pub fn snapshot_at(&self, index: u64) -> Result<Option<Snapshot>, StorageFault> {
         self.node.reader().snapshot_at(index)

@@ -238,6 +238,14 @@ pub async fn read_index(database: &Database) -> Result<u64, ReadError> {
     index.await.unwrap_or(Err(ReadError::Stopping))
 }
 
+/// On the leader, returns whether a majority has applied the request's writes with the outcome that
+/// they had here; see [`node::Node::verify`]. `applied` is the applied index after those writes.
+pub async fn is_verified(context: &OperationContext<'_>, applied: u64) -> bool {
+    let entries = context.write.last_index().unwrap_or(applied)..=applied;
+    let verified = ask(|done| context.database.node.verify(entries, done));
+    verified.await.unwrap_or(false)
+}
+
 /// On the leader, returns the other members that have applied `index`; see
 /// [`node::Node::applied_by`].
 pub async fn applied_by(database: &Database, index: u64, known: usize) -> Option<BTreeSet<NodeId>> {

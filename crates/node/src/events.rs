@@ -118,6 +118,9 @@ pub type ReadDone = Box<dyn FnOnce(Result<u64, ReadError>) + Send>;
 
 /// A callback that receives the ids of the other members that have applied an entry.
 pub type AppliedByDone = Box<dyn FnOnce(BTreeSet<NodeId>) + Send>;
+/// Called once with whether a majority has confirmed an entry's outcome, on a thread of the node:
+/// it must be quick.
+pub type VerifiedDone = Box<dyn FnOnce(bool) + Send>;
 
 /// Identifies an open transaction on the leader. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -243,6 +246,13 @@ pub(crate) enum Event {
         known: usize,
         done: AppliedByDone,
     },
+    /// See [`crate::Node::verify`].
+    Verify {
+        index: LogIndex,
+        done: VerifiedDone,
+    },
+    /// A checksum report has arrived that asks for a report in return, or that a caller waits for.
+    ReportReceived,
     Received(Vec<Envelope>),
     /// A large message from this peer is still arriving, which shows that the peer is alive.
     Heard(NodeId),

@@ -76,7 +76,7 @@ pub use error::{EntryTooLarge, ExitReason, StartError};
 pub use events::{
     AppliedByDone, BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone,
     MembershipOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError,
-    TransactionId, TransactionStart,
+    TransactionId, TransactionStart, VerifiedDone,
 };
 pub use flow_control::memory::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits, search_memory_default,

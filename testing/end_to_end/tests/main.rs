@@ -50,3 +50,4 @@ mod shell;
 mod small_memory;
 mod space;
 mod users;
+mod verified_writes;

@@ -60,7 +60,13 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn pinged(&self, peer: NodeId, payload: &[u8]) {
-        self.gauges.checksums.lock().received(peer, payload);
+        let is_awaited = self.gauges.checksums.lock().received(peer, payload);
+        if is_awaited {
+            // If the inbox is full, the leader asks again at its next tick.
+            self.core
+                .submit(Event::ReportReceived, Urgency::Urgent)
+                .ok();
+        }
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

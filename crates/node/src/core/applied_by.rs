@@ -22,6 +22,8 @@ pub(super) struct AppliedBy {
     waiters: Vec<AppliedByWaiter>,
     /// A report or a waiter has arrived since the waiters were last checked.
     is_changed: bool,
+    /// The commit index that was last sent ahead of the regular heartbeats.
+    announced: LogIndex,
 }
 
 struct AppliedByWaiter {
@@ -62,6 +64,19 @@ impl AppliedBy {
 }
 
 impl Core {
+    /// Lets the voters apply `index` now. They would otherwise learn of its commit with the next
+    /// entry or heartbeat.
+    pub(super) fn announce_commit(&mut self, index: LogIndex, inputs: &mut Vec<Input>) {
+        if index <= self.applied_by.announced {
+            return;
+        }
+        self.applied_by.announced = self.replica.commit();
+        let membership = self.replica.membership();
+        let members = membership.members.keys().copied();
+        let voters = members.filter(|id| *id != self.replica.id() && membership.is_voter(*id));
+        inputs.push(Input::SendHeartbeats(voters.collect()));
+    }
+
     /// Sends heartbeats to the members whose reply could satisfy a waiter.
     pub(super) fn poll_applied(&self, inputs: &mut Vec<Input>) {
         let AppliedBy {
@@ -87,6 +102,7 @@ impl Core {
             reported,
             waiters,
             is_changed,
+            ..
         } = &mut self.applied_by;
         if !std::mem::take(is_changed) && ticks == 0 {
             return;

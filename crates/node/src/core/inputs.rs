@@ -65,6 +65,10 @@ impl Core {
             Event::AppliedBy { index, known, done } => {
                 return self.applied_by.wait(index, known, done);
             }
+            Event::Verify { index, done } => {
+                self.announce_commit(index, inputs);
+                return out.verifications.push((index, done));
+            }
             Event::ChangeMembership { change, done } => {
                 return self.change_membership(change, done, inputs, out);
             }
@@ -74,6 +78,10 @@ impl Core {
 
             // Other members.
             Event::Received(envelopes) => return self.receive(envelopes, inputs),
+            Event::ReportReceived => {
+                out.has_report = true;
+                return;
+            }
             Event::Heard(peer) => Input::PeerHeard(peer),
             Event::RoundTrip { peer, ticks } => Input::RoundTrip { peer, ticks },
             Event::Disconnected(peer) => Input::PeerDisconnected(peer),
@@ -240,6 +248,7 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
         Event::Read { done } => Box::new(move || done(Err(ReadError::Stopping))),
         Event::ChangeMembership { done, .. } => Box::new(move || done(MembershipOutcome::Stopping)),
         Event::AppliedBy { done, .. } => Box::new(move || done(BTreeSet::new())),
+        Event::Verify { done, .. } => Box::new(move || done(false)),
         _ => return None,
     })
 }

@@ -9,6 +9,7 @@ use super::{Answer, Core};
 use crate::events::waiter::Waiter;
 use crate::events::{
     ApplyWork, BackgroundWork, LogWork, ProposeOutcome, ReadDone, ReadError, StagedSnapshot,
+    VerifiedDone,
 };
 use crate::log_sizes::LogSizes;
 
@@ -28,6 +29,10 @@ pub(crate) struct Outputs {
     pub reads: Vec<(LogIndex, ReadDone)>,
     pub answers: Vec<Answer>,
     pub background: Vec<BackgroundWork>,
+    /// Callers that wait for a majority to confirm the checksum at an index.
+    pub verifications: Vec<(LogIndex, VerifiedDone)>,
+    /// See [`crate::events::Event::ReportReceived`].
+    pub has_report: bool,
 }
 
 impl Outputs {

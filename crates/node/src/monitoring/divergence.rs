@@ -18,6 +18,9 @@
 //! since. It may yet be outvoted, so as the leader it acknowledges no write. Only a mismatch starts
 //! a dispute: missing or late reports never do.
 //!
+//! A report can *request* one in return, which the peer sends once it has applied as much. The
+//! leader does that for writes that wait for a majority's checksum (`workers::verifications`).
+//!
 //! A snapshot copies its sender's faults. The receiver therefore *abstains* from both majorities
 //! until its whole data has matched that of every voter, or until it differs from the sender.
 
@@ -93,6 +96,10 @@ pub(crate) struct Comparison {
     /// Whether the peers should get a report now, because it may show them a mismatch.
     is_report_urgent: bool,
     ticks_to_report: u32,
+    /// The index up to which a peer has requested reports, until one has reached it.
+    requested: Option<LogIndex>,
+    /// The end of the last report that was sent on request.
+    answered: Option<LogIndex>,
     /// The other voters, as of the last comparison.
     voters: Vec<NodeId>,
     /// Like `verified_index`, without the members that abstain.
@@ -124,6 +131,9 @@ struct Report {
     voters: u32,
     /// The sender's checkpoints, oldest first.
     checkpoints: Vec<Checkpoint>,
+    /// Whether the sender requests a report in return. Encoded by repeating the last checkpoint,
+    /// which changes nothing for a release that knows no requests.
+    is_request: bool,
 }
 
 impl Comparison {
@@ -224,21 +234,74 @@ impl Comparison {
         self.own.encode(self.copy.is_some())
     }
 
-    /// Stores a peer's report for the next comparison. A report that cannot be decoded is ignored.
-    pub fn received(&mut self, peer: NodeId, report: &[u8]) {
-        if let Some(report) = Report::decode(report) {
-            // Stop acknowledging now, instead of at the next tick.
-            let differs = |own: &Checkpoint| {
-                self.confirmed_index < Some(own.position.index.0)
-                    && report.at(own.position).is_some_and(|it| it != own.checksum)
-            };
-            let is_new = self.voters.contains(&peer) && !self.status.mismatches.contains_key(&peer);
-            if is_new && self.at_end_of(&report).is_some_and(differs) {
-                self.status.is_disputed = true;
-            }
-            self.reports.insert(peer, report);
-            self.has_news = true;
+    /// Sets whether this member's reports request one in return. If they do, returns their end.
+    pub fn request_reports(&mut self, is_request: bool) -> Option<LogIndex> {
+        self.own.is_request = is_request;
+        self.own.end().filter(|_| is_request)
+    }
+
+    /// Whether to send a report because a peer has requested one; the caller must then do so. A
+    /// member that is behind reports each step, because earlier writes may be waiting too.
+    pub fn take_requested_report(&mut self) -> bool {
+        let end = self.own.end();
+        if self.requested.is_none() || (end < self.requested && end <= self.answered) {
+            return false;
         }
+        self.answered = end;
+        self.requested.take_if(|requested| Some(*requested) <= end);
+        true
+    }
+
+    /// Stores a peer's report for the next comparison, and returns whether it makes or may answer a
+    /// request. A report that cannot be decoded is ignored.
+    pub fn received(&mut self, peer: NodeId, report: &[u8]) -> bool {
+        let Some(report) = Report::decode(report) else {
+            return false;
+        };
+        // Stop acknowledging now, instead of at the next tick.
+        let differs = |own: &Checkpoint| {
+            self.confirmed_index < Some(own.position.index.0)
+                && report.at(own.position).is_some_and(|it| it != own.checksum)
+        };
+        let is_new = self.voters.contains(&peer) && !self.status.mismatches.contains_key(&peer);
+        if is_new && self.at_end_of(&report).is_some_and(differs) {
+            self.status.is_disputed = true;
+        }
+        if report.is_request {
+            self.requested = self.requested.max(report.end());
+        }
+        let is_awaited = report.is_request || self.own.is_request;
+        self.reports.insert(peer, report);
+        self.has_news = true;
+        is_awaited
+    }
+
+    /// Updates and returns the verified index, without the rest of a comparison.
+    pub fn verify(&mut self, me: NodeId, membership: &Membership) -> Option<LogIndex> {
+        let agreed = self.agreed_index(&self.comparable(), (me, membership), true);
+        self.status.verified_index = self.status.verified_index.max(agreed);
+        self.status.verified_index.map(LogIndex)
+    }
+
+    /// The highest index among `own` up to which a majority has this member's checksum. A peer that
+    /// agrees at one checkpoint agrees at all earlier ones, so the peers need not share one.
+    fn agreed_index(
+        &self,
+        own: &[Checkpoint],
+        (me, membership): (NodeId, &Membership),
+        counts_all: bool,
+    ) -> Option<u64> {
+        let mut agreeing = Vec::with_capacity(self.reports.len() + 1);
+        agreeing.extend((counts_all || self.copy.is_none()).then_some(me));
+        let agreed = own.iter().rev().find(|own| {
+            for (id, report) in &self.reports {
+                if (counts_all || report.voters == self.own.voters) && report.has(own) {
+                    agreeing.push(*id);
+                }
+            }
+            membership.has_quorum(|id| agreeing.contains(&id))
+        });
+        agreed.map(|own| own.position.index.0)
     }
 
     pub fn status(&self) -> ChecksumStatus {
@@ -255,17 +318,7 @@ impl Comparison {
         self.voters = peers.filter(|id| membership.is_voter(*id)).collect();
 
         let own = self.comparable();
-        let agreed_index = |counts_all: bool| {
-            let counts = |report: &&Report| counts_all || report.voters == self.own.voters;
-            let agreed = own.iter().rev().find(|own| {
-                membership.has_quorum(|id| {
-                    let report = self.reports.get(&id).filter(counts);
-                    (id == me && (counts_all || self.copy.is_none()))
-                        || report.is_some_and(|it| it.has(own))
-                })
-            });
-            agreed.map(|own| own.position.index.0)
-        };
+        let agreed_index = |counts_all| self.agreed_index(&own, (me, membership), counts_all);
         let (verified_index, confirmed_index) = (agreed_index(true), agreed_index(false));
         self.status.verified_index = self.status.verified_index.max(verified_index);
         self.confirmed_index = self.confirmed_index.max(confirmed_index);
@@ -395,7 +448,9 @@ impl Report {
         let mut bytes = vec![REPORT_VERSION];
         let voters = if abstains { !self.voters } else { self.voters };
         bytes.extend(voters.to_le_bytes());
-        for Checkpoint { position, checksum } in &self.checkpoints {
+        let has_room = self.checkpoints.len() < CHECKPOINTS_MAX;
+        let repeated = (self.checkpoints.last()).filter(|_| self.is_request && has_room);
+        for Checkpoint { position, checksum } in self.checkpoints.iter().chain(repeated) {
             let words = [position.index.0, position.term.0, checksum.0];
             bytes.extend(words.into_iter().flat_map(u64::to_le_bytes));
         }
@@ -416,9 +471,11 @@ impl Report {
             let checksum = Checksum(word(16)?);
             Some(Checkpoint { position, checksum })
         });
+        let checkpoints: Vec<_> = checkpoints.collect::<Option<_>>()?;
         Some(Report {
             voters: u32::from_le_bytes(*voters),
-            checkpoints: checkpoints.collect::<Option<_>>()?,
+            is_request: matches!(&checkpoints[..], [.., last, repeated] if last == repeated),
+            checkpoints,
         })
     }
 }

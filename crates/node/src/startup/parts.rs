@@ -53,6 +53,7 @@ use crate::workers::housekeeping::Housekeeping;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
 use crate::workers::replay::Replay;
 use crate::workers::threads::Workers;
+use crate::workers::verifications::Verifications;
 
 /// Recovers the directory, which `lock` protects, and builds the node on it. `connect` is called
 /// after recovery has succeeded.
@@ -355,6 +356,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             processor_wait: ProcessorWait::default(),
             cluster_events: ClusterEvents::new(self.config.notices.clone()),
             recorded_peers: String::new(),
+            verifications: Verifications::default(),
             notices: self.config.notices.clone(),
         }
     }

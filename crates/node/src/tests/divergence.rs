@@ -179,6 +179,33 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
+/// Whether a majority confirms the entry before the node's timeout.
+fn is_verified(node: &Node, index: u64) -> bool {
+    let (done, answer) = crossbeam_channel::bounded(1);
+    let done = move |agrees| done.send(agrees).expect("the test waits");
+    node.verify(index..=index, Box::new(done));
+    answer.recv_timeout(PATIENCE).expect("it is answered")
+}
+
+#[test]
+fn an_entry_is_verified_only_if_a_majority_has_the_same_outcome() {
+    for (size, has_majority) in [(2, false), (3, true)] {
+        let cluster = Cluster::with_altered_member(size, 0);
+        let (leader, before) = (&cluster.nodes[0], write(&cluster.nodes, WRITTEN));
+        eventually("an equal outcome", || is_verified(leader, before));
+        let index = cluster.diverge();
+        if has_majority {
+            eventually("the other follower agrees", || is_verified(leader, index));
+            continue;
+        }
+        eventually("the follower has reported", || {
+            assert!(!is_verified(leader, index));
+            leader.checksum_status().is_disputed
+        });
+        assert!(!is_verified(leader, index) && is_verified(leader, before));
+    }
+}
+
 #[test]
 fn a_follower_that_diverges_stops_and_is_repaired() {
     let cluster = Cluster::with_altered_member(3, 0);

@@ -176,6 +176,10 @@ impl<D: Disk> ApplyWorker<D> {
             self.release(index, &mut written);
             // No need to wake the core: the waiters for these indexes were released above.
             self.core.push_patiently(Event::Applied(LogIndex(index)));
+            let is_requested = self.gauges.checksums.lock().take_requested_report();
+            if is_requested {
+                self.peers.ping();
+            }
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard};
 use crate::notices::{Notices, Part};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::housekeeping::Housekeeping;
+use crate::workers::verifications::Verifications;
 
 /// Maximum number of ticks delivered after a stall; the rest are skipped.
 const TICKS_PER_WAKE_MAX: u32 = 2;
@@ -78,6 +79,7 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub cluster_events: ClusterEvents,
     /// The content of the peers file as last queued for writing.
     pub recorded_peers: String,
+    pub verifications: Verifications,
 }
 
 impl<C: Clock> CoreWorker<C> {
@@ -198,6 +200,24 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
+    /// Answers the callers whose writes a majority has confirmed, asks the peers on behalf of the
+    /// others, and sends the report that a peer has asked for.
+    fn exchange_reports(&mut self, ticks: u32) {
+        let replica = self.core.replica();
+        let mut checksums = self.gauges.checksums.lock();
+        let verified = checksums.verify(replica.id(), replica.membership());
+        self.verifications.answer(verified, ticks);
+        // Only the leader asks, or two members could answer each other without end.
+        let asks = replica.role() == RoleName::Leader && !self.verifications.is_empty();
+        let applied = checksums.request_reports(asks);
+        let requests = applied.is_some_and(|it| self.verifications.take_request(it, ticks));
+        let replies = checksums.take_requested_report();
+        drop(checksums);
+        if requests || replies {
+            self.peers.ping();
+        }
+    }
+
     fn sample_scheduling_delay(&mut self) {
         let now = self.clock.processor_wait();
         if let Some(mean) = now.mean_since(&self.processor_wait, SCHEDULINGS_PER_SAMPLE_MIN) {
@@ -304,6 +324,9 @@ impl<C: Clock> CoreWorker<C> {
             self.cluster_events.log_leader_change();
         }
         if ticks > 0 {
+            if !self.verifications.is_empty() {
+                self.exchange_reports(ticks);
+            }
             self.measure_lag();
             self.measure_election_timeout();
         }
@@ -327,6 +350,10 @@ impl<C: Clock> CoreWorker<C> {
     /// Dispatches the core's outputs.
     fn dispatch(&mut self, out: Outputs) {
         self.housekeeping.observe(&out);
+        let exchanges_reports = out.has_report || !out.verifications.is_empty();
+        for (index, done) in out.verifications {
+            self.verifications.wait(index, done);
+        }
         if let Some(staged) = out.install
             && !self.install(staged)
         {
@@ -358,6 +385,9 @@ impl<C: Clock> CoreWorker<C> {
         }
         for work in out.background {
             self.inboxes.background.push(work);
+        }
+        if exchanges_reports {
+            self.exchange_reports(0);
         }
     }
 
@@ -475,6 +505,7 @@ impl<C: Clock> CoreWorker<C> {
             answer();
         }
         self.waiters.abandon();
+        self.verifications.abandon();
     }
 }
 

@@ -11,3 +11,4 @@ pub(crate) mod replay;
 mod session_horizon;
 pub(crate) mod shared_core;
 pub(crate) mod threads;
+pub(crate) mod verifications;

@@ -2,7 +2,8 @@
 //! on a majority and applied on this member.
 //!
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
-//! write, so that reads on those members see it.
+//! write, so that reads on those members see it. `w: "verified"` is met once a majority of the voters
+//! has applied it with the same outcome as this member.
 //!
 //! A concern that the membership cannot meet, or an unknown mode, yields a `writeConcernError`, and
 //! the write is not undone. The same holds for a write that took effect only after `wtimeout`
@@ -17,6 +18,7 @@ use bson::RawDocumentBuf;
 use database::{Acknowledgement, OperationContext, WriteConcern, read_point};
 use document::raw::DocumentWriter;
 use node::{FEATURE_LEVEL_NON_VOTING, NodeId, NodeStatus, TagCounts, Tags};
+use state_machine::{FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::server::Server;
@@ -27,6 +29,10 @@ use crate::request::{bounded_name, write_w};
 /// The interval at which members of an older feature level are polled for their applied index.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
 
+/// The name of the built-in mode [`Requirement::Verified`]. A mode that the cluster defines under
+/// this name takes precedence.
+pub(crate) const VERIFIED: &str = "verified";
+
 /// Which members must have applied a write.
 pub(crate) enum Requirement {
     /// At least this many members.
@@ -35,6 +41,8 @@ pub(crate) enum Requirement {
     Voters,
     /// Members that together have at least the given number of distinct values of each tag.
     Tags(TagCounts),
+    /// A majority of the voters, whose checksums equal this member's.
+    Verified,
 }
 
 impl Requirement {
@@ -51,6 +59,9 @@ impl Requirement {
             Acknowledgement::Tags(counts) => Requirement::Tags(counts.clone()),
             Acknowledgement::Tagged(name) => {
                 let modes = server.database.status().write_concern_modes();
+                if name == VERIFIED && modes.get(name).is_none() {
+                    return Requirement::verified(server);
+                }
                 let counts = modes.get(name).ok_or_else(|| {
                     let message = format!(
                         "No write concern mode named '{name}' found in replica set configuration"
@@ -62,6 +73,24 @@ impl Requirement {
         };
         requirement.check_satisfiable(&server.database.status())?;
         Ok(Some(requirement))
+    }
+
+    fn verified(server: &Server) -> Result<Option<Requirement>, WriteConcernError> {
+        let status = server.database.status();
+        let is_sole_voter = status.membership.has_quorum(|id| id == status.id);
+        // From this level on, the comparison of the data starts the checksum without any write.
+        let starts_checksum = status.feature_level >= FEATURE_LEVEL_TIMING;
+        if is_sole_voter || starts_checksum || server.database.has_checksum() {
+            return Ok(Some(Requirement::Verified));
+        }
+        let message = format!(
+            "w: \"{VERIFIED}\" requires the members' checksums, which start with the first write of \
+             a document at feature level {FEATURE_LEVEL_RESULTS}"
+        );
+        Err(WriteConcernError::new(
+            Code::UnsatisfiableWriteConcern,
+            message,
+        ))
     }
 
     fn check_satisfiable(&self, status: &NodeStatus) -> Result<(), WriteConcernError> {
@@ -90,6 +119,7 @@ impl Requirement {
         match self {
             Requirement::Members(wanted) => members.count() >= *wanted,
             Requirement::Voters => status.membership.voters.iter().all(|id| has_applied(*id)),
+            Requirement::Verified => status.membership.has_quorum(has_applied),
             Requirement::Tags(counts) => {
                 let members = members.filter_map(|id| status.member(id));
                 let tags: Vec<Tags> = members.map(|member| member.tags).collect();
@@ -133,7 +163,7 @@ impl Requirement {
                 others = ask_older_members(server, index, !others.is_empty()).await;
                 continue;
             }
-            let reported = read_point::applied_by(&server.database, index, others.len());
+            let reported = self.await_members(context, index, others.len());
             let reported = match deadline {
                 Some(deadline) => timeout_at(deadline, reported)
                     .await
@@ -141,6 +171,26 @@ impl Requirement {
                 None => reported.await,
             };
             others = reported.ok_or_else(stepped_down)?;
+        }
+    }
+
+    /// Waits briefly for more than `known` other members to count as having applied `index`, and
+    /// returns them.
+    async fn await_members(
+        &self,
+        context: &OperationContext<'_>,
+        index: u64,
+        known: usize,
+    ) -> Option<BTreeSet<NodeId>> {
+        let database = context.database;
+        match self {
+            // The outcome on a majority stands for all: any other member is outvoted.
+            Requirement::Verified if read_point::is_verified(context, index).await => {
+                let status = database.status();
+                Some(status.membership.members.keys().copied().collect())
+            }
+            Requirement::Verified => Some(BTreeSet::new()),
+            _ => read_point::applied_by(database, index, known).await,
         }
     }
 }

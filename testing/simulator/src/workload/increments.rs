@@ -1,5 +1,6 @@
 //! Increments of several documents at once, one of which differs between the members. Every
-//! acknowledged increment of the others must remain.
+//! acknowledged increment of the others must remain. In half of the runs the writes are verified,
+//! and so must that document's increments.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,8 @@ pub(super) struct Increments {
     running: BTreeMap<u64, Vec<i64>>,
     acknowledged: BTreeMap<i64, i64>,
     outcomes: [usize; 3],
+    /// Chosen with the first job.
+    is_verified: Option<bool>,
 }
 
 impl Activity for Increments {
@@ -56,9 +59,14 @@ impl Activity for Increments {
         };
         self.running.insert(order, ids);
         let (namespace, change) = (collection(), Change::Update(statements));
+        let request = if *self.is_verified.get_or_insert_with(|| random.chance(1, 2)) {
+            Request::VerifiedWrite { namespace, change }
+        } else {
+            Request::Write { namespace, change }
+        };
         Some(Job {
             number: order,
-            request: Request::Write { namespace, change },
+            request,
             stamped: !multi,
         })
     }
@@ -67,7 +75,8 @@ impl Activity for Increments {
         match (outcome, self.running.remove(&job)) {
             (Outcome::Done(_), Some(ids)) => {
                 self.outcomes[0] += 1;
-                for id in ids.into_iter().filter(|id| *id != ALTERED) {
+                let is_verified = self.is_verified == Some(true);
+                for id in ids.into_iter().filter(|id| is_verified || *id != ALTERED) {
                     *self.acknowledged.entry(id).or_default() += 1;
                 }
             }

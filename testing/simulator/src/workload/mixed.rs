@@ -246,7 +246,10 @@ impl Mixed {
         operation.maybe_done |= outcome == Outcome::Unknown;
         let is_write = match &operation.request {
             Request::Generated(statement) => !statement.is_read(),
-            request => matches!(request, Request::Write { .. }),
+            request => matches!(
+                request,
+                Request::Write { .. } | Request::VerifiedWrite { .. }
+            ),
         };
         let repeatable = !is_write || operation.session.is_some() || !operation.maybe_done;
         let outcome = match outcome {

@@ -55,6 +55,13 @@ pub enum Request {
         /// What to do.
         change: Change,
     },
+    /// A write that is acknowledged once a majority has applied it with the leader's outcome.
+    VerifiedWrite {
+        /// The collection.
+        namespace: Namespace,
+        /// What to do.
+        change: Change,
+    },
     /// Creates a collection, unless it exists or the feature level is too low for options.
     CreateCollection {
         /// The collection.

@@ -94,6 +94,7 @@ impl World {
                 answered: true,
                 ..ping
             });
+            return self.settle(to);
         }
         Ok(())
     }

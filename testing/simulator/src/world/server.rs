@@ -151,6 +151,16 @@ async fn run(
             let outcome = write_path::run(context, change.planner(namespace, session)).await?;
             Ok(Answer::Written(outcome))
         }
+        Request::VerifiedWrite { namespace, change } => {
+            let outcome = write_path::run(context, change.planner(namespace, session)).await?;
+            let applied = context.database.applied_index();
+            while !read_point::is_verified(context, applied).await {
+                if context.is_out_of_time() || !context.database.view().is_primary() {
+                    return Err(ErrorKind::OutcomeUnknown.into());
+                }
+            }
+            Ok(Answer::Written(outcome))
+        }
         Request::CreateCollection { namespace, options } => {
             let (namespace, options) = (namespace.clone(), options.clone());
             let command = Command::CreateCollection { namespace, options };

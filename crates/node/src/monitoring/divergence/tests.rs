@@ -185,6 +185,40 @@ fn only_routine_reports_are_rate_limited() {
     assert!(reports_after(0, URGENT_REPORT_TICKS));
 }
 
+#[test]
+fn voters_verify_an_entry_without_sharing_a_checkpoint() {
+    let five = membership(&[1, 2, 3, 4, 5], &[6]);
+    let mut own = member(120, 0);
+    let mut verified_after = |id, other| {
+        deliver(&mut own, id, other, &five);
+        own.verify(ME, &five).map(|index| index.0)
+    };
+    assert_eq!(verified_after(6, member(120, 0)), None, "a learner");
+    assert_eq!(verified_after(2, member(113, 0)), None);
+    assert_eq!(verified_after(3, member(119, 1)), Some(96), "it differs");
+    assert_eq!(verified_after(4, member(111, 0)), Some(111));
+    assert_eq!(verified_after(5, member(120, 0)), Some(113));
+}
+
+#[test]
+fn a_requested_report_is_sent_at_each_step_up_to_the_request() {
+    let (mut leader, mut follower) = (member(13, 0), member(10, 0));
+    assert!(!follower.received(ME, &leader.report()));
+    assert!(!follower.take_requested_report());
+
+    assert_eq!(leader.request_reports(true), Some(LogIndex(13)));
+    assert!(follower.received(ME, &leader.report()));
+    for (applied, is_due) in [(11, true), (11, false), (13, true), (14, false)] {
+        let next = follower.own.end().expect("it has a checksum").0 + 1;
+        apply(&mut follower, next..=applied, 0);
+        assert_eq!(follower.take_requested_report(), is_due, "at {applied}");
+    }
+    // The reply may have been lost.
+    assert!(follower.received(ME, &leader.report()) && follower.take_requested_report());
+    assert!(leader.received(NodeId(2), &follower.report()), "it waits");
+    assert!(!leader.take_requested_report());
+}
+
 /// A member that has the snapshot of member 2.
 fn copy(fault: u64) -> Comparison {
     let mut copy = Comparison::default();

@@ -5,7 +5,7 @@ use bson::rawdoc;
 use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
 use document::raw::DocumentWriter;
 use node::FEATURE_LEVEL_NON_VOTING;
-use state_machine::Namespace;
+use state_machine::{FEATURE_LEVEL_TIMING, Namespace};
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
@@ -13,7 +13,7 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::concern_defaults::{Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::write_concern::Requirement;
+use crate::mongo_wire::write_concern::{Requirement, VERIFIED};
 use crate::request::{Fields, Type, unknown_field, write_concern};
 use crate::security::{Needs, actions};
 
@@ -182,6 +182,20 @@ fn changed_write_concern(
                 format!(
                     "a default write concern with tags requires feature level \
                      {FEATURE_LEVEL_NON_VOTING} on every member"
+                ),
+            ))
+        }
+        // An older leader would report an unknown mode for every write.
+        Acknowledgement::Tagged(name)
+            if name == VERIFIED
+                && status.feature_level < FEATURE_LEVEL_TIMING
+                && status.write_concern_modes().get(name).is_none() =>
+        {
+            Err(Failure::new(
+                Code::UnknownReplWriteConcern,
+                format!(
+                    "the default write concern \"{VERIFIED}\" requires feature level \
+                     {FEATURE_LEVEL_TIMING} on every member"
                 ),
             ))
         }

@@ -44,6 +44,17 @@ pub enum Acknowledgement {
     Tags(TagCounts),
 }
 
+/// The name of the built-in write concern mode that waits for a majority to confirm a write's
+/// outcome. A mode that the cluster defines under this name takes precedence.
+pub const VERIFIED: &str = "verified";
+
+impl Acknowledgement {
+    /// Whether it names the mode [`VERIFIED`].
+    pub fn is_verified(&self) -> bool {
+        matches!(self, Acknowledgement::Tagged(name) if name == VERIFIED)
+    }
+}
+
 /// `writeConcern`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteConcern {

@@ -59,7 +59,7 @@ pub mod values;
 pub mod write_path;
 
 pub use backups::Backups;
-pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, WriteConcern};
+pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, VERIFIED, WriteConcern};
 pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, query_context};
 pub use error::{Error, ErrorKind, MissingTransaction, Resource, Retry};
 pub use instance::{Config, Database};

@@ -72,6 +72,10 @@ pub struct WriteProgress {
     is_refused: AtomicBool,
     /// The log index of the request's last entry; 0 if that is not known.
     last_index: AtomicU64,
+    /// The first such index that was known.
+    first_index: AtomicU64,
+    /// Whether the request repeats a commit that had the write concern [`crate::VERIFIED`].
+    pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
     pub(crate) claim_watch: ClaimWatch,
 }
@@ -86,6 +90,19 @@ impl WriteProgress {
     pub(crate) fn note_applied(&self, index: u64) {
         self.has_proposed.store(true, Ordering::Relaxed);
         self.last_index.store(index, Ordering::Relaxed);
+        if self.first_index().is_none() {
+            self.first_index.store(index, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn first_index(&self) -> Option<u64> {
+        Some(self.first_index.load(Ordering::Relaxed)).filter(|index| *index > 0)
+    }
+
+    /// Whether the request must be verified, whatever its write concern. Drivers replace `w` with
+    /// `"majority"` when they repeat a commit.
+    pub fn repeats_verified_commit(&self) -> bool {
+        self.repeats_verified_commit.load(Ordering::Relaxed)
     }
 
     /// Declares that the request checks its own deadline from now on, so that [`finish_late`] waits

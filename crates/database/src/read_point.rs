@@ -238,12 +238,15 @@ pub async fn read_index(database: &Database) -> Result<u64, ReadError> {
     index.await.unwrap_or(Err(ReadError::Stopping))
 }
 
-/// On the leader, returns whether a majority has applied the request's writes with the outcome that
-/// they had here; see [`node::Node::verify`]. `applied` is the applied index after those writes.
-pub async fn is_verified(context: &OperationContext<'_>, applied: u64) -> bool {
-    let entries = context.write.last_index().unwrap_or(applied)..=applied;
-    let verified = ask(|done| context.database.node.verify(entries, done));
-    verified.await.unwrap_or(false)
+/// On the leader, waits briefly for a majority to confirm the request's writes, and returns whether
+/// it has; see [`node::Node::verify`]. `applied` is the applied index after those writes. Returns
+/// `None` if their outcome on this member can never be confirmed.
+pub async fn verify(context: &OperationContext<'_>, applied: u64) -> Option<bool> {
+    let node = &context.database.node;
+    let agrees = ask(|done| node.verify(applied, done)).await?;
+    // After a snapshot, the checksum describes the sender's outcome.
+    let first = context.write.first_index().unwrap_or(applied);
+    (node.installed_index() < first).then_some(agrees)
 }
 
 /// On the leader, returns the other members that have applied `index`; see

@@ -373,21 +373,21 @@ impl Node {
         self.parts.inboxes.core.push(event);
     }
 
-    /// On the leader, calls `done` with true once a majority of the voters is known to have applied
-    /// `entries` with the outcome that they had here, or else with false after a short timeout. They
-    /// must be applied here. Nothing is verified before the checksum has started.
-    pub fn verify(&self, entries: std::ops::RangeInclusive<u64>, done: crate::VerifiedDone) {
-        let (first, index) = (*entries.start(), LogIndex(*entries.end()));
-        let gauges = self.parts.gauges.clone();
-        // After a snapshot, the checksum describes the sender's outcome.
-        let done = Box::new(move |agrees: bool| {
-            done(agrees && gauges.installed.load(Ordering::Acquire) < first);
-        });
+    /// On the leader, calls `done` with true once a majority of the voters is known to have had this
+    /// member's checksum at the applied entry `index` or later, or else with false after a short
+    /// timeout.
+    pub fn verify(&self, index: u64, done: crate::VerifiedDone) {
+        let index = LogIndex(index);
         // Ignores the capacity, for the reason given in `applied_by`.
         self.parts
             .inboxes
             .core
             .report(Event::Verify { index, done });
+    }
+
+    /// The log index of the last snapshot that this process has installed; 0 if there is none.
+    pub fn installed_index(&self) -> u64 {
+        self.parts.gauges.installed.load(Ordering::Acquire)
     }
 
     /// A reader of the state machine. Get a new one for every request, because installing a

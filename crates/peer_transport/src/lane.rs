@@ -406,12 +406,14 @@ impl Lane {
     }
 
     fn read_until_ended(&self, shared: &Shared, reader: &mut FrameReader) -> ConnectionError {
+        let mut sampled = None;
         loop {
             match reader.next() {
-                Ok(frame) if frame.kind == Kind::Pong => match self.handle_pong(shared, frame) {
-                    Ok(()) => {}
-                    Err(error) => return error.into(),
-                },
+                Ok(frame) if frame.kind == Kind::Pong => {
+                    if let Err(error) = self.handle_pong(shared, frame, &mut sampled) {
+                        return error.into();
+                    }
+                }
                 Ok(frame) if frame.kind == Kind::Refused => {
                     return handshake::refusal(frame, &self.address, &shared.identity);
                 }
@@ -427,8 +429,21 @@ impl Lane {
         }
     }
 
-    fn handle_pong(&self, shared: &Shared, frame: Frame) -> Result<(), FrameError> {
+    /// `sampled` is the time of the last ping on this connection whose round trip was recorded.
+    fn handle_pong(
+        &self,
+        shared: &Shared,
+        frame: Frame,
+        sampled: &mut Option<u64>,
+    ) -> Result<(), FrameError> {
         let pong: wire::Ping = codec::decode_body(Kind::Pong, frame.body)?;
+        shared.heard(self.id);
+        // Extra pings come in bursts, and one stall would then dominate the recent samples.
+        let interval = nanos(PING_INTERVAL / 2);
+        if sampled.is_some_and(|last| pong.sent_nanos.saturating_sub(last) < interval) {
+            return Ok(());
+        }
+        *sampled = Some(pong.sent_nanos);
         let now = nanos(shared.uptime());
         let round_trip = now.saturating_sub(pong.sent_nanos).max(1);
         self.policy
@@ -436,7 +451,6 @@ impl Lane {
         self.counters
             .round_trip_nanos
             .store(round_trip, Ordering::Relaxed);
-        shared.heard(self.id);
         let time = Duration::from_nanos(round_trip);
         shared.handler.round_trip(self.id, time);
         Ok(())

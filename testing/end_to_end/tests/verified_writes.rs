@@ -33,11 +33,15 @@ async fn await_level(cluster: &Cluster, level: i64) {
     raised.expect("the level rises");
 }
 
-fn verified_index(cluster: &Cluster, member: usize) -> i64 {
+fn metric(cluster: &Cluster, member: usize, name: &str) -> i64 {
     let metrics = cluster.http_get(member, "/metrics").expect("it answers");
     let mut lines = metrics.lines();
-    let value = lines.find_map(|it| it.strip_prefix("cstore_checksum_verified_index "));
+    let value = lines.find_map(|it| it.strip_prefix(name)?.strip_prefix(' '));
     value.expect("the metric").parse().expect("a number")
+}
+
+fn verified_index(cluster: &Cluster, member: usize) -> i64 {
+    metric(cluster, member, "cstore_checksum_verified_index")
 }
 
 /// Checks that each reply to `insert` comes after a majority has verified the write.
@@ -49,6 +53,31 @@ async fn expect_verified(cluster: &Cluster, insert: &Document) {
         let after = verified_index(cluster, leader);
         assert!(after > before, "entry {after} was verified earlier");
         before = after;
+    }
+}
+
+/// A driver repeats a commit with `w: "majority"`, which must not end the wait.
+async fn a_repeated_commit_is_verified(cluster: &Cluster) {
+    let leader = cluster.leader().await;
+    let client = cluster.client().await;
+    let (test, admin) = (client.database("test"), client.database("admin"));
+    let mut session = client.start_session().await.expect("a session");
+    let in_transaction = |mut command: Document| {
+        command.extend(doc! { "txnNumber": 1_000_i64, "autocommit": false });
+        command
+    };
+    let first = doc! { "insert": "marks", "documents": [{}], "startTransaction": true };
+    let inserted = test.run_command(in_transaction(first));
+    inserted.session(&mut session).await.expect("inserts");
+    for w in ["verified", "majority", "majority", "majority"] {
+        // The wait covers every applied entry, so a later write shows whether there was one.
+        let later = test.run_command(doc! { "insert": "others", "documents": [{}] });
+        later.await.expect("inserts");
+        let before = metric(cluster, leader, "cstore_applied_index");
+        let commit = in_transaction(doc! { "commitTransaction": 1, "writeConcern": { "w": w } });
+        let reply = admin.run_command(commit).session(&mut session).await;
+        assert!(!reply.expect("commits").contains_key("writeConcernError"));
+        assert!(verified_index(cluster, leader) >= before, "with w: {w}");
     }
 }
 
@@ -70,6 +99,8 @@ async fn a_majority_verifies_each_write_as_far_as_the_feature_level_allows() {
         await_level(&cluster, level).await;
         expect_verified(&cluster, &insert()).await;
     }
+
+    a_repeated_commit_is_verified(&cluster).await;
 
     assert_eq!(concern_error(&cluster, set_default()).await, None);
     let leader = cluster.leader().await;

@@ -6,6 +6,7 @@
 //! state.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use node::{ProposalKind, ProposeOutcome};
 use state_machine::{Command, CommitWrites, Reply, SessionStamp, Timing};
@@ -33,6 +34,10 @@ pub async fn commit(
         Some(latest) if latest.number > number => return Err(too_old(number, latest.number)),
         _ => return recorded(context, session, number).await,
     };
+    let is_verified = context.write_concern.w.is_verified();
+    if (transaction.is_verified).fetch_or(is_verified, Ordering::Relaxed) {
+        (context.write.repeats_verified_commit).store(true, Ordering::Relaxed);
+    }
     if transaction.begin_commit() {
         database
             .runtime

@@ -56,6 +56,8 @@ pub struct SessionTransaction {
     stage: watch::Sender<(Stage, Option<Instant>)>,
     /// The log index of its commit, if it has written anything.
     pub(super) commit_index: OnceLock<u64>,
+    /// Whether a request to commit it had the write concern [`crate::VERIFIED`].
+    pub(super) is_verified: AtomicBool,
     /// The snapshot and buffered writes; `None` once the transaction has aborted or its commit has
     /// taken them. The running statement holds the lock.
     pub(super) work: Mutex<Option<Work>>,
@@ -232,6 +234,7 @@ pub(super) async fn begin(
         may_restart: AtomicBool::new(concern.at_time.is_none()),
         stage: watch::channel((Stage::Open, None)).0,
         commit_index: OnceLock::new(),
+        is_verified: AtomicBool::new(false),
         work: Mutex::new(Some(work)),
     });
     database.transactions.add(&transaction)?;

@@ -183,7 +183,7 @@ fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 fn is_verified(node: &Node, index: u64) -> bool {
     let (done, answer) = crossbeam_channel::bounded(1);
     let done = move |agrees| done.send(agrees).expect("the test waits");
-    node.verify(index..=index, Box::new(done));
+    node.verify(index, Box::new(done));
     answer.recv_timeout(PATIENCE).expect("it is answered")
 }
 

@@ -204,9 +204,10 @@ impl<C: Clock> CoreWorker<C> {
     /// others, and sends the report that a peer has asked for.
     fn exchange_reports(&mut self, ticks: u32) {
         let replica = self.core.replica();
-        let mut checksums = self.gauges.checksums.lock();
-        let verified = checksums.verify(replica.id(), replica.membership());
+        let (id, membership) = (replica.id(), replica.membership());
+        let verified = self.gauges.checksums.lock().verify(id, membership);
         self.verifications.answer(verified, ticks);
+        let mut checksums = self.gauges.checksums.lock();
         // Only the leader asks, or two members could answer each other without end.
         let asks = replica.role() == RoleName::Leader && !self.verifications.is_empty();
         let applied = checksums.request_reports(asks);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
-use database::{Acknowledgement, OperationContext, WriteConcern, read_point};
+use database::{Acknowledgement, OperationContext, VERIFIED, WriteConcern, read_point};
 use document::raw::DocumentWriter;
 use node::{FEATURE_LEVEL_NON_VOTING, NodeId, NodeStatus, TagCounts, Tags};
 use state_machine::{FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING};
@@ -28,10 +28,6 @@ use crate::request::{bounded_name, write_w};
 
 /// The interval at which members of an older feature level are polled for their applied index.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
-
-/// The name of the built-in mode [`Requirement::Verified`]. A mode that the cluster defines under
-/// this name takes precedence.
-pub(crate) const VERIFIED: &str = "verified";
 
 /// Which members must have applied a write.
 pub(crate) enum Requirement {
@@ -57,11 +53,11 @@ impl Requirement {
                 Requirement::Members(usize::try_from(*members).unwrap_or(usize::MAX))
             }
             Acknowledgement::Tags(counts) => Requirement::Tags(counts.clone()),
+            Acknowledgement::Tagged(_) if is_built_in_verified(w, server) => {
+                return Requirement::verified(server);
+            }
             Acknowledgement::Tagged(name) => {
                 let modes = server.database.status().write_concern_modes();
-                if name == VERIFIED && modes.get(name).is_none() {
-                    return Requirement::verified(server);
-                }
                 let counts = modes.get(name).ok_or_else(|| {
                     let message = format!(
                         "No write concern mode named '{name}' found in replica set configuration"
@@ -159,40 +155,45 @@ impl Requirement {
             if !server.database.view().is_primary() {
                 return Err(stepped_down());
             }
+            if let Requirement::Verified = self {
+                if reply_by(deadline, is_max_time, read_point::verify(context, index)).await? {
+                    return Ok(());
+                }
+                continue;
+            }
             if status.feature_level < FEATURE_LEVEL_NON_VOTING {
                 others = ask_older_members(server, index, !others.is_empty()).await;
                 continue;
             }
-            let reported = self.await_members(context, index, others.len());
-            let reported = match deadline {
-                Some(deadline) => timeout_at(deadline, reported)
-                    .await
-                    .map_err(|_| timed_out(is_max_time))?,
-                None => reported.await,
-            };
-            others = reported.ok_or_else(stepped_down)?;
+            let reported = read_point::applied_by(&server.database, index, others.len());
+            others = reply_by(deadline, is_max_time, reported).await?;
         }
     }
+}
 
-    /// Waits briefly for more than `known` other members to count as having applied `index`, and
-    /// returns them.
-    async fn await_members(
-        &self,
-        context: &OperationContext<'_>,
-        index: u64,
-        known: usize,
-    ) -> Option<BTreeSet<NodeId>> {
-        let database = context.database;
-        match self {
-            // The outcome on a majority stands for all: any other member is outvoted.
-            Requirement::Verified if read_point::is_verified(context, index).await => {
-                let status = database.status();
-                Some(status.membership.members.keys().copied().collect())
-            }
-            Requirement::Verified => Some(BTreeSet::new()),
-            _ => read_point::applied_by(database, index, known).await,
-        }
-    }
+/// Whether `w` names the mode [`VERIFIED`], and the cluster defines no mode of that name.
+pub(crate) fn is_built_in_verified(w: &Acknowledgement, server: &Server) -> bool {
+    w.is_verified() && !defines_verified(server)
+}
+
+fn defines_verified(server: &Server) -> bool {
+    let modes = server.database.status().write_concern_modes();
+    modes.get(VERIFIED).is_some()
+}
+
+/// Awaits a reply from the node, which is `None` if this member cannot give one as the leader.
+async fn reply_by<T>(
+    deadline: Option<Instant>,
+    is_max_time: bool,
+    reply: impl Future<Output = Option<T>>,
+) -> Result<T, WriteConcernError> {
+    let reply = match deadline {
+        Some(deadline) => timeout_at(deadline, reply)
+            .await
+            .map_err(|_| timed_out(is_max_time))?,
+        None => reply.await,
+    };
+    reply.ok_or_else(stepped_down)
 }
 
 /// The `errInfo` of a write concern error, which echoes the write concern as in MongoDB.
@@ -245,7 +246,12 @@ async fn wait(
         let remaining = context.remaining();
         return Err(timed_out(remaining == Some(Duration::ZERO)));
     }
-    let Some(requirement) = Requirement::of(&concern.w, server)? else {
+    let requirement = if context.write.repeats_verified_commit() && !defines_verified(server) {
+        Requirement::verified(server)?
+    } else {
+        Requirement::of(&concern.w, server)?
+    };
+    let Some(requirement) = requirement else {
         return Ok(());
     };
     let deadline = concern

@@ -154,9 +154,12 @@ async fn run(
         Request::VerifiedWrite { namespace, change } => {
             let outcome = write_path::run(context, change.planner(namespace, session)).await?;
             let applied = context.database.applied_index();
-            while !read_point::is_verified(context, applied).await {
-                if context.is_out_of_time() || !context.database.view().is_primary() {
-                    return Err(ErrorKind::OutcomeUnknown.into());
+            loop {
+                let may_wait = !context.is_out_of_time() && context.database.view().is_primary();
+                match read_point::verify(context, applied).await {
+                    Some(true) => break,
+                    Some(false) if may_wait => {}
+                    _ => return Err(ErrorKind::OutcomeUnknown.into()),
                 }
             }
             Ok(Answer::Written(outcome))

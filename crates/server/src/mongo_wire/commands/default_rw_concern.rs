@@ -2,7 +2,7 @@
 
 use bson::raw::{RawBsonRef, RawDocument, cstr};
 use bson::rawdoc;
-use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
+use database::{Acknowledgement, ReadLevel, VERIFIED, WriteConcern, values, wall_ms, write_path};
 use document::raw::DocumentWriter;
 use node::FEATURE_LEVEL_NON_VOTING;
 use state_machine::{FEATURE_LEVEL_TIMING, Namespace};
@@ -13,7 +13,7 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::concern_defaults::{Concerns, DefaultWriteConcern, ID, write_level};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
-use crate::mongo_wire::write_concern::{Requirement, VERIFIED};
+use crate::mongo_wire::write_concern::{Requirement, is_built_in_verified};
 use crate::request::{Fields, Type, unknown_field, write_concern};
 use crate::security::{Needs, actions};
 
@@ -186,10 +186,8 @@ fn changed_write_concern(
             ))
         }
         // An older leader would report an unknown mode for every write.
-        Acknowledgement::Tagged(name)
-            if name == VERIFIED
-                && status.feature_level < FEATURE_LEVEL_TIMING
-                && status.write_concern_modes().get(name).is_none() =>
+        w if status.feature_level < FEATURE_LEVEL_TIMING
+            && is_built_in_verified(w, invocation.server) =>
         {
             Err(Failure::new(
                 Code::UnknownReplWriteConcern,

@@ -39,8 +39,8 @@ pub(crate) struct Fork {
     pub doubtful: BTreeSet<String>,
     /// In the first record, the object names of the continued history's later manual backups.
     pub continued: BTreeSet<String>,
-    /// In the first record, the object names of manual backups that may come from a third copy.
-    /// They need a claim even if they precede `shared_through`.
+    /// The object names of manual backups that may come from a third copy, and are not inherited
+    /// even if they precede `shared_through`. No history inherits those in the first record.
     #[serde(default)]
     pub unshared: BTreeSet<String>,
 }
@@ -133,6 +133,12 @@ impl History {
         };
         self.forks.iter().any(may_be_shared)
             || self.lineage().iter().any(|it| it.doubtful.contains(object))
+    }
+
+    /// Whether any history has claimed `object` as its own.
+    pub fn is_claimed(&self, object: &str) -> bool {
+        let claims = |it: &Fork| it.objects.contains(object) || it.continued.contains(object);
+        self.forks.iter().any(claims)
     }
 
     /// Whether a backup, if it has no fingerprint, may come from either side of a fork.

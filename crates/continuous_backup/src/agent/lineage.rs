@@ -34,6 +34,8 @@ struct Survey {
     doubtful: BTreeSet<String>,
     continued: BTreeSet<String>,
     unshared: BTreeSet<String>,
+    /// Only the `unshared` backups differ from this member's log, so it needs no branch.
+    has_only_strays: bool,
 }
 
 /// Fails if this member has a conflict, or if one of the objects causes one.
@@ -129,6 +131,13 @@ pub(super) fn choose(
                 }
             }
             let shared = survey(context, &parent, &conflict)?;
+            if shared.has_only_strays
+                && let Some(mut first) = forks.first().cloned()
+            {
+                // The next attempt no longer finds these backups in any history.
+                first.unshared.extend(shared.unshared);
+                return amend(cluster, &forks, &first).map(|()| false);
+            }
             create_branch(context, forks, parent.history().branch.clone(), shared)
         }
         None if must_decide => {
@@ -166,13 +175,21 @@ pub(super) fn refresh(context: &Context) -> Result<bool, Error> {
         for (object, origin) in classify(context, &root, &[], &outside)? {
             is_current &= !(origin == Origin::Own && claimed.insert(object.name()));
         }
-        // A resolution may have moved the backups there, and deleted the record.
-        if !is_current && root.forks()? == history.forks {
-            root.put(&record_name(fork.number), &encode_record(&fork))?;
+        if !is_current {
+            amend(&root, &history.forks, &fork)?;
         }
     }
     context.progress.lock().has_new_forks |= !is_current;
     Ok(is_current)
+}
+
+/// Overwrites the record of `fork`, unless the records are no longer `known`: a resolution may have
+/// deleted them.
+fn amend(cluster: &ClusterDirectory, known: &[Fork], fork: &Fork) -> Result<(), Error> {
+    if cluster.forks()? == known {
+        cluster.put(&record_name(fork.number), &encode_record(fork))?;
+    }
+    Ok(())
 }
 
 fn other_history(context: &Context, index: u64) -> Error {
@@ -242,9 +259,8 @@ fn survey(
     let continued = continued(parent, &Vec::from_iter(foreign()), conflict)?;
     // A manual backup that may come from a third copy does not show where these two histories fork.
     let is_stray = |it: &LogObject| {
-        parent.history().forks.is_empty()
-            && is_manual(&it.name())
-            && !continued.contains(&it.name())
+        let name = it.name();
+        is_manual(&name) && !continued.contains(&name) && !parent.history().is_claimed(&name)
     };
     let unshared = foreign()
         .filter(|it| is_stray(it))
@@ -277,6 +293,7 @@ fn survey(
         objects: own.map(LogObject::name).collect(),
         is_unproven: !is_proven,
         doubtful: doubtful(uninherited, view.applied),
+        has_only_strays: foreign().next().is_none(),
         continued,
         unshared,
     })

@@ -4,15 +4,15 @@ use super::deletion::{forked_pair, history_of, manual_backup, run_both};
 use super::*;
 use crate::repository::manifest_name;
 
-fn copy_store(from: &World, to: &World) {
+pub(super) fn copy_store(from: &World, to: &World) {
     to.state.lock().objects = from.state.lock().objects.clone();
 }
 
-fn write_through(world: &World, index: u64) {
+pub(super) fn write_through(world: &World, index: u64) {
     (end(world)..index).for_each(|_| world.state.lock().append("write"));
 }
 
-fn remove_fingerprint(world: &Arc<World>, backup: BackupName) {
+pub(super) fn remove_fingerprint(world: &Arc<World>, backup: BackupName) {
     let cluster = world.repository().cluster(CLUSTER);
     let mut manifest = cluster.manifest(&backup).expect("readable");
     manifest.last_entry = None;
@@ -39,7 +39,7 @@ fn unclaimed(world: &Arc<World>) -> Vec<BackupName> {
 }
 
 /// A cluster that has shipped its own writes, and an earlier clone that has not run yet.
-fn diverged_pair() -> [Arc<World>; 2] {
+pub(super) fn diverged_pair() -> [Arc<World>; 2] {
     let original = World::new(1, 1_000);
     original.run(10, "write");
     let clone = original.copy(2);
@@ -321,4 +321,66 @@ fn an_old_manual_backup_of_a_third_copy_does_not_move_the_fork() {
     for index in 20..35 {
         restored_from(&original, &repository, target(Until::Index(index))).expect("restorable");
     }
+}
+
+/// A forked pair, a backup from before its fork, a copy from after that backup that has not run
+/// yet, and a manual backup of a copy from before it.
+fn forked_pair_with_a_stray_backup() -> ([Arc<World>; 3], BackupName, BackupName) {
+    let original = World::new(1, 1_000);
+    original.run(5, "write");
+    let third = original.copy(3);
+    original.run(5, "write");
+    let shared = manual_backup(&original);
+    original.run(5, "write");
+    let [clone, dormant] = [2, 4].map(|seed| original.copy(seed));
+    run_both([&original, &clone], 40);
+    write_through(&third, 15);
+    copy_store(&original, &third);
+    let stray = manual_backup(&third);
+    let worlds = [original, clone, dormant];
+    worlds.iter().for_each(|it| copy_store(&third, it));
+    (worlds, shared, stray)
+}
+
+/// Checks that each history, once `stray` is removed, keeps `shared` and the WAL around it.
+fn assert_every_resolution_keeps(world: &Arc<World>, shared: BackupName, stray: BackupName) {
+    let cluster = world.repository().cluster(CLUSTER);
+    cluster.delete([manifest_name(&stray)]).expect("deleted");
+    let objects = world.state.lock().objects.clone();
+    for history in cluster.histories().expect("listed") {
+        let name = history.history().name().to_owned();
+        let repository = world.repository().with_history(Some(name.clone()));
+        let resolution = repository.resolve_fork(None).expect("a fork");
+        assert!(!resolution.backups.contains(&shared), "{name}");
+        resolution.apply().expect("resolved");
+        restored_index(world, target(Until::Index(shared.index - 1))).expect("restorable");
+        world.state.lock().objects = objects.clone();
+    }
+}
+
+#[test]
+fn an_old_manual_backup_of_a_third_copy_causes_no_second_fork() {
+    let ([original, clone, _], shared, stray) = forked_pair_with_a_stray_backup();
+    run_both([&original, &clone], 40);
+    let listed = unclaimed(&original);
+    assert_every_resolution_keeps(&original, shared, stray);
+    assert_eq!(listed, [stray]);
+    assert_eq!(original.keys("/forks/").len(), 1);
+    for world in [original, clone] {
+        let repository = world.repository().with_history(history_of(&world, 1));
+        let from_first = Target {
+            backup: Some(backups(&world)[0]),
+            ..target(Until::End)
+        };
+        let restored = restored_from(&world, &repository, from_first).expect("restorable");
+        assert!(end(&world) - restored <= 8, "4 s of writes");
+    }
+}
+
+#[test]
+fn an_old_manual_backup_of_a_third_copy_does_not_move_a_second_fork() {
+    let ([_, _, dormant], shared, stray) = forked_pair_with_a_stray_backup();
+    dormant.run(40, "write");
+    assert_eq!(dormant.keys("/forks/").len(), 2);
+    assert_every_resolution_keeps(&dormant, shared, stray);
 }

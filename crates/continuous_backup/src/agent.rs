@@ -6,6 +6,7 @@
 mod backup;
 mod claim;
 pub(crate) mod context;
+mod join;
 mod lineage;
 pub(crate) mod member;
 pub(crate) mod monitor;

@@ -30,6 +30,10 @@ pub struct ListedBackup {
     pub name: BackupName,
     manifest: Result<Manifest, Error>,
     is_bad: bool,
+    /// The error if the WAL has another entry at the backup's index.
+    foreign: Option<String>,
+    /// The last log index before a restore would reach another history, and its error there.
+    limit: Option<(u64, String)>,
 }
 
 /// A recovery window: a period within which the cluster can be restored to any point.
@@ -48,11 +52,11 @@ pub struct Verified {
     pub backups: Vec<BackupName>,
     /// The number of intact WAL segments.
     pub segments: u64,
-    /// A message for every missing or altered object, and for every WAL gap after the newest
-    /// backup.
+    /// A message for every missing or altered object, and for every WAL gap or join of two
+    /// histories after the newest backup.
     pub problems: Vec<String>,
-    /// The WAL gaps that a later backup covers. They cannot be repaired, and disappear when the
-    /// backup before them expires.
+    /// The WAL gaps and such joins that a later backup covers. They cannot be repaired, and
+    /// disappear when the backup before them expires.
     pub past_gaps: Vec<String>,
 }
 
@@ -127,16 +131,68 @@ impl Inventory {
                     name,
                     manifest,
                     is_bad,
+                    foreign: None,
+                    limit: None,
                 });
             }
         }
-        Ok(Inventory {
+        let mut inventory = Inventory {
             cluster,
             backups,
             segments,
             is_unclaimed: false,
             fork_error: None,
-        })
+        };
+        inventory.check_joins()?;
+        Ok(inventory)
+    }
+
+    /// Makes a restore's checks that each backup and its WAL belong to one history. Downloads only
+    /// the segments within which a backup or another segment ends, and ignores unreadable ones.
+    fn check_joins(&mut self) -> Result<(), Error> {
+        if self.segments.is_empty() {
+            return Ok(());
+        }
+        let (predecessors, disputed) = (self.cluster.predecessors()?, self.disputed_segments()?);
+        let (cluster, segments) = (&self.cluster, &self.segments);
+        for backup in &mut self.backups {
+            let (name, Ok(manifest)) = (backup.name, &backup.manifest) else {
+                continue;
+            };
+            let compared = cluster.examine(|| cluster.check_history(name, manifest, segments))?;
+            if let Err(error @ Error::ForeignBackup { .. }) = compared {
+                backup.foreign = Some(error.to_string());
+            }
+            let unproven = cluster.check_undisputed(name, manifest).err();
+            let at_backup = backup.foreign.clone().or(unproven.map(|it| it.to_string()));
+            let mut chain = chain(segments, name.index);
+            let cut = cluster.cut_at_foreign_segment(&predecessors, name, manifest, &mut chain);
+            let at_overlap = chain.segments.iter().find_map(|it| {
+                let error = disputed.get(&it.name)?.clone();
+                Some((name.index.max(it.name.first - 1), error))
+            });
+            backup.limit = at_backup
+                .map(|error| (name.index, error))
+                .or(at_overlap)
+                .or(cut.map(|error| (chain.end, error.to_string())));
+        }
+        Ok(())
+    }
+
+    /// The segments that another segment contradicts, each with its error.
+    fn disputed_segments(&self) -> Result<BTreeMap<SegmentName, String>, Error> {
+        let (cluster, ends) = (self.cluster.clone(), Ends::of(&self.segments));
+        let names = self.segments.iter().map(|it| &it.name);
+        let overlapped = names.filter(|it| ends.within(it).next().is_some());
+        let overlapped = overlapped.cloned().collect();
+        let check =
+            move |name| match cluster.examine(|| cluster.undisputed_entries(&name, &ends))? {
+                Err(error @ Error::MixedHistories { .. }) => Ok(Some((name, error.to_string()))),
+                _ => Ok(None),
+            };
+        in_parallel(overlapped, check)
+            .filter_map(Result::transpose)
+            .collect()
     }
 
     /// After a fork, the history's name and a description.
@@ -154,8 +210,9 @@ impl Inventory {
         Ok(policy::longest(&self.cluster.declarations()?, newest_ms).map(|it| it.period))
     }
 
-    /// Finds the problems that need no download: missing data objects, and the bad objects that the
-    /// members have found. Returns their messages; [`Inventory::windows`] then allows for them.
+    /// Finds the problems that need no further download: missing data objects, the bad objects that
+    /// the members have found, and joins of two histories. Returns their messages;
+    /// [`Inventory::windows`] then allows for them.
     pub fn exclude_bad_objects(&mut self) -> Result<Vec<String>, Error> {
         let (cluster, mut directories) = (&self.cluster, BTreeMap::new());
         for backup in &self.backups {
@@ -171,6 +228,8 @@ impl Inventory {
             name,
             manifest,
             is_bad,
+            limit,
+            ..
         } in &mut self.backups
         {
             let Ok(manifest) = manifest else { continue };
@@ -181,6 +240,8 @@ impl Inventory {
             let problem = problem.or_else(|| Some(findings.defect(name)?.error.clone()));
             *is_bad = problem.is_some();
             problems.extend(problem.map(|it| format!("backup {name}: {it}")));
+            let mixed = limit.as_ref().map(|it| it.1.clone());
+            problems.extend(mixed.filter(|it| !problems.contains(it)));
         }
         self.segments.retain(|it| {
             let error = findings.bad_segments.get(&it.name);
@@ -200,26 +261,27 @@ impl Inventory {
         self.segments.iter().map(|it| it.bytes).sum()
     }
 
+    /// The log index at which the WAL after the newest usable backup ends, whether or not a restore
+    /// gets that far.
+    pub fn end(&self) -> Option<u64> {
+        let newest = self.backups.iter().rfind(|it| !it.is_bad)?;
+        Some(chain(&self.segments, newest.name.index).end)
+    }
+
     /// The periods that can be restored, in order.
     pub fn windows(&self) -> Vec<Window> {
         let mut windows: Vec<Window> = Vec::new();
-        for backup in self
-            .backups
-            .iter()
-            .filter(|it| !it.is_bad)
-            .map(|it| it.name)
-        {
-            let from = (backup.index, backup.taken_ms);
+        for ListedBackup { name, limit, .. } in self.backups.iter().filter(|it| !it.is_bad) {
+            let chain = chain(&self.segments, name.index);
+            let end = limit.as_ref().map_or(chain.end, |it| it.0.min(chain.end));
+            let last = chain.segments.iter().rfind(|it| it.name.last <= end);
+            let from = (name.index, name.taken_ms);
+            let to = (end, last.map_or(0, |it| it.name.last_ms).max(name.taken_ms));
             match windows.last_mut() {
-                Some(window) if backup.index <= window.to.0 => {
-                    window.to.1 = window.to.1.max(backup.taken_ms);
-                }
-                _ => {
-                    let chain = chain(&self.segments, backup.index);
-                    let last_ms = chain.segments.last().map_or(0, |it| it.name.last_ms);
-                    let to = (chain.end, last_ms.max(backup.taken_ms));
-                    windows.push(Window { from, to });
-                }
+                Some(window) if end == window.to.0 => window.to = window.to.max(to),
+                // A restore starts from the latest backup, so that one decides where a window ends.
+                Some(window) if name.index <= window.to.0 => window.to = to,
+                _ => windows.push(Window { from, to }),
             }
         }
         windows
@@ -256,21 +318,17 @@ impl Inventory {
 
         let retained = self.cluster.backups()?;
         let is_retained = |it: &&ListedBackup| retained.binary_search(&it.name).is_ok();
-        for ListedBackup { name, manifest, .. } in self.backups.iter().filter(is_retained) {
+        for ListedBackup {
+            name,
+            manifest,
+            foreign,
+            ..
+        } in self.backups.iter().filter(is_retained)
+        {
             let objects = manifest.iter().flat_map(Manifest::objects);
             let errors = objects.filter_map(|it| bad_data.get(&data_name(name, &it.id)));
             let unreadable = manifest.as_ref().err().map(Error::to_string);
-            let check = |it| self.cluster.check_history(*name, it, &self.segments);
-            let history = manifest
-                .as_ref()
-                .ok()
-                .map(|it| self.cluster.examine(|| check(it)));
-            let foreign = match history.transpose()? {
-                Some(Err(error @ Error::ForeignBackup { .. })) => Some(error.to_string()),
-                // An unreadable segment is reported below.
-                _ => None,
-            };
-            let errors = unreadable.iter().chain(&foreign).chain(errors);
+            let errors = unreadable.iter().chain(foreign).chain(errors);
             let problems: Vec<_> = errors.map(|it| format!("backup {name}: {it}")).collect();
             verified.backups.extend(problems.is_empty().then_some(name));
             verified.problems.extend(problems);
@@ -280,6 +338,20 @@ impl Inventory {
         let errors = bad_segments.map(|(_, error)| error.to_string());
         verified.problems.extend(errors);
         self.add_gaps(&retained, &mut verified);
+        for backup in self.backups.iter().rev().filter(is_retained) {
+            let Some((_, error)) = &backup.limit else {
+                continue;
+            };
+            let mut reported = verified.problems.iter().chain(&verified.past_gaps);
+            if reported.any(|it| it.ends_with(error)) {
+                continue;
+            }
+            if retained.last() == Some(&backup.name) {
+                verified.problems.push(error.clone());
+            } else {
+                verified.past_gaps.push(error.clone());
+            }
+        }
         Ok(verified)
     }
 

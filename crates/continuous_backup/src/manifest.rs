@@ -17,7 +17,7 @@ pub(crate) struct Manifest {
     pub content: Content,
     /// The term of the last entry. Its index is in the backup's name.
     pub term: u64,
-    /// The fingerprint of the last entry, if it was still in the member's WAL.
+    /// The fingerprint of the last entry. Earlier releases omitted it if the WAL lacked that entry.
     pub last_entry: Option<String>,
     pub replica_set: Option<String>,
     /// The number of content bytes that were uploaded because the repository did not have them yet.

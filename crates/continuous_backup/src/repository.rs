@@ -24,13 +24,14 @@ pub(crate) const DATA: &str = "data";
 pub(crate) const FORKS: &str = "forks";
 pub(crate) const PREDECESSORS: &str = "predecessors";
 pub(crate) const RETENTION: &str = "retention";
+pub(crate) const SHIPPED: &str = "shipped";
 pub(crate) const VERIFICATION: &str = "verification";
 pub(crate) const WAL: &str = "wal";
 /// An empty object whose envelope shows which key the cluster's directory uses.
 const KEY_CHECK: &str = "key-check";
 /// How many manifests, and how many segments, are tried in place of a bad [`KEY_CHECK`].
 const KEY_PROBES: usize = 3;
-/// The first byte of the findings and of a fork's record; JSON follows.
+/// The first byte of a record, such as the findings or a fork; JSON follows.
 const RECORD_VERSION: u8 = 1;
 
 /// A bucket prefix or a directory with backups.
@@ -161,7 +162,7 @@ impl ClusterDirectory {
         let prefixes = self.history().prefixes();
         let prefixes = match name.split('/').next() {
             Some(BACKUPS | WAL) => &prefixes[..],
-            Some(CLAIMS | VERIFICATION) => &prefixes[..1],
+            Some(CLAIMS | SHIPPED | VERIFICATION) => &prefixes[..1],
             _ => &[String::new()],
         };
         prefixes

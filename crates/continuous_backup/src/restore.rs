@@ -15,7 +15,7 @@ use crate::download::{ContentReader, in_parallel};
 use crate::error::Error;
 use crate::manifest::{Content, Manifest};
 use crate::names::{BackupName, SegmentName};
-use crate::repository::{ClusterDirectory, Repository, manifest_name};
+use crate::repository::{ClusterDirectory, Repository};
 use crate::wal::{Ends, chain};
 
 /// What to restore.
@@ -49,17 +49,13 @@ impl Repository {
         let (cluster, backup) = self.choose(target)?;
         let manifest = cluster.manifest(&backup)?;
         let is_exact = target.backup.is_some() && target.until == Until::Index(backup.index);
-        let is_disputed = cluster.history().is_disputed(&manifest_name(&backup));
-        if manifest.last_entry.is_none() && is_disputed && !is_exact {
-            return Err(Error::local(format!(
-                "backup {backup} may belong to another history of the cluster; restore it without \
-                 the WAL (--backup {backup} --to-index {}), or choose another one with --backup",
-                backup.index
-            )));
+        if !is_exact {
+            cluster.check_undisputed(backup, &manifest)?;
         }
         let listed = cluster.segments_after(backup.index.saturating_sub(1))?;
         let mut chain = chain(&listed, backup.index);
-        let mixed = cluster.cut_at_foreign_segment(backup, &manifest, &mut chain)?;
+        let predecessors = cluster.predecessors()?;
+        let mixed = cluster.cut_at_foreign_segment(&predecessors, backup, &manifest, &mut chain);
         let mut segments: Vec<_> = chain.segments.iter().map(|it| it.name.clone()).collect();
         let mut gap = mixed.or_else(|| cluster.gap(&chain));
         let may_reach_target = match target.until {
@@ -186,6 +182,12 @@ impl RestorePlan {
     /// The chosen backup's size.
     pub fn bytes(&self) -> u64 {
         self.manifest.bytes()
+    }
+
+    /// Whether the backup identifies its last entry. If not, nothing shows that the WAL belongs to
+    /// the same history.
+    pub fn has_fingerprint(&self) -> bool {
+        self.manifest.last_entry.is_some()
     }
 
     /// Creates the first member of a new cluster in `data_dir`, which must be empty.

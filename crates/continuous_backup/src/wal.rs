@@ -32,6 +32,13 @@ impl Ends {
         names.sort_by_key(|it| it.last);
         Ends(names)
     }
+
+    /// The other segments that end within `segment`.
+    pub fn within<'a>(&'a self, segment: &'a SegmentName) -> impl Iterator<Item = &'a SegmentName> {
+        let later = &self.0[self.0.partition_point(|it| it.last < segment.first)..];
+        let within = later.iter().take_while(|it| it.last <= segment.last);
+        within.filter(move |it| *it != segment)
+    }
 }
 
 /// An object that has a position in the log.
@@ -145,20 +152,23 @@ impl ClusterDirectory {
         manifest: &Manifest,
         segments: &[Segment],
     ) -> Result<(), Error> {
-        let mut names = segments.iter().map(|it| &it.name);
-        let holding = names.find(|it| (it.first..=it.last).contains(&backup.index));
-        let (Some(segment), Some(expected)) = (holding, &manifest.last_entry) else {
+        let Some(expected) = &manifest.last_entry else {
             return Ok(());
         };
-        if self.fingerprint_in(segment, backup.index)? != *expected {
-            let segment = self.url(&object_name(segment));
-            return Err(Error::ForeignBackup { backup, segment });
+        let names = || segments.iter().map(|it| &it.name);
+        let holding = names().find(|it| (it.first..=it.last).contains(&backup.index));
+        // The chain may continue any segment that ends at the backup, and reads none of them.
+        for segment in names().filter(|it| it.last == backup.index).chain(holding) {
+            if self.fingerprint_in(segment, backup.index)? != *expected {
+                let segment = self.url(&object_name(segment));
+                return Err(Error::ForeignBackup { backup, segment });
+            }
         }
         Ok(())
     }
 
     /// Stores `entries`, which start at the log index `first`, as one segment. Panics if there are
-    /// none. After a gap, `predecessor` is the fingerprint of the entry before them.
+    /// none. `predecessor` is the fingerprint of the entry before them, unless a segment has it.
     pub fn put_segment(
         &self,
         member: u64,
@@ -214,10 +224,9 @@ impl ClusterDirectory {
         all: &Ends,
     ) -> Result<Vec<ArchivedEntry>, Error> {
         let entries = self.entries(segment)?;
-        let later = &all.0[all.0.partition_point(|it| it.last < segment.first)..];
-        for other in later.iter().take_while(|it| it.last <= segment.last) {
+        for other in all.within(segment) {
             let entry = &entries[(other.last - segment.first) as usize];
-            if other != segment && self.entry_fingerprint(entry) != other.last_entry {
+            if self.entry_fingerprint(entry) != other.last_entry {
                 let [one, other] = [segment, other].map(|it| self.url(&object_name(it)));
                 return Err(Error::MixedHistories { one, other });
             }
@@ -225,7 +234,7 @@ impl ClusterDirectory {
         Ok(entries)
     }
 
-    /// For each segment that was uploaded after a gap, the fingerprint of the entry before it.
+    /// For each segment that does not follow another, the fingerprint of the entry before it.
     pub fn predecessors(&self) -> Result<BTreeMap<SegmentName, String>, Error> {
         let listed = self.list(PREDECESSORS, None)?;
         let parsed = listed.iter().filter_map(|it| {
@@ -240,23 +249,37 @@ impl ClusterDirectory {
     /// recorded predecessor. Returns the error for a restore that needs that segment.
     pub fn cut_at_foreign_segment(
         &self,
+        predecessors: &BTreeMap<SegmentName, String>,
         backup: BackupName,
         manifest: &Manifest,
         chain: &mut Chain<'_>,
-    ) -> Result<Option<Error>, Error> {
-        let predecessors = self.predecessors()?;
-        let (mut before, mut entry) = (LogObject::Backup(backup), manifest.last_entry.as_ref());
+    ) -> Option<Error> {
+        let (mut end, mut entry) = (backup.index, manifest.last_entry.as_ref());
         for (position, &Segment { name, .. }) in chain.segments.iter().enumerate() {
             let compared = predecessors.get(name).zip(entry);
-            if name.first == before.index() + 1 && compared.is_some_and(|(a, b)| a != b) {
-                let [one, other] = [before.name(), object_name(name)].map(|it| self.url(&it));
+            if name.first == end + 1 && compared.is_some_and(|(a, b)| a != b) {
+                let before = chain.segments[..position].last();
+                let before = before.map_or(manifest_name(&backup), |it| object_name(&it.name));
+                let [one, other] = [before, object_name(name)].map(|it| self.url(&it));
                 chain.segments.truncate(position);
-                chain.end = before.index();
-                return Ok(Some(Error::MixedHistories { one, other }));
+                chain.end = end;
+                return Some(Error::MixedHistories { one, other });
             }
-            (before, entry) = (LogObject::Segment(name.clone()), Some(&name.last_entry));
+            (end, entry) = (name.last, Some(&name.last_entry));
         }
-        Ok(None)
+        None
+    }
+
+    /// Fails for a backup without a fingerprint that may come from either side of a fork.
+    pub fn check_undisputed(&self, backup: BackupName, manifest: &Manifest) -> Result<(), Error> {
+        if manifest.last_entry.is_none() && self.history().is_disputed(&manifest_name(&backup)) {
+            return Err(Error::local(format!(
+                "backup {backup} may belong to another history of the cluster; restore it without \
+                 the WAL (--backup {backup} --to-index {}), or choose another one with --backup",
+                backup.index
+            )));
+        }
+        Ok(())
     }
 
     /// The error for the gap that ends a chain, if there is one.

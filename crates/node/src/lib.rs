@@ -82,7 +82,9 @@ pub use flow_control::memory::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits, search_memory_default,
 };
 pub use handle::announce::Announcement;
-pub use handle::backup_source::{BackupContent, BackupSource, BackupSourceError, BackupStatus};
+pub use handle::backup_source::{
+    BackupContent, BackupSource, BackupSourceError, BackupStatus, StateChecksum,
+};
 pub use handle::{Node, ProposalKind};
 pub use hex::{hex, unhex};
 pub use idle_scan::scan_on_idle_cores;

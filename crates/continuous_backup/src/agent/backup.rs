@@ -41,6 +41,13 @@ pub(super) fn take(
     let (head, capture) = context.member.capture()?;
     let owner = Owner::Member(context.member.view().id);
     let (cluster, last_entry) = (context.cluster.clone(), context.fingerprint_at(head.index)?);
+    // Without a fingerprint, a restore could continue this backup with another history's WAL.
+    if last_entry.is_none() {
+        let index = head.index;
+        return Err(Error::local(format!(
+            "its last entry, {index}, is not in this member's WAL"
+        )));
+    }
     let begin =
         |content| BackupUpload::begin(cluster, &head, owner, content, last_entry, suspect_ms);
     let mut limit = RateLimit::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::{BackupStatus, Notices, Part};
+use node::{BackupStatus, Notices, Part, StateChecksum};
 use parking_lot::Mutex;
 
 use super::member::Member;
@@ -95,6 +95,8 @@ pub(crate) struct Progress {
     /// This member's fingerprints at the ends of objects, from `shipped` on. They outlive the WAL's
     /// entries, so that a truncation up to such an end causes no gap.
     pub fingerprints: BTreeMap<u64, String>,
+    /// The checksum of the state that the WAL continues, if this member has seen it.
+    pub log_start_checksum: Option<StateChecksum>,
     pub findings: Findings,
     pub reach: Option<Reach>,
     /// A backup that needs a successor, and why.

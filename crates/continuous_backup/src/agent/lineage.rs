@@ -52,29 +52,6 @@ pub(super) fn check(
     conflict.map_or(Ok(()), |it| Err(other_history(context, it.index())))
 }
 
-/// Whether this member may upload a segment that starts right after `index`. A restore would join
-/// it to any object that ends there, even one whose upload is still in flight.
-pub(super) fn may_continue(context: &Context, index: u64) -> Result<bool, Error> {
-    if index == 0 || index > context.member.view().log_start {
-        return Ok(true);
-    }
-    let cluster = &context.cluster;
-    let (segments, backups) = (cluster.segments_after(index - 1)?, cluster.backups()?);
-    let adjoining = segments.into_iter().filter(|it| it.name.last == index);
-    let mut ends: Vec<_> = adjoining.map(|it| Some(it.name.last_entry)).collect();
-    for backup in backups.iter().filter(|it| it.index == index) {
-        let manifest = cluster.examine(|| cluster.manifest(backup))?;
-        ends.extend(manifest.ok().map(|it| it.last_entry));
-    }
-    if ends.is_empty() {
-        // Without an earlier backup, this is the start of the WAL and not a gap.
-        return Ok(backups.iter().all(|it| it.index > index));
-    }
-    // A backup at the start of the WAL has no fingerprint, so no member could ever compare it.
-    let own = context.progress.lock().fingerprints.get(&index).cloned();
-    Ok(ends.iter().all(|it| it.is_none() || *it == own))
-}
-
 /// Switches to the history that matches this member's log, and creates a branch if none does.
 /// Returns false if the log cannot tell yet.
 ///

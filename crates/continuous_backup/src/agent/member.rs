@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use node::directory::entry_codec::decode_entry;
-use node::{ArchivedEntry, BackupContent, BackupSource, RoleName};
+use node::{ArchivedEntry, BackupContent, BackupSource, RoleName, StateChecksum};
 use offline_tools::BackupHead;
 use parking_lot::{Condvar, Mutex};
 use platform::{Clock, OsClock};
@@ -61,9 +61,13 @@ pub(crate) trait Member: Send + Sync {
     ) -> Result<Vec<ArchivedEntry>, Error>;
     /// The term of an applied entry; `None` if the entry is no longer in the WAL.
     fn term_at(&self, index: u64) -> Result<Option<u64>, Error>;
+    /// See [`BackupSource::applied_checksum`].
+    fn applied_checksum(&self) -> Option<StateChecksum>;
+    /// See [`BackupSource::log_start_checksum`].
+    fn log_start_checksum(&self) -> Option<StateChecksum>;
     /// See [`BackupSource::retain_after`].
     fn retain_after(&self, index: u64);
-    /// See [`BackupSource::capture`].
+    /// See [`BackupSource::await_last_entry`] and [`BackupSource::capture`].
     fn capture(&self) -> Result<(BackupHead, Capture), Error>;
 }
 
@@ -166,11 +170,20 @@ impl Member for NodeMember {
         Ok(entry.transpose().map_err(Error::local)?.map(|it| it.term.0))
     }
 
+    fn applied_checksum(&self) -> Option<StateChecksum> {
+        self.source.applied_checksum()
+    }
+
+    fn log_start_checksum(&self) -> Option<StateChecksum> {
+        self.source.log_start_checksum()
+    }
+
     fn retain_after(&self, index: u64) {
         self.source.retain_after(index);
     }
 
     fn capture(&self) -> Result<(BackupHead, Capture), Error> {
+        self.source.await_last_entry();
         let (position, content) = self.source.capture().map_err(Error::local)?;
         let node = self.source.node();
         let status = node.status();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use node::Part;
 
 use super::context::{Context, Need, Reach, Task};
+use super::join::{self, Join};
 use super::lineage;
 use super::verifier::{Listing, Step, Verifier};
 use crate::error::Error;
@@ -270,12 +271,15 @@ fn fill(context: &Context, chain: &Chain<'_>, shipped: u64) -> Result<bool, Erro
     };
     let mut entries = member.entries(first, SEGMENT_BYTES, &|_| before_ms)?;
     entries.truncate(last.saturating_sub(chain.end) as usize);
-    if entries.is_empty() || !lineage::may_continue(context, chain.end)? {
+    if entries.is_empty() {
         return Ok(false);
     }
+    let Join::After(predecessor) = join::after(context, chain.end)? else {
+        return Ok(false);
+    };
     let last = context
         .cluster
-        .put_segment(member.view().id, first, entries, None)?
+        .put_segment(member.view().id, first, entries, predecessor.as_deref())?
         .last;
     let text =
         format!("entries {first} to {last} were missing from the shipped WAL; uploaded them again");

@@ -6,10 +6,12 @@
 //! Entries that are truncated from the WAL before being shipped form a gap, after which the
 //! scheduler takes a new backup.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::{Context, Task};
+use super::join::{self, Join};
 use super::lineage;
 use super::member::View;
 use crate::error::Error;
@@ -41,8 +43,8 @@ pub(crate) struct Shipper {
     uncompared: Option<BackupName>,
     /// Since when this member has been unable to choose a history.
     undecided_since: Option<Duration>,
-    /// The index and fingerprint of the entry that was last left out to keep two histories apart.
-    omitted: Option<(u64, String)>,
+    /// The start of the WAL at the last step.
+    log_start: u64,
     not_before: Duration,
     /// Until this time, uploading is left to another member. Ignored while this member is the
     /// leader.
@@ -57,7 +59,7 @@ impl Shipper {
             listed: None,
             uncompared: None,
             undecided_since: None,
-            omitted: None,
+            log_start: 0,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
@@ -69,6 +71,11 @@ impl Shipper {
     pub fn step(&mut self, is_stopping: bool) -> bool {
         let context = self.context.clone();
         let view = context.member.view();
+        // This checksum is known only until the next flush, which may precede the next upload.
+        if std::mem::replace(&mut self.log_start, view.log_start) != view.log_start {
+            let checksum = context.member.log_start_checksum();
+            context.progress.lock().log_start_checksum = checksum;
+        }
         let may_write = context.progress.lock().may_write();
         let is_wanted = !may_write || self.is_failing || self.is_due(&view, is_stopping);
         let now = context.member.now();
@@ -159,17 +166,27 @@ impl Shipper {
             self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
             return Ok(false);
         }
-        if shipped < view.applied && !lineage::may_continue(&context, shipped)? {
+        if shipped >= view.applied {
+            self.wait(RETRY_WAIT);
+            return Ok(false);
+        }
+        let Join::After(predecessor) = join::after(&context, shipped)? else {
             // Omit one entry, so that the next segment has a known predecessor. A member with a
             // longer WAL fills the gap or finds the fork; otherwise a new backup follows.
-            self.omitted = context
-                .fingerprint_at(shipped + 1)?
-                .map(|it| (shipped + 1, it));
-            context.progress.lock().skipped_to = shipped + 1;
+            let omitted = context.fingerprint_at(shipped + 1)?;
+            let mut progress = context.progress.lock();
+            progress
+                .fingerprints
+                .extend(omitted.map(|it| (shipped + 1, it)));
+            progress.skipped_to = shipped + 1;
+            drop(progress);
             self.advance(shipped + 1, None);
             return Ok(true);
-        }
-        self.upload(&view, shipped + 1, hole_end.unwrap_or(u64::MAX))
+        };
+        // A stored segment of this history already shows its last entry to a restore.
+        let predecessor = predecessor.filter(|_| context.progress.lock().skipped_to == shipped);
+        let before = hole_end.unwrap_or(u64::MAX);
+        self.upload(&view, shipped + 1..before, predecessor.as_deref())
     }
 
     /// Initializes the shipper from the repository. Returns the log index after which the first
@@ -223,20 +240,27 @@ impl Shipper {
         (found.end, found.beyond.map(|it| it.name.first))
     }
 
-    fn upload(&mut self, view: &View, first: u64, before: u64) -> Result<bool, Error> {
+    /// Uploads the first entries of `range` as one segment.
+    fn upload(
+        &mut self,
+        view: &View,
+        range: Range<u64>,
+        predecessor: Option<&str>,
+    ) -> Result<bool, Error> {
         let context = self.context.clone();
+        // Stop at an entry whose checksum is known, even if more are applied in the meantime.
+        let (first, state) = (range.start, context.member.applied_checksum());
+        let before = state.map_or(range.end, |it| range.end.min(it.index + 1));
         let time_of = |index| {
             let sampled = context.progress.lock().timeline.time_of(index);
             sampled.unwrap_or_else(|| context.member.wall_ms())
         };
         let mut entries = context.member.entries(first, SEGMENT_BYTES, &time_of)?;
-        entries.truncate(usize::try_from(before - first).unwrap_or(usize::MAX));
+        entries.truncate(usize::try_from(before.saturating_sub(first)).unwrap_or(usize::MAX));
         if entries.is_empty() {
             self.wait(RETRY_WAIT);
             return Ok(false);
         }
-        let omitted = self.omitted.as_ref().filter(|it| it.0 + 1 == first);
-        let predecessor = omitted.map(|it| it.1.as_str());
         let name = context
             .cluster
             .put_segment(view.id, first, entries, predecessor)?;
@@ -248,6 +272,9 @@ impl Shipper {
             .insert(name.last, entry);
         self.note_segment(&name);
         self.advance(name.last, Some(name.last_ms));
+        if let Some(state) = state.filter(|it| it.index == name.last) {
+            join::record_state(&context, &name, state);
+        }
         Ok(true)
     }
 

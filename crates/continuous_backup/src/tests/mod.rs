@@ -3,6 +3,7 @@
 mod attribution;
 mod deletion;
 mod health;
+mod joins;
 mod world;
 
 use std::sync::Arc;
@@ -144,6 +145,7 @@ fn inject_fault(world: &Arc<World>, may_lose: bool) {
 fn every_listed_backup_is_whole_under_faults_and_the_latest_write_is_restorable() {
     for seed in seeds(12) {
         let (world, may_lose) = (World::new(seed, 20), seed % 4 >= 2);
+        world.state.lock().has_checksums = seed % 3 != 0;
         world.state.lock().fault_percent = 4;
         for _ in 0..200 {
             inject_fault(&world, may_lose);
@@ -185,7 +187,8 @@ fn the_leader_ships_and_one_follower_takes_incremental_backups() {
     world.run(200, "write");
     let puts = std::mem::take(&mut world.state.lock().puts);
     for (member, key) in puts.iter().filter(|it| !it.1.contains("/retention/")) {
-        assert_eq!(*member, if key.contains("/wal/") { 1 } else { 2 }, "{key}");
+        let is_shipping = key.contains("/wal/") || key.ends_with("/shipped");
+        assert_eq!(*member, if is_shipping { 1 } else { 2 }, "{key}");
     }
     let inventory = world.repository().inventory(None).expect("listed");
     let newest = inventory[0].backups.last().expect("a backup");

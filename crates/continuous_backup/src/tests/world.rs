@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use node::{ArchivedEntry, Notices};
+use node::{ArchivedEntry, Notices, StateChecksum};
 use object_storage::{Object, Store, Upload};
 use offline_tools::BackupHead;
 use parking_lot::Mutex;
@@ -52,6 +52,10 @@ pub struct State {
     /// Uploads whose key contains this text are archived at once.
     pub archives_uploads: Option<&'static str>,
     pub can_capture: bool,
+    /// Whether a time mark arrives while a capture waits for an entry in the member's WAL.
+    pub can_mark: bool,
+    /// False below feature level 9.
+    pub has_checksums: bool,
 }
 
 #[derive(Default)]
@@ -102,6 +106,12 @@ impl State {
         }
     }
 
+    fn checksum(&self, index: u64) -> Option<StateChecksum> {
+        let add = |sum, entry: &ArchivedEntry| crc32c::crc32c_append(sum, &entry.payload);
+        let value = self.log.iter().take(index as usize).fold(0, add).into();
+        self.has_checksums.then_some(StateChecksum { index, value })
+    }
+
     /// The chunks of a member's tables as of `index`, one for each table.
     pub fn tables(&self, member: u64, index: u64) -> Vec<Vec<u8>> {
         let table = |entries: &[ArchivedEntry]| {
@@ -131,6 +141,8 @@ impl World {
                 archived: BTreeSet::new(),
                 archives_uploads: None,
                 can_capture: true,
+                can_mark: true,
+                has_checksums: true,
             }),
             settings: AgentSettings {
                 interval: Duration::from_secs(interval_s),
@@ -425,6 +437,14 @@ impl Member for Port {
         Ok(Some(1))
     }
 
+    fn applied_checksum(&self) -> Option<StateChecksum> {
+        self.with(|it| it.checksum(it.members[&self.1].applied))
+    }
+
+    fn log_start_checksum(&self) -> Option<StateChecksum> {
+        self.with(|it| it.checksum(it.members[&self.1].log_start))
+    }
+
     fn retain_after(&self, index: u64) {
         self.with(|it| {
             it.members
@@ -438,6 +458,9 @@ impl Member for Port {
         self.with(|state| {
             if !state.can_capture {
                 return Err(Error::local("not flushed"));
+            }
+            if state.can_mark && state.members[&self.1].log_start == state.log.len() as u64 {
+                state.append("mark");
             }
             let index = state.log.len() as u64;
             state.members.get_mut(&self.1).expect("a member").applied = index;

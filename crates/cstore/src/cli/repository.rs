@@ -87,7 +87,7 @@ pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(),
     let (mut texts, mut warnings) = (Vec::new(), Vec::new());
     for mut inventory in repository.inventory(args.cluster_id)? {
         let end = |it: &Inventory| it.windows().last().map(|window| window.to.0);
-        let listed_end = end(&inventory);
+        let listed_end = inventory.end();
         match inventory.exclude_bad_objects() {
             Ok(bad) if end(&inventory) < listed_end => problems.extend(bad),
             Ok(bad) => warnings.extend(bad),

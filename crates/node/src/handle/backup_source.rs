@@ -18,7 +18,9 @@ use crate::handle::Node;
 /// The timeout for each wait in a capture: first for the leader to confirm the read index, then for
 /// the flush.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-const FLUSH_POLL: Duration = Duration::from_millis(20);
+/// The timeout of [`BackupSource::await_last_entry`], which spans several periodic time marks.
+const ENTRY_WAIT_MAX: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(20);
 
 /// The state of continuous backup, as one member knows it. Times are milliseconds since the epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +43,23 @@ pub struct BackupStatus {
     pub older_defect: Option<String>,
     /// The current failure.
     pub error: Option<String>,
+}
+
+/// The running checksum of a member's writes up to a log index. It identifies the state at that
+/// index even without the entry, and exists from feature level 9 on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateChecksum {
+    /// The log index of the last applied entry.
+    pub index: u64,
+    /// See [`state_machine::Checksum`].
+    pub value: u64,
+}
+
+impl StateChecksum {
+    fn of(position: &AppliedPosition) -> Option<Self> {
+        let (index, value) = (position.index, position.checksum?.0);
+        Some(StateChecksum { index, value })
+    }
 }
 
 /// A member's state as of one log index.
@@ -125,6 +144,34 @@ impl BackupSource {
         Ok(stamped.collect())
     }
 
+    /// The checksum at the applied index.
+    pub fn applied_checksum(&self) -> Option<StateChecksum> {
+        StateChecksum::of(self.export().applied())
+    }
+
+    /// The checksum at [`BackupSource::log_start`]. It is known only while the SSTables end there,
+    /// as they do from the installation of a snapshot until the next flush.
+    pub fn log_start_checksum(&self) -> Option<StateChecksum> {
+        let reader = self.node.reader();
+        let files = reader.engine().checkpoint();
+        let files = files.filter(|it| it.version() == self.log_start())?;
+        // The engine itself reports a storage fault to the node.
+        StateChecksum::of(&AppliedPosition::of_checkpoint(&files).ok()?)
+    }
+
+    /// Waits up to 30 s until the WAL has the last applied entry, which identifies the history of a
+    /// backup. After a snapshot, that takes until the leader's next write or time mark.
+    pub fn await_last_entry(&self) {
+        let parts = self.node.parts();
+        for _ in 0..ENTRY_WAIT_MAX.div_duration_f64(POLL) as u32 {
+            let has_entry = self.node.reader().applied_index() > self.log_start();
+            if (has_entry && parts.gauges.matches_log(&parts.log)) || parts.exit.wait_at_most(POLL)
+            {
+                return;
+            }
+        }
+    }
+
     /// Retains the WAL after `index`, within the limits that apply to a lagging member.
     pub fn retain_after(&self, index: u64) {
         let inbox = &self.node.parts().inboxes.core;
@@ -175,7 +222,7 @@ impl BackupSource {
         self.node.flush(Box::new(move |it| _ = sender.send(it)));
         let sealed = sealed.recv_timeout(WAIT_MAX);
         let sealed = sealed.map_err(|_| BackupSourceError::NotFlushed)?;
-        for _ in 0..WAIT_MAX.div_duration_f64(FLUSH_POLL) as u32 {
+        for _ in 0..WAIT_MAX.div_duration_f64(POLL) as u32 {
             let engine = self.node.reader().engine().clone();
             match engine.checkpoint() {
                 Some(files) if files.version() >= sealed => {
@@ -183,7 +230,7 @@ impl BackupSource {
                     return Ok(Some((position, BackupContent::Files(files, engine))));
                 }
                 Some(files) if files.is_flush_blocked() => return Ok(None),
-                _ if self.node.parts().exit.wait_at_most(FLUSH_POLL) => break,
+                _ if self.node.parts().exit.wait_at_most(POLL) => break,
                 _ => {}
             }
         }

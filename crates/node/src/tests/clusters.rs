@@ -112,6 +112,56 @@ fn fill_empty_follower(leader_holds_files: bool) {
     leader.stop();
 }
 
+#[test]
+fn after_a_snapshot_a_member_can_identify_its_history_for_backups() {
+    let directories: Vec<_> = (0..3)
+        .map(|_| tempfile::tempdir().expect("temporary directory"))
+        .collect();
+    let paths = Vec::from_iter(directories.iter().map(|it| it.path().to_owned()));
+    let (mut nodes, configs) = cluster_with(&paths, |it| it.log_retained_entries = Some(1));
+    divergence::create_collection(&nodes);
+    let is_follower = |node: &Node| node.status().role != RoleName::Leader;
+    let away = nodes.iter().rposition(is_follower).expect("a follower");
+    nodes.remove(away).stop();
+    // The WAL is held for the stopped member until it counts as unreachable.
+    let (missed, deadline) = (write(&nodes, 0), Instant::now() + PATIENCE);
+    let mut ids = 1..;
+    let last = loop {
+        let last = write(&nodes, ids.next().expect("unbounded"));
+        let mut sources = nodes.iter().map(Node::backup_source);
+        if sources.all(|it| it.capture().is_ok() && it.log_start() > missed) {
+            break last;
+        }
+        assert!(Instant::now() < deadline, "the WAL is not truncated");
+    };
+    let flushed_checksum = |node: &Node| loop {
+        await_applied(node, last);
+        let source = node.backup_source();
+        let checksum = source.applied_checksum().expect("from level 9 on");
+        if source
+            .capture()
+            .is_ok_and(|it| it.0.index == checksum.index)
+        {
+            break checksum;
+        }
+    };
+    let flushed = Vec::from_iter(nodes.iter().map(flushed_checksum));
+
+    let back = start(configs[away].clone()).expect("starts again");
+    let (source, deadline) = (back.backup_source(), Instant::now() + PATIENCE);
+    while source.log_start() < last {
+        assert!(Instant::now() < deadline, "no snapshot was installed");
+        std::thread::yield_now();
+    }
+    assert!(flushed.contains(&source.log_start_checksum().expect("not flushed")));
+    source.await_last_entry();
+    let entries = source.entries(back.reader().applied_index(), 1, |_| 0);
+    assert_eq!(entries.expect("readable").len(), 1);
+    for node in nodes.iter().chain([&back]) {
+        node.stop();
+    }
+}
+
 /// An unreachable member must not fill the others' disks: WAL retention is also limited in bytes,
 /// and the member gets a snapshot instead.
 #[test]

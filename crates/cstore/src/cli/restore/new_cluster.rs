@@ -106,11 +106,18 @@ fn from_repository(
         }
         plan => plan?,
     };
-    let head = plan.head();
+    let (head, has_fingerprint) = (plan.head(), plan.has_fingerprint());
     let progress = TransferProgress::new(Some(plan.bytes()), args.quiet);
     let restored = plan.restore(data_dir, |step| show(&progress, step));
     progress.finish();
-    Ok((head, restored?))
+    let restored = restored?;
+    if restored.replayed > 0 && !has_fingerprint {
+        print(
+            "NOTE: this backup does not identify its last entry. If a clone of the cluster has \
+             used the repository, the replayed WAL may belong to another history\n",
+        )?;
+    }
+    Ok((head, restored))
 }
 
 fn show(progress: &TransferProgress, step: RestoreStep) {

@@ -10,6 +10,7 @@ use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
 use crate::policy;
 use crate::repository::{ClusterDirectory, Repository, data_name};
+use crate::restore::substitute;
 use crate::wal::{Ends, Segment, chain};
 
 /// The backups and the WAL of one cluster, or of one of its histories after a fork.
@@ -155,6 +156,8 @@ impl Inventory {
         }
         let (predecessors, disputed) = (self.cluster.predecessors()?, self.disputed_segments()?);
         let (cluster, segments) = (&self.cluster, &self.segments);
+        let names: Vec<_> = self.backups.iter().map(|it| it.name).collect();
+        let mut limits = BTreeMap::new();
         for backup in &mut self.backups {
             let (name, Ok(manifest)) = (backup.name, &backup.manifest) else {
                 continue;
@@ -164,6 +167,12 @@ impl Inventory {
                 backup.foreign = Some(error.to_string());
             }
             let unproven = cluster.check_undisputed(name, manifest).err();
+            if unproven.is_some()
+                && let Some(older) = substitute(cluster, &names, name)?
+            {
+                backup.limit = limits.get(&older).cloned().flatten();
+                continue;
+            }
             let at_backup = backup.foreign.clone().or(unproven.map(|it| it.to_string()));
             let mut chain = chain(segments, name.index);
             let cut = cluster.cut_at_foreign_segment(&predecessors, name, manifest, &mut chain);
@@ -175,6 +184,7 @@ impl Inventory {
                 .map(|error| (name.index, error))
                 .or(at_overlap)
                 .or(cut.map(|error| (chain.end, error.to_string())));
+            limits.insert(name, backup.limit.clone());
         }
         Ok(())
     }

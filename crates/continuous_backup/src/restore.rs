@@ -141,7 +141,7 @@ impl Repository {
 
 /// If `wanted` is known to be bad or may be a clone's, an older backup from which the WAL leads to
 /// the same index.
-fn substitute(
+pub(crate) fn substitute(
     cluster: &ClusterDirectory,
     backups: &[BackupName],
     wanted: BackupName,

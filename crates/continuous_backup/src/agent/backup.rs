@@ -40,7 +40,15 @@ pub(super) fn take(
     }
     let (head, capture) = context.member.capture()?;
     let owner = Owner::Member(context.member.view().id);
-    let (cluster, last_entry) = (context.cluster.clone(), context.fingerprint_at(head.index)?);
+    // An idle member may have shipped its last entry, and then truncated it.
+    let shipped = context
+        .progress
+        .lock()
+        .fingerprints
+        .get(&head.index)
+        .cloned();
+    let last_entry = context.fingerprint_at(head.index)?.or(shipped);
+    let cluster = context.cluster.clone();
     // Without a fingerprint, a restore could continue this backup with another history's WAL.
     if last_entry.is_none() {
         let index = head.index;

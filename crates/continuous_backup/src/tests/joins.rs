@@ -1,7 +1,7 @@
 //! A restore joins two objects only if they belong to one history, and a listing agrees with it.
 
 use super::attribution::{copy_store, diverged_pair, remove_fingerprint, write_through};
-use super::deletion::manual_backup;
+use super::deletion::{history_of, manual_backup};
 use super::*;
 
 /// Adds the uploads of `from` that were in flight, and that no member of `to` has seen.
@@ -180,4 +180,41 @@ fn a_backup_of_an_earlier_release_without_a_fingerprint_is_continued() {
     world.run(10, "write");
     settle(&world);
     assert_eq!(problems(&world), [""; 0]);
+}
+
+#[test]
+fn an_idle_member_whose_shipped_wal_is_truncated_keeps_taking_backups() {
+    let world = World::new(1, 40);
+    world.run(10, "write");
+    idle(&world, 20);
+    world.truncate_logs(|it| it.applied);
+    world.state.lock().can_mark = false;
+    let before = backups(&world).pop();
+    idle(&world, 60);
+    assert!(backups(&world).pop() > before);
+    assert_eq!(problems(&world), [""; 0]);
+}
+
+#[test]
+fn a_listing_follows_the_older_backup_that_replaces_a_disputed_one() {
+    let [original, clone] = diverged_pair();
+    write_through(&clone, 200);
+    idle(&clone, 10);
+    remove_fingerprint(&clone, manual_backup(&clone));
+    clone.run(5, "write");
+    idle(&clone, 10);
+    merge_store(&clone, &original);
+    original.run_until("write", || history_of(&original, 1).is_some());
+    for name in [
+        "continued".to_owned(),
+        history_of(&original, 1).expect("forked"),
+    ] {
+        let repository = original.repository().with_history(Some(name.clone()));
+        let plan = repository.plan(target(Until::End));
+        let restored = plan.is_ok_and(|it| it.into_log().all(|entry| entry.is_ok()));
+        let inventory = repository.inventory(None).expect("listed").remove(0);
+        let listed = inventory.windows().last().map(|it| it.to.0);
+        assert_eq!(listed == inventory.end(), restored, "{name}");
+        assert!(restored, "{name}");
+    }
 }

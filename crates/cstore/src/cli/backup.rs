@@ -83,7 +83,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
         (Some(place), ..) => match access.open_unless_file(place)? {
             Some(repository) => into_repository(args, &repository)?,
             None if place == Path::new("-") => {
-                let (_, text) = take(args, |_, _| Ok(io::stdout().lock()))?;
+                let (_, text) = take(args, Destination::File, |_, _| Ok(io::stdout().lock()))?;
                 crate::stderr::line(text.trim_end());
             }
             None => into_file(args, place)?,
@@ -98,7 +98,9 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
 }
 
 fn into_repository(args: &BackupArgs, repository: &Repository) -> Result<(), CliError> {
-    let (upload, text) = take(args, |head, digest| Ok(repository.upload(head, digest)?))?;
+    let (upload, text) = take(args, Destination::Repository, |head, digest| {
+        Ok(repository.upload(head, digest)?)
+    })?;
     let name = upload.finish()?;
     super::print(&format!("{}, backup {name}: {text}", repository.url()))
 }
@@ -129,17 +131,19 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
         file: File::create_new(&part).map_err(failed)?,
         unsynced_bytes: 0,
     };
-    let taken = take(args, |_, _| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {
-        file.sync_all().map_err(failed)?;
-        std::fs::rename(&part, out).map_err(failed)?;
-        let directory = match out.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        let synced = File::open(directory).and_then(|directory| directory.sync_all());
-        synced.map_err(|error| file_error(directory, error.to_string()))?;
-        Ok(text)
-    });
+    let taken = take(args, Destination::File, |_, _| Ok(file)).and_then(
+        |(InSyncedPieces { file, .. }, text)| {
+            file.sync_all().map_err(failed)?;
+            std::fs::rename(&part, out).map_err(failed)?;
+            let directory = match out.parent() {
+                Some(parent) if !parent.as_os_str().is_empty() => parent,
+                _ => Path::new("."),
+            };
+            let synced = File::open(directory).and_then(|directory| directory.sync_all());
+            synced.map_err(|error| file_error(directory, error.to_string()))?;
+            Ok(text)
+        },
+    );
     match taken {
         Ok(text) => super::print(&format!("{}: {text}", out.display())),
         Err(error) => {
@@ -154,7 +158,7 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
 fn into_device(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     let failed = |error: io::Error| file_error(out, error.to_string());
     let device = File::options().write(true).open(out).map_err(failed)?;
-    let (device, text) = take(args, |_, _| Ok(device))?;
+    let (device, text) = take(args, Destination::File, |_, _| Ok(device))?;
     if device
         .metadata()
         .map_err(failed)?
@@ -204,10 +208,18 @@ fn file_error(path: &Path, reason: String) -> CliError {
     }
 }
 
+#[derive(PartialEq)]
+enum Destination {
+    File,
+    /// Needs the digest of the last log entry.
+    Repository,
+}
+
 /// Takes a backup and writes it to the writer that `open` creates from the backup's header and the
 /// digest of its last log entry. Returns the flushed writer and a summary for the operator.
 fn take<W: Write>(
     args: &BackupArgs,
+    destination: Destination,
     open: impl FnOnce(&BackupHead, Option<&[u8]>) -> Result<W, CliError>,
 ) -> Result<(W, String), CliError> {
     let started = Instant::now();
@@ -217,7 +229,9 @@ fn take<W: Write>(
         None => follower(&access)?,
     };
     let mut connection = access.enter(&member, CONNECT_TIMEOUT, REPLY_TIMEOUT)?;
-    let begun = connection.run("admin", rawdoc! { "cstoreBackup": 1 })?;
+    let needs_digest = destination == Destination::Repository;
+    let command = rawdoc! { "cstoreBackup": 1, "awaitLastEntry": needs_digest };
+    let begun = connection.run("admin", command)?;
     let (id, head) = begin(&member, &begun)?;
     let digest = begun.get_binary("last_entry_sha256").ok();
     let written = open(&head, digest.map(|it| it.bytes)).and_then(|output| {

@@ -98,15 +98,23 @@ async fn recorded(
     let latest = snapshot.latest_transaction(session)?;
     let view = database.topology.view();
     let has_led = view.is_primary() && view.term == asked_in.term;
-    recorded_outcome(latest, number, has_led)
+    let is_disputed = database.node.checksum_status().is_disputed;
+    recorded_outcome(latest, number, has_led, is_disputed)
 }
 
 /// Derives the outcome of transaction `number` from `latest`: the session's latest transaction
 /// number, and whether that transaction committed. If no commit is recorded, only a member that was
 /// the leader throughout the lookup (`has_led`) knows that there will be none. A deposed leader got
-/// its read index from its successor, where the commit may still be in flight.
-fn recorded_outcome(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
+/// its read index from its successor, where the commit may still be in flight. The record of
+/// a member whose checksum `is_disputed` shows nothing, because the majority may have another.
+fn recorded_outcome(
+    latest: Option<(i64, bool)>,
+    number: i64,
+    has_led: bool,
+    is_disputed: bool,
+) -> Result<(), Error> {
     match latest {
+        _ if is_disputed => Err(ErrorKind::OutcomeUnknown.into()),
         Some((latest, true)) if latest == number => Ok(()),
         Some((latest, _)) if latest > number => Err(too_old(number, latest)),
         _ if !has_led => Err(ErrorKind::NotLeader.into()),
@@ -289,9 +297,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_disputed_leader_does_not_answer_a_repeated_commit_from_its_record() {
+        for latest in [Some((7, true)), Some((7, false)), None] {
+            let error = recorded_outcome(latest, 7, true, true).expect_err("it is unknown");
+            assert!(matches!(error.kind(), ErrorKind::OutcomeUnknown));
+        }
+    }
+
+    #[test]
     fn only_an_uninterrupted_leader_reports_that_a_transaction_did_not_commit() {
         let refused = |latest, has_led| {
-            recorded_outcome(latest, 7, has_led)
+            recorded_outcome(latest, 7, has_led, false)
                 .err()
                 .map(|it| it.to_string())
         };

@@ -162,6 +162,10 @@ impl BackupSource {
     /// Waits up to 30 s until the WAL has the last applied entry, which identifies the history of a
     /// backup. After a snapshot, that takes until the leader's next write or time mark.
     pub fn await_last_entry(&self) {
+        // A single member writes no time marks.
+        if self.node.status().membership.members.len() == 1 {
+            return;
+        }
         let parts = self.node.parts();
         for _ in 0..ENTRY_WAIT_MAX.div_duration_f64(POLL) as u32 {
             let has_entry = self.node.reader().applied_index() > self.log_start();

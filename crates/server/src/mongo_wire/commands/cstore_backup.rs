@@ -49,9 +49,12 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         read_point::confirm(&server.database, true, None).await?;
-        let source = server.database.node().backup_source();
-        let wait = move || source.await_last_entry();
-        blocking(&server.database, "the start of a backup", wait).await?;
+        // Only a backup in a repository needs the digest below, which may be worth a wait.
+        if invocation.request.boolean("awaitLastEntry")? {
+            let source = server.database.node().backup_source();
+            let wait = move || source.await_last_entry();
+            blocking(&server.database, "the start of a backup", wait).await?;
+        }
         let snapshot = server.database.local_snapshot();
         // Read after the snapshot, so that the backup contains no entry from after its time.
         let taken_ms = wall_ms();

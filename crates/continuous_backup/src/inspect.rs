@@ -167,7 +167,7 @@ impl Inventory {
                 backup.foreign = Some(error.to_string());
             }
             let unproven = cluster.check_undisputed(name, manifest).err();
-            if unproven.is_some()
+            if manifest.last_entry.is_none()
                 && let Some(older) = substitute(cluster, &names, name)?
             {
                 backup.limit = limits.get(&older).cloned().flatten();
@@ -284,6 +284,10 @@ impl Inventory {
         for ListedBackup { name, limit, .. } in self.backups.iter().filter(|it| !it.is_bad) {
             let chain = chain(&self.segments, name.index);
             let end = limit.as_ref().map_or(chain.end, |it| it.0.min(chain.end));
+            // The older backup that a restore uses in its place does not lead this far.
+            if end < name.index {
+                continue;
+            }
             let last = chain.segments.iter().rfind(|it| it.name.last <= end);
             let from = (name.index, name.taken_ms);
             let to = (end, last.map_or(0, |it| it.name.last_ms).max(name.taken_ms));

@@ -230,7 +230,7 @@ fn take<W: Write>(
     };
     let mut connection = access.enter(&member, CONNECT_TIMEOUT, REPLY_TIMEOUT)?;
     let needs_digest = destination == Destination::Repository;
-    let command = rawdoc! { "cstoreBackup": 1, "awaitLastEntry": needs_digest };
+    let command = rawdoc! { "cstoreBackup": { "awaitLastEntry": needs_digest } };
     let begun = connection.run("admin", command)?;
     let (id, head) = begin(&member, &begun)?;
     let digest = begun.get_binary("last_entry_sha256").ok();

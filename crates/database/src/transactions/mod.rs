@@ -257,10 +257,18 @@ pub fn sweep(database: &Database) {
         }
     }
     let now = database.runtime.now();
+    let has_checksum = database.has_checksum();
+    let verified = database.node.checksum_status().verified_index;
     let mut table = transactions.table.lock();
     table.by_session.retain(|_, transaction| {
+        // The session record does not show that a repeated commit must be verified.
+        let awaits_majority = has_checksum
+            && transaction.is_verified.load(Ordering::Relaxed)
+            && transaction.commit_index.get().copied() > verified;
         let ended = transaction.ended_at();
-        ended.is_none_or(|ended| now.saturating_duration_since(ended) < ENDED_TRANSACTION_KEPT)
+        awaits_majority
+            || ended
+                .is_none_or(|ended| now.saturating_duration_since(ended) < ENDED_TRANSACTION_KEPT)
     });
     transactions.note_size(&table);
 }

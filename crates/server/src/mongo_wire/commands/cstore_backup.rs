@@ -49,8 +49,10 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         read_point::confirm(&server.database, true, None).await?;
-        // Only a backup in a repository needs the digest below, which may be worth a wait.
-        if invocation.request.boolean("awaitLastEntry")? {
+        // Only a backup in a repository needs the digest below, which may be worth a wait. The
+        // option is in the command's value, which earlier releases ignore; they reject new fields.
+        let options = invocation.request.target.as_document();
+        if options.is_some_and(|it| it.get_bool("awaitLastEntry").unwrap_or(false)) {
             let source = server.database.node().backup_source();
             let wait = move || source.await_last_entry();
             blocking(&server.database, "the start of a backup", wait).await?;

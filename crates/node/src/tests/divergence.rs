@@ -30,7 +30,13 @@ impl Cluster {
             .map(|_| tempfile::tempdir().expect("temporary directory"))
             .collect();
         let paths: Vec<PathBuf> = directories.iter().map(|it| it.path().into()).collect();
-        let (mut nodes, mut configs) = cluster(&paths);
+        // A member that must not lead needs its priority before the restart, because it may win an
+        // election before it has announced a new one. It would then start a comparison.
+        let (mut nodes, mut configs) = cluster_with(&paths, |config| {
+            if config.data_dir == paths[size - 1] {
+                config.priority = config.priority.min(priority);
+            }
+        });
         create_collection(&nodes);
         let last = (0..WRITTEN).fold(0, |_, id| write(&nodes, id));
         let altered = nodes.pop().expect("a member");
@@ -192,7 +198,16 @@ fn an_entry_is_verified_only_if_a_majority_has_the_same_outcome() {
     for (size, has_majority) in [(2, false), (3, true)] {
         let cluster = Cluster::with_altered_member(size, 0);
         let (leader, before) = (&cluster.nodes[0], write(&cluster.nodes, WRITTEN));
-        eventually("an equal outcome", || is_verified(leader, before));
+        eventually("an equal outcome", || {
+            let status = leader.checksum_status();
+            let is_early = size == 2 && status.is_disputed;
+            assert!(
+                !is_early,
+                "entry {before}: {status:?} {:?}",
+                cluster.log.lock()
+            );
+            is_verified(leader, before)
+        });
         let index = cluster.diverge();
         if has_majority {
             eventually("the other follower agrees", || is_verified(leader, index));

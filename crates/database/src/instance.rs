@@ -220,6 +220,11 @@ impl Database {
         entries.into_iter().next().map(|entry| entry.payload)
     }
 
+    /// Blocks until the WAL has the last applied entry; see [`node::BackupSource::await_last_entry`].
+    pub fn await_last_entry(&self) {
+        self.node.backup_source().await_last_entry();
+    }
+
     /// The extent of the change history.
     pub fn change_history(&self) -> HistorySize {
         self.node.change_history()

@@ -53,8 +53,8 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // option is in the command's value, which earlier releases ignore; they reject new fields.
         let options = invocation.request.target.as_document();
         if options.is_some_and(|it| it.get_bool("awaitLastEntry").unwrap_or(false)) {
-            let source = server.database.node().backup_source();
-            let wait = move || source.await_last_entry();
+            let database = server.database.clone();
+            let wait = move || database.await_last_entry();
             blocking(&server.database, "the start of a backup", wait).await?;
         }
         let snapshot = server.database.local_snapshot();

@@ -157,7 +157,13 @@ impl Inventory {
         let (predecessors, disputed) = (self.cluster.predecessors()?, self.disputed_segments()?);
         let (cluster, segments) = (&self.cluster, &self.segments);
         let names: Vec<_> = self.backups.iter().map(|it| it.name).collect();
-        let mut limits = BTreeMap::new();
+        let is_anonymous = |it: &Manifest| it.last_entry.is_none();
+        let anonymous: BTreeSet<_> = (self.backups.iter())
+            .filter(|it| it.manifest.as_ref().is_ok_and(is_anonymous))
+            .map(|it| it.name)
+            .collect();
+        let lacks_fingerprint = |it: &BackupName| Ok(anonymous.contains(it));
+        let (findings, mut limits) = (cluster.findings()?, BTreeMap::new());
         for backup in &mut self.backups {
             let (name, Ok(manifest)) = (backup.name, &backup.manifest) else {
                 continue;
@@ -168,7 +174,9 @@ impl Inventory {
             }
             let unproven = cluster.check_undisputed(name, manifest).err();
             if manifest.last_entry.is_none()
-                && let Some(older) = substitute(cluster, &names, name)?
+                && let Some(older) =
+                    substitute(cluster, &findings, &names, name, lacks_fingerprint)?
+                && chain(segments, older.index).end >= name.index
             {
                 backup.limit = limits.get(&older).cloned().flatten();
                 continue;

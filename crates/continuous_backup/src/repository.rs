@@ -383,9 +383,11 @@ impl ClusterDirectory {
     /// Whether `backup` is a manual one without a fingerprint, which a clone may have uploaded
     /// without any member noticing.
     pub fn is_unattributable(&self, backup: &BackupName) -> Result<bool, Error> {
-        if backup.owner != Owner::Manual {
-            return Ok(false);
-        }
+        Ok(backup.owner == Owner::Manual && self.lacks_fingerprint(backup)?)
+    }
+
+    /// Whether the manifest of `backup` is readable, and does not identify its last entry.
+    pub fn lacks_fingerprint(&self, backup: &BackupName) -> Result<bool, Error> {
         let manifest = self.examine(|| self.manifest(backup))?;
         Ok(manifest.is_ok_and(|it| it.last_entry.is_none()))
     }

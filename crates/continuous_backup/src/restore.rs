@@ -13,9 +13,10 @@ use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use crate::download::{ContentReader, in_parallel};
 use crate::error::Error;
+use crate::findings::Findings;
 use crate::manifest::{Content, Manifest};
-use crate::names::{BackupName, SegmentName};
-use crate::repository::{ClusterDirectory, Repository};
+use crate::names::{BackupName, Owner, SegmentName};
+use crate::repository::{ClusterDirectory, Repository, manifest_name};
 use crate::wal::{Ends, chain};
 
 /// What to restore.
@@ -134,38 +135,50 @@ impl Repository {
         });
         let (index, taken_ms) = (backups[0].index, backups[0].taken_ms);
         let latest = *latest.ok_or(Error::TooEarly { taken_ms, index })?;
-        let backup = substitute(&cluster, &backups, latest)?.unwrap_or(latest);
-        Ok((cluster, backup))
+        let lacks_fingerprint = |it: &BackupName| cluster.lacks_fingerprint(it);
+        let findings = cluster.findings()?;
+        if let Some(older) = substitute(&cluster, &findings, &backups, latest, lacks_fingerprint)?
+            && chain(&cluster.segments_after(older.index)?, older.index).end >= latest.index
+        {
+            return Ok((cluster, older));
+        }
+        Ok((cluster, latest))
     }
 }
 
-/// If `wanted` is known to be bad or may be a clone's, an older backup from which the WAL leads to
-/// the same index.
+/// If `wanted` is known to be bad or may be a clone's, the older backup to start from instead,
+/// provided that its WAL leads to the same index.
 pub(crate) fn substitute(
     cluster: &ClusterDirectory,
+    findings: &Findings,
     backups: &[BackupName],
     wanted: BackupName,
+    lacks_fingerprint: impl Fn(&BackupName) -> Result<bool, Error>,
 ) -> Result<Option<BackupName>, Error> {
-    let findings = cluster.findings()?;
     let is_bad = findings.defect(&wanted).is_some();
-    if !is_bad && !cluster.is_unattributable(&wanted)? {
+    if !(is_bad || wanted.owner == Owner::Manual && lacks_fingerprint(&wanted)?) {
         return Ok(None);
     }
-    let older = &backups[..backups.partition_point(|it| *it < wanted)];
-    let is_usable = |it: &BackupName| {
+    let is_usable = |it: &&BackupName| {
         if is_bad {
             return findings.is_verified(it);
         }
         let bad = findings.bad_segment_after(it.index);
         findings.defect(it).is_none() && bad.is_none_or(|(bad, _)| bad.first > wanted.index)
     };
-    let attributable = cluster.last_attributable(older, is_usable)?;
-    let fallback = || older.iter().rposition(is_usable).filter(|_| is_bad);
-    let Some(older) = attributable.or_else(fallback).map(|at| older[at]) else {
-        return Ok(None);
-    };
-    let end = chain(&cluster.segments_after(older.index)?, older.index).end;
-    Ok((end >= wanted.index).then_some(older))
+    let older = &backups[..backups.partition_point(|it| *it < wanted)];
+    let mut unattributable = None;
+    for backup in older.iter().rev().filter(is_usable) {
+        let is_disputed = cluster.history().is_disputed(&manifest_name(backup));
+        if !((is_disputed || backup.owner == Owner::Manual) && lacks_fingerprint(backup)?) {
+            return Ok(Some(*backup));
+        }
+        // A restore refuses to replay the WAL onto a disputed backup.
+        if is_bad && !is_disputed {
+            unattributable.get_or_insert(*backup);
+        }
+    }
+    Ok(unattributable)
 }
 
 impl RestorePlan {

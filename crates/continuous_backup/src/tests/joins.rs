@@ -3,6 +3,8 @@
 use super::attribution::{copy_store, diverged_pair, remove_fingerprint, write_through};
 use super::deletion::{history_of, manual_backup};
 use super::*;
+use crate::findings::{Defect, Findings, Verdict};
+use crate::restore::substitute;
 
 /// Adds the uploads of `from` that were in flight, and that no member of `to` has seen.
 fn merge_store(from: &World, to: &World) {
@@ -217,4 +219,47 @@ fn a_listing_follows_the_older_backup_that_replaces_a_disputed_one() {
         assert_eq!(listed == inventory.end(), restored, "{name}");
         assert!(restored, "{name}");
     }
+}
+
+#[test]
+fn a_listing_reads_each_manifest_once() {
+    let world = World::new(1, 1_000);
+    world.run(5, "write");
+    for _ in 0..10 {
+        world.run(1, "write");
+        remove_fingerprint(&world, manual_backup(&world));
+    }
+    idle(&world, 5);
+    world.state.lock().gets.clear();
+    let inventory = world.repository().inventory(None).expect("listed");
+    let gets = world.state.lock().gets.clone();
+    let manifests = gets.iter().filter(|(_, key)| key.contains("/backups/"));
+    assert_eq!(manifests.count(), inventory[0].backups.len());
+}
+
+#[test]
+fn a_disputed_backup_does_not_replace_a_bad_one() {
+    let [original, clone] = diverged_pair();
+    write_through(&clone, 200);
+    copy_store(&original, &clone);
+    let disputed = manual_backup(&clone);
+    remove_fingerprint(&clone, disputed);
+    copy_store(&clone, &original);
+    original.run_until("write", || history_of(&original, 1).is_some());
+    let repository = original.repository();
+    let repository = repository.with_history(Some("continued".to_owned()));
+    let cluster = repository.cluster(CLUSTER);
+    let cluster = cluster.chosen_history().expect("listed");
+
+    let named = |index| BackupName { index, ..disputed };
+    let (older, bad) = (named(100), named(300));
+    let mut findings = Findings::default();
+    for backup in [older, disputed, bad] {
+        let (object, error, read_ms) = (None, "corrupt".to_owned(), 0);
+        let defect = (backup == bad).then_some(Defect { object, error });
+        findings.backups.insert(backup, Verdict { read_ms, defect });
+    }
+    let backups = [older, disputed, bad];
+    let chosen = substitute(&cluster, &findings, &backups, bad, |_| Ok(true));
+    assert_eq!(chosen.expect("chosen"), Some(older));
 }

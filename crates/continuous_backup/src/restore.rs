@@ -146,8 +146,8 @@ impl Repository {
     }
 }
 
-/// If `wanted` is known to be bad or may be a clone's, the older backup to start from instead,
-/// provided that its WAL leads to the same index.
+/// If `wanted` is known to be bad or may be a clone's, the older backup to start from instead. The
+/// caller must check that its WAL reaches `wanted`.
 pub(crate) fn substitute(
     cluster: &ClusterDirectory,
     findings: &Findings,
@@ -155,8 +155,12 @@ pub(crate) fn substitute(
     wanted: BackupName,
     lacks_fingerprint: impl Fn(&BackupName) -> Result<bool, Error>,
 ) -> Result<Option<BackupName>, Error> {
+    let is_disputed = |it: &BackupName| cluster.history().is_disputed(&manifest_name(it));
+    let may_be_foreign = |it: &BackupName| -> Result<bool, Error> {
+        Ok((it.owner == Owner::Manual || is_disputed(it)) && lacks_fingerprint(it)?)
+    };
     let is_bad = findings.defect(&wanted).is_some();
-    if !(is_bad || wanted.owner == Owner::Manual && lacks_fingerprint(&wanted)?) {
+    if !is_bad && !may_be_foreign(&wanted)? {
         return Ok(None);
     }
     let is_usable = |it: &&BackupName| {
@@ -169,12 +173,11 @@ pub(crate) fn substitute(
     let older = &backups[..backups.partition_point(|it| *it < wanted)];
     let mut unattributable = None;
     for backup in older.iter().rev().filter(is_usable) {
-        let is_disputed = cluster.history().is_disputed(&manifest_name(backup));
-        if !((is_disputed || backup.owner == Owner::Manual) && lacks_fingerprint(backup)?) {
+        if !may_be_foreign(backup)? {
             return Ok(Some(*backup));
         }
         // A restore refuses to replay the WAL onto a disputed backup.
-        if is_bad && !is_disputed {
+        if is_bad && !is_disputed(backup) {
             unattributable.get_or_insert(*backup);
         }
     }

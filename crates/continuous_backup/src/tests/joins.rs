@@ -4,6 +4,8 @@ use super::attribution::{copy_store, diverged_pair, remove_fingerprint, write_th
 use super::deletion::{history_of, manual_backup};
 use super::*;
 use crate::findings::{Defect, Findings, Verdict};
+use crate::history::{Fork, History};
+use crate::repository::manifest_name;
 use crate::restore::substitute;
 
 /// Adds the uploads of `from` that were in flight, and that no member of `to` has seen.
@@ -238,28 +240,44 @@ fn a_listing_reads_each_manifest_once() {
 }
 
 #[test]
-fn a_disputed_backup_does_not_replace_a_bad_one() {
-    let [original, clone] = diverged_pair();
-    write_through(&clone, 200);
-    copy_store(&original, &clone);
-    let disputed = manual_backup(&clone);
-    remove_fingerprint(&clone, disputed);
-    copy_store(&clone, &original);
-    original.run_until("write", || history_of(&original, 1).is_some());
-    let repository = original.repository();
-    let repository = repository.with_history(Some("continued".to_owned()));
-    let cluster = repository.cluster(CLUSTER);
-    let cluster = cluster.chosen_history().expect("listed");
-
-    let named = |index| BackupName { index, ..disputed };
-    let (older, bad) = (named(100), named(300));
-    let mut findings = Findings::default();
-    for backup in [older, disputed, bad] {
-        let (object, error, read_ms) = (None, "corrupt".to_owned(), 0);
-        let defect = (backup == bad).then_some(Defect { object, error });
-        findings.backups.insert(backup, Verdict { read_ms, defect });
+fn a_disputed_backup_is_replaced_and_does_not_replace_a_bad_one() {
+    for owner in [Owner::Manual, Owner::Member(1)] {
+        let named = |index| BackupName {
+            index,
+            taken_ms: 0,
+            owner,
+        };
+        let backups @ [older, disputed, bad] = [100, 200, 300].map(named);
+        let fork = Fork {
+            number: 1,
+            name: "branch".to_owned(),
+            parent: None,
+            member: 1,
+            found_ms: 0,
+            witness: (400, String::new()),
+            shared_through: 150,
+            objects: [].into(),
+            is_unproven: false,
+            doubtful: [manifest_name(&disputed)].into(),
+            continued: [].into(),
+            unshared: [].into(),
+        };
+        let (forks, branch) = (vec![fork], None);
+        let cluster = World::new(1, 1_000).repository().cluster(CLUSTER);
+        let cluster = cluster.restricted_to(History { forks, branch });
+        let mut findings = Findings::default();
+        for backup in backups {
+            let (object, error, read_ms) = (None, "corrupt".to_owned(), 0);
+            let defect = (backup == bad).then_some(Defect { object, error });
+            findings.backups.insert(backup, Verdict { read_ms, defect });
+        }
+        let instead_of = |wanted, anonymous: &[BackupName]| {
+            let lacks_fingerprint = |it: &BackupName| Ok(anonymous.contains(it));
+            substitute(&cluster, &findings, &backups, wanted, lacks_fingerprint).expect("chosen")
+        };
+        assert_eq!(instead_of(bad, &[]), Some(disputed));
+        assert_eq!(instead_of(bad, &[disputed]), Some(older));
+        assert_eq!(instead_of(bad, &backups), Some(older));
+        assert_eq!(instead_of(disputed, &[disputed]), Some(older));
     }
-    let backups = [older, disputed, bad];
-    let chosen = substitute(&cluster, &findings, &backups, bad, |_| Ok(true));
-    assert_eq!(chosen.expect("chosen"), Some(older));
 }

@@ -9,7 +9,8 @@ use document::{DocumentError, raw, work};
 use super::value::Value;
 use crate::interruption;
 
-/// The maximum total iterations of `$map`, `$filter` and `$reduce` in one evaluation.
+/// The maximum total iterations of `$map`, `$filter` and `$reduce` in one evaluation that no client
+/// can interrupt.
 pub(crate) const ROUNDS_MAX: u64 = 1 << 24;
 /// The maximum size of an intermediate value; stored and returned values have a lower limit.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
@@ -32,7 +33,7 @@ pub(crate) fn rounds() -> u64 {
 pub(crate) fn round() -> Result<(), DocumentError> {
     let rounds = ROUNDS.get() + 1;
     ROUNDS.set(rounds);
-    if rounds > ROUNDS_MAX {
+    if rounds > ROUNDS_MAX && (work::is_metered() || !interruption::is_for_client()) {
         return Err(DocumentError::bad_value(format!(
             "an expression exceeds {ROUNDS_MAX} iterations of $map, $filter and $reduce for one document"
         )));
@@ -110,10 +111,12 @@ pub(crate) fn check_depth(value: RawBsonRef<'_>) -> Result<(), DocumentError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use bson::{Bson, Document, RawDocumentBuf, doc};
 
-    use crate::Context;
     use crate::expression::Expression;
+    use crate::{Context, interruption};
 
     fn refused(expression: Document) -> i32 {
         let expression = RawDocumentBuf::try_from(expression).expect("BSON");
@@ -154,6 +157,19 @@ mod tests {
         let replaced =
             doc! { "$replaceAll": { "input": "$$value", "find": "a", "replacement": "$$value" } };
         assert_eq!(refused(doubled(60, "aa", replaced)), 13548);
+    }
+
+    #[test]
+    fn a_client_s_loop_has_no_iteration_limit() {
+        struct Patient;
+        impl interruption::Requester for Patient {
+            fn has_given_up(&self) -> bool {
+                false
+            }
+        }
+        super::ROUNDS.set(super::ROUNDS_MAX);
+        assert!(interruption::during(Arc::new(Patient), super::round).is_ok());
+        assert!(super::round().is_err());
     }
 
     #[test]

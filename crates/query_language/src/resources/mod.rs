@@ -15,7 +15,7 @@ use document::DocumentError;
 
 pub use memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE};
 pub(crate) use memory::{Need, holding};
-pub use operation::{OperationMemory, Overdraft, Permit, outside_operation};
+pub use operation::{LockedWork, OperationMemory, Overdraft, Permit, Shortage, outside_operation};
 pub(crate) use operation::{current_pool, take_free_pattern};
 pub(crate) use transient::{TransientMemory, hold_copy, parsing};
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use document::{DocumentError, ErrorKind};
 
-use super::memory::{MemoryPool, SHARE_BYTES_FREE, charged_on_thread};
+use super::memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE, charged_on_thread};
 
 /// The total bytes that an operation may hold without a permit, provided that each of its
 /// reservations is small.
@@ -49,7 +49,31 @@ struct Account {
     /// `charged_on_thread()` at the start of the current call. Wraps, like that counter.
     offset: usize,
     free_patterns: usize,
+    waiting: Waiting,
 }
+
+/// What an operation does when it needs the permit.
+#[derive(Clone, Copy)]
+enum Waiting {
+    Allowed,
+    /// It fails; see [`LockedWork`].
+    Forbidden,
+    /// It has failed, while it held this many bytes.
+    Refused(usize),
+}
+
+/// The memory that [`LockedWork::run`] was denied.
+#[derive(Debug)]
+pub struct Shortage {
+    bytes: usize,
+}
+
+/// Work that holds locks which the permit's holder may need, and so must not wait for the permit.
+/// After a [`Shortage`], the caller releases the locks, calls [`LockedWork::wait`], and repeats the
+/// work. The permit from that wait is kept until this value is dropped, also while the caller waits
+/// for its locks again; meanwhile the operation must need memory only in [`LockedWork::run`].
+#[derive(Default)]
+pub struct LockedWork(Option<Permit>);
 
 thread_local! {
     static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
@@ -63,6 +87,7 @@ impl OperationMemory {
             permit: None,
             offset: 0,
             free_patterns: PATTERNS_FREE,
+            waiting: Waiting::Allowed,
         }))
     }
 
@@ -100,6 +125,42 @@ impl Drop for Leave<'_> {
 /// and for the consensus core, which may run on a client's thread.
 pub fn outside_operation<T>(work: impl FnOnce() -> T) -> T {
     OperationMemory(None).during(work)
+}
+
+impl LockedWork {
+    /// Runs `work`, in which a request for the permit fails. Its result may then be wrong.
+    pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> (T, Option<Shortage>) {
+        let is_lent = self.0.is_some();
+        let mut switch = |waiting| {
+            CURRENT.with_borrow_mut(|current| {
+                let account = current.as_mut()?;
+                if is_lent {
+                    std::mem::swap(&mut account.permit, &mut self.0);
+                }
+                Some((
+                    std::mem::replace(&mut account.waiting, waiting),
+                    account.bytes(),
+                ))
+            })
+        };
+        let Some((outer, before)) = switch(Waiting::Forbidden) else {
+            return (work(), None);
+        };
+        let result = work();
+        let Some((Waiting::Refused(held), _)) = switch(outer) else {
+            return (result, None);
+        };
+        let bytes = held.saturating_sub(before);
+        (result, Some(Shortage { bytes }))
+    }
+
+    /// Blocks until the work has the permit, or the pool has room for the denied memory.
+    pub fn wait(&mut self, shortage: Shortage) -> Result<(), DocumentError> {
+        assert!(self.0.is_none(), "the permit's holder has no shortage");
+        MemoryShare::new(current_pool(), usize::MAX).require(shortage.bytes)?;
+        self.0 = CURRENT.with_borrow_mut(|current| current.as_mut()?.permit.take());
+        Ok(())
+    }
 }
 
 impl Account {
@@ -155,12 +216,20 @@ pub(super) fn may_overdraw(share_bytes: usize) -> bool {
 
 /// Blocks until a share that has grown to `share_bytes` in an overdrawn pool may continue.
 pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
-    let waits_at = CURRENT.with_borrow(|current| match current {
+    let waits_at = CURRENT.with_borrow_mut(|current| match current {
         Some(account) if account.may_overdraw(share_bytes) => Ok(None),
         Some(account) if account.permit.is_some() => {
             Err(overdraft_limit_exceeded(account.bytes_max()))
         }
-        Some(account) => Ok(Some(Arc::clone(&account.overdraft))),
+        Some(account) => {
+            match account.waiting {
+                Waiting::Allowed => return Ok(Some(Arc::clone(&account.overdraft))),
+                Waiting::Forbidden => account.waiting = Waiting::Refused(account.bytes()),
+                Waiting::Refused(_) => {}
+            }
+            let message = "the query memory is in use by another operation";
+            Err(DocumentError::new(ErrorKind::ExceededMemoryLimit, message))
+        }
         None => Ok(None),
     })?;
     let Some(overdraft) = waits_at else {
@@ -184,4 +253,31 @@ fn overdraft_limit_exceeded(bytes_max: usize) -> DocumentError {
              memory budget"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resources::testing::FixedOverdraft;
+
+    #[test]
+    fn locked_work_asks_for_the_permit_between_attempts_and_keeps_it() {
+        let overdraft = FixedOverdraft::new(4 << 20, true);
+        let need = |bytes| MemoryShare::new(current_pool(), usize::MAX).require(bytes);
+        let (mut memory, mut work) = (
+            OperationMemory::new(overdraft.clone()),
+            LockedWork::default(),
+        );
+        memory.during(|| {
+            assert!(matches!(work.run(|| need(2 << 20)), (Ok(()), None)));
+            let (_, shortage) = work.run(|| need(8 << 20));
+            assert_eq!(overdraft.requests(), 0);
+            work.wait(shortage.expect("it needs the permit"))
+                .expect("it is granted");
+        });
+        memory.during(|| assert!(matches!(work.run(|| need(8 << 20)), (Ok(()), None))));
+        assert_eq!((overdraft.requests(), overdraft.permits()), (1, 1));
+        drop(work);
+        assert_eq!(overdraft.permits(), 0);
+    }
 }

@@ -43,6 +43,8 @@ mod temporary;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
+mod tests_bulks;
+#[cfg(test)]
 mod tests_cluster;
 #[cfg(test)]
 mod tests_concurrent_ddl;

@@ -261,6 +261,7 @@ pub async fn run<E: From<Error>>(
             let terms = WriteTerms {
                 variables: evaluation.constants(context.database.edition()),
                 supplied: true,
+                request_ms: evaluation.now().map(|it| it.timestamp_millis()),
                 empty_timestamps: merge.empty_timestamps(),
                 ..terms
             };

@@ -11,11 +11,11 @@
 mod blocked_writers;
 mod catalog_gate;
 mod claim_queue;
-mod claim_watch;
 mod evaluation;
 mod gates;
 mod hinted;
 mod proposal;
+mod request_watch;
 
 pub(crate) use blocked_writers::BlockedWriters;
 pub(crate) use catalog_gate::CatalogGate;
@@ -28,14 +28,15 @@ use std::time::Duration;
 
 use bson::RawBson;
 use node::{BlockedWrite, ProposeOutcome, Term, TransactionId};
+use parking_lot::Mutex;
 use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Operation, Reply, WriteCommand,
-    WriteSet,
+    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Operation, Reply, Window,
+    WriteCommand, WriteSet,
 };
 
 use self::claim_queue::ClaimTurn;
-use self::claim_watch::ClaimWatch;
 use self::gates::Gates;
+use self::request_watch::RequestWatch;
 use crate::runtime::ask;
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
@@ -77,7 +78,8 @@ pub struct WriteProgress {
     /// Whether the request repeats a commit that had the write concern [`crate::VERIFIED`].
     pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
-    pub(crate) claim_watch: ClaimWatch,
+    pub(crate) watch: RequestWatch,
+    window: Mutex<Window>,
 }
 
 impl WriteProgress {
@@ -532,8 +534,8 @@ pub fn unexpected(reply: &Reply) -> Error {
 }
 
 /// Advances the command's time to `wall_ms`, so that `$currentDate` does not store a time from
-/// before a wait. `$$NOW` reads the same time, so a command that may use `$$NOW` is left unchanged:
-/// its candidate documents were chosen with the old time.
+/// before a wait. Below feature level 9, `$$NOW` reads the same time, so a command that may use it
+/// is left unchanged: its candidate documents were chosen with the old time.
 pub(crate) fn refresh_current_date(write: &mut WriteCommand, wall_ms: i64) {
     const NOW: &[u8] = b"$$NOW";
     let reads_now = |bytes: &[u8]| bytes.windows(NOW.len()).any(|window| window == NOW);

@@ -63,6 +63,7 @@ impl Clock for ManualClock {
 /// [`Members::poll_tasks`].
 struct NoWaitExecutor {
     skipped_ms: Arc<AtomicU64>,
+    readings: Arc<Mutex<Option<i64>>>,
     tasks: Weak<Mutex<Vec<BoxFuture>>>,
 }
 
@@ -72,7 +73,9 @@ impl Executor for NoWaitExecutor {
     }
 
     fn wall_ms(&self) -> i64 {
-        1_000
+        let mut readings = self.readings.lock();
+        *readings = readings.map(|count| count + 1);
+        1_000 + readings.unwrap_or(0)
     }
 
     fn object_id(&self) -> ObjectId {
@@ -113,10 +116,17 @@ pub struct Members {
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
     skipped_ms: Arc<AtomicU64>,
+    readings: Arc<Mutex<Option<i64>>>,
     tasks: Arc<Mutex<Vec<BoxFuture>>>,
 }
 
 impl Members {
+    /// How often operations have read the wall clock since the first call. That clock stands still
+    /// until the first call, and then advances by a millisecond with each reading.
+    pub fn clock_readings(&self) -> i64 {
+        *self.readings.lock().get_or_insert(0)
+    }
+
     /// Polls each background task, such as a commit, once.
     pub fn poll_tasks(&self) {
         let mut context = Context::from_waker(Waker::noop());
@@ -261,7 +271,12 @@ pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
     let skipped_ms = members.lock().skipped_ms.clone();
     let tasks = Arc::downgrade(&members.lock().tasks);
-    let runtime = Runtime::new(NoWaitExecutor { skipped_ms, tasks });
+    let readings = members.lock().readings.clone();
+    let runtime = Runtime::new(NoWaitExecutor {
+        skipped_ms,
+        readings,
+        tasks,
+    });
     for number in 0..3 {
         let member = start(&members, &runtime, number, level);
         let mut members = members.lock();

@@ -73,7 +73,8 @@ pub use command::{EmptyTimestamps, FEATURE_LEVEL_TIMING, Timing};
 pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
-    CommitWrites, Evaluated, Evaluation, InFlight, LatchKey, Outcomes, PendingWrites, Watch, Writer,
+    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Outcomes,
+    PendingWrites, Watch, Window, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

@@ -33,10 +33,14 @@ pub const COMMAND_DOCUMENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of results after which the leader leaves the remaining documents to the next log entry.
 pub const RESULTS_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The maximum number of steps of an entry that is discarded as a whole after a misprediction. A
+/// larger entry keeps its progress, because contention could otherwise restart it forever.
+pub const ATOMIC_STEPS_MAX: usize = 100;
 /// The most concurrent writes to its collection that a sorted write is checked against. With more,
 /// the sorted write is stale and must be planned again.
 pub const WATCHED_WRITES_MAX: usize = 16_384;
-/// The same limit as `WATCHED_WRITES_MAX`, in bytes of written documents.
+/// Bytes of concurrent writes that are kept for all sorted writes and ordered bulks together. Beyond
+/// that, one that needs many of them is stale.
 pub const WATCHED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of one document's entries in all indexes together, from the third edition on.
 pub const INDEX_BYTES_PER_DOCUMENT_MAX: usize = 64 * 1024 * 1024;

@@ -6,8 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use node::{ProposalKind, ProposeOutcome, Term};
+use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
-use state_machine::{Command, Evaluation, LatchKey, Outcomes, Watch, WriteSet, Writer};
+use state_machine::{
+    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Watch, WriteSet, Writer,
+};
 use tokio::sync::oneshot;
 
 use super::blocked_writers::Waiter;
@@ -56,6 +59,7 @@ pub(super) struct Submitted<'a> {
 enum Step<'a> {
     Queued(Proposed, Outcomes, Passed<'a>),
     Busy(LatchKey),
+    OutOfMemory(Shortage),
     Outdated,
     Denied,
     /// Timestamps were taken before the entries of earlier leaders were applied.
@@ -64,12 +68,12 @@ enum Step<'a> {
 
 impl<'a> Attempts<'a> {
     pub(super) fn new(gates: Gates<'a>, feature_level: u32) -> Self {
-        let has_claims = matches!(gates.command, Command::Write(it) if it.terms.claims.is_some());
-        let context = gates.context.filter(|_| has_claims);
+        let needs_watch = matches!(gates.command, Command::Write(it) if it.needs_watch());
+        let context = gates.context.filter(|_| needs_watch);
         Attempts {
             gates,
             feature_level,
-            watch: context.and_then(|context| context.write.claim_watch.get()),
+            watch: context.and_then(|context| context.write.watch.get()),
             invalidated: 0,
             denied: 0,
             documents: Vec::new(),
@@ -93,19 +97,19 @@ impl<'a> Attempts<'a> {
         // Normally release the gates during the evaluation. A slow evaluation that held them would
         // delay a claim's pause, and with it every writer that queues behind that pause.
         let mut passed = Some(passed).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
-        let bytes_max = PENDING_BYTES_MIN.max(database.config.memory.query_bytes() / 2);
         let mut writer = database.pending_writes.writer();
+        let mut latched = LockedWork::default();
         loop {
-            while database.pending_writes.bytes() > bytes_max {
+            while database.pending_writes.bytes() > self.pending_bytes_max() {
                 let _queued = database.queue.writer();
                 database.runtime.sleep(OVERLOAD_PERIOD).await;
                 self.check_not_ended()?;
             }
             let asked_in = database.topology.view();
-            let evaluate = || self.evaluate(&mut writer, term, &mut passed);
+            let evaluate = || self.evaluate(&mut writer, &mut latched, term, &mut passed);
             match database.runtime.query(evaluate)? {
                 Step::Queued(proposed, outcomes, passed) => {
-                    drop(writer);
+                    drop((writer, latched));
                     return Ok(Some(Submitted {
                         outcome: proposed.start(database),
                         outcomes,
@@ -114,9 +118,20 @@ impl<'a> Attempts<'a> {
                     }));
                 }
                 Step::Busy(latch) => self.await_latch(&mut writer, latch).await?,
+                // The operation that holds the memory may need these latches, or wait at a gate.
+                Step::OutOfMemory(shortage) => {
+                    (writer, passed) = (database.pending_writes.writer(), None);
+                    if let Some(context) = self.gates.context {
+                        context.write.claim_turn.release();
+                    }
+                    if let Err(error) = latched.wait(shortage) {
+                        self.check_not_ended()?;
+                        return Err(Error::from(error).before_any_write());
+                    }
+                }
                 Step::Outdated => self.invalidated += 1,
                 Step::Behind => {
-                    drop((writer, passed));
+                    drop((writer, latched, passed));
                     read_point::leader_snapshot(database).await?;
                     return Ok(None);
                 }
@@ -132,6 +147,7 @@ impl<'a> Attempts<'a> {
     fn evaluate(
         &mut self,
         writer: &mut Writer,
+        latched: &mut LockedWork,
         term: Option<Term>,
         passed: &mut Option<Passed<'a>>,
     ) -> Result<Step<'a>, Error> {
@@ -146,9 +162,20 @@ impl<'a> Attempts<'a> {
             term == Some(*watched_in) && self.invalidated < CLAIM_EVALUATIONS_MAX
         });
         let watch = watch.map(|(_, watch)| &**watch);
-        let evaluated = match writer.evaluate(command, &reader, watch)? {
-            Evaluation::Ready(evaluated) => evaluated,
-            Evaluation::Busy(latch) => return Ok(Step::Busy(latch)),
+        let options = EvaluationOptions {
+            watch,
+            wall_ms: Some(&|| database.runtime.wall_ms()),
+            window: context
+                .map(|it| *it.write.window.lock())
+                .unwrap_or_default(),
+            bytes_max: Some(self.pending_bytes_max()),
+            is_blocked: matches!(on_lock, OnLock::Wait),
+        };
+        let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
+            (Err(fault), _) => return Err(fault.into()),
+            (Ok(_), Some(shortage)) => return Ok(Step::OutOfMemory(shortage)),
+            (Ok(Evaluation::Busy(latch)), None) => return Ok(Step::Busy(latch)),
+            (Ok(Evaluation::Ready(evaluated)), None) => evaluated,
         };
         context.map_or(Ok(()), check_not_cut_short)?;
         let last_timestamp = evaluated.last_timestamp();
@@ -172,10 +199,17 @@ impl<'a> Attempts<'a> {
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
-        let outcomes = evaluated.submit(writer, &reader, watch, enqueue)?;
-        Ok(outcomes.map_or(Step::Outdated, |outcomes| {
-            Step::Queued(proposed, outcomes, passed)
-        }))
+        let (outcomes, shortage) =
+            latched.run(|| evaluated.submit(writer, &reader, watch, enqueue));
+        Ok(match outcomes? {
+            Some(outcomes) => Step::Queued(proposed, outcomes, passed),
+            None => shortage.map_or(Step::Outdated, Step::OutOfMemory),
+        })
+    }
+
+    /// The memory limit for the results that are being evaluated or are pending.
+    fn pending_bytes_max(&self) -> usize {
+        PENDING_BYTES_MIN.max(self.gates.database.config.memory.query_bytes() / 2)
     }
 
     async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {
@@ -207,6 +241,10 @@ impl<'a> Attempts<'a> {
         let ProposeOutcome::Applied { index, reply } = outcome else {
             return Some(outcome);
         };
+        if let Some(context) = self.gates.context {
+            let mut window = context.write.window.lock();
+            *window = outcomes.next_window(*window, &reply);
+        }
         let warning = outcomes.take_warning();
         let reply = outcomes.resolve(reply);
         self.invalidated += u32::from(reply.is_none());

@@ -40,7 +40,7 @@ pub async fn run_after(
     let database = context.database;
     planner.seed_random_numbers(database.random_seeds.next(&database.runtime));
     let outcome = run_steps(context, planner, anything_applied).await;
-    context.write.claim_watch.clear();
+    context.write.watch.clear();
     context.write.claim_turn.release();
     outcome
 }
@@ -98,8 +98,8 @@ async fn run_steps(
                 searching = true;
                 if lasts {
                     claim_turn.wait(&database.claims, &mut planner).await;
-                    if planner.has_claims() {
-                        let watch = &context.write.claim_watch;
+                    if planner.needs_watch() {
+                        let watch = &context.write.watch;
                         watch.restart(database, planner.namespace());
                     }
                 }
@@ -115,6 +115,10 @@ async fn run_steps(
                 }
             }
             Ok(Step::Propose(command)) => {
+                // A watch keeps the documents of its entries in memory.
+                if !command.needs_watch() {
+                    context.write.watch.clear();
+                }
                 let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
                 let proposed = parts.propose(context, &mut planner, command).await;
                 let reply = parts.into_reply();

@@ -46,9 +46,10 @@
 //! The remaining races come from other clients that write between the snapshot and apply, and
 //! affect even a single statement. Candidates that no longer match are skipped, and if none is left
 //! the statement is searched again. A new match may be missed, as if the other client had written
-//! later. An upsert whose document another client has inserted meanwhile fails on the unique index
-//! and is searched again. Duplicate keys, validators and expression errors are checked when the
-//! command runs, in statement order.
+//! later. That would break the order of an ordered write, so there evaluation reports a later
+//! statement that misses a match as stale. An upsert whose document another client has inserted
+//! meanwhile fails on the unique index and is searched again. Duplicate keys, validators and
+//! expression errors are checked when the command runs, in statement order.
 //!
 //! A *claim* is a statement that changes the first match in a sort order. It never misses a new
 //! match: its command carries the sort and the snapshot's log position, and evaluation also ranks

@@ -276,6 +276,15 @@ impl WritePlanner {
             self.in_flight == InFlight::Nothing,
             "the reply to the last command comes first"
         );
+        // Below feature level 9, every member takes `$$NOW` from the command's own time.
+        let is_evaluated = self.options.edition >= Edition::Fourth;
+        let wall_ms = environment.now_ms;
+        let request_ms = &mut self.options.terms.request_ms;
+        *request_ms = request_ms.or(Some(wall_ms)).filter(|_| is_evaluated);
+        let environment = &mut Environment {
+            now_ms: request_ms.unwrap_or(wall_ms),
+            generate_id: &mut *environment.generate_id,
+        };
         loop {
             if self.is_finished() {
                 return Ok(Step::Finished);
@@ -295,7 +304,10 @@ impl WritePlanner {
                 Some(_) => self.plan_chunk(environment)?,
                 None => self.plan_command(environment)?,
             };
-            if let Some(command) = command {
+            if let Some(mut command) = command {
+                if is_evaluated {
+                    command.now_ms = wall_ms;
+                }
                 // Evaluation does not need the snapshot, so release it.
                 self.snapshot = None;
                 return Ok(Step::Propose(command));
@@ -334,9 +346,11 @@ impl WritePlanner {
         self.competing_claims = count;
     }
 
-    /// Whether any statement changes the first match in a sort order.
-    pub fn has_claims(&self) -> bool {
-        self.has_claims
+    /// Whether the next command may have to be compared with the writes that follow its snapshot:
+    /// if a statement changes the first match in a sort order, or follows another in an ordered
+    /// write.
+    pub fn needs_watch(&self) -> bool {
+        self.has_claims || (self.options.ordered && self.first_open + 1 < self.work.len())
     }
 
     /// Seeds `$rand`. Call before the first step, with a seed that is unique to this request.

@@ -68,15 +68,23 @@ impl Database {
     fn evaluate_and_apply(&mut self, command: &Command) -> Reply {
         let (reader, watch) = (self.reader(), self.watch.clone());
         let mut writer = self.pending.writer();
-        let Ok(Evaluation::Ready(evaluated)) = writer.evaluate(command, &reader, watch.as_deref())
-        else {
-            panic!("there is no other writer");
-        };
-        let (results, mut in_flight) = (evaluated.command().clone(), None);
-        let enqueue = |it| in_flight = Some(it);
-        let outcomes = evaluated.submit(&mut writer, &reader, watch.as_deref(), enqueue);
-        let reply = self.apply_entry(&results);
-        outcomes.unwrap().unwrap().resolve(reply).unwrap()
+        let options = state_machine::EvaluationOptions::watching(watch.as_deref());
+        // The second evaluation ends before the statement that has missed a concurrent write.
+        for _ in 0..2 {
+            let Ok(Evaluation::Ready(evaluated)) = writer.evaluate(command, &reader, &options)
+            else {
+                panic!("there is no other writer");
+            };
+            let (results, mut in_flight) = (evaluated.command().clone(), None);
+            let enqueue = |it| in_flight = Some(it);
+            let outcomes = evaluated.submit(&mut writer, &reader, options.watch, enqueue);
+            if let Some(outcomes) = outcomes.unwrap() {
+                let reply = self.apply_entry(&results);
+                in_flight.unwrap().settle(Some(&reply));
+                return outcomes.resolve(reply).unwrap();
+            }
+        }
+        panic!("nothing was written between the evaluations");
     }
 
     /// Hands a planner the latest snapshot.

@@ -310,7 +310,7 @@ impl Context {
     }
 
     /// The time of `$$NOW`.
-    pub(crate) fn now(&self) -> Option<DateTime> {
+    pub fn now(&self) -> Option<DateTime> {
         self.constants.now
     }
 

@@ -53,6 +53,7 @@ pub(crate) use differences::{Differences, KnownDifferences};
 pub(crate) use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;
 pub(crate) use sequences::{encode_next, read_next};
+pub(crate) use sessions::RecordedStatements;
 pub(crate) use sessions::SessionCache;
 pub use sessions::is_statement_recorded;
 pub use validation_warning::ValidationWarning;

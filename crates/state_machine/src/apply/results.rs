@@ -22,11 +22,8 @@ use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::UpdateForm;
 use crate::command::{Digest, Ending, Image, MatchChange, WriteResults, WriteStep};
 use crate::error::CommandError;
+use crate::limits::ATOMIC_STEPS_MAX;
 use crate::reply::{ResultsReply, StatementProgress, StatementResult};
-
-/// The maximum number of steps of an entry that is discarded as a whole after a misprediction. A
-/// larger entry keeps its progress, because contention could otherwise restart it forever.
-const ATOMIC_STEPS_MAX: usize = 100;
 
 pub(super) fn run(
     overlay: &mut Overlay<'_>,

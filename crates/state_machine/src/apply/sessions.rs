@@ -222,13 +222,9 @@ pub fn is_statement_recorded(
     stamp: &SessionStamp,
     statement_id: i32,
 ) -> Result<bool, StorageFault> {
-    let Some(bytes) = state.get_key(&keyspace::session_key(&stamp.lsid))? else {
+    let Some(record) = current_record(state, stamp)? else {
         return Ok(false);
     };
-    let record = decode_record(&bytes).map_err(|error| damaged("reading a session", error))?;
-    if record.txn_number != stamp.txn_number {
-        return Ok(false);
-    }
     for (sequence, (lowest, highest)) in (0..).zip(&record.details) {
         if (*lowest..=*highest).contains(&statement_id) {
             let bytes = state.get_key(&keyspace::session_detail_key(&stamp.lsid, sequence))?;
@@ -238,6 +234,49 @@ pub fn is_statement_recorded(
         }
     }
     Ok(find(&record.runs, statement_id).is_some())
+}
+
+/// The statements of a retryable write that apply would answer from the session's record.
+#[derive(Default)]
+pub(crate) struct RecordedStatements(BTreeMap<i32, i32>);
+
+impl RecordedStatements {
+    /// May omit the statements whose id is below `first`.
+    pub(crate) fn read(
+        state: &dyn ReadableState,
+        stamp: &SessionStamp,
+        first: i32,
+    ) -> Result<Self, StorageFault> {
+        let mut recorded = RecordedStatements::default();
+        let Some(record) = current_record(state, stamp)? else {
+            return Ok(recorded);
+        };
+        let mut add = |runs: &[Run]| recorded.0.extend(runs.iter().map(|it| (it.first, it.last)));
+        add(&record.runs);
+        let details = (0..).zip(&record.details);
+        for (sequence, _) in details.filter(|(_, (_, highest))| *highest >= first) {
+            let bytes = state.get_key(&keyspace::session_detail_key(&stamp.lsid, sequence))?;
+            add(&decode_detail(bytes.as_deref())?);
+        }
+        Ok(recorded)
+    }
+
+    pub(crate) fn contains(&self, statement_id: i32) -> bool {
+        let run = self.0.range(..=statement_id).next_back();
+        run.is_some_and(|(_, last)| statement_id <= *last)
+    }
+}
+
+/// The session's record, if it belongs to the `txnNumber` of `stamp`.
+fn current_record(
+    state: &dyn ReadableState,
+    stamp: &SessionStamp,
+) -> Result<Option<Record>, StorageFault> {
+    let Some(bytes) = state.get_key(&keyspace::session_key(&stamp.lsid))? else {
+        return Ok(None);
+    };
+    let record = decode_record(&bytes).map_err(|error| damaged("reading a session", error))?;
+    Ok((record.txn_number == stamp.txn_number).then_some(record))
 }
 
 /// Whether `result` carries neither an upserted id nor a document, so that it can share a run.

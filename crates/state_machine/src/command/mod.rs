@@ -71,9 +71,19 @@ impl WriteCommand {
     /// The evaluation context for the statements' filters. It lacks the collection's collation and
     /// text index, which are not needed to extract the `_id`s that a filter lists.
     pub(crate) fn filter_context(&self) -> Context {
-        Context::at(self.now_ms, 0)
+        Context::at(self.request_ms(), 0)
             .without_random()
             .with_constants(&self.terms.variables)
+    }
+
+    /// Whether the evaluation must consider the writes that follow the planner's snapshot.
+    pub fn needs_watch(&self) -> bool {
+        self.terms.claims.is_some() || self.terms.searched_early_from.is_some()
+    }
+
+    /// The value of `$$NOW`.
+    pub(crate) fn request_ms(&self) -> i64 {
+        self.terms.request_ms.unwrap_or(self.now_ms)
     }
 
     /// The approximate size of the command in the log.
@@ -124,6 +134,12 @@ pub struct WriteTerms {
     /// search read them. They save the leader a second read; if one is outdated, apply rejects the
     /// change to it. Not in the log.
     pub searched: Vec<Slice>,
+    /// In an ordered write, the position of the first statement whose search preceded the effects
+    /// of earlier statements. Not in the log.
+    pub searched_early_from: Option<usize>,
+    /// The value of `$$NOW`, which is the same in all commands of a request. By default, the
+    /// command's time. Not in the log.
+    pub request_ms: Option<i64>,
     /// Where the leader replaces `Timestamp(0, 0)`. Not in the log.
     pub empty_timestamps: EmptyTimestamps,
 }
@@ -161,6 +177,8 @@ impl WriteTerms {
             random_seed: _,
             searched_at: _,
             searched: _,
+            searched_early_from: _,
+            request_ms: _,
             empty_timestamps: _,
         } = self;
         !bypass_validation

@@ -163,6 +163,8 @@ fn write() -> impl Strategy<Value = Command> {
                 ordered,
                 now_ms,
                 terms: WriteTerms {
+                    request_ms: None,
+                    searched_early_from: None,
                     random_seed: 0,
                     searched_at: None,
                     searched: Vec::new(),

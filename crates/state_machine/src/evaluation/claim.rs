@@ -99,7 +99,7 @@ pub(super) fn pick(
             // moved it behind others.
             before_entries = state.get().clone();
             let watch = watch.filter(|watch| watch.target.id == target.id);
-            let Some(entries) = watch.and_then(|watch| watch.entries(0)) else {
+            let Some(entries) = watch.and_then(|watch| watch.few_entries(0)) else {
                 return Ok(None);
             };
             let versions = order.versions(&entries, 0, target, state);
@@ -208,7 +208,7 @@ impl Guard {
         watch: &Watch,
         state: &mut LatestState<'_>,
     ) -> Result<bool, StorageFault> {
-        let Some(entries) = watch.entries(self.considered) else {
+        let Some(entries) = watch.few_entries(self.considered) else {
             return Ok(false);
         };
         let written = (self.order).versions(&entries, self.considered, watch.target, state)?;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! let mut writer = pending.writer();
-//! match writer.evaluate(&command, &reader, watch)? {
+//! match writer.evaluate(&command, &reader, &options)? {
 //!     Evaluation::Busy(latch) => writer.await_latch(latch, wake),         then evaluate again
 //!     Evaluation::Ready(evaluated) => evaluated.submit(&mut writer, …)?,  None: evaluate again
 //! }
@@ -17,18 +17,22 @@
 //!
 //! An evaluation that was interrupted may have any result, and must be discarded.
 
+mod candidates;
 mod claim;
 mod contents;
+mod early_searches;
 mod outcomes;
 mod pending;
 mod rules;
 mod statement;
 mod view;
+mod window;
 
 use std::sync::Arc;
 
 use storage_engine::StorageFault;
 
+use crate::apply::RecordedStatements;
 use crate::command::{
     Command, Digest, Ending, EvaluatedStatement, WriteCommand, WriteResults, WriteStep,
 };
@@ -37,15 +41,45 @@ use crate::reader::{ReadableState, Reader};
 use crate::timestamps::{LastTimestamp, WriteClock};
 
 use claim::Guard;
+use early_searches::{EarlySearch, SearchGuard};
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer};
 use statement::Evaluator;
 use view::{LatestState, Source, View};
+pub use window::Window;
 
-/// The maximum number of times that a claim (a sorted write; see `claim`) is checked against newly
-/// proposed writes before it is evaluated again.
+/// The maximum number of times that a claim (a sorted write; see `claim`) or an early search is
+/// checked against newly proposed writes before it is evaluated again.
 const CATCH_UPS_MAX: usize = 8;
+
+/// The optional inputs of [`Writer::evaluate`].
+#[derive(Clone, Copy, Default)]
+pub struct EvaluationOptions<'a> {
+    /// A watch that was started before the planner's snapshot. Without one, a claim (a sorted
+    /// write) is stale, and so is an early search of an ordered write.
+    pub watch: Option<&'a Watch>,
+    /// The wall clock for `$currentDate` and generated update times, which is read after the
+    /// document is latched. By default, they get the command's time.
+    pub wall_ms: Option<&'a dyn Fn() -> i64>,
+    /// The limit on the statements and candidates to evaluate.
+    pub window: Window,
+    /// The entry ends early if it grows while the pending writes and all evaluations together hold
+    /// more bytes than this.
+    pub bytes_max: Option<usize>,
+    /// Whether a transaction has blocked the write. A retry of an applied write must not wait.
+    pub is_blocked: bool,
+}
+
+impl<'a> EvaluationOptions<'a> {
+    /// The defaults, with a watch.
+    pub fn watching(watch: Option<&'a Watch>) -> Self {
+        EvaluationOptions {
+            watch,
+            ..EvaluationOptions::default()
+        }
+    }
+}
 
 /// The result of [`Writer::evaluate`].
 #[expect(
@@ -68,6 +102,7 @@ pub struct Evaluated {
     /// For each insert step, true if its document is not recorded in `writes.versions`.
     unrecorded_inserts: Vec<bool>,
     guards: Vec<Guard>,
+    early_searches: Vec<EarlySearch>,
     last_timestamp: Option<LastTimestamp>,
 }
 
@@ -93,26 +128,25 @@ impl Command {
 }
 
 impl Writer {
-    /// Evaluates a command for which [`Command::needs_evaluation`] is true. A claim (a sorted
-    /// write) needs a `watch` that was started before the planner's snapshot, and is stale without
-    /// one.
+    /// Evaluates a command for which [`Command::needs_evaluation`] is true.
     pub fn evaluate(
         &mut self,
         command: &Command,
         reader: &Reader,
-        watch: Option<&Watch>,
+        options: &EvaluationOptions<'_>,
     ) -> Result<Evaluation, StorageFault> {
         self.begin();
         let source = Source::Leader {
             writer: self,
             state: LatestState::new(reader),
-            watch,
+            watch: options.watch,
         };
         match command {
             Command::Write(write) => evaluate(
                 write,
                 source,
                 &WriteClock::new(&reader.shared, write.now_ms),
+                options,
             ),
             Command::DrawNumbers {
                 namespace,
@@ -130,6 +164,7 @@ impl Writer {
                         writes: view.writes,
                         unrecorded_inserts: Vec::new(),
                         guards: Vec::new(),
+                        early_searches: Vec::new(),
                         last_timestamp: None,
                     })),
                 }
@@ -171,15 +206,21 @@ impl Evaluated {
             let inserted = inserted.filter_map(|(document, keep)| keep.then_some(document));
             self.writes.inserted = inserted.collect();
         }
+        let versions = self.writes.versions.iter();
+        let mut keys = versions.map(|it| self.writes.target.key(&it.id)).collect();
         let writes: Arc<[CollectionWrites]> = Arc::new([self.writes]);
         let mut enqueue = Some(enqueue);
         let mut enqueue = |in_flight| enqueue.take().expect("it is submitted once")(in_flight);
         let mut state = LatestState::new(reader);
+        let mut searches = SearchGuard::new(&self.early_searches, &writes[0].versions);
         for _ in 0..CATCH_UPS_MAX {
-            let considered = self.guards.iter().map(|guard| guard.considered).min();
-            match writer.submit(&writes, watch.zip(considered), &mut enqueue) {
+            let considered = self.guards.iter().map(|guard| guard.considered);
+            let considered = considered
+                .chain(searches.iter().map(|it| it.considered))
+                .min();
+            match writer.submit(&writes, &mut keys, watch.zip(considered), &mut enqueue) {
                 Ok(()) => return Ok(Some(self.outcomes)),
-                Err(NotSubmitted::Outdated) => break,
+                Err(NotSubmitted::Outdated) => return Ok(None),
                 Err(NotSubmitted::Behind) => {}
             }
             let watch = watch.expect("only a watch leaves a writer behind");
@@ -188,7 +229,14 @@ impl Evaluated {
                     return Ok(None);
                 }
             }
+            if let Some(position) = searches.as_mut().and_then(|it| it.catch_up(watch)) {
+                writer.stale_from = Some(position);
+                return Ok(None);
+            }
         }
+        // Other writers are faster than the tests, so give up the statements that need them.
+        let first = self.early_searches.first().map(|it| it.position);
+        writer.stale_from = first.or(writer.stale_from);
         Ok(None)
     }
 }
@@ -199,7 +247,12 @@ pub(crate) fn in_isolation(
     view: &dyn ReadableState,
     clock: &WriteClock<'_>,
 ) -> Result<(Command, Outcomes), StorageFault> {
-    match evaluate(write, Source::Isolated(view), clock)? {
+    match evaluate(
+        write,
+        Source::Isolated(view),
+        clock,
+        &EvaluationOptions::default(),
+    )? {
         Evaluation::Ready(evaluated) => Ok((evaluated.command, evaluated.outcomes)),
         Evaluation::Busy(_) => unreachable!("a transaction takes no latches"),
     }
@@ -209,13 +262,34 @@ fn evaluate<'a>(
     write: &'a WriteCommand,
     source: Source<'a>,
     clock: &'a WriteClock<'a>,
+    options: &'a EvaluationOptions<'a>,
 ) -> Result<Evaluation, StorageFault> {
-    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock);
+    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock, options);
+    // Apply checks the record in any case. Reading it here costs a lookup, and is needed only if a
+    // wrong prediction could spoil later statements, or would wait for a lock.
+    let is_chained = write.statements.len() > 1 && evaluator.reads_documents();
+    let recorded = match &write.session {
+        Some(stamp) if is_chained || options.is_blocked => {
+            let ids = write.statements.iter().map(|it| it.statement_id);
+            RecordedStatements::read(evaluator.view.applied(), stamp, ids.min().unwrap_or(0))?
+        }
+        _ => RecordedStatements::default(),
+    };
     let mut outcomes = Outcomes::default();
     let mut statements = Vec::with_capacity(write.statements.len());
     for (position, statement) in write.statements.iter().enumerate() {
         if evaluator.is_full() {
             break;
+        }
+        let statement_id = statement.statement_id;
+        if recorded.contains(statement_id) {
+            // Apply uses the ending only if the record has expired meanwhile.
+            statements.push(EvaluatedStatement {
+                statement_id,
+                steps: Vec::new(),
+                ending: Ending::Rejected,
+            });
+            continue;
         }
         let (versions, guards) = (evaluator.view.writes.versions.len(), evaluator.guards.len());
         evaluator.steps.reserve_exact(1);
@@ -230,11 +304,14 @@ fn evaluate<'a>(
             Err(Halt::Busy(_)) => {
                 evaluator.view.writes.versions.truncate(versions);
                 evaluator.guards.truncate(guards);
+                evaluator
+                    .early_searches
+                    .pop_if(|it| it.position == position);
                 break;
             }
             Err(Halt::Fault(fault)) => return Err(fault),
         };
-        let statement_id = statement.statement_id;
+        evaluator.work += 1;
         if let Some(continuation) = evaluator.continuation.take() {
             let continuation = (statement_id, continuation);
             outcomes.continuations.insert(position, continuation);
@@ -248,6 +325,7 @@ fn evaluate<'a>(
             break;
         }
     }
+    outcomes.work = evaluator.work;
     outcomes.warning = evaluator.warning;
     outcomes.last_number = evaluator.last_number;
     let collection = evaluator.view.collection.as_deref();
@@ -265,6 +343,7 @@ fn evaluate<'a>(
         writes: evaluator.view.writes,
         unrecorded_inserts: evaluator.unrecorded_inserts,
         guards: evaluator.guards,
+        early_searches: evaluator.early_searches,
         last_timestamp: clock.last(),
     }))
 }

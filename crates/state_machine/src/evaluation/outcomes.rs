@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bson::RawBson;
 
+use super::Window;
 use crate::apply::ValidationWarning;
 use crate::catalog::time_series::Candidate;
 use crate::error::CommandError;
@@ -18,6 +19,8 @@ pub struct Outcomes {
     pub(super) errors: BTreeMap<usize, CommandError>,
     /// The statement id and continuation of each `multi` statement, by statement position.
     pub(super) continuations: BTreeMap<usize, (i32, Continuation)>,
+    /// The work that was evaluated, in the units of a [`Window`].
+    pub(super) work: usize,
     pub(super) warning: Option<ValidationWarning>,
     /// The last auto-increment value that was assigned.
     pub(crate) last_number: Option<i64>,
@@ -41,6 +44,20 @@ impl Outcomes {
     /// The documents that failed a validator in `warn` mode.
     pub fn take_warning(&mut self) -> Option<ValidationWarning> {
         self.warning.take()
+    }
+
+    /// The window for the request's next evaluation, given apply's reply to this one.
+    pub fn next_window(&self, window: Window, reply: &Reply) -> Window {
+        let Reply::Results(reply) = reply else {
+            return window;
+        };
+        let (finished, steps) = (reply.results.len(), reply.partial.map_or(0, |it| it.steps));
+        let begun = self.continuations.range(..=finished);
+        let candidates = begun.map(|(position, (_, it))| match *position < finished {
+            true => it.ends.len(),
+            false => it.ends.partition_point(|end| *end <= steps),
+        });
+        window.after(self.work, finished + candidates.sum::<usize>())
     }
 
     /// Builds the planner's reply from apply's. `None` if no statement made progress, so that the

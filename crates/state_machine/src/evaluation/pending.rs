@@ -5,7 +5,7 @@
 //! - *Latches* let one writer at a time evaluate a document. A latch is released when the entry is
 //!   enqueued as a proposal, not at commit, so a hot document stays pipelined.
 //! - The *latest version* of each document in flight lets the next writer continue from it.
-//! - A [`Watch`] lists the entries that a sorted write must consider besides its snapshot.
+//! - A [`Watch`] lists the entries that a search must consider besides its snapshot.
 //!
 //! Apply checks the versions that a writer has read, so latches and latest versions affect only
 //! progress, not correctness. A watch, however, must be complete: every proposal that stores a
@@ -14,8 +14,8 @@
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bson::RawDocumentBuf;
 use parking_lot::Mutex;
@@ -27,6 +27,11 @@ use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
+
+/// A watch may hold this many bytes even if all watches together exceed their limit.
+const WATCHED_BYTES_FREE: usize = 1 << 20;
+/// Roughly the memory of a pending write, besides its document.
+const WRITE_OVERHEAD_BYTES: usize = 64;
 
 /// The registry of writes in flight, shared by all writers of one member.
 #[derive(Clone, Default)]
@@ -49,7 +54,11 @@ struct State {
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
     /// The size of the versions in `in_flight`.
     bytes: usize,
+    /// The sum of `Writer::charged_bytes`.
+    evaluating_bytes: usize,
     watches: BTreeMap<Ticket, Watched>,
+    /// The size of the entries that any watch has received, and that are not freed yet.
+    watched_bytes: Arc<AtomicUsize>,
 }
 
 struct Latch {
@@ -98,6 +107,19 @@ pub(super) struct PendingEntry {
     writes: Arc<[CollectionWrites]>,
     is_settled: AtomicBool,
     is_rejected: AtomicBool,
+    charge: OnceLock<WatchedCharge>,
+}
+
+/// An entry's part of `State::watched_bytes`; subtracted when dropped.
+struct WatchedCharge {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+}
+
+impl Drop for WatchedCharge {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 /// The writes of a proposal to one collection, assuming that all of it is applied.
@@ -148,6 +170,10 @@ pub struct Writer {
     ticket: Ticket,
     /// The latches that this writer holds or waits for.
     keys: Vec<LatchKey>,
+    /// The size of the current evaluation's results, when it was last reported.
+    charged_bytes: usize,
+    /// The position from which early searches are stale, as an earlier evaluation has found.
+    pub(super) stale_from: Option<usize>,
 }
 
 /// The result of [`Writer::latch`].
@@ -194,6 +220,10 @@ impl CollectionWrites {
         }
     }
 
+    fn count(&self) -> usize {
+        self.versions.len() + self.inserted.len()
+    }
+
     fn version_bytes(&self) -> usize {
         let documents = self.versions.iter().flat_map(|it| &it.document);
         documents.map(|document| document.len()).sum()
@@ -222,9 +252,19 @@ impl PendingEntry {
         writes.map(CollectionWrites::version_bytes).sum()
     }
 
-    fn bytes(&self) -> usize {
-        let inserted = self.writes.iter().flat_map(|writes| &writes.inserted);
-        self.version_bytes() + inserted.map(|it| it.as_bytes().len()).sum::<usize>()
+    /// Adds the entry's size to `total`, unless that was done before, and returns the size.
+    fn charge(&self, total: &Arc<AtomicUsize>) -> usize {
+        let charge = self.charge.get_or_init(|| {
+            let inserted = self.writes.iter().flat_map(|writes| &writes.inserted);
+            let count: usize = self.writes.iter().map(CollectionWrites::count).sum();
+            let bytes = self.version_bytes()
+                + inserted.map(|it| it.as_bytes().len()).sum::<usize>()
+                + count * WRITE_OVERHEAD_BYTES;
+            total.fetch_add(bytes, Ordering::Relaxed);
+            let total = total.clone();
+            WatchedCharge { bytes, total }
+        });
+        charge.bytes
     }
 }
 
@@ -268,6 +308,8 @@ impl PendingWrites {
             pending: self.clone(),
             ticket: self.0.lock().next_ticket(),
             keys: Vec::new(),
+            charged_bytes: 0,
+            stale_from: None,
         }
     }
 
@@ -277,7 +319,7 @@ impl PendingWrites {
         self.0.lock().bytes
     }
 
-    /// Starts a watch for a sorted write. Call it before taking the write's snapshot, and propose
+    /// Starts a watch for a write. Call it before taking the write's snapshot, and propose
     /// the write only in the same term, because the watch does not see other leaders' entries.
     pub fn watch(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
         let target = Target::new(namespace, catalog.collection(namespace).map(|it| it.id));
@@ -289,7 +331,7 @@ impl PendingWrites {
         };
         let mut state = self.0.lock();
         for entry in state.in_flight.values().filter(|it| !it.is_settled()) {
-            watched.add(entry);
+            watched.add(entry, &state.watched_bytes);
         }
         let ticket = state.next_ticket();
         state.watches.insert(ticket, watched);
@@ -327,9 +369,10 @@ impl PendingWrites {
             writes,
             is_settled: AtomicBool::new(false),
             is_rejected: AtomicBool::new(false),
+            charge: OnceLock::new(),
         });
         for watched in state.watches.values_mut() {
-            watched.add(&entry);
+            watched.add(&entry, &state.watched_bytes);
         }
         let ticket = state.next_ticket();
         state.bytes += entry.version_bytes();
@@ -346,7 +389,10 @@ impl PendingWrites {
     /// Whether nothing is latched, in flight or watched.
     pub fn is_idle(&self) -> bool {
         let state = self.0.lock();
-        state.latches.is_empty() && state.in_flight.is_empty() && state.watches.is_empty()
+        state.evaluating_bytes == 0
+            && state.latches.is_empty()
+            && state.in_flight.is_empty()
+            && state.watches.is_empty()
     }
 }
 
@@ -358,13 +404,13 @@ impl State {
 }
 
 impl Watched {
-    fn add(&mut self, entry: &Arc<PendingEntry>) {
+    fn add(&mut self, entry: &Arc<PendingEntry>, total: &Arc<AtomicUsize>) {
         let Some(entries) = &mut self.entries else {
             return;
         };
         let (mut is_relevant, mut is_opaque) = (false, false);
         for writes in entry.writes_to(self.target) {
-            let count = writes.versions.len() + writes.inserted.len();
+            let count = writes.count();
             self.writes += count;
             is_relevant |= count > 0;
             is_opaque |= writes.is_opaque;
@@ -372,9 +418,12 @@ impl Watched {
         if is_relevant {
             // Count the whole entry: the watch also keeps its writes to other collections in
             // memory.
-            self.bytes += entry.bytes();
+            self.bytes += entry.charge(total);
         }
-        if is_opaque || self.writes > WATCHED_WRITES_MAX || self.bytes > WATCHED_BYTES_MAX {
+        let is_too_large = is_relevant
+            && self.bytes > WATCHED_BYTES_FREE
+            && total.load(Ordering::Relaxed) > WATCHED_BYTES_MAX;
+        if is_opaque || is_too_large {
             self.entries = None;
         } else if is_relevant {
             entries.push(entry.clone());
@@ -386,8 +435,19 @@ impl Watch {
     /// The watched entries from position `from` on, in log order; `None` if the watch is
     /// incomplete.
     pub(super) fn entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
+        self.entries_within(from, usize::MAX)
+    }
+
+    /// Like `entries`, for a claim, which looks up each written document and so accepts fewer.
+    pub(super) fn few_entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
+        self.entries_within(from, WATCHED_WRITES_MAX)
+    }
+
+    fn entries_within(&self, from: usize, writes_max: usize) -> Option<Vec<Arc<PendingEntry>>> {
         let state = self.pending.0.lock();
-        Some(state.watches[&self.ticket].entries.as_ref()?[from..].to_vec())
+        let watched = &state.watches[&self.ticket];
+        let entries = watched.entries.as_ref();
+        Some(entries.filter(|_| watched.writes <= writes_max)?[from..].to_vec())
     }
 }
 
@@ -474,6 +534,7 @@ impl Writer {
     /// its latches with higher keys, so that waiting in key order prevents deadlocks. It keeps
     /// those with lower keys, so that each wait makes progress.
     pub fn await_latch(&mut self, key: LatchKey, wake: Box<dyn FnOnce() + Send>) {
+        self.charge(0);
         self.release_from(key);
         let mut state = self.pending.0.lock();
         if let Some(latest) = state.latest.get_mut(&key).filter(|it| it.is_broken) {
@@ -488,8 +549,21 @@ impl Writer {
         wake();
     }
 
+    /// Reports the size of the results that this writer holds. Returns the total size of all
+    /// writers' results and the pending versions, unless nothing has changed.
+    pub(super) fn charge(&mut self, bytes: usize) -> Option<usize> {
+        if bytes == self.charged_bytes {
+            return None;
+        }
+        let mut state = self.pending.0.lock();
+        state.evaluating_bytes -= std::mem::replace(&mut self.charged_bytes, bytes);
+        state.evaluating_bytes += bytes;
+        Some(state.bytes + state.evaluating_bytes)
+    }
+
     /// Clears the outdated flags of earlier reads. Call before evaluating.
     pub(super) fn begin(&mut self) {
+        self.charge(0);
         if self.keys.is_empty() {
             return;
         }
@@ -502,23 +576,18 @@ impl Writer {
     }
 
     /// Registers an entry and enqueues its proposal under one lock, so that the registry's order is
-    /// the log's order. `watched` is a watch and the number of its entries that the writer has
-    /// considered.
+    /// the log's order. `keys` are those of the versions, and are taken on success. `watched` is a
+    /// watch and the number of its entries that the writer has considered.
     pub(super) fn submit(
         &mut self,
         writes: &Arc<[CollectionWrites]>,
+        keys: &mut Vec<LatchKey>,
         watched: Option<(&Watch, usize)>,
         enqueue: &mut dyn FnMut(InFlight),
     ) -> Result<(), NotSubmitted> {
-        let [
-            CollectionWrites {
-                target, versions, ..
-            },
-        ] = &**writes
-        else {
+        let [CollectionWrites { versions, .. }] = &**writes else {
             unreachable!("a write has one collection");
         };
-        let keys: Vec<LatchKey> = versions.iter().map(|it| target.key(&it.id)).collect();
         let state = &mut *self.pending.0.lock();
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
             return Err(NotSubmitted::Outdated);
@@ -531,7 +600,9 @@ impl Writer {
         }
         let is_held = |key| state.latches.get(key).map(|it| it.owner) == Some(self.ticket);
         assert!(keys.iter().all(is_held), "a write holds its latches");
-        let in_flight = self.pending.register(state, writes.clone(), keys);
+        let in_flight = self
+            .pending
+            .register(state, writes.clone(), std::mem::take(keys));
         for (key, version) in in_flight.keys.iter().zip(versions) {
             let latest = state.latest.entry(*key).or_default();
             latest.document.clone_from(&version.document);
@@ -579,6 +650,7 @@ impl Latch {
 
 impl Drop for Writer {
     fn drop(&mut self) {
+        self.charge(0);
         self.release_from(LatchKey(0));
     }
 }

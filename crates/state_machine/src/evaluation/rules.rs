@@ -24,7 +24,7 @@ impl Evaluator<'_> {
         let Some(collection) = collection.filter(|it| it.time_series().is_none()).cloned() else {
             return Ok(document);
         };
-        let (rules, now_ms) = (&collection.rules, self.write.now_ms);
+        let (rules, now_ms) = (&collection.rules, self.document_ms);
         let mut document = match before {
             Some(before) => rules.stamp_replaced(before, document, now_ms)?,
             None => rules.stamp_inserted(document, now_ms)?,
@@ -60,29 +60,47 @@ impl Evaluator<'_> {
         let Some(validator) = &collection.rules.validator else {
             return Ok(());
         };
-        let context = || {
-            Context::at(self.write.now_ms, 0)
+        let context = |now_ms| {
+            Context::at(now_ms, 0)
                 .with_collation(collection.collation.clone())
                 .without_random()
         };
+        let request_ms = self.write.request_ms();
         let filter = match &mut self.validator {
             Some(filter) => filter,
-            none => none.insert(Filter::parse_in(&validator.filter, &context())?),
+            none => none.insert(Filter::parse_in(&validator.filter, &context(request_ms))?),
         };
         // A moderate validator does not apply to documents that failed it before.
-        let is_accepted = filter.validates(document).and_then(|is_valid| {
+        let accepts = |filter: &Filter| {
+            let is_valid = filter.validates(document)?;
             match before.filter(|_| !is_valid && validator.level == ValidationLevel::Moderate) {
                 Some(before) => filter.validates(before).map(|was_valid| !was_valid),
                 None => Ok(is_valid),
             }
-        });
+        };
+        let mut is_accepted = accepts(filter);
+        // A validator may compare `$$NOW` with a time that this write has stored. That is the
+        // request's time if it came from `$$NOW`, and otherwise the document's.
+        let reads_now = || {
+            validator
+                .filter
+                .as_bytes()
+                .windows(5)
+                .any(|it| it == b"$$NOW")
+        };
+        if is_accepted == Ok(false) && self.document_ms != request_ms && reads_now() {
+            is_accepted = accepts(&Filter::parse_in(
+                &validator.filter,
+                &context(self.document_ms),
+            )?);
+        }
         if is_accepted == Ok(true) {
             return Ok(());
         }
         // In `warn` mode, not even a validator that cannot be evaluated fails the write.
         if validator.refuses {
             is_accepted?;
-            let details = validation_details(&validator.filter, document, &context());
+            let details = validation_details(&validator.filter, document, &context(request_ms));
             return Err(validation_failure(document, details).into());
         }
         ValidationWarning::record(&mut self.warning, &collection.namespace, document);

@@ -1,25 +1,27 @@
 //! Evaluates one statement on its candidates (the documents that the planner found), and produces
 //! the steps that apply performs. A statement is *stale* if it must be planned again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError};
 use query_language::Context;
 use query_language::filter::Filter;
+use query_language::resources::MemoryPool;
 use query_language::sort::SortSpec;
 use query_language::update::{Update, UpdateContext};
 use storage_engine::Slice;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Halt;
+use super::candidates::Candidates;
 use super::claim::{self, Guard, Order};
 use super::contents::Contents;
+use super::early_searches::EarlySearch;
 use super::outcomes::Continuation;
 use super::view::{Source, View};
+use super::{EvaluationOptions, Halt};
 use crate::apply::{ValidationWarning, check_size, id_of};
-use crate::catalog::time_series::{Candidate, MeasurementKey, TimeSeries};
+use crate::catalog::time_series::{MeasurementKey, TimeSeries};
 use crate::catalog::{IdKey, IndexEntry};
 use crate::command::{
     Delta, Digest, EmptyTimestamps, Ending, MatchChange, Operation, Statement, Upsert,
@@ -31,17 +33,30 @@ use crate::timestamps::WriteClock;
 
 /// Roughly the size of a step in the log, besides its `_id` and contents.
 const STEP_BYTES: usize = 32;
+/// An evaluation reports the size of its results whenever they have grown by this much, so it may
+/// hold this much even if memory is exhausted.
+const CHARGE_STEP_BYTES: usize = 256 << 10;
+/// An entry ends once the filters of its early searches hold this much query memory.
+const FILTER_BYTES_MAX: usize = 1 << 20;
 
 /// The state of one command's evaluation.
 pub(super) struct Evaluator<'a> {
     pub write: &'a WriteCommand,
     pub view: View<'a>,
     clock: &'a WriteClock<'a>,
+    options: &'a EvaluationOptions<'a>,
+    /// The time for the current document: the last reading of the wall clock.
+    pub document_ms: i64,
+    /// The statements and candidates so far, in the units of a [`super::Window`].
+    pub work: usize,
     /// The steps of the current statement.
     pub steps: Vec<WriteStep>,
     /// The data for resuming the current statement; set only for a `multi` statement.
     pub continuation: Option<Continuation>,
     pub guards: Vec<Guard>,
+    pub early_searches: Vec<EarlySearch>,
+    /// The query memory that the filters in `early_searches` hold.
+    filter_bytes: usize,
     /// For each insert step, true if its document was not recorded in the view.
     pub unrecorded_inserts: Vec<bool>,
     pub validator: Option<Filter>,
@@ -50,6 +65,8 @@ pub(super) struct Evaluator<'a> {
     pub last_number: Option<i64>,
     /// The size of all steps so far.
     entry_bytes: usize,
+    /// The size of the results at which it is reported next.
+    next_charge_bytes: usize,
     /// The position of the last statement that reads documents.
     last_read: Option<usize>,
 }
@@ -72,28 +89,25 @@ impl Change {
     }
 }
 
-/// The documents that a statement may change.
-#[derive(Default)]
-struct Candidates {
-    keys: Vec<IdKey>,
-    /// `keys` in the planner's form. Empty unless the statement is `multi`.
-    names: Vec<RawBson>,
-    /// For a claim (a sorted write), the predicted version of the document it picked, which is the
-    /// only one in `keys`.
-    picked: Option<Contents>,
-    /// Set if the filter can also match documents that are not in `keys`, so that the planner must
-    /// search again if no candidate matches.
-    may_be_stale: bool,
-}
-
 impl<'a> Evaluator<'a> {
-    pub(super) fn new(write: &'a WriteCommand, view: View<'a>, clock: &'a WriteClock<'a>) -> Self {
+    pub(super) fn new(
+        write: &'a WriteCommand,
+        view: View<'a>,
+        clock: &'a WriteClock<'a>,
+        options: &'a EvaluationOptions<'a>,
+    ) -> Self {
         let reads = |it: &Statement| !matches!(it.operation, Operation::Insert { .. });
         Evaluator {
             last_read: write.statements.iter().rposition(reads),
             write,
             view,
             clock,
+            options,
+            document_ms: write.now_ms,
+            work: 0,
+            early_searches: Vec::new(),
+            filter_bytes: 0,
+            next_charge_bytes: CHARGE_STEP_BYTES,
             steps: Vec::new(),
             continuation: None,
             guards: Vec::new(),
@@ -107,8 +121,37 @@ impl<'a> Evaluator<'a> {
 
     /// Whether the entry has reached a size limit, so that further documents belong in the next
     /// one.
-    pub(super) fn is_full(&self) -> bool {
-        self.view.bytes >= ENTRY_BYTES_MAX || self.entry_bytes >= RESULTS_BYTES_MAX
+    pub(super) fn is_full(&mut self) -> bool {
+        self.view.bytes >= ENTRY_BYTES_MAX
+            || self.entry_bytes >= RESULTS_BYTES_MAX
+            || self.filter_bytes >= FILTER_BYTES_MAX
+            || self.options.window.is_filled_by(self.work)
+            || self.is_out_of_memory()
+    }
+
+    fn is_out_of_memory(&mut self) -> bool {
+        let bytes = self.view.written_bytes + self.entry_bytes;
+        if bytes >= self.next_charge_bytes
+            && let Some(bytes_max) = self.options.bytes_max
+            && let Source::Leader { writer, .. } = &mut self.view.source
+        {
+            self.next_charge_bytes = bytes + CHARGE_STEP_BYTES;
+            return writer.charge(bytes) > Some(bytes_max);
+        }
+        false
+    }
+
+    /// Whether any statement is an update or a delete.
+    pub(super) fn reads_documents(&self) -> bool {
+        self.last_read.is_some()
+    }
+
+    /// Reads the wall clock. Call after the document is latched, so that its times never go back.
+    fn current_ms(&mut self) -> i64 {
+        if let Some(wall_ms) = self.options.wall_ms {
+            self.document_ms = wall_ms();
+        }
+        self.document_ms
     }
 
     pub(super) fn evaluate(&mut self, position: usize) -> Result<Ending, Halt> {
@@ -158,9 +201,11 @@ impl<'a> Evaluator<'a> {
             // The index was dropped since the search, so the listed `_id`s cannot be tested.
             return Ok(Ending::Rejected);
         }
+        let (parsed, filter_bytes) =
+            MemoryPool::measure(|| Filter::parse_in(filter, &filter_context));
         let change = Change {
             index,
-            filter: Filter::parse_in(filter, &filter_context)?,
+            filter: parsed?,
             update: self.parse_update(position, context)?,
             multi,
             is_upsert: upsert.is_some(),
@@ -169,6 +214,21 @@ impl<'a> Evaluator<'a> {
         let Some(candidates) = candidates else {
             return Ok(Ending::Rejected);
         };
+        // With `$near`, a new match may be nearer than the candidates.
+        if self.is_searched_early(position)
+            && (candidates.may_miss_matches || change.filter.near().is_some())
+        {
+            if !self.can_guard(position) {
+                return Ok(Ending::Rejected);
+            }
+            self.filter_bytes += usize::try_from(filter_bytes).unwrap_or(0);
+            self.early_searches.push(EarlySearch {
+                position,
+                filter: change.filter.clone(),
+                collation: filter_context.collation().cloned(),
+                candidates: candidates.keys.clone(),
+            });
+        }
         let (is_by_id, may_be_stale) = (!candidates.keys.is_empty(), candidates.may_be_stale);
         let Some(matched) = self.change_matches(&change, candidates)? else {
             return Ok(Ending::Unfinished);
@@ -187,6 +247,19 @@ impl<'a> Evaluator<'a> {
         Ok(ending)
     }
 
+    /// Whether other clients' writes can precede the statement, but follow its search.
+    fn is_searched_early(&self, position: usize) -> bool {
+        let from = self.write.terms.searched_early_from;
+        matches!(self.view.source, Source::Leader { .. }) && from.is_some_and(|it| position >= it)
+    }
+
+    /// Whether an early search can be compared with those writes, and is not yet known to be stale.
+    fn can_guard(&self, position: usize) -> bool {
+        matches!(&self.view.source, Source::Leader { writer, watch: Some(watch), .. }
+            if watch.target.id == self.view.writes.target.id
+                && writer.stale_from.is_none_or(|from| position < from))
+    }
+
     /// The statement's expression context.
     fn context(&self, position: usize, named: &[RawBson]) -> Result<Context, DocumentError> {
         let (write, collection) = (self.write, self.view.collection.as_deref());
@@ -199,7 +272,7 @@ impl<'a> Evaluator<'a> {
         let first = named.first().map(|id| IdKey::of(id.as_raw_bson_ref()));
         let seed = write.terms.seed_of(write.statements[position].statement_id);
         let seed = xxh3_64_with_seed(first.as_ref().map_or(&[], IdKey::as_bytes), seed);
-        Ok(Context::at(write.now_ms, seed)
+        Ok(Context::at(write.request_ms(), seed)
             .with_constants(&write.terms.variables)
             .with_collation(collation)
             .with_text(collection.and_then(|collection| collection.text_rules())))
@@ -388,7 +461,10 @@ impl<'a> Evaluator<'a> {
                 outcome => matched += u64::from(outcome?),
             }
             match &mut self.continuation {
-                Some(continuation) => continuation.ends.push(self.steps.len()),
+                Some(continuation) => {
+                    continuation.ends.push(self.steps.len());
+                    self.work += 1;
+                }
                 None if matched > 0 => break,
                 None => {}
             }
@@ -462,7 +538,7 @@ impl<'a> Evaluator<'a> {
             .is_positional()
             .then(|| change.filter.try_matched_element(before));
         let context = UpdateContext {
-            now_ms: self.write.now_ms,
+            now_ms: self.current_ms(),
             timestamps: Some(self.clock),
             inserting: false,
             matched_element: positional.transpose()?.flatten(),
@@ -522,7 +598,7 @@ impl<'a> Evaluator<'a> {
 
     /// The document that an upsert inserts.
     fn upserted(
-        &self,
+        &mut self,
         position: usize,
         filter: &Filter,
         update: &Update,
@@ -535,7 +611,7 @@ impl<'a> Evaluator<'a> {
             return with_id_first(supplied);
         }
         let context = UpdateContext {
-            now_ms: self.write.now_ms,
+            now_ms: self.current_ms(),
             timestamps: Some(self.clock),
             inserting: true,
             matched_element: None,
@@ -560,48 +636,6 @@ impl<'a> Evaluator<'a> {
         self.unrecorded_inserts.push(!is_recorded);
         self.steps.push(WriteStep::Insert(document));
         Ok(())
-    }
-}
-
-impl Candidates {
-    /// Uses the planner's candidates or, if there are none, the `_id`s that the filter lists.
-    fn new(
-        keys: Vec<IdKey>,
-        named: &[RawBson],
-        listed: Option<Vec<RawBsonRef<'_>>>,
-        multi: bool,
-    ) -> Candidates {
-        if keys.is_empty() {
-            let listed = listed.unwrap_or_default();
-            let names = listed.iter().filter(|_| multi);
-            return Candidates {
-                keys: listed.iter().copied().map(IdKey::of).collect(),
-                names: names.copied().map(RawBson::from).collect(),
-                ..Candidates::default()
-            };
-        }
-        let is_exhaustive = listed.is_some_and(|listed| {
-            let keys: BTreeSet<&IdKey> = keys.iter().collect();
-            listed.into_iter().all(|id| keys.contains(&IdKey::of(id)))
-        });
-        Candidates {
-            keys,
-            names: if multi { named.to_vec() } else { Vec::new() },
-            picked: None,
-            may_be_stale: !is_exhaustive,
-        }
-    }
-
-    fn of_measurements(named: &[RawBson]) -> Candidates {
-        let mut candidates = Candidates::default();
-        for name in named {
-            if let Candidate::At(key) = Candidate::parse(name.as_raw_bson_ref()) {
-                candidates.keys.push(IdKey::from_bytes(key.encode()));
-                candidates.names.push(name.clone());
-                candidates.may_be_stale = true;
-            }
-        }
-        candidates
     }
 }
 

@@ -62,6 +62,8 @@ pub(super) struct View<'a> {
     own: BTreeMap<IdKey, usize>,
     /// The size of the documents that were read and written.
     pub bytes: usize,
+    /// The size of the versions in `writes`.
+    pub written_bytes: usize,
 }
 
 /// The pseudo `_id` under which the auto-increment counter is latched and versioned. It is empty,
@@ -83,6 +85,7 @@ impl<'a> View<'a> {
             writes: CollectionWrites::new(target),
             own: BTreeMap::new(),
             bytes: 0,
+            written_bytes: 0,
         }
     }
 
@@ -160,7 +163,9 @@ impl<'a> View<'a> {
     }
 
     fn record(&mut self, id: IdKey, document: Option<Contents>, is_insert: bool) {
-        self.bytes += document.as_deref().map_or(0, <[u8]>::len);
+        let bytes = document.as_deref().map_or(0, <[u8]>::len);
+        self.bytes += bytes;
+        self.written_bytes += bytes;
         self.own.insert(id.clone(), self.writes.versions.len());
         self.writes.versions.push(NewVersion {
             id,

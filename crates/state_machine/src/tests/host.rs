@@ -170,7 +170,11 @@ impl Host {
             let (pending, reader) = (PendingWrites::default(), self.machine.reader());
             let watch = pending.watch(&write.namespace, &reader.catalog());
             let mut writer = pending.writer();
-            let evaluation = writer.evaluate(command, &reader, Some(&watch));
+            let evaluation = writer.evaluate(
+                command,
+                &reader,
+                &crate::EvaluationOptions::watching(Some(&watch)),
+            );
             let Ok(Evaluation::Ready(evaluated)) = evaluation else {
                 panic!("there is no other writer");
             };

@@ -51,7 +51,13 @@ impl Leader {
         watch: Option<&Watch>,
     ) -> Evaluation {
         let (command, reader) = (Command::Write(write.clone()), self.host.machine.reader());
-        writer.evaluate(&command, &reader, watch).expect("no fault")
+        writer
+            .evaluate(
+                &command,
+                &reader,
+                &crate::EvaluationOptions::watching(watch),
+            )
+            .expect("no fault")
     }
 
     fn submit(
@@ -149,6 +155,29 @@ fn a_pending_version_that_has_shrunk_holds_no_large_buffer() {
     let allocated = allocation_counter::measure(|| log.push(leader.propose(unset)));
     let allowed = LARGE_BYTES as i64 / 10;
     assert!(allocated.bytes_current < allowed, "{allocated:?}");
+}
+
+#[test]
+fn parallel_evaluations_share_one_memory_limit() {
+    let text = "x".repeat(100_000);
+    let leader = Leader::with((0..80).map(|id| doc! {"_id": id, "text": &text}));
+    let options = crate::EvaluationOptions {
+        bytes_max: Some(3_000_000),
+        ..Default::default()
+    };
+    let mut writers = [(); 4].map(|()| leader.pending.writer());
+    let evaluate = |(writer, first): (&mut Writer, i32)| {
+        let command = Command::Write(write((first..first + 20).map(increment).collect()));
+        let evaluation = writer.evaluate(&command, &leader.host.machine.reader(), &options);
+        match ready(evaluation.expect("no fault")).command() {
+            Command::Results(results) => results.statements.len(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let counts = writers.iter_mut().zip((0..).step_by(20)).map(evaluate);
+    assert_eq!(Vec::from_iter(counts), [20, 12, 3, 3]);
+    drop(writers);
+    assert!(leader.pending.is_idle());
 }
 
 #[test]

@@ -86,6 +86,8 @@ impl WriteCommand {
         }
         let later = candidates.split_off(candidates.len() / 2);
         let mut rest = self.clone();
+        // A statement that has begun must not become stale, or it would be applied twice.
+        rest.terms.searched_early_from = None;
         if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =
             &mut rest.statements[0].operation
         {
@@ -117,6 +119,8 @@ impl WriteCommand {
                 random_seed: terms.random_seed,
                 searched_at: None,
                 searched: Vec::new(),
+                searched_early_from: terms.searched_early_from.map(|it| it.saturating_sub(at)),
+                request_ms: terms.request_ms,
                 empty_timestamps: terms.empty_timestamps,
             },
             statements: tail(&mut self.statements, at),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bson::{RawDocument, RawDocumentBuf};
-use document::{DocumentError, validate};
+use document::{DocumentError, Edition, validate};
 use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
@@ -55,6 +55,8 @@ struct Draft {
     stemming_cost: u64,
     /// The planner's examined count when the draft was started.
     examined: u64,
+    /// Whether a statement after the first depends on the absence of further matches.
+    has_early_search: bool,
     /// Whether no more statements may be added.
     is_closed: bool,
 }
@@ -98,6 +100,10 @@ impl WritePlanner {
         let claims = self.claims_of(&mut draft)?;
         let mut command = self.command(&draft.places, draft.statements, environment.now_ms);
         command.terms.claims = claims;
+        if draft.has_early_search && self.options.ordered && self.options.edition >= Edition::Fourth
+        {
+            command.terms.searched_early_from = Some(1);
+        }
         self.in_flight = InFlight::Statements(draft.places);
         Ok(Some(command))
     }
@@ -154,6 +160,7 @@ impl WritePlanner {
             rewritten_bytes: 0,
             stemming_cost: 0,
             examined: self.examined.load(Ordering::Relaxed),
+            has_early_search: false,
             is_closed: false,
         })
     }
@@ -424,6 +431,8 @@ impl WritePlanner {
         let Some(taken) = draft.pending.predict_targets(&question) else {
             return Ok(false);
         };
+        draft.has_early_search |=
+            !draft.is_empty() && (change.multi || found.ids.is_empty() || filter.near().is_some());
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
             let inserted = change.upserted(&filter, &context, &self.options, environment);
             if found.ids.is_empty() {

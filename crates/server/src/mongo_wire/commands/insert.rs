@@ -130,6 +130,7 @@ pub(super) fn options_on(
     options.terms.bypass_validation = request.boolean("bypassDocumentValidation")?;
     if let Some(context) = write_context(request)? {
         options.terms.variables = context.constants(invocation.server.database.edition());
+        options.terms.request_ms = context.now().map(|it| it.timestamp_millis());
     }
     options.interrupt = invocation.context.interrupt();
     Ok(options)

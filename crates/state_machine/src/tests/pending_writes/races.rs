@@ -124,7 +124,11 @@ fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
     let evaluate = |writer: &mut Writer| {
         ready(
             writer
-                .evaluate(&claim, &reader, Some(&watch))
+                .evaluate(
+                    &claim,
+                    &reader,
+                    &crate::EvaluationOptions::watching(Some(&watch)),
+                )
                 .expect("no fault"),
         )
     };

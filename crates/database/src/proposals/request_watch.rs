@@ -1,5 +1,6 @@
 //! A request's [`Watch`], which collects the writes proposed since its snapshot. A claim (a write
-//! of the first match in a sort order) must consider these writes as well as the snapshot.
+//! of the first match in a sort order) must consider these writes as well as the snapshot, and so
+//! must the later statements of an ordered write.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use crate::Database;
 /// The watch and the term in which it began. A watch sees only this member's proposals, so it is
 /// complete only within that term.
 #[derive(Default)]
-pub(crate) struct ClaimWatch(Mutex<Option<(Term, Arc<Watch>)>>);
+pub(crate) struct RequestWatch(Mutex<Option<(Term, Arc<Watch>)>>);
 
-impl ClaimWatch {
+impl RequestWatch {
     /// Starts a new watch on `namespace`. Call before taking each snapshot.
     pub(crate) fn restart(&self, database: &Database, namespace: &Namespace) {
         let position = database.node.leader_position();
@@ -36,8 +37,8 @@ impl ClaimWatch {
     }
 }
 
-impl fmt::Debug for ClaimWatch {
+impl fmt::Debug for RequestWatch {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("ClaimWatch")
+        formatter.write_str("RequestWatch")
     }
 }

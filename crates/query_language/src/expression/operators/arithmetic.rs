@@ -3,9 +3,9 @@
 
 use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
 use document::number::{IntegerOverflow, Numeric, decimal};
 use document::order::Decimal;
+use document::{DocumentError, Edition};
 
 use crate::expression::operands::{Operands, null, type_name};
 use crate::expression::value::{Computation, Value, is_nullish};
@@ -132,7 +132,7 @@ pub(super) fn subtract(operands: &Operands<'_>) -> Computation {
 }
 
 pub(super) fn multiply(operands: &Operands<'_>) -> Computation {
-    let mut product = Numeric::Int32(1);
+    let (mut product, mut double) = (Numeric::Int32(1), 1.0);
     for operand in operands.iter() {
         if is_nullish(operand) {
             return null();
@@ -144,6 +144,14 @@ pub(super) fn multiply(operands: &Operands<'_>) -> Computation {
             ))
         })?;
         product = or_double(product.multiply(factor), product, factor, |l, r| l * r);
+        // In MongoDB, a double result is the product of all factors as doubles. It can differ from
+        // that of the leading integers in its rounding, and in the sign of a zero.
+        if operands.edition() >= Edition::Fourth && !matches!(product, Numeric::Decimal(_)) {
+            double *= factor.as_double();
+            if let Numeric::Double(result) = &mut product {
+                *result = double;
+            }
+        }
     }
     operands.result(product)
 }

@@ -75,6 +75,11 @@ impl Overdraft for OverdraftQueue {
         &self.pool
     }
 
+    fn try_acquire(&self) -> Option<Permit> {
+        let place = self.enqueue();
+        (self.holder() == Some(place.ticket)).then(|| Box::new(place) as Permit)
+    }
+
     fn acquire(&self) -> Result<Option<Permit>, DocumentError> {
         let place = self.enqueue();
         let (mut holder, mut since) = (None, self.runtime.now());
@@ -118,8 +123,11 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
+    use bson::rawdoc;
+    use query_language::Context;
+    use query_language::expression::Expression;
     use query_language::interruption::Requester;
-    use query_language::resources::MemoryShare;
+    use query_language::resources::{LockedWork, MemoryShare, OperationMemory};
 
     use super::*;
     use crate::TokioExecutor;
@@ -165,6 +173,24 @@ mod tests {
         assert_eq!(outcome_after(&queue, || drop(permit)), Ok(true));
         let _permit = queue.acquire().expect("the queue is empty");
         assert_eq!(outcome_after(&queue, || drop(share)), Ok(false));
+    }
+
+    #[tokio::test]
+    async fn locked_work_takes_a_free_permit_and_does_not_wait_for_another() {
+        let (queue, _share) = overdrawn();
+        let queue = Arc::new(queue);
+        let expression = rawdoc! { "$size": [{ "$map": { "input": [1, 2, 3], "in": "$text" } }] };
+        let expression = Expression::parse((&*expression).into(), &Context::none()).expect("valid");
+        let document = rawdoc! { "text": "x".repeat(2 << 20) };
+        let run = || {
+            let work = || expression.evaluate(&document).is_ok();
+            let mut memory = OperationMemory::new(queue.clone());
+            let (is_done, shortage) = memory.during(|| LockedWork::default().run(work));
+            (is_done, shortage.is_some())
+        };
+        assert_eq!(run(), (true, false));
+        let _permit = queue.acquire().expect("the queue is empty");
+        assert_eq!(run(), (false, true));
     }
 
     #[tokio::test]

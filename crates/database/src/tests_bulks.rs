@@ -218,7 +218,7 @@ fn a_statement_finds_a_match_that_two_clients_have_made_together() {
 }
 
 #[test]
-fn a_later_statement_takes_a_nearer_document_that_another_client_has_inserted() {
+fn a_later_statement_takes_a_nearer_document_after_another_client_s_write() {
     with_cluster(|members| {
         let things = Collection::create(members, "t", rawdoc! {});
         let context = OperationContext::new(&things.0, &Uninterrupted);
@@ -234,6 +234,12 @@ fn a_later_statement_takes_a_nearer_document_that_another_client_has_inserted() 
         let bulk = things.write([Kind::DeleteOne.increment(rawdoc! { "_id": 0 }), nearest]);
         complete(members, async { tokio::join!(other, bulk) });
         assert_eq!(things.values("n"), [10.into(), 21.into()]);
+
+        let other = things.write([set(1, rawdoc! { "at": [0, 0] })]);
+        let nearest = Kind::UpdateOne.increment(rawdoc! { "at": { "$near": [0, 0] } });
+        let bulk = things.write([Kind::DeleteOne.increment(rawdoc! { "_id": 0 }), nearest]);
+        complete(members, async { tokio::join!(other, bulk) });
+        assert_eq!(things.values("n"), [11.into(), 21.into()]);
     });
 }
 

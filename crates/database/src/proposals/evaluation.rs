@@ -199,12 +199,11 @@ impl<'a> Attempts<'a> {
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
-        let (outcomes, shortage) =
-            latched.run(|| evaluated.submit(writer, &reader, watch, enqueue));
-        Ok(match outcomes? {
-            Some(outcomes) => Step::Queued(proposed, outcomes, passed),
-            None => shortage.map_or(Step::Outdated, Step::OutOfMemory),
-        })
+        // A filter that is denied memory here counts as a match, which makes its statement stale.
+        let (outcomes, _) = latched.run(|| evaluated.submit(writer, &reader, watch, enqueue));
+        Ok(outcomes?.map_or(Step::Outdated, |outcomes| {
+            Step::Queued(proposed, outcomes, passed)
+        }))
     }
 
     /// The memory limit for the results that are being evaluated or are pending.

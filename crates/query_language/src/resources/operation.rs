@@ -37,6 +37,11 @@ pub trait Overdraft: Send + Sync {
     /// Blocks until the caller has the permit, or the pool is no longer overdrawn (`None`). Fails
     /// if the operation is interrupted or has waited too long.
     fn acquire(&self) -> Result<Option<Permit>, DocumentError>;
+
+    /// The permit, if it is known to be free.
+    fn try_acquire(&self) -> Option<Permit> {
+        None
+    }
 }
 
 /// The memory account of one operation.
@@ -56,7 +61,7 @@ struct Account {
 #[derive(Clone, Copy)]
 enum Waiting {
     Allowed,
-    /// It fails; see [`LockedWork`].
+    /// It fails unless the permit is free; see [`LockedWork`].
     Forbidden,
     /// It has failed, while it held this many bytes.
     Refused(usize),
@@ -128,7 +133,7 @@ pub fn outside_operation<T>(work: impl FnOnce() -> T) -> T {
 }
 
 impl LockedWork {
-    /// Runs `work`, in which a request for the permit fails. Its result may then be wrong.
+    /// Runs `work`, which fails instead of waiting for the permit. Its result may then be wrong.
     pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> (T, Option<Shortage>) {
         let is_lent = self.0.is_some();
         let mut switch = |waiting| {
@@ -175,6 +180,14 @@ impl Account {
         pool.bytes_max().saturating_add(OVERDRAFT_BYTES_MAX)
     }
 
+    /// Spares locked work a second attempt if the permit is free.
+    fn take_free_permit(&mut self, share_bytes: usize) {
+        let is_needed = self.permit.is_none() && !self.may_overdraw(share_bytes);
+        if is_needed && matches!(self.waiting, Waiting::Forbidden) {
+            self.permit = self.overdraft.try_acquire();
+        }
+    }
+
     fn may_overdraw(&self, share_bytes: usize) -> bool {
         match self.permit {
             Some(_) => self.bytes() <= self.bytes_max(),
@@ -216,6 +229,7 @@ pub(super) fn may_overdraw(share_bytes: usize) -> bool {
 
 /// Blocks until a share that has grown to `share_bytes` in an overdrawn pool may continue.
 pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
+    CURRENT.with_borrow_mut(|current| current.as_mut().map(|it| it.take_free_permit(share_bytes)));
     let waits_at = CURRENT.with_borrow_mut(|current| match current {
         Some(account) if account.may_overdraw(share_bytes) => Ok(None),
         Some(account) if account.permit.is_some() => {

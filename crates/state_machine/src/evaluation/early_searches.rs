@@ -36,7 +36,7 @@ pub(super) struct EarlySearch {
     pub position: usize,
     pub filter: Filter,
     pub collation: Option<Collation>,
-    /// The matches in the snapshot. The evaluation has read their latest versions.
+    /// The documents that the statement cannot miss, because it has read their latest versions.
     pub candidates: Vec<IdKey>,
 }
 
@@ -85,6 +85,9 @@ impl<'a> SearchGuard<'a> {
         let Some(entries) = watch.entries(self.considered) else {
             return Some(self.searches[0].position);
         };
+        if self.considered == 0 && !watch.begin_pass() {
+            return Some(self.searches[0].position);
+        }
         self.considered += entries.len();
         let entries = entries.iter().filter(|entry| !entry.is_rejected());
         let mut stale = None;

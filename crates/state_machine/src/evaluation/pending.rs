@@ -30,6 +30,10 @@ use crate::reply::Reply;
 
 /// A watch may hold this many bytes even if all watches together exceed their limit.
 const WATCHED_BYTES_FREE: usize = 1 << 20;
+/// The parts and attempts of one command may together test this many writes of its watch, or each
+/// write [`PASSES_MAX`] times.
+const TESTED_WRITES_FREE: usize = 16_384;
+const PASSES_MAX: usize = 8;
 /// Roughly the memory of a pending write, besides its document.
 const WRITE_OVERHEAD_BYTES: usize = 64;
 
@@ -92,6 +96,8 @@ struct Watched {
     entries: Option<Vec<Arc<PendingEntry>>>,
     writes: usize,
     bytes: usize,
+    /// The sum of `writes` at each [`Watch::begin_pass`].
+    tested: usize,
 }
 
 /// Identifies a collection by the hash of its name and, if it exists, by its id. Both are needed,
@@ -327,6 +333,7 @@ impl PendingWrites {
             target,
             entries: Some(Vec::new()),
             writes: 0,
+            tested: 0,
             bytes: 0,
         };
         let mut state = self.0.lock();
@@ -436,6 +443,18 @@ impl Watch {
     /// incomplete.
     pub(super) fn entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
         self.entries_within(from, usize::MAX)
+    }
+
+    /// Counts a pass over all entries. Returns false if there have been too many, so that a new
+    /// search, which restarts the watch, is cheaper.
+    pub(super) fn begin_pass(&self) -> bool {
+        let mut state = self.pending.0.lock();
+        let watched = state
+            .watches
+            .get_mut(&self.ticket)
+            .expect("it is registered");
+        watched.tested += watched.writes;
+        watched.tested <= TESTED_WRITES_FREE.max(PASSES_MAX * watched.writes)
     }
 
     /// Like `entries`, for a claim, which looks up each written document and so accepts fewer.

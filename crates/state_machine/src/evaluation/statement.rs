@@ -214,10 +214,9 @@ impl<'a> Evaluator<'a> {
         let Some(candidates) = candidates else {
             return Ok(Ending::Rejected);
         };
-        // With `$near`, a new match may be nearer than the candidates.
-        if self.is_searched_early(position)
-            && (candidates.may_miss_matches || change.filter.near().is_some())
-        {
+        // With `$near`, a write of any match can change which one is nearest.
+        let takes_nearest = || !multi && change.filter.near().is_some();
+        if self.is_searched_early(position) && (candidates.may_miss_matches || takes_nearest()) {
             if !self.can_guard(position) {
                 return Ok(Ending::Rejected);
             }
@@ -226,7 +225,11 @@ impl<'a> Evaluator<'a> {
                 position,
                 filter: change.filter.clone(),
                 collation: filter_context.collation().cloned(),
-                candidates: candidates.keys.clone(),
+                candidates: if multi {
+                    candidates.keys.clone()
+                } else {
+                    Vec::new()
+                },
             });
         }
         let (is_by_id, may_be_stale) = (!candidates.keys.is_empty(), candidates.may_be_stale);

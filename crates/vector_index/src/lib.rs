@@ -22,6 +22,7 @@ mod vectors;
 
 pub use graph::{Graph, Insertion};
 pub use score::score;
+pub use search::Wanted;
 
 /// The largest supported number of dimensions.
 pub const DIMENSIONS_MAX: usize = 8192;

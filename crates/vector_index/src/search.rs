@@ -7,10 +7,10 @@
 
 use crate::links::LEVEL_MAX;
 use crate::vectors::{Kind, Probe};
-use crate::{Graph, Vector};
+use crate::{Graph, Vector, rescored};
 use fixedbitset::FixedBitSet;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::PoisonError;
 
 /// A scan computes about this many distances in the time in which a graph search visits one node.
@@ -20,6 +20,32 @@ const SCANNED_PER_VISIT: usize = 2;
 const UPPER_NARROWING: usize = 8;
 /// The number of vectors that are prefetched ahead of the one whose distance is being computed.
 const PREFETCH_DISTANCE: usize = 4;
+
+/// The nodes that a search returns. A plain number asks for that many.
+#[derive(Clone, Copy)]
+pub struct Wanted {
+    count: usize,
+    /// The number of nodes with the same vector.
+    copies_max: usize,
+}
+
+impl Wanted {
+    /// Enough nodes to contain the best `limit` by exact score. More copies of one vector than that
+    /// cannot be results, and would use up the margin for quantization.
+    pub fn for_best(limit: usize) -> Wanted {
+        Wanted {
+            count: rescored(limit),
+            copies_max: limit,
+        }
+    }
+}
+
+impl From<usize> for Wanted {
+    fn from(count: usize) -> Wanted {
+        let copies_max = usize::MAX;
+        Wanted { count, copies_max }
+    }
+}
 
 /// A node and its distance, packed so that integer order is by distance, then by node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,23 +138,24 @@ impl Beam {
 
 impl Graph {
     /// The approximately nearest `wanted` nodes among `allowed`, nearest first. Returns fewer only
-    /// if fewer are allowed, and none if the query's element type differs from the graph's.
+    /// if there are no more, and none if the query's element type differs from the graph's.
     ///
     /// `candidates` is HNSW's `ef`; more of them give a higher recall. `allowed_count` is the size
     /// of `allowed`, which decides between the graph and a scan.
     pub fn search(
         &self,
         query: &Vector,
-        wanted: usize,
+        wanted: impl Into<Wanted>,
         candidates: usize,
         allowed: &FixedBitSet,
         allowed_count: usize,
     ) -> Vec<u32> {
-        if wanted == 0 || self.is_empty() || Kind::of(query) != self.vectors.kind {
+        let wanted = wanted.into();
+        if wanted.count == 0 || self.is_empty() || Kind::of(query) != self.vectors.kind {
             return Vec::new();
         }
         let mut probe = self.vectors.query_probe(query);
-        let width = candidates.max(wanted);
+        let width = candidates.max(wanted.count);
 
         // Estimate the cost of a graph search. To fill its beam, it expands `width` allowed nodes
         // plus the disallowed nodes that are as near. Up to half of each expanded node's
@@ -140,7 +167,7 @@ impl Graph {
             // If the allowed nodes are far from the query, the graph search exceeds `visits_max`
             // and the scan takes over.
             let found = self.search_graph(&mut probe, wanted, width, allowed, visits_max);
-            if let Some(found) = found.filter(|found| found.len() == wanted) {
+            if let Some(found) = found.filter(|found| found.len() == wanted.count) {
                 return found;
             }
         }
@@ -222,7 +249,7 @@ impl Graph {
     pub(crate) fn search_graph(
         &self,
         probe: &mut Probe,
-        wanted: usize,
+        wanted: Wanted,
         width: usize,
         allowed: &FixedBitSet,
         visits_max: usize,
@@ -239,14 +266,25 @@ impl Graph {
         Some(
             nearest
                 .iter()
-                .flat_map(|near| members(near.node()))
-                .take(wanted)
+                .flat_map(|near| members(near.node()).take(wanted.copies_max))
+                .take(wanted.count)
                 .collect(),
         )
     }
 
-    fn scan(&self, probe: &mut Probe, wanted: usize, allowed: &FixedBitSet) -> Vec<u32> {
-        let mut beam = Beam::new(wanted);
+    fn scan(&self, probe: &mut Probe, wanted: Wanted, allowed: &FixedBitSet) -> Vec<u32> {
+        let mut beam = Beam::new(wanted.count);
+        // Without quantization there is no margin to protect, and no fingerprint.
+        let counts_copies = self.vectors.kind == Kind::Float32 && wanted.copies_max < wanted.count;
+        let mut copies = BTreeMap::new();
+        let mut is_surplus = |near: Near| {
+            let fingerprint = self.vectors.header(near.node()).fingerprint;
+            let count = copies
+                .entry((fingerprint, near.distance().to_bits()))
+                .or_insert(0);
+            *count += 1;
+            *count > wanted.copies_max
+        };
         let mut nodes = allowed
             .ones()
             .take_while(|&node| node < self.len() as usize);
@@ -258,7 +296,7 @@ impl Graph {
                 return beam.into_sorted().into_iter().map(Near::node).collect();
             }
             self.measure(probe, &batch, |near| {
-                if !beam.excludes(near) {
+                if !(beam.excludes(near) || counts_copies && is_surplus(near)) {
                     beam.add(near);
                 }
             });

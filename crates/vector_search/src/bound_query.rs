@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bson::raw::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use fixedbitset::FixedBitSet;
-use vector_index::Vector;
+use vector_index::{Vector, Wanted};
 
 use crate::definition::{Definition, Level, VectorField};
 use crate::filter::Filter;
@@ -131,19 +131,19 @@ impl BoundQuery {
         } else {
             candidates
         };
-        let search = |count: usize| {
-            let explored = explored.max(count);
-            (graph.nodes()).search(&self.vector, count, explored, &allowed, allowed_count)
+        let search = |wanted: Wanted| {
+            (graph.nodes()).search(&self.vector, wanted, explored, &allowed, allowed_count)
         };
         if field.path.level == Level::Document {
-            return search(wanted).into_iter().map(document).collect();
+            let nodes = search(Wanted::for_best(self.limit));
+            return nodes.into_iter().map(document).collect();
         }
         // Many of the nearest children may belong to the same few documents, so widen the search
         // until it yields enough distinct documents.
         let mut count = wanted.max(candidates);
         while !stop() {
             let mut seen = BTreeSet::new();
-            let documents = search(count).into_iter().map(document);
+            let documents = search(count.into()).into_iter().map(document);
             let documents: Vec<u32> = documents
                 .filter(|it| seen.insert(*it))
                 .take(wanted)

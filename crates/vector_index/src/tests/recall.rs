@@ -1,7 +1,7 @@
 //! Search results against brute force.
 
 use super::*;
-use crate::{DIMENSIONS_MAX, rescored, score};
+use crate::{DIMENSIONS_MAX, Wanted, rescored, score};
 use fixedbitset::FixedBitSet;
 use std::cell::Cell;
 
@@ -57,7 +57,7 @@ impl Model {
             let public = graph.search(query, wanted, CANDIDATES, allowed, count);
             assert_eq!(public.len(), wanted.min(count), "{case}");
             let probe = &mut graph.vectors.query_probe(query);
-            let unaided = graph.search_graph(probe, wanted, CANDIDATES, allowed, usize::MAX);
+            let unaided = graph.search_graph(probe, wanted.into(), CANDIDATES, allowed, usize::MAX);
             for (hits, found) in hits.iter_mut().zip([public, unaided.expect("no limit")]) {
                 let set: FixedBitSet = found.iter().map(|&node| node as usize).collect();
                 assert!(
@@ -287,5 +287,23 @@ fn unusable_vectors_and_arguments_do_not_panic() {
             );
         }
         assert_eq!(graph.search(&vectors[402], 5, 5, &beyond, 1000), []);
+    }
+}
+
+#[test]
+fn copies_of_one_vector_leave_room_for_the_vectors_behind_it() {
+    let mut vectors = embeddings(1, 300, 16);
+    vectors.extend(vec![vectors[0].clone(); 40]);
+    let vectors = floats(&vectors);
+    let (graph, query) = (build(Similarity::Euclidean, &vectors), &vectors[0]);
+    let (all, wanted) = (FixedBitSet::from_iter(0..340), Wanted::for_best(5));
+    let scanned = graph.search(query, wanted, 340, &all, 340);
+    let probe = &mut graph.vectors.query_probe(query);
+    let searched = graph.search_graph(probe, wanted, CANDIDATES, &all, usize::MAX);
+    for found in [scanned, searched.expect("no limit")] {
+        let copies = found.iter().filter(|it| **it == 0 || **it >= 300);
+        // The original is an anchor, so it is stored in another form than its copies.
+        assert!((5..=6).contains(&copies.count()), "{found:?}");
+        assert_eq!(found.len(), rescored(5));
     }
 }

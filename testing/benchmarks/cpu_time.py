@@ -41,6 +41,15 @@ def group(name: str, _: int) -> Command:
     return {"aggregate": name, "pipeline": [totals, {"$sort": {"total": -1}}, {"$limit": 10}], "cursor": {}}
 
 
+def ordered_upserts(batch: int, operations: int) -> Callable[[Collection[Any]], list[Command]]:
+    def prepare(collection: Collection[Any]) -> list[Command]:
+        collection.create_index("k")
+        upserts = [{"q": {"k": k}, "u": {"$inc": {"n": 1}}, "upsert": True} for k in range(batch * operations)]
+        return [{"update": collection.name, "updates": upserts[at : at + batch]} for at in range(0, len(upserts), batch)]
+
+    return prepare
+
+
 def text_search(collection: Collection[Any]) -> list[Command]:
     """The first search waits for the index, so this measures indexing too."""
     collection.insert_many({"text": " ".join(f"word{n * step % 997}" for step in range(1, 30))} for n in range(DOCUMENTS))
@@ -51,6 +60,8 @@ def text_search(collection: Collection[Any]) -> list[Command]:
 
 CASES = [
     *(case for case in writes.CASES if not case.is_distant),
+    Case("ordered bulks of 500 upserts, 16 clients", 16, ordered_upserts(500, 64)),
+    Case("ordered bulks of 4 upserts, 64 clients", 64, ordered_upserts(4, 5_000)),
     Case("reads by _id, 32 clients", 32, reads(30_000, lambda name, n: find(name, {"_id": n}))),
     Case("index ranges, 8 clients", 8, reads(8_000, lambda name, n: find(name, {"priority": {"$gte": n % 1000}}, limit=20))),
     Case("collection scans", 1, reads(400, lambda name, n: find(name, {"n": n + 1}))),

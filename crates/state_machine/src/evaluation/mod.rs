@@ -21,6 +21,7 @@ mod candidates;
 mod claim;
 mod contents;
 mod early_searches;
+mod key_hashes;
 mod outcomes;
 mod pending;
 mod rules;

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::Contents;
+use super::key_hashes::KeyHashes;
 use crate::catalog::{Catalog, IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
@@ -138,6 +139,8 @@ pub(super) struct CollectionWrites {
     pub inserted: Vec<RawDocumentBuf>,
     /// Set if the writes are unknown, because the statements were proposed unevaluated.
     pub is_opaque: bool,
+    /// Filled in by watchers, once the writes are registered.
+    pub key_hashes: KeyHashes,
 }
 
 /// One write of a document.
@@ -223,6 +226,7 @@ impl CollectionWrites {
             versions: Vec::new(),
             inserted: Vec::new(),
             is_opaque: false,
+            key_hashes: KeyHashes::default(),
         }
     }
 

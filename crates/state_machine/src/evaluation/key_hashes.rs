@@ -1,0 +1,117 @@
+//! Hashes of the keys in a pending entry's documents. They are computed once for all the ordered
+//! writes that watch the entry, which can then rule it out without reading its documents.
+
+use std::sync::OnceLock;
+
+use bson::RawDocument;
+use document::Collation;
+use document::key_encoding::Direction;
+use document::path::{Path, index_keys_in};
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::catalog::IdKey;
+
+/// The number of paths whose hashes an entry keeps.
+const PATHS_MAX: usize = 16;
+
+/// A path, and the collation by which its strings are compared.
+#[derive(Clone)]
+pub(super) struct KeyPath {
+    fields: [(Path, Direction); 1],
+    collation: Option<Collation>,
+}
+
+/// The sorted hashes of one set of documents. Every call must pass the same documents.
+#[derive(Default)]
+pub(super) struct KeyHashes {
+    ids: OnceLock<Vec<u64>>,
+    /// `None` if a document has no valid keys at the path.
+    paths: Mutex<Vec<(KeyPath, Option<Vec<u64>>)>>,
+}
+
+/// The hash of an encoded `_id` or index key.
+pub(super) fn hash(key: &[u8]) -> u64 {
+    xxh3_64(key)
+}
+
+impl KeyPath {
+    pub(super) fn new(path: &str, collation: Option<&Collation>) -> KeyPath {
+        KeyPath {
+            fields: [(Path::parse(path), Direction::Ascending)],
+            collation: collation.cloned(),
+        }
+    }
+
+    pub(super) fn is(&self, path: &str, collation: Option<&Collation>) -> bool {
+        self.fields[0].0.as_str() == path && self.collation.as_ref() == collation
+    }
+
+    /// The hashes of the keys that an index on the path would have for the document, if it can.
+    pub(super) fn hashes(&self, document: &[u8]) -> Option<impl Iterator<Item = u64> + use<>> {
+        let document = RawDocument::from_bytes(document).ok()?;
+        let keys = index_keys_in(document, &self.fields, false, self.collation.as_ref());
+        Some(keys.ok()?.0.into_iter().map(|key| hash(&key)))
+    }
+}
+
+impl KeyHashes {
+    /// Whether one of `documents` has an `_id` whose hash is among the sorted `wanted`.
+    pub(super) fn has_id<'d>(
+        &self,
+        documents: impl Iterator<Item = &'d [u8]>,
+        wanted: &[u64],
+    ) -> bool {
+        let ids = || {
+            sorted(
+                documents
+                    .filter_map(IdKey::of_document)
+                    .map(|id| hash(id.as_bytes()))
+                    .collect(),
+            )
+        };
+        !wanted.is_empty() && intersect(self.ids.get_or_init(ids), wanted)
+    }
+
+    /// Whether one of `documents` may have a key at `path` whose hash is among the sorted `wanted`.
+    pub(super) fn may_have_key<'d>(
+        &self,
+        documents: impl Iterator<Item = &'d [u8]>,
+        path: &KeyPath,
+        wanted: &[u64],
+    ) -> bool {
+        let (name, collation) = (path.fields[0].0.as_str(), path.collation.as_ref());
+        let mut paths = self.paths.lock();
+        let known = paths.iter().position(|(it, _)| it.is(name, collation));
+        let place = known.unwrap_or(paths.len());
+        if place == PATHS_MAX {
+            return true;
+        }
+        if known.is_none() {
+            let mut documents = documents;
+            let hashes = documents.try_fold(Vec::new(), |mut all, document| {
+                all.extend(path.hashes(document)?);
+                Some(all)
+            });
+            paths.push((path.clone(), hashes.map(sorted)));
+        }
+        paths[place]
+            .1
+            .as_ref()
+            .is_none_or(|it| intersect(it, wanted))
+    }
+}
+
+pub(super) fn sorted(mut hashes: Vec<u64>) -> Vec<u64> {
+    hashes.sort_unstable();
+    hashes
+}
+
+fn intersect(one: &[u64], other: &[u64]) -> bool {
+    let (few, many) = if one.len() < other.len() {
+        (one, other)
+    } else {
+        (other, one)
+    };
+    few.iter().any(|it| many.binary_search(it).is_ok())
+}

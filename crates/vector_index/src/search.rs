@@ -263,13 +263,22 @@ impl Graph {
         };
         let is_allowed = |node| members(node).next().is_some();
         let nearest = self.search_level(probe, &starts, 0, width, visits_max, is_allowed)?;
-        Some(
-            nearest
-                .iter()
-                .flat_map(|near| members(near.node()).take(wanted.copies_max))
-                .take(wanted.count)
-                .collect(),
-        )
+        // Like a scan, prefer the oldest copies, so that ties do not depend on the limit.
+        let (mut found, mut surplus) = (Vec::new(), Vec::new());
+        for near in nearest {
+            let start = found.len();
+            if start >= wanted.count {
+                break;
+            }
+            found.extend(members(near.node()).take(wanted.count));
+            found[start..].sort_unstable();
+            let end = found.len().min(start.saturating_add(wanted.copies_max));
+            surplus.extend(found.drain(end..));
+        }
+        // A short result would make the caller scan.
+        found.extend(surplus);
+        found.truncate(wanted.count);
+        Some(found)
     }
 
     fn scan(&self, probe: &mut Probe, wanted: Wanted, allowed: &FixedBitSet) -> Vec<u32> {

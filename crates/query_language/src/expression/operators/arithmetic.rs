@@ -35,6 +35,19 @@ fn or_double(
     })
 }
 
+/// A result of int32 operands is an int32 if it fits, even if an intermediate result did not.
+fn narrowed(result: Numeric, operands: &Operands<'_>) -> Numeric {
+    let is_int32 = |operand| matches!(numeric(operand), Some(Numeric::Int32(_)));
+    match result {
+        Numeric::Int64(wide)
+            if operands.edition() >= Edition::Fourth && operands.iter().all(is_int32) =>
+        {
+            i32::try_from(wide).map_or(result, Numeric::Int32)
+        }
+        _ => result,
+    }
+}
+
 pub(super) fn add(operands: &Operands<'_>) -> Computation {
     let mut sum = Numeric::Int32(0);
     let mut with_date = false;
@@ -71,7 +84,7 @@ pub(super) fn add(operands: &Operands<'_>) -> Computation {
     if with_date {
         return to_date(sum);
     }
-    operands.result(sum)
+    operands.result(narrowed(sum, operands))
 }
 
 fn date_overflow() -> DocumentError {
@@ -153,7 +166,7 @@ pub(super) fn multiply(operands: &Operands<'_>) -> Computation {
             }
         }
     }
-    operands.result(product)
+    operands.result(narrowed(product, operands))
 }
 
 pub(super) fn divide(operands: &Operands<'_>) -> Computation {

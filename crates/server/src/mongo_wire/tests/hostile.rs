@@ -77,8 +77,9 @@ async fn excessive_requests_get_a_result_or_an_error() {
     assert_eq!(code(&mut client, update).await, 13548);
     let range = doc! { "$range": [0, 100_000] };
     let loops = doc! { "$map": { "input": range.clone(), "in": { "$size": { "$filter": { "input": range, "cond": false } } } } };
-    let update = doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": [{ "$set": { "x": loops } }] }] };
-    assert_eq!(code(&mut client, update).await, 2);
+    let update = doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": [{ "$set": { "x": loops } }] }], "maxTimeMS": 200 };
+    // As in MongoDB, only the time limit ends a long loop.
+    assert_eq!(code(&mut client, update).await, 50);
 
     let stages: Vec<Document> = (0..2_000).map(|_| doc! { "$match": {} }).collect();
     assert_eq!(

@@ -462,9 +462,17 @@ impl Node {
         self.parts.board.latest()
     }
 
-    /// Log positions of this member.
+    /// Log positions of this member. They include every write that it has acknowledged.
     pub fn indices(&self) -> Indices {
-        self.parts.gauges.read()
+        // The gauges are updated after a whole batch of writes has been acknowledged.
+        let applied = self.parts.reader.read().applied_index();
+        let gauges = self.parts.gauges.read();
+        Indices {
+            last: gauges.last.max(applied),
+            commit: gauges.commit.max(applied),
+            applied: gauges.applied.max(applied),
+            durable: gauges.durable,
+        }
     }
 
     /// The lower bound of the election timeout in effect: the configured one, extended for the

@@ -165,6 +165,28 @@ fn a_lone_node_bootstraps_announces_writes_stops_and_restarts() {
     assert!(node.indices().applied >= index, "a clean stop flushes");
 }
 
+#[test]
+fn the_reported_positions_include_a_write_when_it_is_acknowledged() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let clock = ManualClock::default();
+    let mut node = start(directory.path(), &clock);
+    run(&mut node, &clock, |node| node.status().writable);
+    let seen = Arc::new(Mutex::new(None));
+    let (told, handle) = (seen.clone(), Node::clone(&node));
+    node.propose(
+        insert(),
+        Box::new(move |outcome| *told.lock() = Some((outcome, handle.indices()))),
+    );
+    run(&mut node, &clock, |_| seen.lock().is_some());
+    let Some((ProposeOutcome::Applied { index, .. }, reported)) = seen.lock().take() else {
+        panic!("the write is applied");
+    };
+    assert_eq!(
+        [reported.last, reported.commit, reported.applied],
+        [index; 3]
+    );
+}
+
 /// The status must change before any write is rejected. Otherwise a rejected driver would still see
 /// a writable leader, retry on the same member at once, and then give up.
 #[test]

@@ -289,6 +289,28 @@ fn now_has_one_value_in_a_request() {
 }
 
 #[test]
+fn a_validator_can_require_that_a_generated_time_equals_now() {
+    with_cluster(|members| {
+        let options = rawdoc! {
+            "validator": { "$expr": { "$eq": ["$at", "$updatedAt"] } },
+            "cstore": { "timestamps": true, "autoIncrement": { "field": "n" } },
+        };
+        let things = Collection::create(members, "t", options);
+        members.clock_readings();
+        let touch =
+            |at| Kind::Upsert.of(rawdoc! { "_id": 1 }, rawbson!([{ "$set": { "at": at } }]));
+        for _ in 0..2 {
+            let outcome = complete(members, things.write([touch("$$NOW")]));
+            assert_eq!(outcome.errors().next(), None);
+            assert_eq!(things.times("at"), things.times("updatedAt"));
+            assert_eq!(things.values("n"), [RawBson::Int64(1)]);
+        }
+        let outcome = complete(members, things.write([touch("never")]));
+        assert_eq!(outcome.errors().count(), 1);
+    });
+}
+
+#[test]
 fn the_current_date_of_a_document_does_not_go_back() {
     with_cluster(|members| {
         // The validator shows that `$$NOW` there is not before a time that the write has stored.

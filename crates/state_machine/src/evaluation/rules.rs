@@ -24,11 +24,16 @@ impl Evaluator<'_> {
         let Some(collection) = collection.filter(|it| it.time_series().is_none()).cloned() else {
             return Ok(document);
         };
-        let (rules, now_ms) = (&collection.rules, self.document_ms);
-        let mut document = match before {
-            Some(before) => rules.stamp_replaced(before, document, now_ms)?,
-            None => rules.stamp_inserted(document, now_ms)?,
+        let (rules, request_ms) = (&collection.rules, self.write.request_ms());
+        let stamp = |document, now_ms| match before {
+            Some(before) => rules.stamp_replaced(before, document, now_ms),
+            None => rules.stamp_inserted(document, now_ms),
         };
+        let is_time_validated = rules.timestamps.is_some() && rules.validator.is_some();
+        let unstamped =
+            (is_time_validated && self.document_ms != request_ms).then(|| document.clone());
+        let mut document = stamp(document, self.document_ms)?;
+        let mut numbering = None;
         if let Some(sequence) = &rules.sequence
             && !self
                 .view
@@ -43,10 +48,23 @@ impl Evaluator<'_> {
             let to = advanced.unwrap_or(from);
             self.steps.push(WriteStep::Sequence { from, to });
             self.view.advance_sequence(to);
+            numbering = Some((sequence, from));
         }
-        if !self.write.terms.bypass_validation {
-            rules.check_required(&document)?;
-            self.validate(&collection, &document, before)?;
+        if self.write.terms.bypass_validation {
+            return Ok(document);
+        }
+        rules.check_required(&document)?;
+        match (self.validate(&collection, &document, before), unstamped) {
+            // A validator may require that a generated time equals one that came from `$$NOW`.
+            (Err(rejection), Some(unstamped)) => {
+                document = stamp(unstamped, request_ms)?;
+                if let Some((sequence, from)) = numbering {
+                    (document, _) = sequence.number(document, from)?;
+                }
+                self.validate(&collection, &document, before)
+                    .or(Err(rejection))?;
+            }
+            (outcome, _) => outcome?,
         }
         Ok(document)
     }

@@ -137,8 +137,9 @@ impl Beam {
 }
 
 impl Graph {
-    /// The approximately nearest `wanted` nodes among `allowed`, nearest first. Returns fewer only
-    /// if there are no more, and none if the query's element type differs from the graph's.
+    /// The approximately nearest `wanted` nodes among `allowed`, nearest first, except that surplus
+    /// copies of a vector may come last. Returns fewer only if there are no more, and none if the
+    /// query's element type differs from the graph's.
     ///
     /// `candidates` is HNSW's `ef`; more of them give a higher recall. `allowed_count` is the size
     /// of `allowed`, which decides between the graph and a scan.
@@ -270,8 +271,11 @@ impl Graph {
             if start >= wanted.count {
                 break;
             }
-            found.extend(members(near.node()).take(wanted.count));
-            found[start..].sort_unstable();
+            found.extend(members(near.node()));
+            // The duplicates follow their original, newest first.
+            let is_original_found = found.get(start) == Some(&near.node());
+            found[start + usize::from(is_original_found)..].reverse();
+            found.truncate(start.saturating_add(wanted.count));
             let end = found.len().min(start.saturating_add(wanted.copies_max));
             surplus.extend(found.drain(end..));
         }

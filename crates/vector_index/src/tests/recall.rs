@@ -304,6 +304,8 @@ fn copies_of_one_vector_leave_room_for_the_vectors_behind_it() {
         let copies = found.iter().filter(|it| **it == 0 || **it >= 300);
         // The original is an anchor, so it is stored in another form than its copies.
         assert!((5..=6).contains(&copies.count()), "{found:?}");
+        let oldest = [0, 300, 301, 302, 303];
+        assert!(oldest.iter().all(|it| found.contains(it)), "{found:?}");
         assert_eq!(found.len(), rescored(5));
     }
 }

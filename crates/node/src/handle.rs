@@ -462,7 +462,8 @@ impl Node {
         self.parts.board.latest()
     }
 
-    /// Log positions of this member. They include every write that it has acknowledged.
+    /// Log positions of this member. All but `durable` include every write that it has
+    /// acknowledged.
     pub fn indices(&self) -> Indices {
         // The gauges are updated after a whole batch of writes has been acknowledged.
         let applied = self.parts.reader.read().applied_index();

@@ -293,7 +293,10 @@ fn a_validator_can_require_that_a_generated_time_equals_now() {
     with_cluster(|members| {
         let options = rawdoc! {
             "validator": { "$expr": { "$eq": ["$at", "$updatedAt"] } },
-            "cstore": { "timestamps": true, "autoIncrement": { "field": "n" } },
+            "cstore": {
+                "timestamps": { "updatedAt": "updatedAt" },
+                "autoIncrement": { "field": "n" },
+            },
         };
         let things = Collection::create(members, "t", options);
         members.clock_readings();

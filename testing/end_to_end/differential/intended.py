@@ -273,7 +273,7 @@ RULES = [
     Rule(
         "In a $sort by a path through an array, a scalar element counts as null, as in `find`. Between two other stages, MongoDB "
         "has already projected it away.",
-        lambda it: it.family.name == "pipelines" and _sorts_through_mixed_array(it),
+        lambda it: it.family.name in ("pipelines", "windows") and _sorts_through_mixed_array(it),
     ),
     Rule(
         "Of equal numbers, a $bucketAuto bound has the type of the first or last. In larger inputs, MongoDB can pick another.",

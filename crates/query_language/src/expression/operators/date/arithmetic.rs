@@ -2,11 +2,11 @@
 //! calendar; shorter units measure elapsed time.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
+use document::{DocumentError, Edition};
 
-use super::civil::{Civil, DAY_MS, days, days_in_month, iso_weekday};
+use super::civil::{DAY_MS, days, days_in_month, iso_weekday};
 use super::instant::instant_of;
-use super::zone::{UTC, Zone};
+use super::zone::{UTC, Zone, shifted};
 use crate::expression::operands::{Operands, date, fail, null};
 use crate::expression::operators::named::{NamedParameters, Wording};
 use crate::expression::value::Computation;
@@ -91,14 +91,19 @@ impl TimeUnit {
 }
 
 /// The instant `amount` units later; `None` beyond the range of dates.
-pub(crate) fn later(instant: i64, unit: TimeUnit, amount: i64, zone: &Zone) -> Option<i64> {
+pub(crate) fn later(
+    instant: i64,
+    unit: TimeUnit,
+    amount: i64,
+    zone: &Zone,
+    edition: Edition,
+) -> Option<i64> {
     if let TimeUnit::Fixed(millis) = unit {
         return instant.checked_add(amount.checked_mul(millis)?);
     }
-    let local = zone.local(instant);
     let moved = match (unit.months(), unit.days()) {
         (Some(months), _) => {
-            let mut civil = Civil::of(local);
+            let mut civil = zone.civil(instant, edition);
             let moved = (civil.month - 1).checked_add(amount.checked_mul(months)?)?;
             if moved.abs() > 12 * 300_000_000 {
                 return None;
@@ -110,15 +115,19 @@ pub(crate) fn later(instant: i64, unit: TimeUnit, amount: i64, zone: &Zone) -> O
         }
         (None, days) => {
             let step = DAY_MS * days.unwrap_or(1);
-            local.checked_add(amount.checked_mul(step)?)?
+            i64::try_from(zone.local(instant, edition) + i128::from(amount.checked_mul(step)?))
+                .ok()?
         }
     };
-    Some(zone.instant_from(instant, moved))
+    let there = zone.instant_from(instant, moved);
+    let is_at_limit = matches!(there, i64::MIN | i64::MAX);
+    let has_saturated = is_at_limit && zone.local(there, edition) != i128::from(moved);
+    (edition < Edition::Fourth || !has_saturated).then_some(there)
 }
 
 /// `later` in UTC.
 pub(crate) fn later_in_utc(instant: i64, unit: TimeUnit, amount: i64) -> Option<i64> {
-    later(instant, unit, amount, &UTC)
+    later(instant, unit, amount, &UTC, Edition::CURRENT)
 }
 
 pub(crate) const ADD: NamedParameters = NamedParameters {
@@ -164,7 +173,7 @@ fn moved(operands: &Operands<'_>, sign: i64) -> Computation {
         );
     };
     let signed = amount.checked_mul(sign);
-    match signed.and_then(|amount| later(start, unit, amount, &zone)) {
+    match signed.and_then(|amount| later(start, unit, amount, &zone, operands.edition())) {
         Some(millis) => date(millis),
         None if unit.exceeds_all_dates(amount) => fail(
             5_976_500,
@@ -254,12 +263,11 @@ pub(crate) fn difference(operands: &Operands<'_>) -> Computation {
     let count = |instant: i64| match unit {
         TimeUnit::Fixed(millis) => {
             // A zone with a fractional-hour offset has shifted hour boundaries.
-            instant
-                .saturating_add(zone.offset(instant).rem_euclid(millis))
-                .div_euclid(millis)
+            let shift = zone.offset(instant).rem_euclid(millis);
+            shifted(instant, shift, operands.edition()).div_euclid(millis.into()) as i64
         }
         _ => {
-            let civil = Civil::of(zone.local(instant));
+            let civil = zone.civil(instant, operands.edition());
             let months = civil.year * 12 + civil.month - 1;
             match (unit.months(), unit) {
                 (Some(length), _) => months.div_euclid(length),
@@ -342,7 +350,7 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
         },
         _ => 0,
     };
-    match truncated(instant, unit, bin, first_day, &zone) {
+    match truncated(instant, unit, bin, first_day, &zone, operands.edition()) {
         Some(millis) if operands.is_legacy() || instant >= i64::MIN / 2 || millis < 0 => {
             date(millis)
         }
@@ -351,7 +359,14 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
 }
 
 /// The start of the bin that holds `instant`; bins are counted from the year 2000.
-fn truncated(instant: i64, unit: TimeUnit, bin: i64, first_day: i64, zone: &Zone) -> Option<i64> {
+fn truncated(
+    instant: i64,
+    unit: TimeUnit,
+    bin: i64,
+    first_day: i64,
+    zone: &Zone,
+    edition: Edition,
+) -> Option<i64> {
     let origin_day = days(2000, 1, 1);
     // A bin start below the earliest date wraps around to a positive value, which the caller
     // detects.
@@ -363,7 +378,7 @@ fn truncated(instant: i64, unit: TimeUnit, bin: i64, first_day: i64, zone: &Zone
             bin.checked_mul(millis)?,
         ));
     }
-    let civil = Civil::of(zone.local(instant));
+    let civil = zone.civil(instant, edition);
     let day = match (unit.months(), unit.days()) {
         (Some(length), _) => {
             let months = (civil.year - 2000) * 12 + civil.month - 1;

@@ -46,6 +46,16 @@ impl Civil {
         Civil::on_day(millis.div_euclid(DAY_MS), millis.rem_euclid(DAY_MS))
     }
 
+    /// Like `of`, for a local time that a UTC offset may have moved out of the range of dates.
+    pub fn of_wide(millis: i128) -> Civil {
+        // Dividing an `i128` is several times slower.
+        if let Ok(millis) = i64::try_from(millis) {
+            return Civil::of(millis);
+        }
+        let day = i128::from(DAY_MS);
+        Civil::on_day(millis.div_euclid(day) as i64, millis.rem_euclid(day) as i64)
+    }
+
     /// Converts days since the epoch and `rest`, the time of day in milliseconds.
     pub fn on_day(day_number: i64, rest: i64) -> Civil {
         let shifted = day_number + 719_468;

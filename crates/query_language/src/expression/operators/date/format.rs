@@ -3,7 +3,7 @@
 use document::{DocumentError, Edition};
 
 use super::civil::Civil;
-use super::zone::Zone;
+use super::zone::{Zone, shifted};
 use crate::expression::operands::fail;
 
 pub(crate) const MONTHS: [&str; 12] = [
@@ -33,7 +33,7 @@ pub(crate) fn format(
     edition: Edition,
 ) -> Result<String, DocumentError> {
     let offset = zone.offset(instant);
-    let civil = Civil::of(instant.saturating_add(offset));
+    let civil = Civil::of_wide(shifted(instant, offset, edition));
     let mut text = String::with_capacity(32);
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {

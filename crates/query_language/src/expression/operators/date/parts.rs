@@ -88,7 +88,7 @@ fn part(operands: &Operands<'_>, part: impl Fn(&Civil) -> i64) -> Computation {
         return null();
     };
     Ok(Some(RawBson::Int32(
-        part(&Civil::of(zone.local(millis))) as i32
+        part(&zone.civil(millis, operands.edition())) as i32,
     )))
 }
 
@@ -173,7 +173,8 @@ pub(crate) fn to_parts(operands: &Operands<'_>) -> Computation {
     let Some(zone) = Zone::of(operands, 1)? else {
         return null();
     };
-    let civil = Civil::of(zone.local(require_instant(operands.value(0), operands.edition())?));
+    let edition = operands.edition();
+    let civil = zone.civil(require_instant(operands.value(0), edition)?, edition);
     let (iso_year, iso_week) = civil.iso_week(operands.edition());
     let dates = match iso {
         true => [

@@ -39,17 +39,18 @@ proptest! {
     #[test]
     fn instants_round_trip_through_local_time(millis in 0i64..4_000_000_000_000, hours in -14i64..15) {
         let fixed = Zone::Fixed(hours * 3600);
-        prop_assert_eq!(fixed.instant(fixed.local(millis)), millis);
-        let named = Zone::parse("Europe/Berlin", document::Edition::CURRENT).expect("built in");
-        let back = named.instant(named.local(millis));
+        let edition = document::Edition::CURRENT;
+        prop_assert_eq!(fixed.instant(fixed.local(millis, edition) as i64), millis);
+        let named = Zone::parse("Europe/Berlin", edition).expect("built in");
+        let back = named.instant(named.local(millis, edition) as i64);
         // A local time that occurs twice when the clocks go back maps to its second occurrence.
         prop_assert!(back == millis || back == millis + 3_600_000);
-        prop_assert_eq!(later(millis, TimeUnit::Day, 0, &named), Some(millis));
+        prop_assert_eq!(later(millis, TimeUnit::Day, 0, &named, edition), Some(millis));
     }
 
     #[test]
     fn adding_months_clamps_the_day_to_the_target_month(millis in 0i64..4_000_000_000_000, months in -500i64..500) {
-        let there = later(millis, TimeUnit::Month, months, &UTC).expect("in range");
+        let there = later(millis, TimeUnit::Month, months, &UTC, document::Edition::CURRENT).expect("in range");
         let (from, to) = (Civil::of(millis), Civil::of(there));
         prop_assert_eq!(to.year * 12 + to.month, from.year * 12 + from.month + months);
         prop_assert!(to.day == from.day || to.day == days_in_month(to.year, to.month));

@@ -7,7 +7,7 @@ use document::{DocumentError, Edition, display};
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, civil};
 
-use super::civil::Civil;
+use super::civil::{Civil, DAY_MS};
 use crate::expression::operands::{Operands, fail};
 
 /// A time zone.
@@ -66,7 +66,8 @@ impl Zone {
     pub fn offset(&self, millis: i64) -> i64 {
         match self {
             Zone::Fixed(seconds) => seconds * 1000,
-            Zone::Named(zone, _) => {
+            Zone::Named(zone, edition) => {
+                let millis = within_rules(millis, *edition);
                 let (least, greatest) = (Timestamp::MIN, Timestamp::MAX);
                 let within = millis.clamp(least.as_millisecond(), greatest.as_millisecond());
                 let instant = Timestamp::from_millisecond(within).unwrap_or(greatest);
@@ -76,8 +77,13 @@ impl Zone {
     }
 
     /// Converts an instant to local time, both in milliseconds.
-    pub fn local(&self, millis: i64) -> i64 {
-        millis.saturating_add(self.offset(millis))
+    pub fn local(&self, millis: i64, edition: Edition) -> i128 {
+        shifted(millis, self.offset(millis), edition)
+    }
+
+    /// The local date and time at an instant.
+    pub fn civil(&self, millis: i64, edition: Edition) -> Civil {
+        Civil::of_wide(self.local(millis, edition))
     }
 
     /// Converts a local time to an instant. A time that a clock change skips uses the offset from
@@ -86,7 +92,7 @@ impl Zone {
     pub fn instant(&self, local: i64) -> i64 {
         let offset = match self {
             Zone::Fixed(seconds) => seconds * 1000,
-            Zone::Named(zone, edition) => match jiff_time(local) {
+            Zone::Named(zone, edition) => match jiff_time(within_rules(local, *edition)) {
                 None => self.offset(local),
                 Some(time) => {
                     let offset = match zone.to_ambiguous_timestamp(time).offset() {
@@ -108,12 +114,32 @@ impl Zone {
         let with_same_offset = local.saturating_sub(self.offset(start));
         match self {
             Zone::Named(_, edition)
-                if *edition >= Edition::Fourth && self.local(with_same_offset) == local =>
+                if *edition >= Edition::Fourth
+                    && self.local(with_same_offset, *edition) == i128::from(local) =>
             {
                 with_same_offset
             }
             _ => self.instant(local),
         }
+    }
+}
+
+/// Adds a UTC offset. The sum can lie outside the range of dates, where frozen editions saturate.
+pub(super) fn shifted(millis: i64, offset: i64, edition: Edition) -> i128 {
+    match edition >= Edition::Fourth {
+        true => i128::from(millis) + i128::from(offset),
+        false => millis.saturating_add(offset).into(),
+    }
+}
+
+/// Maps a time from the year 9999 on, where `jiff` ends, to an earlier one with the same UTC offset.
+/// The calendar and a zone's final rule repeat every 400 years.
+fn within_rules(millis: i64, edition: Edition) -> i64 {
+    const YEAR_9999: i64 = 253_370_764_800_000;
+    const CYCLE: i64 = 146_097 * DAY_MS;
+    match edition >= Edition::Fourth && millis >= YEAR_9999 {
+        true => YEAR_9999 - CYCLE + (millis - YEAR_9999) % CYCLE,
+        false => millis,
     }
 }
 

@@ -9,7 +9,7 @@ use crate::rows::Rows;
 use std::iter::Copied;
 use std::slice::Iter;
 
-/// A sentinel that fills the unused slots of an edge list, and ends a chain of duplicates.
+/// A sentinel that fills the unused slots of an edge list, and stands for no duplicate.
 const NONE: u32 = u32::MAX;
 pub(crate) const LEVEL_MAX: u8 = 31;
 
@@ -25,6 +25,8 @@ struct Node {
     /// The row in `upper` that holds the node's level 1 edges; its higher levels are in the next
     /// rows.
     upper_row: u32,
+    /// Duplicates form a ring from oldest to newest, and their original points to the newest. This
+    /// gives both ends without a second field.
     next_duplicate: u32,
 }
 
@@ -90,8 +92,13 @@ impl Links {
                 }
             }
             Role::Duplicate { original } => {
-                let head = &mut self.nodes.get_mut(original)[0].next_duplicate;
-                node.next_duplicate = std::mem::replace(head, number);
+                let mut relink = |from| {
+                    std::mem::replace(&mut self.nodes.get_mut(from)[0].next_duplicate, number)
+                };
+                node.next_duplicate = match relink(original) {
+                    NONE => number,
+                    newest => relink(newest),
+                };
                 self.has_duplicates = true;
             }
         }
@@ -100,14 +107,18 @@ impl Links {
         number
     }
 
-    /// A linked node, followed by its duplicates.
+    /// A linked node, followed by its duplicates from oldest to newest.
     #[inline]
     pub fn group(&self, node: u32) -> impl Iterator<Item = u32> {
-        std::iter::successors(Some(node), |&node| {
-            let next = self
-                .has_duplicates
-                .then(|| self.nodes.get(node)[0].next_duplicate);
-            next.filter(|&next| next != NONE)
+        let next = |node| self.nodes.get(node)[0].next_duplicate;
+        let newest = if self.has_duplicates {
+            next(node)
+        } else {
+            NONE
+        };
+        std::iter::successors(Some(node), move |&it| {
+            let before = if it == node { newest } else { it };
+            (newest != NONE && it != newest).then(|| next(before))
         })
     }
 

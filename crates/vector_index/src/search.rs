@@ -271,11 +271,7 @@ impl Graph {
             if start >= wanted.count {
                 break;
             }
-            found.extend(members(near.node()));
-            // The duplicates follow their original, newest first.
-            let is_original_found = found.get(start) == Some(&near.node());
-            found[start + usize::from(is_original_found)..].reverse();
-            found.truncate(start.saturating_add(wanted.count));
+            found.extend(members(near.node()).take(wanted.count));
             let end = found.len().min(start.saturating_add(wanted.copies_max));
             surplus.extend(found.drain(end..));
         }

@@ -111,18 +111,14 @@ pub(crate) fn later(
             civil.year += moved.div_euclid(12);
             civil.month = moved.rem_euclid(12) + 1;
             civil.day = civil.day.min(days_in_month(civil.year, civil.month));
-            civil.millis()?
+            civil.wide_millis()
         }
         (None, days) => {
             let step = DAY_MS * days.unwrap_or(1);
-            i64::try_from(zone.local(instant, edition) + i128::from(amount.checked_mul(step)?))
-                .ok()?
+            zone.local(instant, edition) + i128::from(amount.checked_mul(step)?)
         }
     };
-    let there = zone.instant_from(instant, moved);
-    let is_at_limit = matches!(there, i64::MIN | i64::MAX);
-    let has_saturated = is_at_limit && zone.local(there, edition) != i128::from(moved);
-    (edition < Edition::Fourth || !has_saturated).then_some(there)
+    zone.checked_instant(Some(instant), moved, edition)
 }
 
 /// `later` in UTC.
@@ -395,5 +391,5 @@ fn truncated(
             origin + floor(civil.day_number() - origin, size)
         }
     };
-    Some(zone.instant(day.checked_mul(DAY_MS)?))
+    zone.checked_instant(None, i128::from(day) * i128::from(DAY_MS), edition)
 }

@@ -84,12 +84,16 @@ impl Civil {
     /// Local milliseconds since the epoch; out-of-range parts carry over. `None` if the result is
     /// outside the range of dates.
     pub fn millis(&self) -> Option<i64> {
-        let millis = i128::from(days(self.year, self.month, 1) + self.day - 1) * i128::from(DAY_MS)
+        i64::try_from(self.wide_millis()).ok()
+    }
+
+    /// Like `millis`, without the limits of a date.
+    pub fn wide_millis(&self) -> i128 {
+        i128::from(days(self.year, self.month, 1) + self.day - 1) * i128::from(DAY_MS)
             + i128::from(self.hour) * 3_600_000
             + i128::from(self.minute) * 60_000
             + i128::from(self.second) * 1000
-            + i128::from(self.millisecond);
-        i64::try_from(millis).ok()
+            + i128::from(self.millisecond)
     }
 
     /// Days since the epoch.

@@ -110,7 +110,7 @@ impl Zone {
 
     /// Converts a local time that was computed from the instant `start` back to an instant. From
     /// `Edition::Fourth` on, a time that occurs twice keeps the UTC offset of `start`.
-    pub fn instant_from(&self, start: i64, local: i64) -> i64 {
+    fn instant_from(&self, start: i64, local: i64) -> i64 {
         let with_same_offset = local.saturating_sub(self.offset(start));
         match self {
             Zone::Named(_, edition)
@@ -121,6 +121,26 @@ impl Zone {
             }
             _ => self.instant(local),
         }
+    }
+
+    /// Like `instant`, or `instant_from` if there is a `start`, but `None` beyond the range of dates.
+    /// Frozen editions test the local time against that range, and then saturate.
+    pub fn checked_instant(
+        &self,
+        start: Option<i64>,
+        local: i128,
+        edition: Edition,
+    ) -> Option<i64> {
+        const OFFSET_MAX: i64 = 5 * DAY_MS;
+        let inner = local.clamp(
+            (i64::MIN + OFFSET_MAX).into(),
+            (i64::MAX - OFFSET_MAX).into(),
+        );
+        if edition >= Edition::Fourth && inner != local {
+            return i64::try_from(local - i128::from(self.offset(inner as i64))).ok();
+        }
+        let local = i64::try_from(local).ok()?;
+        Some(start.map_or_else(|| self.instant(local), |it| self.instant_from(it, local)))
     }
 }
 

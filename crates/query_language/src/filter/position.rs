@@ -6,16 +6,17 @@
 //! conditions yield no position. Neither do disjunctions, unless all branches test one path for
 //! equality.
 //!
-//! As in MongoDB, conditions are ordered by [`Rank`], then by path, and then as they were written.
-//! The frozen editions (see `document::Edition`) use only the written order.
+//! As in MongoDB, conditions are ordered by [`Rank`], then by path, then by the conditions inside
+//! them, and then as they were written. The frozen editions (see `document::Edition`) use only the
+//! written order.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path, array_position, field_to_match};
 use document::{DocumentError, Edition, work};
 
-use super::Filter;
-use super::node::{Node, Predicate};
+use super::node::{MemberCondition, Node, Predicate};
 use super::rank::Rank;
+use super::{Filter, ValueForm};
 use crate::{failure, interruption};
 
 impl Filter {
@@ -40,21 +41,61 @@ impl Filter {
     }
 }
 
+/// The key by which conditions are ordered.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Precedence<'a> {
+    rank: Rank,
+    path: &'a str,
+    /// The conditions inside `$elemMatch` or a logical operator, in order.
+    parts: Vec<Precedence<'a>>,
+}
+
+impl<'a> Precedence<'a> {
+    fn new(rank: Rank, path: &'a str, parts: impl IntoIterator<Item = &'a Node>) -> Precedence<'a> {
+        let mut parts: Vec<_> = parts.into_iter().filter_map(Node::precedence).collect();
+        parts.sort();
+        Precedence { rank, path, parts }
+    }
+}
+
 impl Node {
-    /// The key by which conjuncts are ordered; `None` for a conjunct that yields no position.
-    fn precedence(&self) -> Option<(Rank, &str)> {
-        match self {
-            Node::Test(path, predicate) => Some((predicate.rank(), path.as_str())),
-            Node::Or(nodes) => {
-                let (path, predicates) = equalities_on_one_path(nodes)?;
-                let value = predicates.first()?.only_value();
-                let is_equality =
-                    value.is_some() && predicates.iter().all(|it| it.only_value() == value);
-                let rank = if is_equality { Rank::Equal } else { Rank::In };
-                Some((rank, path.as_str()))
+    /// `None` for a condition that is neither on a path nor a logical operator.
+    fn precedence(&self) -> Option<Precedence<'_>> {
+        let conjuncts_of = |node| {
+            let mut conjuncts = Vec::new();
+            Node::collect_conjuncts(node, &mut conjuncts);
+            conjuncts
+        };
+        Some(match self {
+            Node::Test(path, predicate) => {
+                let parts = match predicate.member_condition() {
+                    Some(MemberCondition(node, ValueForm::Operators)) => conjuncts_of(node),
+                    Some(MemberCondition(node, ValueForm::Fields)) => vec![node],
+                    None => Vec::new(),
+                };
+                Precedence::new(predicate.rank(), path.as_str(), parts)
             }
-            _ => None,
-        }
+            Node::Or(nodes) => match (equalities_on_one_path(nodes), &nodes[..]) {
+                (_, [only]) => return only.precedence(),
+                (None, nodes) => Precedence::new(Rank::Or, "", nodes),
+                (Some((path, predicates)), _) => {
+                    let value = predicates.first()?.only_value();
+                    let is_equality =
+                        value.is_some() && predicates.iter().all(|it| it.only_value() == value);
+                    let rank = if is_equality { Rank::Equal } else { Rank::In };
+                    Precedence::new(rank, path.as_str(), [])
+                }
+            },
+            Node::And(_) | Node::EqualitySet(_) => match &conjuncts_of(self)[..] {
+                [only] => return only.precedence(),
+                nodes => Precedence::new(Rank::And, "", nodes.iter().copied()),
+            },
+            Node::Not(node) => match node.as_ref() {
+                Node::Or(nodes) if nodes.len() > 1 => Precedence::new(Rank::Nor, "", &nodes[..]),
+                node => Precedence::new(Rank::Not, "", [node]),
+            },
+            _ => return None,
+        })
     }
 
     fn matched_element(&self, document: &RawDocument) -> Option<usize> {

@@ -5,6 +5,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "each is named after its operator")]
 pub enum Rank {
+    And,
+    Or,
     /// `$elemMatch` with conditions on fields.
     ElementFields,
     /// `$elemMatch` with operators.
@@ -25,4 +27,6 @@ pub enum Rank {
     BitsAnyClear,
     Type,
     Geo,
+    Not,
+    Nor,
 }

@@ -1,6 +1,6 @@
 //! Tests updates against a reference model that edits document trees one path at a time.
 
-use bson::{Bson, Document, RawDocumentBuf, doc};
+use bson::{Bson, Document, RawDocumentBuf, bson, doc};
 use document::ErrorKind;
 use document::validate::{DOCUMENT_BYTES_MAX, NESTING_MAX};
 use proptest::prelude::*;

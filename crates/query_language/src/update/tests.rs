@@ -310,6 +310,42 @@ fn the_matched_element_is_that_of_the_last_array_condition() {
     assert_eq!(matched(doc! { "a": 3, "e": 1 }), Some(2));
 }
 
+/// The order is that of MongoDB 8.0.
+#[test]
+fn the_precedence_of_element_matches_on_one_path_is_by_their_conditions() {
+    let on_fields = [
+        (doc! { "b": 4, "a": 4 }, bson!({ "a": 4, "b": 4 })),
+        (
+            doc! { "b": 5, "a": 5, "c": 5 },
+            bson!({ "a": 5, "b": 5, "c": 5 }),
+        ),
+        (doc! { "a": 6, "c": 6 }, bson!({ "a": 6, "c": 6 })),
+        (doc! { "$or": [{ "a": 7 }, { "b": 7 }] }, bson!({ "a": 7 })),
+        (doc! { "a": 1 }, bson!({ "a": 1 })),
+        (doc! { "b": 3 }, bson!({ "b": 3 })),
+        (doc! { "a": { "$gt": 100 } }, bson!({ "a": 101 })),
+        (doc! { "a": { "$not": { "$type": "int" } } }, bson!({})),
+    ];
+    let on_values = [
+        (doc! { "$eq": 1 }, bson!(1)),
+        (doc! { "$lte": -5 }, bson!(-6)),
+        (doc! { "$gte": 50, "$lte": 60 }, bson!(51)),
+        (doc! { "$gt": 10, "$lt": 20 }, bson!(11)),
+        (doc! { "$lt": 40, "$gte": 30 }, bson!(31)),
+        (doc! { "$gt": 100 }, bson!(101)),
+        (doc! { "$in": [2, 3] }, bson!(2)),
+        (doc! { "$not": { "$type": "number" } }, bson!("s")),
+    ];
+    for pair in on_fields.windows(2).chain(on_values.windows(2)) {
+        let document = raw(&doc! { "l": [&pair[0].1, &pair[1].1] });
+        for [a, b] in [[&pair[0].0, &pair[1].0], [&pair[1].0, &pair[0].0]] {
+            let query = doc! { "l": { "$all": [{ "$elemMatch": a }, { "$elemMatch": b }] } };
+            let filter = Filter::parse(&raw(&query)).expect("valid");
+            assert_eq!(filter.matched_element(&document), Some(1), "{query}");
+        }
+    }
+}
+
 /// The expected positions for the current edition are those of MongoDB 8.0.
 #[test]
 fn the_precedence_of_array_conditions_is_by_operator_and_path_except_in_frozen_editions() {

@@ -26,6 +26,11 @@ impl Filter {
             return self.root.matched_element(document);
         }
         let mut conjuncts = self.conjuncts();
+        // Ordering a large negation or disjunction for every document would be wasted.
+        conjuncts.retain(|node| match node {
+            Node::Or(nodes) => equalities_on_one_path(nodes).is_some(),
+            node => matches!(node, Node::Test(..)),
+        });
         conjuncts.sort_by_cached_key(|node| node.precedence());
         let mut conjuncts = conjuncts.into_iter().rev();
         conjuncts.find_map(|node| node.matched_element(document))
@@ -56,6 +61,32 @@ impl<'a> Precedence<'a> {
         parts.sort();
         Precedence { rank, path, parts }
     }
+
+    /// Nested disjunctions count as one, and equalities on one path as an `$in`.
+    fn of_disjunction(branches: &'a [Node]) -> Precedence<'a> {
+        let mut parts = Vec::new();
+        for part in branches.iter().filter_map(Node::precedence) {
+            match part.rank {
+                Rank::Or => parts.extend(part.parts),
+                _ => parts.push(part),
+            }
+        }
+        let is_equality = |it: &Precedence<'_>| matches!(it.rank, Rank::Equal | Rank::In);
+        parts.sort_by_key(|it| (is_equality(it), it.path));
+        parts.dedup_by(|next, kept| {
+            let is_merged = is_equality(next) && is_equality(kept) && next.path == kept.path;
+            if is_merged {
+                kept.rank = Rank::In;
+            }
+            is_merged
+        });
+        parts.sort();
+        Precedence {
+            rank: Rank::Or,
+            path: "",
+            parts,
+        }
+    }
 }
 
 impl Node {
@@ -77,7 +108,7 @@ impl Node {
             }
             Node::Or(nodes) => match (equalities_on_one_path(nodes), &nodes[..]) {
                 (_, [only]) => return only.precedence(),
-                (None, nodes) => Precedence::new(Rank::Or, "", nodes),
+                (None, nodes) => Precedence::of_disjunction(nodes),
                 (Some((path, predicates)), _) => {
                     let value = predicates.first()?.only_value();
                     let is_equality =

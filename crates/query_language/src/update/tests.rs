@@ -321,6 +321,15 @@ fn the_precedence_of_element_matches_on_one_path_is_by_their_conditions() {
         ),
         (doc! { "a": 6, "c": 6 }, bson!({ "a": 6, "c": 6 })),
         (doc! { "$or": [{ "a": 7 }, { "b": 7 }] }, bson!({ "a": 7 })),
+        (
+            doc! { "$or": [{ "a": 8 }, { "$or": [{ "b": 8 }, { "c": 8 }] }] },
+            bson!({ "a": 8 }),
+        ),
+        (doc! { "$or": [{ "a": 9 }, { "c": 9 }] }, bson!({ "a": 9 })),
+        (
+            doc! { "$or": [{ "a": 2 }, { "a": 3 }, { "b": 2 }] },
+            bson!({ "a": 2 }),
+        ),
         (doc! { "a": 1 }, bson!({ "a": 1 })),
         (doc! { "b": 3 }, bson!({ "b": 3 })),
         (doc! { "a": { "$gt": 100 } }, bson!({ "a": 101 })),

@@ -72,8 +72,9 @@ def _is_one_second_later(difference: Difference) -> bool:
     has_early_date = any(isinstance(it, DatetimeMS) and int(it) < 0 and int(it) % 1000 for it in inputs)
     match difference.expected, difference.actual:
         case [{"r": DatetimeMS() as expected}], [{"r": DatetimeMS() as actual}]:
-            # A date before 1970 can also be the result of arithmetic.
-            may_be_early = has_early_date or _uses(difference, "$add", "$subtract", "$toDate")
+            # A date before 1970 can also be the result of any expression.
+            starts = (it.get("startDate") for it in walk(difference.case.request) if isinstance(it, dict))
+            may_be_early = has_early_date or any(isinstance(it, dict) for it in starts)
             return may_be_early and int(actual) - int(expected) == 1000
     # In a larger expression, the shrinker could not remove the addition without removing the difference.
     return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}

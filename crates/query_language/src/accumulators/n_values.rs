@@ -72,6 +72,8 @@ impl SomeOf {
         match self.which {
             Which::First | Which::Least if full && position == self.n => return,
             Which::Greatest if full && position == 0 => return,
+            // Unlike `$bottomN`, `$maxN` keeps the earlier of equal values.
+            Which::Greatest if full && !self.sorted && self.kept[0].0 == key => return,
             _ => {}
         }
         self.bytes += key.len() + value_bytes(value);

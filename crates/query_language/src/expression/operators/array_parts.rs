@@ -7,7 +7,7 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::key_encoding::Direction;
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
-use document::{DocumentError, display};
+use document::{DocumentError, Edition, display};
 
 use super::named::{NamedParameters, Wording};
 use crate::expression::budget;
@@ -356,10 +356,33 @@ pub(super) fn max_n(operands: &Operands<'_>) -> Computation {
 
 fn first_sorted(operands: &Operands<'_>, direction: Direction) -> Computation {
     let (n, array) = n_and_array(operands)?;
-    let mut members: Vec<_> = raw::members(array)
-        .filter(|member| !matches!(member, RawBsonRef::Null | RawBsonRef::Undefined))
-        .collect();
-    operands.order().sort(&mut members, direction);
+    let order = operands.order();
+    let values = || {
+        raw::members(array)
+            .filter(|member| !matches!(member, RawBsonRef::Null | RawBsonRef::Undefined))
+    };
+    let mut members: Vec<_> = values().collect();
+    order.sort(&mut members, direction);
+    // Ties follow the accumulator: a value displaces the oldest of the least values only if it is
+    // greater, and newer values come first.
+    let has_ties = |members: &[RawBsonRef<'_>]| {
+        let mut pairs = members.windows(2).take(n);
+        pairs.any(|pair| order.compare(pair[0], pair[1]).is_eq())
+    };
+    if direction == Direction::Descending
+        && operands.edition() >= Edition::Fourth
+        && has_ties(&members)
+    {
+        let least = members[n.min(members.len()) - 1];
+        let candidates = values().filter(|&value| order.compare(value, least).is_ge());
+        members = candidates
+            .enumerate()
+            .filter(|&(index, value)| index < n || order.compare(value, least).is_gt())
+            .map(|(_, value)| value)
+            .collect();
+        members.reverse();
+        order.sort(&mut members, direction);
+    }
     members.truncate(n);
     array_of(raw::array_of(members))
 }

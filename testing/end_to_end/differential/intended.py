@@ -113,6 +113,10 @@ def _as_rounded_double(value: Any) -> Any:
     return f"{float(str(value)):.12g}" if isinstance(value, float | Decimal128) else value
 
 
+def _with_unsigned_zero(value: Any) -> Any:
+    return 0.0 if isinstance(value, float) and value == 0 else value
+
+
 def _with_untyped_bounds(value: Any) -> Any:
     if not isinstance(value, dict) or list(value) != ["min", "max"]:
         return value
@@ -279,6 +283,10 @@ RULES = [
     Rule(
         "Of equal numbers, a $bucketAuto bound has the type of the first or last. In larger inputs, MongoDB can pick another.",
         lambda it: _uses(it, "$bucketAuto") and _equal_after(it, _with_untyped_bounds),
+    ),
+    Rule(
+        "In a percentile, -0.0 sorts before 0.0. MongoDB returns either, depending even on the other percentiles that are requested.",
+        lambda it: _uses(it, "$median", "$percentile") and _equal_after(it, _with_unsigned_zero),
     ),
     Rule(
         "An empty array has no distinct values. With a hint, MongoDB returns null for its index key.",

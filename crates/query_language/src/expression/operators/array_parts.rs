@@ -373,12 +373,14 @@ fn first_sorted(operands: &Operands<'_>, direction: Direction) -> Computation {
         && operands.edition() >= Edition::Fourth
         && has_ties(&members)
     {
-        let least = members[n.min(members.len()) - 1];
-        let candidates = values().filter(|&value| order.compare(value, least).is_ge());
-        members = candidates
+        // Compare keys, because a collation would otherwise process `least` for every value.
+        let least = order.key(members[n.min(members.len()) - 1]);
+        let ranked = values().map(|value| (order.key(value).cmp(&least), value));
+        members = ranked
+            .filter(|(rank, _)| rank.is_ge())
             .enumerate()
-            .filter(|&(index, value)| index < n || order.compare(value, least).is_gt())
-            .map(|(_, value)| value)
+            .filter(|(index, (rank, _))| *index < n || rank.is_gt())
+            .map(|(_, (_, value))| value)
             .collect();
         members.reverse();
         order.sort(&mut members, direction);

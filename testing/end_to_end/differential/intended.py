@@ -14,6 +14,8 @@ from comparison import Difference
 from servers import Failure
 from values import names, render, walk
 
+_YEAR_2000 = 946_684_800_000
+
 
 @dataclass(frozen=True)
 class Rule:
@@ -72,9 +74,11 @@ def _is_one_second_later(difference: Difference) -> bool:
     has_early_date = any(isinstance(it, DatetimeMS) and int(it) < 0 and int(it) % 1000 for it in inputs)
     match difference.expected, difference.actual:
         case [{"r": DatetimeMS() as expected}], [{"r": DatetimeMS() as actual}]:
-            # A date before 1970 can also be the result of any expression.
+            # A date before 1970 can also be computed.
             starts = (it.get("startDate") for it in walk(difference.case.request) if isinstance(it, dict))
-            may_be_early = has_early_date or any(isinstance(it, dict) for it in starts)
+            is_computed = any(isinstance(it, dict) for it in starts)
+            is_arithmetic = _uses(difference, "$add", "$subtract", "$toDate")
+            may_be_early = has_early_date or (is_computed and (is_arithmetic or int(expected) < _YEAR_2000))
             return may_be_early and int(actual) - int(expected) == 1000
     # In a larger expression, the shrinker could not remove the addition without removing the difference.
     return has_early_date and not difference.case.request["expression"].keys() & {"$dateAdd", "$dateSubtract"}
@@ -111,6 +115,11 @@ def _rounded_decimal(value: Any) -> Any:
 
 def _as_rounded_double(value: Any) -> Any:
     return f"{float(str(value)):.12g}" if isinstance(value, float | Decimal128) else value
+
+
+def _has_negative_zero(difference: Difference) -> bool:
+    numbers = (float(str(it)) for it in walk([difference.case.documents, difference.case.request]) if isinstance(it, float | Decimal128))
+    return any(it == 0 and math.copysign(1, it) < 0 for it in numbers)
 
 
 def _with_unsigned_zero(value: Any) -> Any:
@@ -286,7 +295,7 @@ RULES = [
     ),
     Rule(
         "In a percentile, -0.0 sorts before 0.0. MongoDB returns either, depending even on the other percentiles that are requested.",
-        lambda it: _uses(it, "$median", "$percentile") and _equal_after(it, _with_unsigned_zero),
+        lambda it: _uses(it, "$median", "$percentile") and _has_negative_zero(it) and _equal_after(it, _with_unsigned_zero),
     ),
     Rule(
         "An empty array has no distinct values. With a hint, MongoDB returns null for its index key.",

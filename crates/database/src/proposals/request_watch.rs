@@ -7,9 +7,12 @@ use std::sync::Arc;
 
 use node::Term;
 use parking_lot::Mutex;
-use state_machine::{Namespace, Watch};
+use state_machine::{Namespace, Watch, WriteCommand};
 
 use crate::Database;
+
+/// If a command this short needs a second entry, which is rare, its statements are searched again.
+const SHORT_STATEMENTS_MAX: usize = 16;
 
 /// The watch and the term in which it began. A watch sees only this member's proposals, so it is
 /// complete only within that term.
@@ -30,6 +33,20 @@ impl RequestWatch {
 
     pub(crate) fn get(&self) -> Option<(Term, Arc<Watch>)> {
         self.0.lock().clone()
+    }
+
+    /// Keeps the watch only for as long as `command` needs it, because it holds the documents of
+    /// its entries in memory, and every proposal must add to it.
+    pub(crate) fn limit_to(&self, command: &WriteCommand) {
+        let is_short = command.statements.len() <= SHORT_STATEMENTS_MAX;
+        if !command.needs_watch() {
+            self.clear();
+        } else if is_short
+            && command.terms.claims.is_none()
+            && let Some((_, watch)) = &*self.0.lock()
+        {
+            watch.end_at_submission();
+        }
     }
 
     pub(crate) fn clear(&self) {

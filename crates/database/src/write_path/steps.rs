@@ -115,10 +115,7 @@ async fn run_steps(
                 }
             }
             Ok(Step::Propose(command)) => {
-                // A watch keeps the documents of its entries in memory.
-                if !command.needs_watch() {
-                    context.write.watch.clear();
-                }
+                context.write.watch.limit_to(&command);
                 let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
                 let proposed = parts.propose(context, &mut planner, command).await;
                 let reply = parts.into_reply();

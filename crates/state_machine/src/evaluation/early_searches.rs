@@ -53,7 +53,7 @@ struct Lookup<'a> {
     paths: Vec<(KeyPath, ByHash<&'a EarlySearch>)>,
     /// The searches that require no value at any of `paths`.
     unindexed: Vec<&'a EarlySearch>,
-    /// The entry's own versions, by `_id`.
+    /// The entry's own changes to existing documents, by `_id`.
     own: ByHash<&'a [u8]>,
 }
 
@@ -131,7 +131,10 @@ impl<'a> Lookup<'a> {
             }
         }
         let paths = paths.into_iter().zip(indexed.into_iter().map(ByHash::new));
-        let own = own.iter().filter(|it| it.id != sequence_id());
+        // An inserted version does not derive from another client's.
+        let own = own
+            .iter()
+            .filter(|it| !it.is_insert && it.id != sequence_id());
         let own = own.filter_map(|it| Some((hash(it.id.as_bytes()), it.document.as_deref()?)));
         Lookup {
             paths: paths.filter(|(_, it)| !it.hashes.is_empty()).collect(),

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::IdKey;
 
-/// The number of paths whose hashes an entry keeps.
+/// The number of paths whose hashes an entry keeps, besides the first.
 const PATHS_MAX: usize = 16;
 
 /// A path, and the collation by which its strings are compared.
@@ -26,9 +26,13 @@ pub(super) struct KeyPath {
 #[derive(Default)]
 pub(super) struct KeyHashes {
     ids: OnceLock<Vec<u64>>,
-    /// `None` if a document has no valid keys at the path.
-    paths: Mutex<Vec<(KeyPath, Option<Vec<u64>>)>>,
+    /// Most watchers use one path, and read it without a lock.
+    first_path: OnceLock<PathHashes>,
+    other_paths: Mutex<Vec<PathHashes>>,
 }
+
+/// The hashes at a path; `None` if a document has no valid keys there.
+type PathHashes = (KeyPath, Option<Vec<u64>>);
 
 /// The hash of an encoded `_id` or index key.
 pub(super) fn hash(key: &[u8]) -> u64 {
@@ -81,24 +85,30 @@ impl KeyHashes {
         wanted: &[u64],
     ) -> bool {
         let (name, collation) = (path.fields[0].0.as_str(), path.collation.as_ref());
-        let mut paths = self.paths.lock();
+        let mut documents = documents;
+        let mut compute = || {
+            let hashes = documents.try_fold(Vec::new(), |mut all, document| {
+                all.extend(path.hashes(document)?);
+                Some(all)
+            });
+            (path.clone(), hashes.map(sorted))
+        };
+        let has_key =
+            |(_, hashes): &PathHashes| hashes.as_ref().is_none_or(|it| intersect(it, wanted));
+        let first = self.first_path.get_or_init(&mut compute);
+        if first.0.is(name, collation) {
+            return has_key(first);
+        }
+        let mut paths = self.other_paths.lock();
         let known = paths.iter().position(|(it, _)| it.is(name, collation));
         let place = known.unwrap_or(paths.len());
         if place == PATHS_MAX {
             return true;
         }
         if known.is_none() {
-            let mut documents = documents;
-            let hashes = documents.try_fold(Vec::new(), |mut all, document| {
-                all.extend(path.hashes(document)?);
-                Some(all)
-            });
-            paths.push((path.clone(), hashes.map(sorted)));
+            paths.push(compute());
         }
-        paths[place]
-            .1
-            .as_ref()
-            .is_none_or(|it| intersect(it, wanted))
+        has_key(&paths[place])
     }
 }
 
@@ -113,5 +123,17 @@ fn intersect(one: &[u64], other: &[u64]) -> bool {
     } else {
         (other, one)
     };
-    few.iter().any(|it| many.binary_search(it).is_ok())
+    // A merge reads each list once; binary searches pay only if one list is much longer.
+    if few.len() * 16 < many.len() {
+        return few.iter().any(|it| many.binary_search(it).is_ok());
+    }
+    let (mut left, mut right) = (0, 0);
+    while let (Some(one), Some(other)) = (few.get(left), many.get(right)) {
+        if one == other {
+            return true;
+        }
+        left += usize::from(one < other);
+        right += usize::from(one > other);
+    }
+    false
 }

@@ -12,6 +12,8 @@
 //! document registers here, in log order, and stays until its outcome is known (it is *settled*).
 //! As a result, the registry also empties itself when leadership is lost.
 
+mod watch;
+
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,18 +25,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::Contents;
 use super::key_hashes::KeyHashes;
-use crate::catalog::{Catalog, IdKey, Namespace};
+use crate::catalog::{IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
-use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
-/// A watch may hold this many bytes even if all watches together exceed their limit.
-const WATCHED_BYTES_FREE: usize = 1 << 20;
-/// The parts and attempts of one command may together test this many writes of its watch, or each
-/// write [`PASSES_MAX`] times.
-const TESTED_WRITES_FREE: usize = 16_384;
-const PASSES_MAX: usize = 8;
+pub use watch::Watch;
+use watch::Watched;
+
 /// Roughly the memory of a pending write, besides its document.
 const WRITE_OVERHEAD_BYTES: usize = 64;
 
@@ -88,17 +86,6 @@ struct Latest {
     is_broken: bool,
     /// The writers to wake once the whole chain is settled. Bounded: at most one per connection.
     waiters: Vec<Wake>,
-}
-
-struct Watched {
-    target: Target,
-    /// The watched entries, in log order; `None` once they exceeded the limits or one of them had
-    /// unknown writes.
-    entries: Option<Vec<Arc<PendingEntry>>>,
-    writes: usize,
-    bytes: usize,
-    /// The sum of `writes` at each [`Watch::begin_pass`].
-    tested: usize,
 }
 
 /// Identifies a collection by the hash of its name and, if it exists, by its id. Both are needed,
@@ -163,14 +150,6 @@ pub struct InFlight {
     entry: Arc<PendingEntry>,
     keys: Vec<LatchKey>,
     is_as_predicted: bool,
-}
-
-/// Collects the proposals on one collection that a snapshot taken after the start of the watch may
-/// be missing.
-pub struct Watch {
-    pending: PendingWrites,
-    ticket: Ticket,
-    pub(super) target: Target,
 }
 
 /// The latches of one attempt to write; released when it is dropped.
@@ -329,30 +308,6 @@ impl PendingWrites {
         self.0.lock().bytes
     }
 
-    /// Starts a watch for a write. Call it before taking the write's snapshot, and propose
-    /// the write only in the same term, because the watch does not see other leaders' entries.
-    pub fn watch(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
-        let target = Target::new(namespace, catalog.collection(namespace).map(|it| it.id));
-        let mut watched = Watched {
-            target,
-            entries: Some(Vec::new()),
-            writes: 0,
-            tested: 0,
-            bytes: 0,
-        };
-        let mut state = self.0.lock();
-        for entry in state.in_flight.values().filter(|it| !it.is_settled()) {
-            watched.add(entry, &state.watched_bytes);
-        }
-        let ticket = state.next_ticket();
-        state.watches.insert(ticket, watched);
-        Watch {
-            pending: self.clone(),
-            ticket,
-            target,
-        }
-    }
-
     /// Registers a commit. `enqueue` runs under a lock, and must only queue the proposal.
     pub fn submit_commit(&self, writes: &CommitWrites, enqueue: impl FnOnce(InFlight)) {
         let mut state = self.0.lock();
@@ -383,7 +338,7 @@ impl PendingWrites {
             charge: OnceLock::new(),
         });
         for watched in state.watches.values_mut() {
-            watched.add(&entry, &state.watched_bytes);
+            watched.add([&entry], &state.watched_bytes);
         }
         let ticket = state.next_ticket();
         state.bytes += entry.version_bytes();
@@ -411,73 +366,6 @@ impl State {
     fn next_ticket(&mut self) -> Ticket {
         self.last_ticket.0 += 1;
         self.last_ticket
-    }
-}
-
-impl Watched {
-    fn add(&mut self, entry: &Arc<PendingEntry>, total: &Arc<AtomicUsize>) {
-        let Some(entries) = &mut self.entries else {
-            return;
-        };
-        let (mut is_relevant, mut is_opaque) = (false, false);
-        for writes in entry.writes_to(self.target) {
-            let count = writes.count();
-            self.writes += count;
-            is_relevant |= count > 0;
-            is_opaque |= writes.is_opaque;
-        }
-        if is_relevant {
-            // Count the whole entry: the watch also keeps its writes to other collections in
-            // memory.
-            self.bytes += entry.charge(total);
-        }
-        let is_too_large = is_relevant
-            && self.bytes > WATCHED_BYTES_FREE
-            && total.load(Ordering::Relaxed) > WATCHED_BYTES_MAX;
-        if is_opaque || is_too_large {
-            self.entries = None;
-        } else if is_relevant {
-            entries.push(entry.clone());
-        }
-    }
-}
-
-impl Watch {
-    /// The watched entries from position `from` on, in log order; `None` if the watch is
-    /// incomplete.
-    pub(super) fn entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
-        self.entries_within(from, usize::MAX)
-    }
-
-    /// Counts a pass over all entries. Returns false if there have been too many, so that a new
-    /// search, which restarts the watch, is cheaper.
-    pub(super) fn begin_pass(&self) -> bool {
-        let mut state = self.pending.0.lock();
-        let watched = state
-            .watches
-            .get_mut(&self.ticket)
-            .expect("it is registered");
-        watched.tested += watched.writes;
-        watched.tested <= TESTED_WRITES_FREE.max(PASSES_MAX * watched.writes)
-    }
-
-    /// Like `entries`, for a claim, which looks up each written document and so accepts fewer.
-    pub(super) fn few_entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
-        self.entries_within(from, WATCHED_WRITES_MAX)
-    }
-
-    fn entries_within(&self, from: usize, writes_max: usize) -> Option<Vec<Arc<PendingEntry>>> {
-        let state = self.pending.0.lock();
-        let watched = &state.watches[&self.ticket];
-        let entries = watched.entries.as_ref();
-        Some(entries.filter(|_| watched.writes <= writes_max)?[from..].to_vec())
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // The binding defers freeing the entries until the lock is released.
-        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
     }
 }
 
@@ -611,14 +499,22 @@ impl Writer {
         let [CollectionWrites { versions, .. }] = &**writes else {
             unreachable!("a write has one collection");
         };
+        // Declared first, so that its entries are freed after the lock is released.
+        let _ended;
         let state = &mut *self.pending.0.lock();
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
             return Err(NotSubmitted::Outdated);
         }
         if let Some((watch, considered)) = watched {
-            let entries = state.watches[&watch.ticket].entries.as_ref();
+            let entries = state
+                .watches
+                .get(&watch.ticket)
+                .and_then(|it| it.entries.as_ref());
             if entries.is_none_or(|entries| entries.len() > considered) {
                 return Err(NotSubmitted::Behind);
+            }
+            if watch.ends_at_submission.load(Ordering::Relaxed) {
+                _ended = state.watches.remove(&watch.ticket);
             }
         }
         let is_held = |key| state.latches.get(key).map(|it| it.owner) == Some(self.ticket);

@@ -392,6 +392,7 @@ impl WritePlanner {
         found: &SearchResult,
         environment: &mut Environment<'_>,
     ) -> Result<bool, QueryError> {
+        let is_last = place + 1 == self.work.len();
         let Work::Change(change) = &mut self.work[place] else {
             unreachable!("asked for a change");
         };
@@ -433,6 +434,10 @@ impl WritePlanner {
         };
         draft.has_early_search |=
             !draft.is_empty() && (change.multi || found.ids.is_empty() || filter.near().is_some());
+        if is_last {
+            // No statement is left to depend on the changes.
+            return Ok(true);
+        }
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
             let inserted = change.upserted(&filter, &context, &self.options, environment);
             if found.ids.is_empty() {

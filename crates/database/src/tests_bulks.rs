@@ -205,6 +205,25 @@ fn a_statement_sees_the_transaction_that_an_earlier_statement_has_waited_for() {
 }
 
 #[test]
+fn a_short_bulk_that_is_blocked_midway_sees_what_is_written_meanwhile() {
+    with_cluster(|members| {
+        for kind in Kind::ALL {
+            let things = Collection::create(members, &format!("{kind:?}"), rawdoc! {});
+            things.fill(members, (0..2).map(|id| rawdoc! { "_id": id }));
+            let transaction = things.begin(members, vec![set(1, rawdoc! { "a": 1 })]);
+            let absent = Kind::DeleteOne.increment(rawdoc! { "order": 0 });
+            let last = kind.increment(rawdoc! { "order": 1 });
+            let change = |id| set(id, rawdoc! { "b": 1 });
+            let mut bulk = pin!(things.write([change(0), absent, change(1), last]));
+            assert!(members.drive(bulk.as_mut()).is_pending());
+            things.fill(members, [rawdoc! { "order": 1 }].into_iter());
+            commit(members, &transaction);
+            assert!(has_matched(&complete(members, bulk)), "{kind:?}");
+        }
+    });
+}
+
+#[test]
 fn a_statement_finds_a_match_that_two_clients_have_made_together() {
     with_cluster(|members| {
         let things = Collection::create(members, "t", rawdoc! {});

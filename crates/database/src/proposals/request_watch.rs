@@ -11,7 +11,7 @@ use state_machine::{Namespace, Watch, WriteCommand};
 
 use crate::Database;
 
-/// If a command this short needs a second entry, which is rare, its statements are searched again.
+/// A command this short stops watching once it is proposed, because a new search is cheap.
 const SHORT_STATEMENTS_MAX: usize = 16;
 
 /// The watch and the term in which it began. A watch sees only this member's proposals, so it is
@@ -45,7 +45,7 @@ impl RequestWatch {
             && command.terms.claims.is_none()
             && let Some((_, watch)) = &*self.0.lock()
         {
-            watch.end_at_submission();
+            watch.end_with_entry_of(command.statements.len());
         }
     }
 

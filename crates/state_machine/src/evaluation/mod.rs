@@ -197,7 +197,9 @@ impl Evaluated {
         watch: Option<&Watch>,
         enqueue: impl FnOnce(InFlight),
     ) -> Result<Option<Outcomes>, StorageFault> {
+        let mut statements = 0;
         if let Command::Results(results) = self.command {
+            statements = results.statements.len();
             let steps = results.statements.into_iter().flat_map(|it| it.steps);
             let inserted = steps.filter_map(|step| match step {
                 WriteStep::Insert(document) => Some(document),
@@ -220,7 +222,10 @@ impl Evaluated {
                 .chain(searches.iter().map(|it| it.considered))
                 .min();
             match writer.submit(&writes, &mut keys, watch.zip(considered), &mut enqueue) {
-                Ok(()) => return Ok(Some(self.outcomes)),
+                Ok(()) => {
+                    watch.inspect(|it| it.note_entry(statements));
+                    return Ok(Some(self.outcomes));
+                }
                 Err(NotSubmitted::Outdated) => return Ok(None),
                 Err(NotSubmitted::Behind) => {}
             }

@@ -499,8 +499,6 @@ impl Writer {
         let [CollectionWrites { versions, .. }] = &**writes else {
             unreachable!("a write has one collection");
         };
-        // Declared first, so that its entries are freed after the lock is released.
-        let _ended;
         let state = &mut *self.pending.0.lock();
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
             return Err(NotSubmitted::Outdated);
@@ -512,9 +510,6 @@ impl Writer {
                 .and_then(|it| it.entries.as_ref());
             if entries.is_none_or(|entries| entries.len() > considered) {
                 return Err(NotSubmitted::Behind);
-            }
-            if watch.ends_at_submission.load(Ordering::Relaxed) {
-                _ended = state.watches.remove(&watch.ticket);
             }
         }
         let is_held = |key| state.latches.get(key).map(|it| it.owner) == Some(self.ticket);

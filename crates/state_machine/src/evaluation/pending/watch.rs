@@ -1,7 +1,7 @@
 //! The entries that a search must consider besides its snapshot.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{PendingEntry, PendingWrites, Target, Ticket};
 use crate::catalog::{Catalog, Namespace};
@@ -20,7 +20,8 @@ pub struct Watch {
     pending: PendingWrites,
     pub(super) ticket: Ticket,
     pub(in crate::evaluation) target: Target,
-    pub(super) ends_at_submission: AtomicBool,
+    /// See [`Watch::end_with_entry_of`].
+    last_entry_statements: AtomicUsize,
 }
 
 /// Some entries of a [`Watch`], in log order. They share its list until that grows.
@@ -69,7 +70,7 @@ impl PendingWrites {
             pending: self.clone(),
             ticket,
             target,
-            ends_at_submission: AtomicBool::new(false),
+            last_entry_statements: AtomicUsize::new(usize::MAX),
         }
     }
 }
@@ -111,10 +112,23 @@ impl Watched {
 }
 
 impl Watch {
-    /// Makes the watch incomplete as soon as an entry that it has guarded is proposed. Any
-    /// statements that are left must then be searched again.
-    pub fn end_at_submission(&self) {
-        self.ends_at_submission.store(true, Ordering::Relaxed);
+    /// Makes the watch incomplete as soon as one entry with all `statements` of the command is
+    /// proposed. Any that apply rejects must then be searched again.
+    pub fn end_with_entry_of(&self, statements: usize) {
+        self.last_entry_statements
+            .store(statements, Ordering::Relaxed);
+    }
+
+    /// Reports that the watching command has proposed an entry with this many statements.
+    pub(in crate::evaluation) fn note_entry(&self, statements: usize) {
+        if statements == self.last_entry_statements.load(Ordering::Relaxed) {
+            self.end();
+        }
+    }
+
+    fn end(&self) {
+        // The binding defers freeing the entries until the lock is released.
+        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
     }
 
     /// The watched entries from position `from` on, in log order; `None` if the watch is
@@ -152,7 +166,6 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // The binding defers freeing the entries until the lock is released.
-        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
+        self.end();
     }
 }

@@ -14,7 +14,7 @@ mod serve;
 mod stderr;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: platform::Allocator = platform::Allocator;
 
 fn main() -> std::process::ExitCode {
     cli::main()

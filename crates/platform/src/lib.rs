@@ -9,6 +9,9 @@
 #![deny(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+// Calls mimalloc.
+#[allow(unsafe_code)]
+mod allocator;
 mod clock;
 mod descriptors;
 mod disk;
@@ -32,6 +35,7 @@ mod thread;
 #[allow(unsafe_code)]
 mod write_back;
 
+pub use allocator::Allocator;
 pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
 pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock, is_system_file};

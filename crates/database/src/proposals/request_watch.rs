@@ -11,7 +11,7 @@ use state_machine::{Namespace, Watch, WriteCommand};
 
 use crate::Database;
 
-/// A command this short stops watching once it is proposed, because a new search is cheap.
+/// A command this short stops watching if one entry holds all of it, because a new search is cheap.
 const SHORT_STATEMENTS_MAX: usize = 16;
 
 /// The watch and the term in which it began. A watch sees only this member's proposals, so it is

@@ -116,12 +116,21 @@ impl PendingChanges {
         self.collation.as_ref()
     }
 
+    /// Whether the top-level field `name` of an inserted document is of interest.
+    pub(super) fn tracks(&self, name: &str) -> bool {
+        let mut paths = self.paths.iter();
+        paths.any(|held| top_level(held.path[0].0.as_str()) == name)
+    }
+
     /// The documents that the statement will write in the absence of concurrent writes. `None` if
     /// the snapshot is inconclusive, because an earlier statement may have added matches, reordered
     /// them or removed them all.
     pub(super) fn predict_targets(&self, question: &Question<'_>) -> Option<Vec<Id>> {
-        let (points, are_all) = self.points(question.filter);
         let is_independent = !question.is_index_changed && self.is_independent(question);
+        let (points, are_all) = match is_independent {
+            true => (Vec::new(), false),
+            false => self.points(question.filter),
+        };
         // A document that is deleted and inserted again changes its position among the matches.
         let is_in_place = |id: &Id| {
             question.found.contains(id) && !(question.has_several && self.inserted.contains(id))

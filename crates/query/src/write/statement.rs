@@ -3,6 +3,7 @@
 //! All checks that need no data happen here, so that a malformed update never reaches the log.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, oid::ObjectId};
+use document::raw::DocumentWriter;
 use document::{Collation, DocumentError, Edition, order, validate, work};
 use query_language::Context;
 use query_language::filter::{Filter, PathBounds, TextCondition};
@@ -11,7 +12,7 @@ use query_language::update::{Update, UpdateContext, check_upsert_filter};
 use state_machine::catalog::time_series::TimeSeries;
 use state_machine::{CommandError, Image, Operation, Upsert, WriteTerms};
 
-use super::field_changes::FieldChanges;
+use super::field_changes::{FieldChanges, may_write_on_insert};
 use super::request::{
     DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement,
     WriteOptions,
@@ -456,6 +457,38 @@ impl Change {
         let context = context.clone().with_constants(&self.constants);
         let update = Update::parse_in(update.as_raw_bson_ref(), array_filters, &context)?;
         update.upsert(filter, Some(id), &UpdateContext::default())
+    }
+
+    /// The document that an upsert inserts, without the fields that its update writes, which saves
+    /// evaluating the update. `None` if the update may write a field that `is_needed`, or if more
+    /// than top-level equalities decide the rest.
+    pub(super) fn upserted_from_filter(
+        &mut self,
+        filter: &Filter,
+        is_needed: impl Fn(&str) -> bool,
+        options: &WriteOptions,
+        environment: &mut Environment<'_>,
+    ) -> Option<RawDocumentBuf> {
+        let Action::Update { update, .. } = &self.action else {
+            return None;
+        };
+        let is_needed = |name: &str| name == "_id" || is_needed(name);
+        if options.edition < Edition::Fourth
+            || options.terms.supplied
+            || may_write_on_insert(update, is_needed)
+        {
+            return None;
+        }
+        let mut document = DocumentWriter::new();
+        let id = self.id_to_insert(environment).as_object_id()?;
+        document.append("_id", RawBsonRef::ObjectId(id));
+        for (path, value) in filter.equality_fields_in(options.edition) {
+            if path == "_id" || path.contains('.') {
+                return None;
+            }
+            document.append(path, value);
+        }
+        Some(document.finish())
     }
 
     /// The evaluation context for the statement's filter. `own` is the collection's default

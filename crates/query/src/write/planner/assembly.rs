@@ -439,7 +439,12 @@ impl WritePlanner {
             return Ok(true);
         }
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
-            let inserted = change.upserted(&filter, &context, &self.options, environment);
+            let (options, tracks) = (&self.options, |name: &str| draft.pending.tracks(name));
+            let inserted = match change.upserted_from_filter(&filter, tracks, options, environment)
+            {
+                Some(document) => Ok(document),
+                None => change.upserted(&filter, &context, options, environment),
+            };
             if found.ids.is_empty() {
                 let noted = inserted.and_then(|document| draft.pending.insert(&document));
                 draft.is_closed |= noted.is_err();

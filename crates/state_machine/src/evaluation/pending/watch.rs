@@ -84,6 +84,8 @@ impl Watched {
         let Some(entries) = self.entries.as_mut().map(Arc::make_mut) else {
             return;
         };
+        let new = new.into_iter();
+        entries.reserve(new.size_hint().1.unwrap_or(0));
         for entry in new {
             let (mut is_relevant, mut is_opaque) = (false, false);
             for writes in entry.writes_to(self.target) {

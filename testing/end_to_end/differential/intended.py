@@ -90,14 +90,15 @@ def _has_broken_text(result: Any) -> bool:
 
 
 def _loses_small_addend(difference: Difference) -> bool:
-    """Whether each difference is a 0 from MongoDB where our result is below the rounding error of the largest input."""
+    """Whether each difference is a 0 from MongoDB where our result comes from inputs below the rounding error of the largest one."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
         return False
     error = math.ulp(max(map(abs, inputs)))
+    small = sum(abs(it) for it in inputs if abs(it) < error)
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
-    return bool(pairs) and all(type(a) is type(b) is float and a == 0 and 0 < abs(b) < error for a, b in pairs)
+    return bool(pairs) and all(type(a) is type(b) is float and a == 0 and 0 < abs(b) <= small for a, b in pairs)
 
 
 def _has_several_predicates(difference: Difference) -> bool:
@@ -141,7 +142,8 @@ def _moves_id(difference: Difference) -> bool:
         return True
     projections = (it["$project"] for it in walk(difference.case.request) if isinstance(it, dict) and "$project" in it)
     # The removal of _id enlarges MongoDB's difference, so that it prefers a replacement.
-    if any(it.get("_id") == 0 for it in projections) and _equal_after(difference, _as_replacement):
+    has_more_replacements = list(walk(difference.expected)).count("replace") > list(walk(difference.actual)).count("replace")
+    if any(it.get("_id") == 0 for it in projections) and has_more_replacements and _equal_after(difference, _as_replacement):
         return True
     documents = [it for it in walk(difference.expected) if isinstance(it, dict)]
     changes = [it.get(name) for it in documents for name in ("diff", "updatedFields", "removedFields")]

@@ -14,6 +14,8 @@ escaped=Wq7%3Ahedge%2Fhog%40
 
 rm -rf "$work/auth"
 mkdir -p "$work/auth"
+# The wait below must not read the log of an earlier start.
+: >"$work/auth.log"
 "$cstore" dev --nodes 3 --restart --auth --base-port "$port" --data-dir "$work/auth" -- --audit-log "$work/auth/audit" >"$work/auth.log" 2>&1 &
 dev=$!
 trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT

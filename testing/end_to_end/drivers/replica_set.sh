@@ -25,6 +25,8 @@ check() {
   for port in $(seq "$base" $((base + 3))); do
     rm -rf "${data:?}/$port" "$data/$port.log"
     mkdir "$data/$port"
+    # The wait below must not read the log of an earlier start.
+    : >"$data/$port.log"
     "$cstore" mongod --replSet rs0 --port "$port" --dbpath "$data/$port" --nounixsocket "$@" >"$data/$port.log" 2>&1 &
     pids+=($!)
     hosts+=("localhost:$port")

@@ -20,6 +20,8 @@ python3 -m venv "$work/venv"
   mongodb-memory-server-core@12 >/dev/null)
 
 rm -rf "$work/data"
+# The wait below must not read the log of an earlier start.
+: >"$work/dev.log"
 "$cstore" dev --nodes 3 --restart --base-port "$port" --data-dir "$work/data" >"$work/dev.log" 2>&1 &
 dev=$!
 trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT

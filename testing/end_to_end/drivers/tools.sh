@@ -25,6 +25,8 @@ if [ ! -x "$work/tap/bin/tap-mongodb" ]; then
 fi
 
 rm -rf "$work/tools-data"
+# The wait below must not read the log of an earlier start.
+: >"$work/tools.log"
 "$cstore" dev --nodes 3 --base-port "$port" --data-dir "$work/tools-data" >"$work/tools.log" 2>&1 &
 dev=$!
 trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT

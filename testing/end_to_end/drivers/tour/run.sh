@@ -16,6 +16,8 @@ cp "$here"/*.mjs "$here/package.json" "$work"
 uri=${CSTORE_URI:-}
 if [ -z "$uri" ]; then
   rm -rf "$work/data"
+  # The wait below must not read the log of an earlier start.
+  : >"$work/dev.log"
   "$cstore" dev --nodes 3 --base-port "$port" --data-dir "$work/data" >"$work/dev.log" 2>&1 &
   dev=$!
   trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT

@@ -20,6 +20,7 @@ mod meta;
 mod named;
 mod number_text;
 mod object;
+mod operand_order;
 mod pattern;
 mod random;
 mod reduce;
@@ -101,7 +102,11 @@ pub(super) fn parse(
         Entry::AtLeast(least, evaluate) => {
             let operands = list(argument, scope)?;
             check_at_least(name, *least, operands.len())?;
-            (operands, evaluate)
+            if edition >= Edition::Fourth {
+                (operand_order::as_optimized(name, operands), evaluate)
+            } else {
+                (operands, evaluate)
+            }
         }
         Entry::Named(named, evaluate) => (named.parse(name, argument, scope)?, evaluate),
         Entry::Parsed(parse) => return parse(name, argument, scope),

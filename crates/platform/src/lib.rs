@@ -1,4 +1,4 @@
-//! Traits for the clock, disk and entropy, and their OS implementations.
+//! Traits for the clock, disk and entropy, and their OS implementations, and the memory allocator.
 //!
 //! Higher layers reach the machine through these traits, so that tests and the simulator can
 //! replace it. This crate holds no policy: no retries, caching or file naming.

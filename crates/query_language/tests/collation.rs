@@ -56,6 +56,11 @@ fn shown(value: RawBson) -> String {
 const EXPRESSIONS: &[(&str, &str, &str)] = &[
     (r#"{"$cmp": ["a", "A"]}"#, "0", "1"),
     (r#"{"$eq": ["a", "A"]}"#, "true", "false"),
+    (
+        r#"{"$let": {"vars": {"x": ["a"]}, "in": {"$setUnion": [["A"], "$$x"]}}}"#,
+        r#"["A"]"#,
+        r#"["A","a"]"#,
+    ),
     (r#"{"$ne": ["a", "A"]}"#, "false", "true"),
     (r#"{"$lt": ["a", "B"]}"#, "true", "false"),
     (r#"{"$lte": ["a", "A"]}"#, "true", "false"),

@@ -133,6 +133,20 @@ def _with_untyped_bounds(value: Any) -> Any:
     return {name: f"number {float(str(it))}" if type(it) in (int, Int64, float, Decimal128) else it for name, it in value.items()}
 
 
+def _with_untyped_number(value: Any) -> Any:
+    return f"number {float(str(value)) + 0.0}" if type(value) in (int, Int64, float, Decimal128) else value
+
+
+def _chooses_among_computed_operands(difference: Difference) -> bool:
+    """Whether an operator that chooses among equal values has an operand that MongoDB may merge into it or fold."""
+    for operator in ("$max", "$min", "$setUnion", "$setIntersection"):
+        lists = (it[operator] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get(operator), list))
+        inner = {name for operands in lists for it in operands if isinstance(it, dict) for name in it if name.startswith("$")}
+        if operator in inner or (operator.startswith("$set") and inner - {"$literal"}):
+            return _equal_after(difference, _with_untyped_number)
+    return False
+
+
 def _moves_id(difference: Difference) -> bool:
     if difference.family.name not in ("events", "oplog"):
         return False
@@ -304,6 +318,11 @@ RULES = [
     Rule(
         "Of equal numbers, a $bucketAuto bound has the type of the first or last. In larger inputs, MongoDB can pick another.",
         lambda it: _uses(it, "$bucketAuto") and _equal_after(it, _with_untyped_bounds),
+    ),
+    Rule(
+        "Of equal numbers, a nested $max, $min or set operator, or a computed array, keeps its place among the operands. MongoDB's "
+        "optimizer moves it, and can then return the number with another type.",
+        _chooses_among_computed_operands,
     ),
     Rule(
         "In a percentile, -0.0 sorts before 0.0. MongoDB returns either, depending even on the other percentiles that are requested.",

@@ -100,13 +100,12 @@ pub(super) fn parse(
             (operands, evaluate)
         }
         Entry::AtLeast(least, evaluate) => {
-            let operands = list(argument, scope)?;
+            let mut operands = list(argument, scope)?;
             check_at_least(name, *least, operands.len())?;
             if edition >= Edition::Fourth {
-                (operand_order::as_optimized(name, operands), evaluate)
-            } else {
-                (operands, evaluate)
+                operand_order::move_constants(name, &mut operands, scope.context());
             }
+            (operands, evaluate)
         }
         Entry::Named(named, evaluate) => (named.parse(name, argument, scope)?, evaluate),
         Entry::Parsed(parse) => return parse(name, argument, scope),

@@ -9,6 +9,24 @@ use bson::raw::RawBsonRef;
 use crate::context::Context;
 use crate::expression::tree::{Expression, Node};
 
+/// Operators that MongoDB does not fold into a constant, even if all their operands are constants.
+const NEVER_FOLDED: [&str; 14] = [
+    "$firstN",
+    "$getField",
+    "$lastN",
+    "$maxN",
+    "$median",
+    "$minN",
+    "$percentile",
+    "$replaceAll",
+    "$replaceOne",
+    "$setEquals",
+    "$setField",
+    "$toHashedIndexKey",
+    "$unsetField",
+    "$zip",
+];
+
 /// Moves the constant operands of the operator `name` to the end if MongoDB does.
 pub(super) fn move_constants(name: &str, operands: &mut [Expression], context: &Context) {
     match name {
@@ -32,12 +50,15 @@ fn is_constant_array(expression: &Expression) -> bool {
     }
 }
 
-/// Whether the expression is certainly computed from constants alone.
+/// Whether the expression is one that MongoDB certainly folds into a constant.
 fn is_constant(expression: &Expression) -> bool {
     match &expression.node {
         Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
         Node::Path(_) | Node::RootPath(_) | Node::Variable { .. } | Node::Prepared(_) => false,
         Node::Object(fields) => fields.iter().all(|(_, value)| is_constant(value)),
-        Node::Array(operands) | Node::Operator { operands, .. } => operands.iter().all(is_constant),
+        Node::Array(items) => items.iter().all(is_constant),
+        Node::Operator { name, operands, .. } => {
+            !NEVER_FOLDED.contains(name) && operands.iter().all(is_constant)
+        }
     }
 }

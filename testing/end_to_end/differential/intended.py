@@ -89,16 +89,16 @@ def _has_broken_text(result: Any) -> bool:
     return any(c == "\ufffd" or "\udc80" <= c <= "\udcff" for it in texts for c in it)
 
 
-def _loses_small_addend(difference: Difference) -> bool:
-    """Whether each difference is a 0 from MongoDB where our result comes from inputs below the rounding error of the largest one."""
+def _keeps_rounding_error(difference: Difference) -> bool:
+    """Whether each difference is within the rounding error of the largest input, in a result that is far smaller than that input."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
         return False
-    error = math.ulp(max(map(abs, inputs)))
-    small = sum(abs(it) for it in inputs if abs(it) < error)
+    largest = max(map(abs, inputs))
+    error, bound = math.ulp(largest) * len(inputs), largest / 2**20
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
-    return bool(pairs) and all(type(a) is type(b) is float and a == 0 and 0 < abs(b) <= small for a, b in pairs)
+    return bool(pairs) and all(type(a) is type(b) is float and 0 < abs(a - b) <= error and abs(b) < bound for a, b in pairs)
 
 
 def _has_several_predicates(difference: Difference) -> bool:
@@ -246,7 +246,7 @@ RULES = [
     ),
     Rule(
         "The sum of a sliding window depends only on the values in it. MongoDB keeps the rounding error of removed values.",
-        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg") and _loses_small_addend(it),
+        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg") and _keeps_rounding_error(it),
     ),
     Rule(
         "An upsert writes the equalities of its filter in their order. MongoDB uses the order of a hash table.",

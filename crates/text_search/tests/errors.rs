@@ -3,6 +3,7 @@
 use bson::{RawBson, RawDocumentBuf, cstr, rawbson, rawdoc};
 use text_search::{Definition, Query, Stage};
 
+use crate::fixture::Fixture;
 use crate::tables::animals;
 
 fn with(name: &bson::raw::CStr, value: RawBson) -> RawDocumentBuf {
@@ -126,6 +127,32 @@ fn invalid_queries_name_the_cause() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn a_sort_by_dynamically_mapped_strings_is_rejected_unless_it_cannot_matter() {
+    let dynamic = rawdoc! { "mappings": { "dynamic": true } };
+    let documents = [
+        rawdoc! { "_id": 0, "name": "pear", "n": 2 },
+        rawdoc! { "_id": 1, "name": "apple", "n": 1 },
+        rawdoc! { "_id": 2, "name": null, "n": 3 },
+    ];
+    let fixture = Fixture::new(&dynamic, documents.clone());
+    let sorted_by = |sort: RawDocumentBuf| rawdoc! { "exists": { "path": "n" }, "sort": sort };
+    let by_name = sorted_by(rawdoc! { "name": 1 });
+    let error = fixture.search(&by_name).err().unwrap();
+    assert!(error.message.contains(r#"map it as "token""#), "{error}");
+
+    assert_eq!(
+        fixture.ids(&sorted_by(rawdoc! { "absent": 1, "n": 1 })),
+        [1, 0, 2]
+    );
+    let one_match = rawdoc! { "equals": { "path": "n", "value": 1 }, "sort": { "name": 1 } };
+    assert_eq!(fixture.ids(&one_match), [1]);
+
+    let name = rawdoc! { "name": [{ "type": "string" }, { "type": "token" }] };
+    let mapped = rawdoc! { "mappings": { "dynamic": true, "fields": name } };
+    assert_eq!(Fixture::new(&mapped, documents).ids(&by_name), [2, 1, 0]);
 }
 
 #[test]

@@ -59,6 +59,11 @@ pub(super) fn rank<'k>(
     if limit == 0 {
         return Ok(Vec::new());
     }
+    if matches.iter().map(Vec::len).sum::<usize>() > 1 {
+        for (field, columns) in order.fields.iter().zip(&columns) {
+            check_not_only_text(corpus, field, columns)?;
+        }
+    }
     let mut start = order.start.clone();
     start
         .iter_mut()
@@ -158,6 +163,28 @@ fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumn
     Ok(columns
         .filter(|(_, columns)| columns.iter().any(Option::is_some))
         .collect())
+}
+
+/// Rejects a sort by a field that holds only analyzed text, which would leave the hits unsorted.
+/// The definition cannot tell, because a dynamic mapping allows sortable types at every path.
+fn check_not_only_text(
+    corpus: &Corpus<'_>,
+    field: &SortField,
+    columns: &SortColumns<'_>,
+) -> Result<()> {
+    let Some(path) = &field.path else {
+        return Ok(());
+    };
+    if columns.iter().any(|(kind, _)| *kind != Kind::Null) {
+        return Ok(());
+    }
+    let text = corpus.field(&Kind::Text.field_name(path, ""))?;
+    if text.totals.documents > 0 {
+        return Err(invalid(format!(
+            "{path} is not indexed as sortable; to sort by strings, map it as \"token\""
+        )));
+    }
+    Ok(())
 }
 
 /// Appends a match's value for one sort field to `key`. An array sorts by its least element in

@@ -20,6 +20,20 @@ pub(super) const ADDRESS: &str = "127.0.0.1:27017";
 /// The environment variable that names the initial `db` of JavaScript files.
 const DATABASE: &str = "MONGO_INITDB_DATABASE";
 const MONGOSH_FLAGS: &str = "--host 127.0.0.1 --port 27017 --quiet";
+/// A Bash function of the `mongo` image's entry point, which prints its argument as a JavaScript
+/// string. Scripts call it in a command substitution, where its absence would not stop them.
+const JS_ESCAPE: &str = r#"_js_escape() {
+    local LC_ALL=C text=$1 escaped= character index
+    for ((index = 0; index < ${#text}; index++)); do
+        character=${text:index:1}
+        case $character in
+            \" | \\) character=\\$character ;;
+            [[:cntrl:]]) printf -v character '\\u%04x' "'$character" ;;
+        esac
+        escaped+=$character
+    done
+    printf '"%s"\n' "$escaped"
+}"#;
 
 /// One script and the command that runs it.
 pub(super) struct Script {
@@ -148,7 +162,7 @@ fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
                 // Scripts written for the `mongo` image use these variables of its entry point.
                 let variables = format!("mongo=(mongosh {MONGOSH_FLAGS}) rootAuthDatabase=admin");
                 command.args(["-e", "-o", "pipefail", "-c"]);
-                command.arg(format!(r#"{variables}; . "$0""#));
+                command.arg(format!(r#"{JS_ESCAPE}; {variables}; . "$0""#));
             } else {
                 command = on_path("sh").ok_or_else(|| ScriptError::NoShell(path.to_owned()))?;
                 command.arg("-e");
@@ -188,4 +202,28 @@ fn on_path(program: &str) -> Option<Command> {
 fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> ScriptError {
     let path = path.to_owned();
     move |source| ScriptError::Unreadable { path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_script_can_quote_any_text_with_js_escape() {
+        let directory = tempfile::tempdir().unwrap();
+        let script = directory.path().join("user.sh");
+        std::fs::write(&script, "cat <<END\n$(_js_escape \"$TEXT\")\nEND\n").unwrap();
+        for text in [
+            "",
+            "a \"quoted\" word",
+            "\\n $x `y` %s 'z'",
+            "\t\u{1}\n",
+            "pässwörd 密码",
+        ] {
+            let mut command = command_for(&script).unwrap().unwrap();
+            let output = command.env("TEXT", text).output().unwrap();
+            let printed: String = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(printed, text);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Interprets a file's schema as a tree of documents, arrays and values, including the legacy
 //! layouts in the "Backward-compatibility rules" of Parquet's LogicalTypes.md.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use document::validate::NESTING_MAX;
@@ -17,6 +18,8 @@ pub(super) struct Layout {
     pub fields: Vec<Field>,
     /// The converter of each column, in file order.
     pub conversions: Vec<Conversion>,
+    /// Messages about types that are not imported exactly, whatever their values are.
+    pub notices: BTreeSet<String>,
 }
 
 pub(super) struct Field {
@@ -64,6 +67,7 @@ struct Place<'a> {
 struct Builder {
     nulls: Nulls,
     conversions: Vec<Conversion>,
+    notices: BTreeSet<String>,
 }
 
 impl Layout {
@@ -71,6 +75,7 @@ impl Layout {
         let mut builder = Builder {
             nulls,
             conversions: Vec::new(),
+            notices: BTreeSet::new(),
         };
         let top = Place {
             path: String::new(),
@@ -81,6 +86,7 @@ impl Layout {
         Ok(Layout {
             fields: builder.fields(root, &top, 0)?,
             conversions: builder.conversions,
+            notices: builder.notices,
         })
     }
 }
@@ -145,7 +151,15 @@ impl Builder {
         }
         let first = self.conversions.len();
         let info = element.get_basic_info();
-        let kind = match (info.logical_type_ref(), info.converted_type()) {
+        let mut logical_type = info.logical_type_ref();
+        // A type from a newer version of Parquet falls back to its legacy or physical type.
+        if let Some(LogicalType::_Unknown { .. }) = logical_type {
+            logical_type = None;
+            let notice = "values of an unknown logical type become their underlying Parquet type";
+            self.notices
+                .insert(format!("column {:?}: {notice}", at.path));
+        }
+        let kind = match (logical_type, info.converted_type()) {
             _ if element.is_primitive() => {
                 let hint = at.hint.and_then(|hint| hint.bson_type);
                 let meaning = Meaning::of(element, hint).map_err(|it| at.unsupported(&it))?;

@@ -4,25 +4,35 @@
 //! page and a few rows. Page checksums are verified if the file has them. The caller must check
 //! that a document is valid for storage.
 
+mod arrow_schema;
 mod assembly;
 mod column;
+mod flatbuffer;
+mod footer;
 mod layout;
+mod marks;
+mod pandas;
+mod period;
 mod values;
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use bson::Document;
 use parquet::basic::Compression;
-use parquet::file::metadata::ColumnChunkMetaData;
-use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::column::reader::get_column_reader;
+use parquet::file::metadata::{ColumnChunkMetaData, FileMetaData, ParquetMetaData};
+use parquet::file::serialized_reader::SerializedPageReader;
 
 use crate::Error;
 use crate::hints::{self, Hint};
 use assembly::Assembly;
 use column::Column;
 use layout::Layout;
+use marks::Marker;
+use pandas::RangeIndex;
 
 const MAGIC: [u8; 4] = *b"PAR1";
 const ENCRYPTED_MAGIC: [u8; 4] = *b"PARE";
@@ -38,8 +48,10 @@ pub enum Nulls {
 
 /// A cursor over the rows of a file.
 pub struct Reader {
-    file: SerializedFileReader<File>,
+    file: Arc<File>,
+    metadata: ParquetMetaData,
     layout: Layout,
+    index: Option<RangeIndex>,
     nulls: Nulls,
     next_group: usize,
     /// The columns of the current row group.
@@ -80,27 +92,25 @@ impl Reader {
         catch_panic(|| self.assemble()).map_err(|error| Error::Row(row, Box::new(error)))
     }
 
-    /// A message for each column that has had a lossy conversion in the rows so far.
+    /// A message for each type that is not imported exactly, and for each column that has had a
+    /// lossy conversion in the rows so far.
     pub fn notices(&self) -> Vec<String> {
         let conversions = self.layout.conversions.iter();
-        conversions
-            .filter_map(|it| Some(format!("column {:?}: {}", it.path, it.notice?)))
-            .collect()
+        let lossy =
+            conversions.filter_map(|it| Some(format!("column {:?}: {}", it.path, it.notice?)));
+        self.layout.notices.iter().cloned().chain(lossy).collect()
     }
 
     fn from_footer(file: File, length: u64, nulls: Nulls) -> Result<Reader, Error> {
-        let file = SerializedFileReader::new(file).map_err(Error::of_reading)?;
-        let footer = file.metadata().file_metadata();
-        let mut entries = footer.key_value_metadata().into_iter().flatten();
-        let hint = entries.find(|entry| entry.key == hints::KEY);
-        let hint = hint.and_then(|entry| entry.value.as_deref());
-        let hint: Option<Hint> = hint
+        let metadata = footer::read(&file, length)?;
+        let footer = metadata.file_metadata();
+        let hint: Option<Hint> = entry(footer, hints::KEY)
             .map(serde_json::from_str)
             .transpose()
             .map_err(|error| Error::Corrupt(format!("metadata {:?}: {error}", hints::KEY)))?;
-        let layout = Layout::new(footer.schema(), hint.as_ref(), nulls)?;
+        let mut layout = Layout::new(footer.schema(), hint.as_ref(), nulls)?;
         let mut rows = 0_u64;
-        for group in file.metadata().row_groups() {
+        for group in metadata.row_groups() {
             let count = u64::try_from(group.num_rows()).ok();
             let total = count.and_then(|count| rows.checked_add(count));
             rows = total.ok_or_else(|| Error::Corrupt("invalid row count".to_owned()))?;
@@ -113,7 +123,9 @@ impl Reader {
             return Err(Error::Unsupported("a file without columns".to_owned()));
         }
         Ok(Reader {
-            file,
+            file: Arc::new(file),
+            index: apply_marks(footer, &mut layout, rows),
+            metadata,
             layout,
             nulls,
             next_group: 0,
@@ -128,7 +140,7 @@ impl Reader {
         while self.rows_left_in_group == 0 {
             self.advance_columns(false)?;
             self.columns.clear();
-            if self.next_group == self.file.num_row_groups() {
+            if self.next_group == self.metadata.num_row_groups() {
                 return Ok(None);
             }
             self.open_group().map_err(Error::of_reading)?;
@@ -140,19 +152,28 @@ impl Reader {
             nulls: self.nulls,
             bytes: 0,
         };
-        let document = assembly.document(&self.layout.fields)?;
+        let mut document = assembly.document(&self.layout.fields)?;
+        if let Some(index) = &self.index {
+            index.add_to(&mut document, self.rows_read);
+        }
         self.rows_left_in_group -= 1;
         self.rows_read += 1;
         Ok(Some(document))
     }
 
     fn open_group(&mut self) -> parquet::errors::Result<()> {
-        let group = self.file.get_row_group(self.next_group)?;
-        let rows = group.metadata().num_rows().unsigned_abs();
+        let group = self.metadata.row_group(self.next_group);
+        let rows = group.num_rows().unsigned_abs();
         if rows > 0 {
-            for (index, chunk) in group.metadata().columns().iter().enumerate() {
-                let reader = group.get_column_reader(index)?;
-                self.columns.push(Column::new(reader, chunk, rows));
+            for chunk in group.columns() {
+                let builder = chunk.clone().into_builder();
+                let chunk = builder
+                    .set_dictionary_page_offset(dictionary_offset(chunk))
+                    .build()?;
+                let pages =
+                    SerializedPageReader::new(self.file.clone(), &chunk, rows.try_into()?, None)?;
+                let reader = get_column_reader(chunk.column_descr_ptr(), Box::new(pages));
+                self.columns.push(Column::new(reader, &chunk, rows));
             }
         }
         self.next_group += 1;
@@ -186,6 +207,39 @@ impl Reader {
     }
 }
 
+fn entry<'a>(footer: &'a FileMetaData, key: &str) -> Option<&'a str> {
+    let mut entries = footer.key_value_metadata()?.iter();
+    entries.find(|entry| entry.key == key)?.value.as_deref()
+}
+
+/// Applies the metadata of Arrow and pandas to `layout`, and returns the index that it describes.
+fn apply_marks(footer: &FileMetaData, layout: &mut Layout, rows: u64) -> Option<RangeIndex> {
+    let fields = &layout.fields;
+    let mut marker = Marker {
+        schema: footer.schema_descr(),
+        conversions: &mut layout.conversions,
+        notices: &mut layout.notices,
+    };
+    let arrow = entry(footer, arrow_schema::KEY);
+    if arrow.is_some_and(|it| arrow_schema::apply(it, fields, &mut marker).is_none()) {
+        marker.unreadable(arrow_schema::KEY);
+    }
+    let pandas = serde_json::from_str(entry(footer, pandas::KEY)?);
+    let pandas = pandas
+        .inspect_err(|_| marker.unreadable(pandas::KEY))
+        .ok()?;
+    // The Arrow schema takes precedence, because a cast in Arrow leaves the pandas types stale.
+    if arrow.is_none() {
+        pandas::apply(&pandas, fields, &mut marker);
+    }
+    pandas::range_index(&pandas, fields, rows, &mut marker)
+}
+
+/// Some writers give a column without a dictionary the offset 0, where the magic number is.
+fn dictionary_offset(chunk: &ColumnChunkMetaData) -> Option<i64> {
+    chunk.dictionary_page_offset().filter(|offset| *offset != 0)
+}
+
 fn check_chunk(chunk: &ColumnChunkMetaData, file_length: u64) -> Result<(), Error> {
     let path = || chunk.column_path().string();
     let unsupported = |feature| Error::Unsupported(format!("column {:?}: {feature}", path()));
@@ -195,7 +249,7 @@ fn check_chunk(chunk: &ColumnChunkMetaData, file_length: u64) -> Result<(), Erro
         _ if chunk.file_path().is_some() => return Err(unsupported("data in another file")),
         _ => {}
     }
-    let start = chunk.dictionary_page_offset();
+    let start = dictionary_offset(chunk);
     let start = u64::try_from(start.unwrap_or(chunk.data_page_offset())).ok();
     let size = u64::try_from(chunk.compressed_size()).ok();
     match start.zip(size) {

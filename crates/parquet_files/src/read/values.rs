@@ -3,11 +3,12 @@
 
 use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
-use bson::{Binary, Bson, DateTime, Document, RawDocument, doc};
+use bson::{Binary, Bson, DateTime, Decimal128, Document, RawDocument, doc};
 use document::validate::{self, NESTING_MAX};
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type as Physical};
 use parquet::schema::types::Type;
 
+use super::period::Frequency;
 use crate::hints::BsonType;
 use crate::{Error, decimal, extended_json};
 
@@ -44,6 +45,7 @@ pub(super) enum Meaning {
     Date,
     /// A time of day, with the number of fractional digits of its seconds (3, 6 or 9).
     Time(u32),
+    /// An instant, with the number of fractional digits of its seconds (0, 3, 6 or 9).
     Timestamp(u32),
     Interval,
     Text,
@@ -53,12 +55,21 @@ pub(super) enum Meaning {
     Binary {
         subtype: u8,
     },
+    // Only marks select the remaining types.
+    /// An integer that is true unless it is 0.
+    Boolean,
+    Int128 {
+        is_signed: bool,
+    },
+    Period(Frequency),
+    ObjectIdBytes,
+    Decimal128,
 }
 
 /// The converter of one column.
 pub(super) struct Conversion {
     pub path: String,
-    meaning: Meaning,
+    pub meaning: Meaning,
     /// A description of the lossy conversion, if one has occurred.
     pub notice: Option<&'static str>,
 }
@@ -111,9 +122,10 @@ impl Meaning {
                 scale => return Err(format!("a DECIMAL with scale {scale}")),
             },
             (None | Some(LogicalType::Integer(_) | LogicalType::Unknown), _) => Meaning::Plain,
+            (Some(LogicalType::_Unknown { .. }), _) => Meaning::Plain,
             (Some(LogicalType::Geometry(_)), _) => return Err("the type GEOMETRY".to_owned()),
             (Some(LogicalType::Geography(_)), _) => return Err("the type GEOGRAPHY".to_owned()),
-            (Some(_), _) => return Err("an unknown logical type".to_owned()),
+            (Some(other), _) => return Err(format!("the type {other:?}")),
         })
     }
 }
@@ -159,6 +171,11 @@ impl Conversion {
         Ok(match self.meaning {
             Meaning::Unsigned if integer < 0 => decimal::from_unsigned(integer as u64).into(),
             Meaning::Decimal { .. } => self.of_bytes(&integer.to_be_bytes())?,
+            Meaning::Timestamp(0) => {
+                self.of_instant(Some(i128::from(integer) * 1_000_000_000), integer)
+            }
+            Meaning::Period(frequency) => self.of_instant(frequency.start(integer), integer),
+            Meaning::Boolean => Bson::Boolean(integer != 0),
             Meaning::Timestamp(digits) => date(self.milliseconds(integer, digits)),
             Meaning::Time(digits) => Bson::String(time_of_day(integer, digits)?),
             _ => Bson::Int64(integer),
@@ -190,13 +207,10 @@ impl Conversion {
             (Meaning::Decimal { .. }, _) if bytes.len() > DECIMAL_BYTES_MAX => {
                 return Err(format!("a decimal exceeds {DECIMAL_BYTES_MAX} bytes"));
             }
-            (Meaning::Decimal { scale }, _) => match decimal::from_unscaled(bytes, scale) {
-                Ok(number) => number.into(),
-                Err(exact) => {
-                    self.notice = Some("decimals with over 34 significant digits become strings");
-                    exact.into()
-                }
-            },
+            (Meaning::Decimal { scale }, _) => self.of_decimal(bytes, scale),
+            (Meaning::Int128 { is_signed }, _) => self.of_int128(fixed(bytes)?, is_signed),
+            (Meaning::ObjectIdBytes, _) => ObjectId::from_bytes(fixed(bytes)?).into(),
+            (Meaning::Decimal128, _) => Decimal128::from_bytes(fixed(bytes)?).into(),
             (Meaning::Float16, [low, high]) => float16(u16::from_le_bytes([*low, *high])).into(),
             (Meaning::Interval, _) if bytes.len() == 12 => {
                 let (parts, _) = bytes.as_chunks::<4>();
@@ -206,6 +220,39 @@ impl Conversion {
             (Meaning::Binary { subtype }, _) => binary(subtype).into(),
             _ => binary(0).into(),
         })
+    }
+
+    fn of_decimal(&mut self, big_endian: &[u8], scale: u32) -> Bson {
+        match decimal::from_unscaled(big_endian, scale) {
+            Ok(number) => number.into(),
+            Err(exact) => {
+                self.notice = Some("decimals with over 34 significant digits become strings");
+                exact.into()
+            }
+        }
+    }
+
+    fn of_int128(&mut self, little_endian: [u8; 16], is_signed: bool) -> Bson {
+        let integer = i128::from_le_bytes(little_endian);
+        match i64::try_from(integer) {
+            Ok(small) if is_signed || small >= 0 => Bson::Int64(small),
+            _ if is_signed => self.of_decimal(&integer.to_be_bytes(), 0),
+            // A leading zero byte keeps the highest bit from being read as a sign.
+            _ => self.of_decimal(&[&[0][..], &integer.to_be_bytes()].concat(), 0),
+        }
+    }
+
+    /// Converts nanoseconds since 1970 to a date, or keeps the `stored` number if no date fits.
+    fn of_instant(&mut self, nanoseconds: Option<i128>, stored: i64) -> Bson {
+        let milliseconds = nanoseconds.and_then(|it| it.div_euclid(1_000_000).try_into().ok());
+        let Some(milliseconds) = milliseconds else {
+            self.notice = Some("values that are out of range for a date remain integers");
+            return Bson::Int64(stored);
+        };
+        if nanoseconds.is_some_and(|it| it % 1_000_000 != 0) {
+            self.notice = Some(TRUNCATED);
+        }
+        date(milliseconds)
     }
 
     /// Converts a time in units of 10^-`digits` seconds to milliseconds, rounding down.
@@ -220,6 +267,11 @@ impl Conversion {
 
 fn date(milliseconds: i64) -> Bson {
     Bson::DateTime(DateTime::from_millis(milliseconds))
+}
+
+fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
+    let wrong = |_| format!("a value has {} bytes instead of {N}", bytes.len());
+    bytes.try_into().map_err(wrong)
 }
 
 fn time_of_day(time: i64, digits: u32) -> Result<String, String> {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bson::{Bson, DateTime, Decimal128, bson, doc};
 use parquet::column::writer::ColumnWriter;
 use parquet::data_type::{ByteArray, FixedLenByteArray};
+use parquet::file::metadata::{KeyValue, ParquetMetaDataReader, ParquetMetaDataWriter};
+use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::parser::parse_message_type;
 
@@ -15,9 +17,23 @@ use crate::Nulls;
 type Column<'a> = (&'a [i16], &'a [i16], &'a [i64], &'a [&'a [u8]]);
 
 fn file(fields: &str, columns: &[Column<'_>]) -> Vec<u8> {
+    file_with(fields, columns, &[])
+}
+
+pub(super) fn file_with(
+    fields: &str,
+    columns: &[Column<'_>],
+    metadata: &[(&str, &str)],
+) -> Vec<u8> {
     let schema = parse_message_type(&format!("message m {{ {fields} }}")).expect("a schema");
-    let writer = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::default());
+    let properties = WriterProperties::builder()
+        .set_column_dictionary_enabled("without_dictionary".into(), false)
+        .build();
+    let writer = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties));
     let mut writer = writer.expect("memory");
+    for (key, value) in metadata {
+        writer.append_key_value_metadata(KeyValue::new(key.to_string(), value.to_string()));
+    }
     let mut group = writer.next_row_group().expect("memory");
     for (definitions, repetitions, integers, bytes) in columns {
         let mut column = group.next_column().expect("memory").expect("a column");
@@ -45,7 +61,7 @@ fn file(fields: &str, columns: &[Column<'_>]) -> Vec<u8> {
     writer.into_inner().expect("memory")
 }
 
-fn decimal(text: &str) -> Bson {
+pub(super) fn decimal(text: &str) -> Bson {
     Bson::Decimal128(text.parse::<Decimal128>().expect("a number"))
 }
 
@@ -242,4 +258,64 @@ fn columns_that_disagree_about_a_list_are_corrupt() {
         let error = read(&file(schema, &columns)).expect_err("corrupt");
         assert!(error.contains("levels are inconsistent"), "{error}");
     }
+}
+
+/// Splits a file into the bytes before its footer, and the footer.
+fn split_footer(file: &[u8]) -> (&[u8], &[u8]) {
+    let end = file.len() - 8;
+    let size = u32::from_le_bytes(file[end..end + 4].try_into().expect("four bytes"));
+    file[..end].split_at(end - size as usize)
+}
+
+/// Replaces the first `old` in the footer with `new`.
+fn with_footer_patch(file: &[u8], old: &[u8], new: &[u8]) -> Vec<u8> {
+    let (data, footer) = split_footer(file);
+    let found = footer.windows(old.len()).position(|it| it == old);
+    let (before, rest) = footer.split_at(found.expect("the footer has these bytes"));
+    let footer = [before, new, &rest[old.len()..]].concat();
+    [data, &footer, &(footer.len() as u32).to_le_bytes(), b"PAR1"].concat()
+}
+
+#[test]
+fn a_dremio_file_with_a_private_field_and_a_zero_dictionary_offset_is_read() {
+    let plain = file(
+        "optional int32 without_dictionary;",
+        &[(&[1, 1], &[0, 0], &[7, 8], &[])],
+    );
+    let (data, footer) = split_footer(&plain);
+    let metadata = ParquetMetaDataReader::decode_metadata(footer).expect("a footer");
+    let mut group = metadata.row_group(0).clone();
+    let chunk = &mut group.columns_mut()[0];
+    assert_eq!(chunk.dictionary_page_offset(), None);
+    let marked = (chunk.clone().into_builder())
+        .set_dictionary_page_offset(Some(0))
+        .set_bloom_filter_offset(Some(4))
+        .set_bloom_filter_length(Some(0x12_3456));
+    *chunk = marked.build().expect("a chunk");
+    let metadata = metadata.into_builder().set_row_groups(vec![group]).build();
+    let mut marked = data.to_vec();
+    let writer = ParquetMetaDataWriter::new(&mut marked, &metadata);
+    writer.finish().expect("memory");
+
+    // In Thrift's compact protocol: field 15 as that length, and as a list of one structure.
+    let length = [0x15, 0xac, 0xd1, 0x91, 0x01];
+    let list = [0x19, 0x1c, 0x15, 0x02, 0x00];
+    let dremio = with_footer_patch(&marked, &length, &list);
+    assert!(ParquetMetaDataReader::decode_metadata(split_footer(&dremio).1).is_err());
+    let rows = [7, 8].map(|value| doc! { "without_dictionary": value });
+    assert_eq!(read(&dremio), Ok(rows.to_vec()));
+}
+
+#[test]
+fn an_unknown_logical_type_is_read_as_its_physical_type() {
+    let value = b"sixteen letters.";
+    let uuid = file(
+        "optional fixed_len_byte_array(16) v (UUID);",
+        &[(&[1], &[0], &[], &[value])],
+    );
+    // In Thrift's compact protocol: member 14 of the union `LogicalType`, and member 60.
+    let file = with_footer_patch(&uuid, &[0xec, 0, 0], &[0x0c, 120, 0, 0]);
+    let (documents, notices) = read_with(&file, Nulls::Keep).expect("readable");
+    assert_eq!(documents[0].get_binary_generic("v").expect("binary"), value);
+    assert!(notices[0].contains("unknown logical type"), "{notices:?}");
 }

@@ -2,6 +2,7 @@
 
 mod bad_files;
 mod layouts;
+mod marks;
 mod round_trip;
 mod schemas;
 

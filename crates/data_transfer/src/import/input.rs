@@ -1,5 +1,6 @@
 //! The input file, which is read twice: once to validate it and once to send it. Standard input,
-//! pipes and objects in a bucket are buffered in a temporary file.
+//! pipes and objects in a bucket are buffered in a temporary file. A directory is read as a set of
+//! Parquet files.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
@@ -10,6 +11,8 @@ use encoding_rs::Encoding;
 
 use super::ImportOptions;
 use super::text::Text;
+#[cfg(feature = "parquet")]
+use super::{options::Format, parquet_directory::Directory};
 use crate::TransferError;
 use crate::progress::{CountingReader, TransferProgress};
 use crate::remote::Remote;
@@ -18,6 +21,9 @@ use crate::remote::Remote;
 pub(super) struct Input {
     pub file: File,
     pub length: u64,
+    /// The listing, if `file` is a directory. `length` is then the total of its files.
+    #[cfg(feature = "parquet")]
+    pub directory: Option<Directory>,
 }
 
 impl Input {
@@ -41,18 +47,27 @@ impl Input {
             let length = remote
                 .download(&mut file, args.quiet)?
                 .map_err(unbuffered)?;
-            return Ok(Input { file, length });
+            return Ok(Input::of_file(file, length));
         }
         let mut given: Box<dyn Read> = match path {
             Some(path) => {
                 let file = File::open(path).map_err(failed)?;
                 let metadata = file.metadata().map_err(failed)?;
+                #[cfg(feature = "parquet")]
+                if metadata.is_dir() && matches!(args.format, None | Some(Format::Parquet)) {
+                    let directory = Directory::list(path)?;
+                    return Ok(Input {
+                        file,
+                        length: directory.parts.iter().map(|part| part.length).sum(),
+                        directory: Some(directory),
+                    });
+                }
                 if metadata.is_dir() {
                     return Err(failed(io::Error::other("is a directory")));
                 }
                 if metadata.is_file() {
                     let length = metadata.len();
-                    return Ok(Input { file, length });
+                    return Ok(Input::of_file(file, length));
                 }
                 Box::new(file)
             }
@@ -64,7 +79,16 @@ impl Input {
         };
         let mut file = tempfile::tempfile().map_err(unbuffered)?;
         let length = io::copy(&mut given, &mut file).map_err(unbuffered)?;
-        Ok(Input { file, length })
+        Ok(Input::of_file(file, length))
+    }
+
+    fn of_file(file: File, length: u64) -> Input {
+        Input {
+            file,
+            length,
+            #[cfg(feature = "parquet")]
+            directory: None,
+        }
     }
 
     /// Whether the input starts with Parquet's magic number. Text can also start with `PARE`, the

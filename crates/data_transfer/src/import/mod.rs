@@ -20,7 +20,11 @@ mod input;
 mod json_source;
 mod options;
 #[cfg(feature = "parquet")]
+mod parquet_directory;
+#[cfg(feature = "parquet")]
 mod parquet_source;
+#[cfg(feature = "parquet")]
+mod partition_values;
 mod position;
 mod shell_syntax;
 mod statements;
@@ -241,6 +245,8 @@ fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
         .and_then(|ending| ending.to_str())
         .map(str::to_ascii_lowercase);
     match ending.as_deref() {
+        #[cfg(feature = "parquet")]
+        _ if input.directory.is_some() => Some(Format::Parquet),
         _ if input.is_complete_parquet() => Some(Format::Parquet),
         Some("csv") => Some(Format::Csv),
         Some("tsv" | "tab") => Some(Format::Tsv),

@@ -9,7 +9,7 @@ use super::column_types;
 /// The flags of `import`.
 #[derive(clap::Args, Debug)]
 pub struct ImportOptions {
-    /// Input file or s3://BUCKET/KEY; omit it or use - for standard input
+    /// Input file, directory of Parquet files or s3://BUCKET/KEY; omit it or use - for standard input
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Input file (mongoimport syntax)

@@ -38,6 +38,10 @@ fn import(name: &str, bytes: &[u8], flags: &[&str]) -> Outcome {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join(name);
     std::fs::write(&path, bytes).expect("writable");
+    import_path(&path, flags)
+}
+
+fn import_path(path: &Path, flags: &[&str]) -> Outcome {
     let mut all = vec![path.to_str().expect("UTF-8")];
     all.extend(flags);
     let args = args(&all);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
-use rustyline::history::FileHistory;
+use rustyline::history::{FileHistory, History};
 use rustyline::{CompletionType, Config, Editor, Helper, highlight, hint, validate};
 
 use crate::engine::Engine;
@@ -16,7 +16,7 @@ const HISTORY_FILE: &str = ".cstore_shell_history";
 const HISTORY_ENTRIES: usize = 1000;
 const STARTUP_FILE: &str = ".mongoshrc.js";
 /// A statement that contains one of these words may contain a password, and is not saved in the
-/// history.
+/// history file.
 const SENSITIVE: [&str; 10] = [
     "auth",
     "createuser",
@@ -91,13 +91,16 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
     engine.interrupt.listen()?;
     let config = Config::builder()
         .max_history_size(HISTORY_ENTRIES)?
-        .completion_type(CompletionType::List);
-    let mut editor = Editor::<Completion<'_>, FileHistory>::with_config(config.build())?;
+        .completion_type(CompletionType::List)
+        .build();
+    // The editor recalls every statement of this session; `saved` has those that may be written.
+    let mut saved = FileHistory::with_config(&config);
+    let mut editor = Editor::<Completion<'_>, FileHistory>::with_config(config)?;
     editor.set_helper(Some(Completion(engine)));
     let history = in_home(HISTORY_FILE);
     if let Some(path) = &history {
         // The file does not exist before the first session.
-        let _ = editor.load_history(path);
+        let _ = editor.load_history(path).and_then(|()| saved.load(path));
     }
     if options.quiet != Some(true) {
         engine.call::<_, ()>("greet", ())?;
@@ -127,17 +130,14 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
             Err(error) => return Err(error.into()),
         };
         let Some(statement) = statement else { continue };
+        editor.add_history_entry(statement.trim_end())?;
         if let Some(path) = &history
-            && !statement.contains("Mongo(\"")
-            && !statement.contains("Mongo('")
-            && !SENSITIVE
-                .iter()
-                .any(|it| contains_word(&statement.to_lowercase(), it))
-            && editor.add_history_entry(statement.trim_end())?
+            && !is_sensitive(&statement)
+            && saved.add(statement.trim_end())?
         {
             // Save after each statement, because `exit` ends the process without returning here.
             // Errors are ignored, since the home directory may be read-only.
-            let _ = editor.append_history(path);
+            let _ = saved.append(path);
         }
         match engine.call::<_, u8>("runStatement", (statement,)) {
             Err(_) if engine.interrupt.is_raised() => print_error("execution was interrupted"),
@@ -145,6 +145,13 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
             Ok(_) => {}
         }
     }
+}
+
+fn is_sensitive(statement: &str) -> bool {
+    let lowercase = statement.to_lowercase();
+    statement.contains("Mongo(\"")
+        || statement.contains("Mongo('")
+        || SENSITIVE.iter().any(|it| contains_word(&lowercase, it))
 }
 
 /// Whether `word` occurs in `text`, not counting prefixes of longer names, such as `auth` in

@@ -19,7 +19,8 @@ pub(crate) struct Interrupt(Arc<Shared>);
 struct Shared {
     is_listening: AtomicBool,
     is_raised: AtomicBool,
-    /// The socket on which a reply is awaited. Closing it also cancels the server's operation.
+    /// The socket on which a reply is awaited. Closing it ends the wait, but not a write that the
+    /// server is running; the link kills that.
     socket: Mutex<Option<TcpStream>>,
     raised: Condvar,
 }
@@ -50,6 +51,10 @@ impl Interrupt {
         Ok(())
     }
 
+    pub fn is_listening(&self) -> bool {
+        self.0.is_listening.load(Ordering::SeqCst)
+    }
+
     pub fn is_raised(&self) -> bool {
         self.0.is_raised.load(Ordering::SeqCst)
     }
@@ -59,7 +64,7 @@ impl Interrupt {
     }
 
     pub fn watch(&self, connection: &Connection) -> Watch<'_> {
-        if self.0.is_listening.load(Ordering::SeqCst) {
+        if self.is_listening() {
             *self.0.socket.lock() = connection.socket().try_clone().ok();
         }
         Watch(&self.0)

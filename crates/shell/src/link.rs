@@ -3,14 +3,16 @@
 
 use std::time::Duration;
 
-use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use bson::{RawBson, RawDocument, RawDocumentBuf, rawdoc};
 use client::{Access, Client, ClientError, Connection, ConnectionString, Password};
 
 use crate::address::Address;
 use crate::interrupt::Interrupt;
-use crate::password;
+use crate::{password, print_error};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// How long each step of killing an interrupted operation may delay the prompt.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A failure to reach a server or to authenticate. A failed command is a reply, not a `LinkError`.
 #[derive(Debug, thiserror::Error)]
@@ -46,13 +48,28 @@ enum Member {
     Secondary,
 }
 
+struct Channel {
+    connection: Connection,
+    /// The server's `connectionId`, once [`identify`] has asked for it.
+    id: Option<RawBson>,
+}
+
+impl From<Connection> for Channel {
+    fn from(connection: Connection) -> Self {
+        Channel {
+            connection,
+            id: None,
+        }
+    }
+}
+
 pub(crate) struct Link {
     pub address: Address,
     pub database: String,
     access: Access,
     /// The client that discovers the replica set's members; `None` for a direct connection.
     replica_set: Option<Client>,
-    connections: [Option<Connection>; 2],
+    connections: [Option<Channel>; 2],
 }
 
 impl Link {
@@ -97,15 +114,21 @@ impl Link {
         loop {
             let member = self.select(request.read_preference)?;
             let slot = &mut self.connections[member as usize];
-            let connection = slot.as_mut().expect("`select` has connected");
+            let Channel { connection, id } = slot.as_mut().expect("`select` has connected");
             let outcome = {
                 let _watch = interrupt.watch(connection);
-                connection.exchange(
-                    request.database,
-                    &mut request.command.to_owned(),
-                    request.sequence,
-                )
+                identify(connection, id, interrupt).and_then(|()| {
+                    let mut command = request.command.to_owned();
+                    connection.exchange(request.database, &mut command, request.sequence)
+                })
             };
+            if outcome.is_err()
+                && interrupt.is_raised()
+                && let Some(id) = id
+                && let Err(error) = kill_operations(&self.access, connection.address(), id)
+            {
+                print_error(format!("the operation may still be running: {error}"));
+            }
             let is_stale = match &outcome {
                 Ok(reply) => client::reply_error("", reply).is_some_and(|it| it.is_retryable()),
                 Err(_) => true,
@@ -137,16 +160,16 @@ impl Link {
         };
         let Some(client) = &mut self.replica_set else {
             if main.is_none() {
-                *main = Some(connect_directly(&self.address, &self.access)?);
+                *main = Some(connect_directly(&self.address, &self.access)?.into());
             }
             return Ok(Member::Main);
         };
         if !prefers_secondary && read_preference != "primary" && main.is_none() {
-            *main = client.current_primary()?;
+            *main = client.current_primary()?.map(Channel::from);
         }
         if prefers_secondary || (main.is_none() && read_preference != "primary") {
             if secondary.is_none() {
-                *secondary = client.secondary()?;
+                *secondary = client.secondary()?.map(Channel::from);
             }
             match secondary {
                 Some(_) => return Ok(Member::Secondary),
@@ -155,10 +178,38 @@ impl Link {
             }
         }
         if main.is_none() {
-            *main = Some(client.find_primary()?);
+            *main = Some(client.find_primary()?.into());
         }
         Ok(Member::Main)
     }
+}
+
+/// Asks for the connection's id, if Ctrl-C may need it to find the running operation.
+fn identify(
+    connection: &mut Connection,
+    id: &mut Option<RawBson>,
+    interrupt: &Interrupt,
+) -> Result<(), ClientError> {
+    if id.is_none() && interrupt.is_listening() {
+        let reply = connection.run("admin", rawdoc! { "isMaster": 1 })?;
+        *id = reply.get("connectionId").ok().flatten().map(RawBson::from);
+    }
+    Ok(())
+}
+
+/// Kills what the server is running for another connection. A user needs no privilege to list and
+/// kill its own operations.
+fn kill_operations(access: &Access, host: &str, id: &RawBson) -> Result<(), ClientError> {
+    let mut connection = access.connect(host, KILL_TIMEOUT, KILL_TIMEOUT)?;
+    connection.log_in(access)?;
+    let list = rawdoc! { "currentOp": 1, "$ownOps": true, "connectionId": id.clone() };
+    let reply = connection.run("admin", list)?;
+    let operations = reply.get_array("inprog").into_iter().flatten().flatten();
+    for operation in operations.filter_map(|it| it.as_document()?.get("opid").ok()?) {
+        let kill = rawdoc! { "killOp": 1, "op": RawBson::from(operation) };
+        connection.run("admin", kill)?;
+    }
+    Ok(())
 }
 
 fn connect_directly(address: &Address, access: &Access) -> Result<Connection, ClientError> {

@@ -1,38 +1,154 @@
-// The part of Node.js's `Buffer` that converts between bytes and text.
+// The part of Node.js's `Buffer` that builds, compares and converts bytes.
+//
+// Every method of `Uint8Array` that behaves differently in a `Buffer` is overridden. The methods that read and write numbers are
+// missing, so a call fails.
 
 import { noteUnknownNames, unsupported } from './errors.js';
 
-/** @type {Record<string, [(text: string) => Uint8Array, (bytes: Uint8Array) => string]>} */
+/** @type {(codes: Iterable<number>, mask?: number) => string} */
+const characters = (codes, mask = 0xffff) => Array.from(codes, code => String.fromCharCode(code & mask)).join('');
+
+/** @type {(text: string) => number[]} */
+const codeUnits = text => text.split('').map(it => it.charCodeAt(0));
+
+/** @type {(text: string) => Uint8Array} Accepts both alphabets, skips other characters, and stops at the padding. */
+function fromBase64(text) {
+  const digits = text
+    .split('=', 1)[0]
+    .replaceAll('-', '+')
+    .replaceAll('_', '/')
+    .replace(/[^A-Za-z0-9+/]/g, '');
+  return Uint8Array.fromBase64(digits.length % 4 === 1 ? digits.slice(0, -1) : digits);
+}
+
+/** @type {(text: string) => Uint8Array} Stops at the first invalid pair of digits. */
+function fromHex(text) {
+  const length = `${text}.`.search(/[^0-9a-f]/i);
+  return Uint8Array.fromHex(text.slice(0, length - (length % 2)));
+}
+
+/** @type {Record<string, [(text: string) => ArrayLike<number>, (bytes: Uint8Array) => string]>} */
 const ENCODINGS = {
   utf8: [text => __host.utf8Encode(text), bytes => __host.utf8Decode(bytes.toHex())],
-  hex: [text => Uint8Array.fromHex(text), bytes => bytes.toHex()],
-  base64: [text => Uint8Array.fromBase64(text), bytes => bytes.toBase64()],
-  latin1: [
-    text => Uint8Array.from(text, it => it.charCodeAt(0)),
-    bytes => Array.from(bytes, it => String.fromCharCode(it)).join(''),
+  hex: [fromHex, bytes => bytes.toHex()],
+  base64: [fromBase64, bytes => bytes.toBase64()],
+  base64url: [fromBase64, bytes => bytes.toBase64().replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')],
+  latin1: [codeUnits, bytes => characters(bytes)],
+  ascii: [codeUnits, bytes => characters(bytes, 0x7f)],
+  utf16le: [
+    text => codeUnits(text).flatMap(unit => [unit, unit >> 8]),
+    bytes => characters(new Uint16Array(Uint8Array.from(bytes).buffer, 0, bytes.length >> 1)),
   ],
 };
+Object.assign(ENCODINGS, { binary: ENCODINGS.latin1, ucs2: ENCODINGS.utf16le });
 
-/** @param {string} [name] */
-function encoding(name = 'utf8') {
-  const found =
-    ENCODINGS[
-      name
-        .toLowerCase()
-        .replace('-', '')
-        .replace(/^(ascii|binary)$/, 'latin1')
-    ];
-  if (!found) throw unsupported(`the encoding ${name}`);
-  return found;
+/** @param {any} name */
+function encoding(name) {
+  const key = name && typeof name === 'string' ? name.toLowerCase().replace('-', '') : 'utf8';
+  if (!Object.hasOwn(ENCODINGS, key)) throw unsupported(`the encoding ${name}`);
+  return ENCODINGS[key];
+}
+
+/** @type {(value: any, name?: string) => Uint8Array} The bytes that `fill` repeats or `indexOf` looks for. */
+const patternOf = (value, name) => bytesOf(typeof value === 'string' || value instanceof Uint8Array ? value : [value], name);
+
+/** @type {(bytes: Bytes, method: 'indexOf' | 'lastIndexOf', value: any, offset?: any, name?: string) => number} */
+function search(bytes, method, value, offset, name) {
+  if (typeof offset === 'string') [offset, name] = [undefined, offset];
+  const start = offset < 0 ? offset + bytes.length : offset;
+  if (start < 0 && method === 'lastIndexOf') return -1;
+  return characters(bytes)[method](characters(patternOf(value, name)), start);
 }
 
 export class Bytes extends Uint8Array {
   /** @type {(name?: string, start?: number, end?: number) => string} */
-  toString(name, start, end) {
-    return encoding(name)[1](this.subarray(start, end));
+  toString(name, start = 0, end = this.length) {
+    return encoding(name)[1](this.subarray(Math.max(start, 0), Math.max(end, 0)));
+  }
+  /** @param {any[]} values */
+  toLocaleString(...values) {
+    return this.toString(...values);
+  }
+  toJSON() {
+    return { type: 'Buffer', data: [...this] };
+  }
+  /** @type {(start?: number, end?: number) => any} The result shares its memory with this buffer. */
+  slice(start, end) {
+    return this.subarray(start, end);
+  }
+  /** @param {Uint8Array} other */
+  equals(other) {
+    return this.toHex() === other.toHex();
+  }
+  /** @type {(value: any, start?: any, end?: any, name?: string) => this} */
+  fill(value, start, end, name) {
+    if (typeof start === 'string') [start, end, name] = [undefined, undefined, start];
+    if (typeof end === 'string') [end, name] = [undefined, end];
+    if (start < 0 || end < 0 || end > this.length) throw new RangeError('the range to fill is outside of the buffer');
+    const [pattern, range] = [patternOf(value === '' ? 0 : value, name), this.subarray(start, end)];
+    if (pattern.length === 0) throw new TypeError('the value to fill a buffer with has no bytes');
+    for (let index = 0; index < range.length; index++) range[index] = pattern[index % pattern.length];
+    return this;
+  }
+  /** @type {(value: any, offset?: any, name?: string) => number} */
+  indexOf(value, offset, name) {
+    return search(this, 'indexOf', value, offset, name);
+  }
+  /** @type {(value: any, offset?: any, name?: string) => number} */
+  lastIndexOf(value, offset, name) {
+    return search(this, 'lastIndexOf', value, offset, name);
+  }
+  /** @type {(value: any, offset?: any, name?: string) => boolean} */
+  includes(value, offset, name) {
+    return this.indexOf(value, offset, name) >= 0;
   }
 }
 noteUnknownNames(Bytes.prototype);
 
-/** @type {(data: any, name?: string) => Bytes} */
-export const bytesOf = (data, name) => new Bytes(typeof data === 'string' ? encoding(name)[0](data) : data);
+/**
+ * `Buffer.from`: a text and its encoding, a list of bytes, or an `ArrayBuffer` with an offset and a length.
+ * @type {(data: any, second?: any, length?: number) => Bytes}
+ */
+export function bytesOf(data, second, length) {
+  if (typeof data === 'string' || data instanceof String) return new Bytes(encoding(second)[0](String(data)));
+  if (data instanceof ArrayBuffer) return new Bytes(data, second, length);
+  const list = data?.type === 'Buffer' ? data.data : data;
+  if (typeof list !== 'object' || typeof list?.length !== 'number')
+    throw new TypeError('expected a string, an array, a Buffer or an ArrayBuffer; the bytes of a Binary are in its field buffer');
+  return new Bytes(list);
+}
+
+/** @type {(view: ArrayBufferView) => Bytes} The same memory as a `Buffer`. */
+export const viewOf = view => bytesOf(view.buffer, view.byteOffset, view.byteLength);
+
+/** @type {(size: number, fill?: any, name?: string) => Bytes} */
+function alloc(size, fill, name) {
+  if (typeof size !== 'number') throw new TypeError('the size of a buffer must be a number');
+  return fill === undefined || size === 0 ? new Bytes(size) : new Bytes(size).fill(fill, 0, size, name);
+}
+
+/** @type {(list: Uint8Array[], length?: number) => Bytes} */
+function concat(list, length = list.reduce((sum, part) => sum + part.length, 0)) {
+  const whole = new Bytes(list.length === 0 ? 0 : length);
+  let offset = 0;
+  for (const part of list) {
+    const fitting = part.subarray(0, length - offset);
+    whole.set(fitting, offset);
+    offset += fitting.length;
+  }
+  return whole;
+}
+
+/** @type {(data: any, second?: any, length?: number) => Bytes} */
+export function Buffer(data, second, length) {
+  return typeof data === 'number' ? alloc(data) : bytesOf(data, second, length);
+}
+Object.assign(Buffer, {
+  prototype: Bytes.prototype,
+  from: bytesOf,
+  alloc,
+  concat,
+  isBuffer: (/** @type {any} */ it) => it instanceof Bytes,
+  /** @type {(data: any, name?: string) => number} */
+  byteLength: (data, name) => data.byteLength ?? bytesOf(data, name).length,
+});

@@ -2,7 +2,7 @@
 
 /** @import { Database } from './database.js' */
 import { ChangeStreamCursor, Cursor, FIND_OPTIONS, FindCursor, sortOf } from './cursor.js';
-import { checked, invalid, lacks, noteName, pick, required } from './errors.js';
+import { checked, invalid, lacks, noteName, pick, rejectOptions, required } from './errors.js';
 import { ObjectId, SHOWN } from './types.js';
 import {
   Bulk,
@@ -12,6 +12,7 @@ import {
   executeLegacy,
   hasOperators,
   insertion,
+  isSet,
   modification,
   operationOf,
   requireDocument,
@@ -45,7 +46,9 @@ export function withCollections(target, collection) {
 function indexOf(keys, options) {
   if (options != null && typeof options !== 'object') throw invalid('The "options" argument must be an object.');
   const key = sortOf(keys);
-  return { key, name: [...key.entries()].flat().join('_'), ...pick(options, INDEX_OPTIONS) };
+  // The stored key keeps the BSON type of each direction.
+  for (const [name, direction] of Object.entries(keys)) if (direction?._bsontype && key.has(name)) key.set(name, direction);
+  return { key, name: [...key.entries()].flat().join('_'), ...pick({ v: options?.version, ...options }, INDEX_OPTIONS) };
 }
 
 /** @type {(result: Doc) => Doc} */
@@ -96,9 +99,9 @@ export class Collection {
   /** @type {(filter?: Doc, projection?: Doc, options?: any, skip?: number) => FindCursor} */
   find(filter, projection, options, skip) {
     if (__host.legacy && typeof options === 'number') options = { limit: options, skip };
-    if (Array.isArray(projection)) projection = Object.fromEntries(['_id', ...projection].map(name => [name, 1]));
-    const fields = pick({ ...options, ...(projection && { projection }) }, FIND_OPTIONS);
+    const fields = pick({ ...(options?.timeout === false && { noCursorTimeout: true }), ...options }, FIND_OPTIONS);
     const cursor = new FindCursor(this._db, { find: this._name, filter: filterOf(filter), ...fields }, options);
+    cursor.projection(projection || options?.projection);
     if (options?.explain) throw invalid('the option explain is not supported; call explain() on the cursor');
     if (options?.sort) cursor.sort(options.sort);
     return options?.limit ? cursor.limit(options.limit) : cursor;
@@ -113,6 +116,7 @@ export class Collection {
   }
   /** @type {(filter?: Doc, options?: Doc) => number} */
   countDocuments(filter, options) {
+    rejectOptions(options, 'explain', 'out');
     const limits = Object.entries(pick(options, ['skip', 'limit'])).map(([name, value]) => ({ [`$${name}`]: value }));
     return Number(
       this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0,
@@ -128,7 +132,7 @@ export class Collection {
   }
   /** @param {Doc} [options] */
   estimatedDocumentCount(options) {
-    return this.count({}, options);
+    return this.count({}, { ...options, skip: null, limit: null, hint: null });
   }
   /** @type {(key: string, filter?: Doc, options?: Doc) => Doc} */
   _distinct(key, filter, options) {
@@ -156,14 +160,24 @@ export class Collection {
   /** @type {(documents: Doc[], options?: Doc) => Doc} */
   insertMany(documents, options) {
     if (!Array.isArray(documents)) throw invalid('Argument "docs" must be an array of documents');
-    const { acknowledged, insertedIds } = execute(this, documents.map(insertion), options).bulk();
+    const { acknowledged, insertedIds } = execute(
+      this,
+      documents.map(it => insertion(it)),
+      options,
+    ).bulk();
     return { acknowledged, insertedIds: __host.legacy ? Object.values(insertedIds) : insertedIds };
   }
   /** @type {(documents: Doc | Doc[], options?: Doc) => Doc} */
   insert(documents, options) {
     required('Collection.insert', documents);
     const list = Array.isArray(documents) ? documents : [documents];
-    return __host.legacy ? executeLegacy(this, list.map(insertion), options) : this.insertMany(list, options);
+    return __host.legacy
+      ? executeLegacy(
+          this,
+          list.map(it => insertion(it)),
+          options,
+        )
+      : this.insertMany(list, options);
   }
   /** @type {(document: Doc, options?: Doc) => Doc} */
   save(document, options) {
@@ -191,7 +205,10 @@ export class Collection {
   }
   /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Doc} */
   _delete(filter, options, mode) {
-    return pick(execute(this, [deletion(filter, options, mode)], options).single(), ['acknowledged', 'deletedCount']);
+    const operation = deletion(filter, options, mode);
+    // The server accepts only the limits 0 and 1.
+    if (mode === 'many' && typeof options?.limit === 'number' && !__host.legacy) operation.item.limit = options.limit;
+    return pick(execute(this, [operation], options).single(), ['acknowledged', 'deletedCount']);
   }
   /** @type {(filter: Doc, options?: Doc) => Doc} */
   deleteOne(filter, options) {
@@ -211,7 +228,11 @@ export class Collection {
   }
   /** @type {(models: Doc[], options?: Doc) => Doc} */
   bulkWrite(models, options) {
-    return execute(this, models.map(operationOf), options).bulk();
+    return execute(
+      this,
+      models.map(model => operationOf(model, !options?.forceServerObjectId)),
+      options,
+    ).bulk();
   }
   initializeOrderedBulkOp() {
     return new Bulk(this, true);
@@ -224,32 +245,28 @@ export class Collection {
   _findAndModify(options) {
     // Without a filter, any document would match.
     if (!__host.legacy || options.query != null) requireDocument(options.query, 'The query');
-    const { returnDocument, returnNewDocument, returnOriginal, sort, remove } = options;
+    const { returnDocument, returnNewDocument, returnOriginal, sort, remove, upsert } = options;
+    if (!remove && !['before', 'after'].includes(returnDocument ?? 'after'))
+      throw invalid("returnDocument needs to be either 'before' or 'after'");
     const isNew = returnDocument ? returnDocument === 'after' : (returnNewDocument ?? options.new ?? returnOriginal === false);
     return {
       findAndModify: this._name,
-      ...pick(options, [
-        ...READ_OPTIONS,
-        'query',
-        'remove',
-        'update',
-        'upsert',
-        'arrayFilters',
-        'let',
-        'bypassDocumentValidation',
-      ]),
+      ...pick(options, [...READ_OPTIONS, 'query', 'remove', 'update', 'arrayFilters', 'let', 'bypassDocumentValidation']),
       ...pick({ fields: options.projection ?? options.fields, sort: sort && sortOf(sort) }, ['fields', 'sort']),
       new: Boolean(isNew) && !remove,
+      upsert: isSet(upsert) && !remove,
     };
   }
   /** @type {(options: Doc) => Doc | null} */
   findAndModify(options) {
+    rejectOptions(options, 'raw', 'fieldsAsRaw');
     return checked(this._db._write(this._findAndModify(options), options, { retryable: true })).value;
   }
   /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
   _findOneAnd(filter, change, options) {
     requireDocument(filter, 'The filter');
-    return this.findAndModify({ ...options, query: filter, ...change });
+    // These belong to `findAndModify` alone.
+    return this.findAndModify({ ...options, fields: null, remove: null, update: null, query: filter, ...change });
   }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc | null} */
   findOneAndUpdate(filter, update, options) {
@@ -267,7 +284,7 @@ export class Collection {
   }
 
   /** @type {(keys: Doc[], options?: Doc, commitQuorum?: any) => any} */
-  createIndexes(keys, options, commitQuorum) {
+  createIndexes(keys, options, commitQuorum = options?.commitQuorum) {
     const indexes = keys.map(key => indexOf(key, options));
     const reply = this._db._change({ createIndexes: this._name, indexes, ...pick({ commitQuorum }, ['commitQuorum']) }, options);
     return __host.legacy ? reply : indexes.map(index => index.name);
@@ -305,16 +322,20 @@ export class Collection {
     if (index === '*' || Array.isArray(index)) throw invalid('To drop several indexes, use db.collection.dropIndexes()');
     return this.dropIndexes(index);
   }
-  /** @type {(index: any, hidden?: boolean) => Doc} */
-  hideIndex(index, hidden = true) {
+  /** @type {(index: any, hidden: boolean) => Doc} */
+  _setHidden(index, hidden) {
     return this._db._change({
       collMod: this._name,
       index: { [typeof index === 'string' ? 'name' : 'keyPattern']: index, hidden },
     });
   }
   /** @param {any} index */
+  hideIndex(index) {
+    return this._setHidden(index, true);
+  }
+  /** @param {any} index */
   unhideIndex(index) {
-    return this.hideIndex(index, false);
+    return this._setHidden(index, false);
   }
 
   // The commands for search indexes carry no write concern, because MongoDB rejects one.
@@ -358,7 +379,7 @@ export class Collection {
   }
   /** @param {Doc} [options] */
   drop(options) {
-    const reply = this._db._write({ drop: this._name }, options);
+    const reply = this._db._write({ drop: this._name, ...pick(options, ['comment', 'maxTimeMS']) }, options);
     return reply.code !== NAMESPACE_NOT_FOUND && Boolean(checked(reply));
   }
   /** @type {(name: string, dropTarget?: boolean) => Doc} */

@@ -35,7 +35,8 @@ export class Cursor {
     rejectOptions(options);
     this._db = db;
     this._command = command;
-    this._options = pick(options, ['readPreference', 'readConcern', 'writeConcern', 'batchSize', 'maxAwaitTimeMS']);
+    /** @type {Doc} */
+    this._options = { ...options };
     /** @type {string | undefined} Set by `collection.explain()`. */
     this._verbosity = undefined;
   }
@@ -73,7 +74,7 @@ export class Cursor {
   }
   /** Later commands go to the member that has the cursor. */
   #route() {
-    return { member: this._options.readPreference };
+    return { member: this._options.readPreference, options: this._options };
   }
   /** Whether an empty batch does not mean that more follows at once. */
   _isTailable() {
@@ -182,6 +183,8 @@ noteUnknownNames(Cursor.prototype, (cursor, name) => {
   return name === 'length' ? () => cursor.toArray().length : /^\d+$/.test(name) ? cursor.toArray()[name] : undefined;
 });
 
+export const AGGREGATE_OPTIONS = ['allowDiskUse', 'bypassDocumentValidation', 'collation', 'comment', 'hint', 'let', 'maxTimeMS'];
+
 export class AggregationCursor extends Cursor {
   /** @param {Doc} stage */
   #append(stage) {
@@ -231,11 +234,19 @@ export class FindCursor extends Cursor {
   }
   /** @param {number} limit A negative limit asks for a single batch. */
   limit(limit) {
+    // Otherwise, a missing limit would select every document.
+    if (!__host.legacy && Number.isNaN(Number(limit ?? NaN)))
+      throw named('MongoInvalidArgumentError', 'Operation "limit" requires an integer');
     return this._set({ limit: Math.abs(limit), ...(limit < 0 && { singleBatch: true }) });
   }
   /** @param {any} sort */
   sort(sort) {
     return this._set({ sort: sortOf(sort) });
+  }
+  /** @param {Doc | string[]} [fields] */
+  projection(fields) {
+    const projection = Array.isArray(fields) ? Object.fromEntries(['_id', ...fields].map(name => [name, 1])) : fields;
+    return this._set(pick({ projection }, ['projection']));
   }
   /** @param {Doc} [options] */
   tailable(options) {
@@ -259,9 +270,14 @@ export class FindCursor extends Cursor {
     return this._set({ readPreference: { mode, tags } }, this._options);
   }
   /** The legacy shell ignores `skip` and `limit` unless asked. */
-  count(appliesLimits = !__host.legacy) {
+  count(appliesLimits = false) {
     const { find, filter } = this._command;
-    const fields = pick(this._command, ['hint', 'collation', 'maxTimeMS', ...(appliesLimits ? ['skip', 'limit'] : [])]);
+    const fields = pick(this._command, [
+      'hint',
+      'collation',
+      'maxTimeMS',
+      ...(appliesLimits || !__host.legacy ? ['skip', 'limit'] : []),
+    ]);
     return Number(this._db._read({ count: find, query: filter, ...fields }, this._options).n);
   }
   size() {
@@ -273,7 +289,7 @@ export class FindCursor extends Cursor {
 }
 
 const FIND_SWITCHES = ['allowDiskUse', 'allowPartialResults', 'noCursorTimeout', 'returnKey', 'showRecordId'];
-const FIND_VALUES = ['collation', 'comment', 'hint', 'max', 'min', 'projection', 'skip'];
+const FIND_VALUES = ['collation', 'comment', 'hint', 'max', 'min', 'skip'];
 export const FIND_OPTIONS = [...FIND_SWITCHES, ...FIND_VALUES, 'awaitData', 'let', 'maxTimeMS', 'singleBatch', 'tailable'];
 for (const name of [...FIND_SWITCHES, ...FIND_VALUES]) {
   /** @type {(this: FindCursor, argument?: any) => FindCursor} */
@@ -307,7 +323,7 @@ export class ChangeStreamCursor extends Cursor {
       'fullDocumentBeforeChange',
       'showExpandedEvents',
     ]);
-    super(db, { aggregate: target, pipeline: [{ $changeStream }, ...stages], ...pick(all, ['collation', 'comment']) }, all);
+    super(db, { aggregate: target, pipeline: [{ $changeStream }, ...stages], ...pick(all, AGGREGATE_OPTIONS) }, all);
     // The stream starts now, not at the first read.
     super._fetch();
   }

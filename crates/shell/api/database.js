@@ -2,14 +2,13 @@
 
 /** @import { Mongo, Route, Session } from './mongo.js' */
 import { Collection, withCollections } from './collection.js';
-import { AggregationCursor, ChangeStreamCursor, Cursor } from './cursor.js';
+import { AGGREGATE_OPTIONS, AggregationCursor, ChangeStreamCursor, Cursor } from './cursor.js';
 import { checked, invalid, lacks, pick, rejectOptions, required } from './errors.js';
 import { PRINTED, print, textOf } from './output.js';
 import { inspect } from './inspect.js';
 import { SHOWN } from './types.js';
 import { USER_METHODS } from './users.js';
 
-const AGGREGATE_OPTIONS = ['allowDiskUse', 'bypassDocumentValidation', 'collation', 'comment', 'hint', 'let', 'maxTimeMS'];
 /** Options of `createCollection` that concern the driver, or that servers no longer have. */
 const NOT_COLLECTION_OPTIONS = [
   'w',
@@ -68,23 +67,22 @@ export class Database {
   }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
-    rejectOptions(options);
+    rejectOptions(options, 'explain', 'raw', 'fieldsAsRaw');
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
-    if (writes) return checked(this._write(command, options));
     const takesConcern = CONCERNED.includes(Object.keys(command)[0]) && !this._session?._inTransaction();
     const given = options?.readConcern ?? this._mongo._readConcern;
     const readConcern = { ...(typeof given === 'string' ? { level: given } : given), ...this._session?._causality() };
     const fields = takesConcern && Object.keys(readConcern).length > 0 && { readConcern };
-    return this._run({ ...command, ...fields }, { preference: this._mongo._preference(options), isRead: true });
+    if (writes) return checked(this._write({ ...command, ...(options?.readConcern && fields) }, options));
+    return this._run({ ...command, ...fields }, { preference: this._mongo._preference(options), isRead: true, options });
   }
   /** @type {(options?: Doc) => Doc | undefined} */
   _writeConcern(options) {
     const given = options?.writeConcern ?? options;
-    const concern = pick({ ...given, j: given?.j ?? given?.journal, wtimeout: given?.wtimeout ?? given?.wtimeoutMS }, [
-      'w',
-      'j',
-      'wtimeout',
-    ]);
+    const concern = pick(
+      { ...given, j: given?.j ?? given?.journal ?? given?.fsync, wtimeout: given?.wtimeout ?? given?.wtimeoutMS },
+      ['w', 'j', 'wtimeout'],
+    );
     return Object.keys(concern).length > 0 ? concern : this._mongo._writeConcern;
   }
   /** @type {(command: Doc, options?: Doc, route?: Route) => Doc} */
@@ -93,7 +91,7 @@ export class Database {
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
     return this._send(
       { ...command, ...(writeConcern && { writeConcern }) },
-      { ...route, retryable: route?.retryable && writeConcern?.w !== 0 },
+      { ...route, options, retryable: route?.retryable && writeConcern?.w !== 0 },
     );
   }
   /** @type {(command: Doc, options?: Doc) => Doc} A change of the catalog. */
@@ -108,10 +106,12 @@ export class Database {
   /** @type {(target: string | 1, values: any[], verbosity?: any) => any} */
   _aggregate(target, values, verbosity) {
     const [pipeline, options] = Array.isArray(values[0]) ? values : [values];
-    const command = { aggregate: target, pipeline, ...pick(options, AGGREGATE_OPTIONS) };
+    const stages = options?.out ? [...pipeline, { $out: options.out }] : pipeline;
+    const command = { aggregate: target, pipeline: stages, ...pick(options, AGGREGATE_OPTIONS) };
     const cursor = new AggregationCursor(this, command, { ...options?.cursor, ...options });
-    if (verbosity ?? options?.explain)
-      return cursor.explain(verbosity ?? (options.explain === true ? 'queryPlanner' : options.explain));
+    // mongosh also explains for `explain: false`, and runs the plans for `explain: true`.
+    const level = verbosity ?? (__host.legacy ? (options?.explain ? 'queryPlanner' : undefined) : options?.explain);
+    if (level != null) return cursor.explain(level);
     // A pipeline that writes runs even if the script ignores the cursor.
     if (pipeline.at(-1)?.$out || pipeline.at(-1)?.$merge) cursor.hasNext();
     return cursor;
@@ -147,7 +147,8 @@ export class Database {
   /** @type {(command: string | Doc, options?: Doc) => Doc} */
   runCommand(command, options) {
     required('Database.runCommand', command);
-    const route = options?.readPreference && { preference: this._mongo._preference(options) };
+    rejectOptions(options, 'raw', 'fieldsAsRaw');
+    const route = { options, ...(options?.readPreference && { preference: this._mongo._preference(options) }) };
     return returned(this._send(typeof command === 'string' ? { [command]: 1 } : command, route));
   }
   /** @param {string | Doc} command */
@@ -186,7 +187,7 @@ export class Database {
   }
   /** @type {(name: string, viewOn: string, pipeline: Doc[], options?: Doc) => Doc} */
   createView(name, viewOn, pipeline, options) {
-    return this.createCollection(name, { viewOn, pipeline, ...options });
+    return this.createCollection(name, { viewOn, pipeline, ...pick(options, ['collation', 'writeConcern']) });
   }
   /** @param {Doc} [writeConcern] */
   dropDatabase(writeConcern) {

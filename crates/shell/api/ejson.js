@@ -1,5 +1,7 @@
 // Extended JSON, version 2 ("Extended JSON" of mongodb/specifications).
 
+import { dateOf } from './codec.js';
+import { unsupported } from './errors.js';
 import {
   BSONRegExp,
   BSONSymbol,
@@ -15,7 +17,7 @@ import {
   Timestamp,
   UUID,
 } from './types.js';
-import { bsonError, dateOf } from './types.js';
+import { bsonError } from './types.js';
 
 /** The first instant of the year 10000. Relaxed mode writes later dates as numbers. */
 const YEAR_10000 = 253402300800000;
@@ -30,23 +32,27 @@ function canonicalDouble(value) {
   return { $numberDouble: Object.is(value, -0) ? '-0.0' : isWhole ? value.toFixed(1) : String(value) };
 }
 
-/** @type {(value: any, relaxed: boolean, parents: any[]) => any} */
-function serialized(value, relaxed, parents) {
-  if (value == null) return null;
+/** @type {(value: any, options: Doc, parents: any[]) => any} */
+function serialized(value, options, parents) {
+  const { relaxed, legacy } = options;
+  if (value == null) return value === undefined && options.ignoreUndefined ? undefined : null;
   if (typeof value === 'number') {
-    if (relaxed && Number.isFinite(value)) return value;
+    if ((relaxed || legacy) && Number.isFinite(value)) return value;
     if (Object.is(value, value | 0)) return { $numberInt: String(value) };
     return Number.isInteger(value) && value !== 0 && Math.abs(value) < 2 ** 63
       ? { $numberLong: String(BigInt(value)) }
       : canonicalDouble(value);
   }
   if (['string', 'boolean', 'symbol'].includes(typeof value)) return value;
+  // `JSON.stringify` omits a function, or calls it if its name is `toJSON`.
+  if (typeof value === 'function' && !value.toBSON) return value;
   if (parents.includes(value)) throw bsonError('cannot convert a circular structure to EJSON');
   /** @type {(part: any) => any} */
-  const inner = part => serialized(part, relaxed, [...parents, value]);
+  const inner = part => serialized(part, options, [...parents, value]);
   if (Array.isArray(value)) return value.map(inner);
   if (value instanceof Error) return inner({ ...value, message: value.message, stack: value.stack, name: value.name });
   const [type, first, second] = __host.describe(value);
+  if (legacy && ([5, 9, 11].includes(type) || (type === 1 && !relaxed))) throw unsupported('the option legacy for this value');
   switch (type) {
     case 0:
     case 16:
@@ -60,6 +66,7 @@ function serialized(value, relaxed, parents) {
     case 7:
       return { $oid: first };
     case 9:
+      if (first === '0' && Number.isNaN(value.getTime())) return { $date: { $numberLong: 'NaN' } };
       return {
         $date:
           relaxed && first >= 0 && first < YEAR_10000
@@ -88,12 +95,19 @@ function serialized(value, relaxed, parents) {
   }
 }
 
-/** @type {Record<string, (value: any, wrapper: Doc, relaxed: boolean) => any>} */
+/** @type {Record<string, (value: any, wrapper: Doc, options: Doc) => any>} */
 const WRAPPERS = {
   $oid: hex => new ObjectId(hex),
-  $numberInt: (text, _, relaxed) => (relaxed ? Number(text) : new Int32(text)),
-  $numberDouble: (text, _, relaxed) => (relaxed ? Number(text) : new Double(text)),
-  $numberLong: (text, _, relaxed) => (relaxed && Number.isSafeInteger(Number(text)) ? Number(text) : new Long(text)),
+  $numberInt: (text, _, options) => (options.relaxed ? parseInt(text, 10) : new Int32(text)),
+  $numberDouble: (text, _, options) => (options.relaxed ? parseFloat(text) : new Double(parseFloat(text))),
+  $numberLong(text, _, options) {
+    const long = new Long(text);
+    return options.useBigInt64
+      ? long.toBigInt()
+      : options.relaxed && Number.isSafeInteger(long.toNumber())
+        ? long.toNumber()
+        : long;
+  },
   $numberDecimal: text => new Decimal128(text),
   $date: value => (typeof value === 'string' ? new Date(value) : dateOf(value.$numberLong ?? value)),
   $binary: (value, wrapper) =>
@@ -101,45 +115,53 @@ const WRAPPERS = {
   $uuid: text => new UUID(text),
   $timestamp: value => new Timestamp(value),
   $regularExpression: value => new BSONRegExp(value.pattern, value.options),
-  $regex: (pattern, wrapper, relaxed) =>
+  $regex: (pattern, wrapper, options) =>
     typeof pattern === 'string'
       ? new BSONRegExp(pattern, wrapper.$options)
-      : mapValues(wrapper, part => deserialized(part, relaxed)),
-  $code: (code, wrapper, relaxed) => new Code(code, deserialized(wrapper.$scope, relaxed)),
+      : mapValues(wrapper, part => deserialized(part, options)),
+  $code: (code, wrapper, options) => new Code(code, deserialized(wrapper.$scope, options)),
+  $dbPointer: (value, _, options) => deserialized(value, options),
   $symbol: text => new BSONSymbol(text),
   $minKey: () => new MinKey(),
   $maxKey: () => new MaxKey(),
   $undefined: () => null,
 };
 
-/** @type {(value: any, relaxed: boolean) => any} */
-function deserialized(value, relaxed) {
-  if (typeof value === 'number' && !relaxed) {
+/** @type {(value: any, options: Doc) => any} */
+function deserialized(value, options) {
+  if (typeof value === 'number' && !options.relaxed) {
     return Object.is(value, value | 0)
       ? new Int32(value)
-      : Number.isSafeInteger(value) && value !== 0
-        ? new Long(value)
+      : Number.isInteger(value) && value !== 0 && Math.abs(value) < 2 ** 63
+        ? options.useBigInt64
+          ? BigInt(value)
+          : new Long(value)
         : new Double(value);
   }
   if (value === null || typeof value !== 'object') return value;
-  if (Array.isArray(value)) return value.map(item => deserialized(item, relaxed));
+  if (Array.isArray(value)) return value.map(item => deserialized(item, options));
   const wrapper = Object.keys(value).find(name => Object.hasOwn(WRAPPERS, name) && value[name] !== null);
-  return wrapper ? WRAPPERS[wrapper](value[wrapper], value, relaxed) : mapValues(value, part => deserialized(part, relaxed));
+  if (wrapper) return WRAPPERS[wrapper](value[wrapper], value, options);
+  const document = mapValues(value, part => deserialized(part, options));
+  return '$ref' in document ? __host.revive(3, document, undefined) : document;
 }
+
+/** @type {(options: Doc | undefined) => Doc} */
+const withDefaults = options => ({ ...options, relaxed: options?.relaxed ?? true });
 
 export const EJSON = {
   /** @type {(value: any, options?: Doc) => any} */
-  serialize: (value, options) => serialized(value, options?.relaxed ?? true, []),
+  serialize: (value, options) => JSON.parse(EJSON.stringify(value, undefined, undefined, options)),
   /** @type {(value: any, options?: Doc) => any} */
-  deserialize: (value, options) => deserialized(JSON.parse(JSON.stringify(value)), options?.relaxed ?? true),
+  deserialize: (value, options) => deserialized(JSON.parse(JSON.stringify(value)), withDefaults(options)),
   /** @type {(text: string, options?: Doc) => any} */
-  parse: (text, options) => deserialized(JSON.parse(text), options?.relaxed ?? true),
+  parse: (text, options) => deserialized(JSON.parse(text), withDefaults(options)),
   /**
    * The options may take the place of the replacer or of the indentation.
    * @type {(value: any, replacer?: any, space?: any, options?: Doc) => string}
    */
   stringify(value, replacer, space, options) {
     options ??= [replacer, space].find(it => it && typeof it === 'object' && !Array.isArray(it));
-    return JSON.stringify(EJSON.serialize(value, options), replacer, space);
+    return JSON.stringify(serialized(value, withDefaults(options), []), replacer, space);
   },
 };

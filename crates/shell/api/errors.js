@@ -88,7 +88,10 @@ export function noteUnknownNames(object, fallback) {
  */
 export function rejectOptions(options, ...others) {
   if (options?.session) throw invalid('the option session is not supported; use session.getDatabase()');
-  const name = ['ignoreUndefined', ...others].find(it => options?.[it]);
+  // mongosh explains an operation instead of running it even for `explain: false`.
+  const name = ['ignoreUndefined', ...others].find(it =>
+    it === 'explain' && !__host.legacy ? options?.[it] != null : options?.[it],
+  );
   if (name) throw unsupported(`the option ${name}`);
 }
 

@@ -5,6 +5,9 @@ type Doc = Record<string, any>;
 /** The documents of a write command. `send` takes as many from `start` on as fit a message, and sets `end`. */
 type Batch = { field: string; items: Doc[]; start: number; end?: number };
 
+/** Replacements for the functions of `__host` with these names. This `revive` also receives int32 and double values. */
+type Conversions = Partial<Pick<typeof __host, 'describe' | 'revive'>>;
+
 /** The connections of one `Mongo` object. */
 interface Link {
   /** The connection string, without credentials. */
@@ -14,7 +17,7 @@ interface Link {
   /** An option of the connection string. */
   option(name: string): string | undefined;
   /** Returns the reply, even if the command failed. */
-  send(request: { database: string; command: Doc; batch?: Batch; readPreference: string; retryable: boolean }): Doc;
+  send(request: { database: string; command: Doc; batch?: Batch; readPreference: string; retryable: boolean } & Conversions): Doc;
   /** Connects again with these credentials, or with none. A failure leaves the link as it was. */
   logIn(login: { user?: string; pwd?: string; authSource?: string; authMechanism?: string }): void;
   close(): void;

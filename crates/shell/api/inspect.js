@@ -1,20 +1,8 @@
 // Formats a value as mongosh does, except that nothing is cut off. The text is valid input.
 
-import {
-  BSONRegExp,
-  BSONSymbol,
-  Binary,
-  Code,
-  DBRef,
-  Decimal128,
-  Double,
-  Int32,
-  Long,
-  MaxKey,
-  MinKey,
-  ObjectId,
-} from './types.js';
-import { SHOWN, Timestamp, UUID } from './types.js';
+import { Bytes } from './buffer.js';
+import { BSONRegExp, BSONSymbol, Binary, Code, DBRef, Decimal128, Long, MaxKey, MinKey, ObjectId } from './types.js';
+import { SHOWN, Timestamp, TypedNumber, UUID } from './types.js';
 
 const COLUMNS = 80;
 /** A value with this many levels inside never shares one line. */
@@ -50,13 +38,14 @@ function call(value) {
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'Invalid Date' : of('ISODate', value.toISOString());
   if (value instanceof Timestamp) return of('Timestamp', { t: value.t, i: value.i });
   if (value instanceof Long) return of('Long', value.toString());
-  if (value instanceof Double) return of(value instanceof Int32 ? 'Int32' : 'Double', value.value);
+  if (value instanceof TypedNumber) return of(value.constructor.name, value.value);
   if (value instanceof Decimal128) return of('Decimal128', value.toString());
   if (value instanceof UUID) return of('UUID', value.toString());
   if (value instanceof Binary)
     return value.sub_type === 5 ? of('MD5', value.hex()) : of('Binary.createFromBase64', value.base64(), value.sub_type);
+  if (value instanceof Bytes) return of('Buffer.from', value.toHex(), 'hex');
   if (value instanceof MinKey || value instanceof MaxKey) return of(value.constructor.name);
-  if (value instanceof Code) return of('Code', value.code, value.scope);
+  if (value instanceof Code) return of('Code', value.code, value.scope ?? undefined);
   if (value instanceof BSONRegExp) return of('BSONRegExp', value.pattern, value.options);
   if (value instanceof BSONSymbol) return of('BSONSymbol', value.value);
   if (value instanceof DBRef && Object.keys(value.fields).length === 0) return of('DBRef', value.collection, value.oid, value.db);

@@ -1,5 +1,6 @@
 // `Mongo` and its sessions: read preferences, retryable writes and transactions, as in mongodb/specifications.
 
+import { conversionsOf } from './codec.js';
 import { ChangeStreamCursor } from './cursor.js';
 import { Database } from './database.js';
 import { checked, invalid, lacks, named, pick, serverError, unsupported } from './errors.js';
@@ -13,6 +14,7 @@ import { Long, SHOWN, UUID } from './types.js';
  * @property {string} [member] Like `preference`, for a command that continues a cursor and does not state it.
  * @property {boolean} [isRead] A read is retried once after a failover.
  * @property {boolean} [retryable] The command is a write that a transaction number makes safe to retry.
+ * @property {Doc} [options] The operation's options, some of which change the conversion of values.
  * @property {Batch} [batch]
  * @property {Session} [session]
  */
@@ -90,7 +92,7 @@ export class Mongo {
   }
 
   /** @type {(database: string, command: Doc, route: Route) => Doc} */
-  _send(database, command, { preference, member, isRead, retryable, batch, session }) {
+  _send(database, command, { preference, member, isRead, retryable, options, batch, session }) {
     const fields = new Map(command instanceof Map ? command : Object.entries(command));
     const inTransaction = session?._inTransaction() ?? false;
     const isNumbered = !inTransaction && Boolean(retryable) && this.#retriesWrites();
@@ -111,6 +113,7 @@ export class Mongo {
         batch,
         readPreference,
         retryable: inTransaction ? isEnd : isNumbered || Boolean(isRead),
+        ...(options && conversionsOf(options)),
       };
       const reply = authenticating(() => this.#link.send(request));
       session?._observe(reply);
@@ -232,7 +235,13 @@ export class Session {
   /** @param {Doc} reply */
   _observe(reply) {
     if (reply.operationTime) this.advanceOperationTime(reply.operationTime);
-    if (reply.$clusterTime) this.advanceClusterTime(reply.$clusterTime);
+    const time = reply.$clusterTime;
+    // The option `promoteLongs` may have changed the type that the server expects back.
+    if (time)
+      this.advanceClusterTime({
+        ...time,
+        ...(time.signature && { signature: { ...time.signature, keyId: new Long(time.signature.keyId) } }),
+      });
   }
   /** @type {(isRetryableWrite: boolean) => Doc} The session's fields for its next command. */
   _fields(isRetryableWrite) {

@@ -1,8 +1,10 @@
 // The parts of Node.js that scripts for mongosh commonly use: timers, `process`, `Buffer` and a few modules.
 
-import { Bytes, bytesOf } from './buffer.js';
+import { Buffer, bytesOf, viewOf } from './buffer.js';
+import { isUtc } from './date.js';
 import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
 import { inspect } from './inspect.js';
+import './locale.js';
 
 /** @type {Map<number, {due: number, interval?: number, run: () => void}>} */
 const timers = new Map();
@@ -98,15 +100,18 @@ function normalize(path) {
   const parts = [];
   for (const part of path.split('/')) {
     if (part === '..' && parts.length > 0 && parts.at(-1) !== '..') parts.pop();
-    else if (part !== '' && part !== '.') parts.push(part);
+    else if (part !== '' && part !== '.' && !(part === '..' && path.startsWith('/'))) parts.push(part);
   }
   return (path.startsWith('/') ? '/' : '') + parts.join('/') || '.';
 }
 
+/** @type {(path: string) => string} */
+const keepingSlash = path => normalize(path).replace(/(?<!\/)$/, path.endsWith('/') ? '/' : '');
+
 /** @type {Record<string, (...values: string[]) => any>} */
 export const path = {
-  normalize,
-  join: (...parts) => normalize(parts.filter(Boolean).join('/')),
+  normalize: keepingSlash,
+  join: (...parts) => keepingSlash(parts.filter(Boolean).join('/')),
   resolve: (...parts) =>
     normalize(parts.reduce((whole, part) => (part.startsWith('/') ? part : `${whole}/${part}`), __host.cwd())),
   dirname: file => normalize(`${file}/..`),
@@ -120,7 +125,9 @@ function writeFile(file, data, options, defaultFlag) {
   const { encoding: name, flag = defaultFlag, mode } = typeof options === 'string' ? { encoding: options } : (options ?? {});
   if (!/^[aw]\+?$/.test(flag)) throw unsupported(`the file flag ${flag}`);
   if (mode !== undefined) throw unsupported('the file option mode');
-  fileAccess(() => __host.writeFile(file, bytesOf(data, name).toHex(), flag.startsWith('a')));
+  fileAccess(() =>
+    __host.writeFile(file, (ArrayBuffer.isView(data) ? viewOf(data) : bytesOf(data, name)).toHex(), flag.startsWith('a')),
+  );
 }
 
 /** @type {Record<string, (file: string, ...values: any[]) => any>} */
@@ -151,9 +158,18 @@ const fs = {
 /** @type {(code?: any) => never} */
 export const quit = code => __host.exit(Number(code ?? process.exitCode ?? 0) | 0);
 
+/** Node.js changes its time zone when a script assigns `TZ`, and QuickJS cannot. */
+const environment = new Proxy(__host.environment(), {
+  set(variables, name, value) {
+    const isCurrent = value === variables.TZ || (/^(Etc\/)?UTC$/.test(value) && isUtc(new Date()));
+    if (name === 'TZ' && !isCurrent) throw unsupported('changing process.env.TZ in a script');
+    return Reflect.set(variables, name, String(value));
+  },
+});
+
 /** @type {Doc} */
 const process = strict('process', {
-  env: __host.environment(),
+  env: environment,
   platform: __host.platform.replace('macos', 'darwin'),
   exitCode: undefined,
   exit: quit,
@@ -204,31 +220,6 @@ const MODULES = {
   process,
 };
 
-// QuickJS has no `Intl`, and would ignore a locale.
-for (const [type, name] of /** @type {[any, string][]} */ ([
-  [Date, 'toLocaleString'],
-  [Date, 'toLocaleDateString'],
-  [Date, 'toLocaleTimeString'],
-  [Number, 'toLocaleString'],
-  [String, 'localeCompare'],
-])) {
-  const original = type.prototype[name];
-  /** @type {(this: any, ...values: any[]) => any} */
-  type.prototype[name] = function (...values) {
-    const [locale, options] = values.slice(type === String ? 1 : 0);
-    if (options !== undefined || !/^en(-US)?$/.test(locale ?? 'en')) throw unsupported(`${name}() with a locale or options`);
-    if (type === Number) return String(Math.round(this * 1000) / 1000).replace(/(?<!\..*)\B(?=(\d{3})+\b)/g, ',');
-    if (type === Date) return original.call(this);
-    // Letters decide before accents, and those before case.
-    const [a, b] = [this, values[0]].map(it => String(it).normalize('NFD').toLowerCase());
-    return (
-      original.call(a.replace(/\p{M}/gu, ''), b.replace(/\p{M}/gu, '')) ||
-      original.call(a, b) ||
-      original.call(String(values[0]), this)
-    );
-  };
-}
-
 export const NODE_GLOBALS = {
   ...MODULES,
   /** @param {string} name */
@@ -238,11 +229,7 @@ export const NODE_GLOBALS = {
     if (!Object.hasOwn(MODULES, name.replace(/^node:/, ''))) throw unsupported(`the module ${name}`);
     return MODULES[name.replace(/^node:/, '')];
   },
-  Buffer: strict('Buffer', {
-    from: bytesOf,
-    alloc: (/** @type {number} */ size) => new Bytes(size),
-    isBuffer: (/** @type {any} */ it) => it instanceof Bytes,
-  }),
+  Buffer: strict('Buffer', Buffer),
   setTimeout: scheduler(false),
   setInterval: scheduler(true),
   clearTimeout: (/** @type {number} */ id) => void timers.delete(id),

@@ -1,6 +1,6 @@
 // The legacy shell's JSON-like format, which scripts search for text such as `"ok" : 1`.
 
-import { Binary, DBRef, Decimal128, Double, Long, MaxKey, MinKey, ObjectId, SHOWN, Timestamp, UUID } from './types.js';
+import { Binary, DBRef, Decimal128, Long, MaxKey, MinKey, ObjectId, SHOWN, Timestamp, TypedNumber, UUID } from './types.js';
 
 /** A shorter value is written on one line. */
 const COLUMNS = 80;
@@ -8,7 +8,8 @@ const COLUMNS = 80;
 /** @type {(value: any) => string | undefined} */
 function scalar(value) {
   if (typeof value === 'string') return JSON.stringify(value);
-  if (value === null || typeof value !== 'object' || value instanceof RegExp || value instanceof Double) return String(value);
+  if (value === null || typeof value !== 'object' || value instanceof RegExp || value instanceof TypedNumber)
+    return String(value);
   if (value instanceof ObjectId) return `ObjectId("${value.str}")`;
   if (value instanceof Date && !Number.isNaN(value.getTime())) return `ISODate("${value.toISOString().replace('.000Z', 'Z')}")`;
   if (value instanceof Timestamp) return `Timestamp(${value.t}, ${value.i})`;

@@ -1,7 +1,8 @@
-// The BSON types that JavaScript lacks, and their conversion for src/codec.rs.
+// The BSON types that JavaScript lacks.
 
-import { invalid, named, noteUnknownNames } from './errors.js';
-import { bytesOf } from './buffer.js';
+import { bytesOf, viewOf } from './buffer.js';
+import { ISODate } from './date.js';
+import { named, noteUnknownNames, unsupported } from './errors.js';
 
 /** The method that returns a value's BSON type number and parts. */
 export const PARTS = Symbol('parts');
@@ -11,20 +12,26 @@ export const SHOWN = Symbol('shown');
 /** @type {(message: string) => Error} */
 export const bsonError = message => named('BSONError', message);
 
+/** @type {(value: any) => string} The digits of an ObjectId in any of its forms. */
+function hexOf(value) {
+  const id = value?.id ?? value;
+  return id instanceof Uint8Array ? id.toHex() : typeof id === 'string' ? id.toLowerCase() : '';
+}
+
 export class ObjectId {
   #hex;
   /** @param {any} [value] */
   constructor(value) {
     if (value == null) this.#hex = __host.objectId();
     else if (typeof value === 'number') this.#hex = (value >>> 0).toString(16).padStart(8, '0') + __host.objectId().slice(8);
-    else this.#hex = (value instanceof Uint8Array ? value.toHex() : String(value)).toLowerCase();
+    else this.#hex = hexOf(value);
     if (!/^[0-9a-f]{24}$/.test(this.#hex))
       throw bsonError('input must be a 24 character hex string, 12 byte Uint8Array, or an integer');
   }
   /** @type {(value: any) => boolean} */
-  static isValid = value => value instanceof ObjectId || typeof value === 'number' || /^[0-9a-f]{24}$/i.test(value);
+  static isValid = value => /^[0-9a-f]{24}$/.test(hexOf(value));
   /** @type {(hex: string) => ObjectId} */
-  static createFromHexString = hex => new ObjectId(hex);
+  static createFromHexString = hex => new ObjectId(String(hex));
   /** @type {(seconds: number) => ObjectId} */
   static createFromTime = seconds => new ObjectId((seconds >>> 0).toString(16).padStart(8, '0').padEnd(24, '0'));
   /** @type {(date: Date) => ObjectId} */
@@ -64,42 +71,47 @@ function toBigInt(value) {
   if (value instanceof Long) return value.toBigInt();
   if (typeof value === 'bigint') return value;
   if (typeof value === 'string' && /^\s*[-+]?\d+\s*$/.test(value)) return BigInt(value);
-  if (!Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
+  if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
+  // Of the other texts, mongosh reads only a short decimal fraction correctly.
+  const isMisread = typeof value === 'string' && !/^-?(?=.{1,8}$)\d+\.\d*$/.test(value);
+  if (isMisread || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
   return BigInt(Math.trunc(Number(value)));
 }
 
 export class Long {
   /**
    * @param {any} [value] The number, or its low half.
-   * @param {any} [high]
+   * @param {any} [high] The high half, or `unsigned`.
+   * @param {any} [unsigned]
    */
-  constructor(value = 0, high) {
-    const whole =
-      typeof high === 'number' && typeof value === 'number' ? (BigInt(high) << 32n) | BigInt(value >>> 0) : toBigInt(value);
+  constructor(value = 0, high, unsigned = high === true) {
+    const isHalf = typeof high === 'number' && typeof value === 'number';
+    const whole = isHalf ? (BigInt(high | 0) << 32n) | BigInt(value >>> 0) : toBigInt(value);
     this.high = Number(BigInt.asIntN(32, whole >> 32n));
     this.low = Number(BigInt.asIntN(32, whole));
-    this.unsigned = false;
-    if (typeof value !== 'bigint' && high === undefined && whole !== BigInt.asIntN(64, whole)) {
+    this.unsigned = unsigned === true;
+    if (typeof value !== 'bigint' && !isHalf && whole !== this.toBigInt()) {
       throw bsonError(`${value} is out of range for a 64-bit integer`);
     }
   }
-  /** @type {(value: any) => Long} */
-  static fromValue = value => new Long(value);
+  /** @type {(value: any, unsigned?: boolean) => Long} */
+  static fromValue = (value, unsigned) => new Long(value, undefined, unsigned);
   static fromNumber = Long.fromValue;
-  static fromInt = Long.fromValue;
-  /** @type {(text: string, unsigned?: boolean | number, radix?: number) => Long} */
+  static fromBigInt = Long.fromValue;
+  /** @type {(value: number, unsigned?: boolean) => Long} */
+  static fromInt = (value, unsigned) => Long.fromValue(value | 0, unsigned);
+  /** @type {(text: string, unsigned?: any, radix?: number) => Long} */
   static fromString(text, unsigned, radix = typeof unsigned === 'number' ? unsigned : 10) {
     const prefix = { 2: '0b', 8: '0o', 10: '', 16: '0x' }[radix];
     if (prefix === undefined) throw bsonError(`the radix ${radix} is not supported`);
-    return new Long(prefix ? BigInt(prefix + text.replace('-', '')) * (text.startsWith('-') ? -1n : 1n) : text);
+    return Long.fromValue(prefix ? BigInt(prefix + text.replace('-', '')) * (text.startsWith('-') ? -1n : 1n) : text, unsigned);
   }
-  static fromBigInt = Long.fromValue;
-  /** @type {(low: number, high: number) => Long} */
-  static fromBits = (low, high) => new Long(low, high);
+  /** @type {(low: number, high: number, unsigned?: boolean) => Long} */
+  static fromBits = (low, high, unsigned) => new Long(low | 0, high | 0, unsigned);
   /** @type {(value: any) => boolean} */
   static isLong = value => value instanceof Long;
   toBigInt() {
-    return (BigInt(this.high) << 32n) | BigInt(this.low >>> 0);
+    return (BigInt(this.unsigned ? this.high >>> 0 : this.high) << 32n) | BigInt(this.low >>> 0);
   }
   toNumber() {
     return Number(this.toBigInt());
@@ -129,14 +141,14 @@ export class Long {
     return this.compare(0) === 0;
   }
   isNegative() {
-    return this.high < 0;
+    return !this.unsigned && this.high < 0;
   }
   negate() {
     return new Long(-this.toBigInt());
   }
   /** @returns {any[]} */
   [PARTS]() {
-    return [18, this.toString()];
+    return [18, String(BigInt.asIntN(64, this.toBigInt()))];
   }
 }
 
@@ -173,7 +185,7 @@ for (const [names, operator] of Object.entries(LONG_OPERATORS)) {
   /** @type {(this: Long, other: any) => Long | boolean} */
   const value = function (other) {
     const result = operator(this.toBigInt(), toBigInt(other));
-    return typeof result === 'bigint' ? new Long(result) : result;
+    return typeof result === 'bigint' ? new Long(result, this.unsigned) : result;
   };
   for (const name of names.split(' ')) Object.defineProperty(Long.prototype, name, { value });
 }
@@ -192,8 +204,16 @@ export class Timestamp extends Long {
           : { t: time, i: increment };
     if (![t, i].every(part => part >= 0 && part < 2 ** 32))
       throw bsonError('the parts of a Timestamp must be unsigned 32-bit integers');
-    super(Number(i), Math.trunc(t));
+    super(Number(i), Math.trunc(t), true);
   }
+  /** @type {(low: number, high: number) => Timestamp} */
+  static fromBits = (low, high) => new Timestamp(high, low);
+  /** @type {(value: any) => Timestamp} */
+  static fromNumber = value => new Timestamp(new Long(value, true));
+  static fromInt = Timestamp.fromNumber;
+  /** @type {(text: string, radix?: any) => Timestamp} */
+  static fromString = (text, radix) => new Timestamp(Long.fromString(text, true, radix));
+  static MAX_VALUE = new Long(-1, -1, true);
   get t() {
     return this.high >>> 0;
   }
@@ -206,9 +226,6 @@ export class Timestamp extends Long {
   getInc() {
     return this.i;
   }
-  toBigInt() {
-    return BigInt.asUintN(64, super.toBigInt());
-  }
   toJSON() {
     return { $timestamp: this.toString() };
   }
@@ -217,10 +234,11 @@ export class Timestamp extends Long {
   }
 }
 
-export class Double {
-  /** @param {any} [value] */
-  constructor(value = 0) {
-    this.value = Number(value);
+/** A number with an explicit BSON type. */
+export class TypedNumber {
+  /** @param {number} value */
+  constructor(value) {
+    this.value = value;
   }
   valueOf() {
     return this.value;
@@ -232,12 +250,19 @@ export class Double {
   toString(radix) {
     return this.value.toString(radix);
   }
+}
+
+export class Double extends TypedNumber {
+  /** @param {any} [value] */
+  constructor(value) {
+    super(Number(value));
+  }
   [PARTS]() {
     return [1, this.value];
   }
 }
 
-export class Int32 extends Double {
+export class Int32 extends TypedNumber {
   /** @param {any} [value] */
   constructor(value = 0) {
     super(Number(value) | 0);
@@ -257,6 +282,9 @@ export class Decimal128 {
   }
   /** @type {(text: string) => Decimal128} */
   static fromString = text => new Decimal128(text);
+  get bytes() {
+    throw unsupported('Decimal128.bytes');
+  }
   toString() {
     return this.#text;
   }
@@ -270,16 +298,18 @@ export class Decimal128 {
 
 export class Binary {
   /**
-   * @param {ArrayLike<number>} [bytes]
+   * @param {any} [bytes] The memory of a typed array is shared, not copied.
    * @param {number} [subtype]
    */
-  constructor(bytes = [], subtype = 0) {
+  constructor(bytes, subtype = 0) {
     if (typeof bytes === 'string') throw bsonError('Binary can only be constructed from Uint8Array or number[]');
-    this.buffer = new Uint8Array(bytes);
-    this.sub_type = subtype;
+    this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes ?? []);
+    this.sub_type = subtype & 0xff;
+    this.position = this.buffer.length;
   }
   /** @type {(text: string, subtype?: number) => Binary} */
-  static createFromBase64 = (text, subtype) => binary(Uint8Array.fromBase64(text), subtype);
+  static createFromBase64 = (text, subtype) =>
+    binary(Uint8Array.fromBase64(text.replaceAll('-', '+').replaceAll('_', '/')), subtype);
   /** @type {(text: string, subtype?: number) => Binary} */
   static createFromHexString = (text, subtype) => binary(Uint8Array.fromHex(text), subtype);
   length() {
@@ -298,6 +328,7 @@ export class Binary {
     return this.buffer.toBase64();
   }
   toUUID() {
+    if (this.sub_type !== 4) throw bsonError(`a Binary of subtype ${this.sub_type} is not a UUID, which has subtype 4`);
     return new UUID(this.hex());
   }
   toJSON() {
@@ -312,6 +343,10 @@ export class Binary {
   }
 }
 
+const SUBTYPES = 'DEFAULT FUNCTION BYTE_ARRAY UUID_OLD UUID MD5 ENCRYPTED COLUMN SENSITIVE VECTOR'.split(' ');
+for (const [value, name] of [...SUBTYPES.entries(), [128, 'USER_DEFINED']])
+  Object.defineProperty(Binary, `SUBTYPE_${name}`, { value });
+
 export class UUID extends Binary {
   /** @param {any} [text] */
   constructor(text = __host.uuid()) {
@@ -319,24 +354,28 @@ export class UUID extends Binary {
     if (!/^[0-9a-f]{32}$/i.test(hex)) throw bsonError(`${text} is not a UUID: expected 32 hexadecimal digits`);
     super(Uint8Array.fromHex(hex), 4);
   }
+  get id() {
+    return this.buffer;
+  }
   toHexString(dashes = true) {
     return dashes ? this.hex().replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-') : this.hex();
   }
   /** @param {any} other */
   equals(other) {
-    return String(other) === this.toHexString();
+    return (other instanceof Uint8Array ? other.toHex() : String(other).replaceAll('-', '').toLowerCase()) === this.hex();
   }
   toJSON() {
     return this.toHexString();
   }
   /** @param {string} [encoding] */
   toString(encoding) {
-    return encoding ? super.toString(encoding) : this.toHexString();
+    return encoding === 'hex' || encoding === 'base64' ? super.toString(encoding) : this.toHexString();
   }
 }
 
 /** @type {(bytes: Uint8Array, subtype?: number) => Binary} */
-const binary = (bytes, subtype) => (subtype === 4 && bytes.length === 16 ? new UUID(bytes.toHex()) : new Binary(bytes, subtype));
+export const binary = (bytes, subtype) =>
+  subtype === 4 && bytes.length === 16 ? new UUID(bytes.toHex()) : new Binary(bytes, subtype);
 
 export class MinKey {
   [PARTS]() {
@@ -356,7 +395,10 @@ export class Code {
    */
   constructor(code = '', scope) {
     this.code = String(code);
-    this.scope = scope;
+    this.scope = scope ?? null;
+  }
+  toJSON() {
+    return { code: this.code, ...(this.scope && { scope: this.scope }) };
   }
   [PARTS]() {
     return [this.scope ? 15 : 13, this.code, this.scope];
@@ -405,6 +447,9 @@ export class DBRef {
     this.db = db;
     this.fields = fields;
   }
+  get namespace() {
+    return this.collection;
+  }
   get $ref() {
     return this.collection;
   }
@@ -421,84 +466,6 @@ export class DBRef {
     return [0, this.toJSON()];
   }
 }
-
-/** The stored milliseconds of dates beyond JavaScript's range, so that writing one back keeps it. */
-const DISTANT_DATES = new WeakMap();
-
-/** @type {(milliseconds: string) => Date} */
-export function dateOf(milliseconds) {
-  const date = new Date(Number(milliseconds));
-  if (Number.isNaN(date.getTime())) DISTANT_DATES.set(date, milliseconds);
-  return date;
-}
-
-const ISO_DATE = /^(\d{4})-?(\d\d)-?(\d\d)(?:[T ](\d\d)(?::?(\d\d)(?::?(\d\d(?:\.\d+)?))?)?(Z|[-+]\d\d(?::?\d\d)?)?)?$/;
-
-/** @param {any} [text] A date without a time zone is in UTC. */
-export function ISODate(text) {
-  if (typeof text !== 'string') return text === undefined ? new Date() : new Date(text);
-  const [, year, month, day, hour = '00', minute = '00', second = '00', zone = 'Z'] = text.match(ISO_DATE) ?? [];
-  const offset = zone.replace(/^([-+]\d\d):?(\d\d)?$/, (_, hours, minutes = '00') => `${hours}:${minutes}`);
-  const date = new Date(year ? `${year}-${month}-${day}T${hour}:${minute}:${second}${offset}` : NaN);
-  if (Number.isNaN(date.getTime())) throw invalid(`${JSON.stringify(text)} is not a valid ISODate`);
-  return date;
-}
-
-/** A BSON type number and parts. Type 0 means that the first part is stored instead. */
-__host.describe = value => {
-  if (typeof value === 'bigint') {
-    if (value !== BigInt.asIntN(64, value)) throw bsonError(`${value} is out of range for a 64-bit integer`);
-    return [18, String(value)];
-  }
-  if (value[PARTS]) return value[PARTS]();
-  if (typeof value.toBSON === 'function' && !value[SHOWN]) return [0, value.toBSON()];
-  if (typeof value === 'function') return [13, String(value)];
-  if (value[SHOWN]) throw bsonError(`cannot convert a ${value.constructor.name} to BSON; for a cursor, call toArray()`);
-  // mongosh stores an invalid date as 1970.
-  if (value instanceof Date)
-    return [9, Number.isNaN(value.getTime()) ? (DISTANT_DATES.get(value) ?? '0') : String(value.getTime())];
-  if (value instanceof RegExp) return [11, value.source, value.flags.replace(/[^ims]/g, '')];
-  if (value instanceof Uint8Array) return [5, value.toHex(), 0];
-  if (Array.isArray(value)) return [0, [...value]];
-  return [3, value instanceof Map ? [...value] : Object.entries(value)];
-};
-
-/** @type {(pattern: string, options: string) => RegExp | BSONRegExp} */
-function regexOf(pattern, options) {
-  try {
-    const regex = new RegExp(pattern, options);
-    // Otherwise, writing it back would change it.
-    if (/^[ims]*$/.test(options) && regex.source === pattern) return regex;
-  } catch {
-    // PCRE accepts patterns that JavaScript does not.
-  }
-  return Object.assign(new BSONRegExp(pattern), { options });
-}
-
-/** @type {Record<number, (first: any, second: any) => any>} */
-const REVIVERS = {
-  3: document => {
-    const { $ref, $id, $db, ...fields } = document;
-    return typeof $ref === 'string' && $id !== undefined && $db !== null ? new DBRef($ref, $id, $db, fields) : document;
-  },
-  5: binary,
-  7: hex => new ObjectId(hex),
-  9: dateOf,
-  11: regexOf,
-  12: json => {
-    const { $ref, $id } = JSON.parse(json).$dbPointer;
-    return new DBRef($ref, new ObjectId($id.$oid));
-  },
-  13: code => new Code(code),
-  14: text => new BSONSymbol(text),
-  15: (code, scope) => new Code(code, scope),
-  17: (time, increment) => new Timestamp(time, increment),
-  18: text => new Long(text),
-  19: text => new Decimal128(text),
-  127: () => new MaxKey(),
-  255: () => new MinKey(),
-};
-__host.revive = (type, first, second) => REVIVERS[type](first, second);
 
 /**
  * The class as a function that also works without `new`.
@@ -517,17 +484,21 @@ const TYPES = Object.fromEntries(
 // `MinKey` and `MaxKey` are values even without a call.
 for (const type of [MinKey, MaxKey]) Object.defineProperty(type, 'toBSON', { value: () => new type() });
 
-for (const type of [ObjectId, Long, Double, Decimal128, Binary]) noteUnknownNames(type.prototype);
+for (const type of [ObjectId, Long, TypedNumber, Decimal128, Binary]) noteUnknownNames(type.prototype);
 
 /** @type {(value: any) => Int32} Unlike `Int32`, it reads the leading digits of a text. */
 const numberInt = value => new Int32(typeof value === 'string' ? parseInt(value, 10) : value);
+
+/** @type {(type: any, create: (value: any) => any) => any} Ignores further arguments, such as those of `map`. */
+const unary = (type, create) =>
+  new Proxy(type, { apply: (_, __, [value]) => create(value), construct: (_, [value]) => create(value) });
 
 /** The constructors that scripts see. */
 export const CONSTRUCTORS = {
   ...TYPES,
   ObjectID: TYPES.ObjectId,
-  NumberInt: new Proxy(Int32, { apply: (_, __, [value]) => numberInt(value), construct: (_, [value]) => numberInt(value) }),
-  NumberLong: TYPES.Long,
+  NumberInt: unary(Int32, numberInt),
+  NumberLong: unary(Long, Long.fromValue),
   NumberDecimal: TYPES.Decimal128,
   ISODate,
   /** @type {(subtype: number, text: string) => Binary} */

@@ -1,9 +1,10 @@
 // Inserts, updates and deletes: every write method becomes a list of operations for `execute`.
 
 /** @import { Collection } from './collection.js' */
+import { checkKeys } from './codec.js';
 import { sortOf } from './cursor.js';
 import { checked, invalid, named, pick, required, serverError } from './errors.js';
-import { ObjectId, PARTS, SHOWN } from './types.js';
+import { Binary, ObjectId, PARTS, SHOWN } from './types.js';
 
 /** @typedef {{kind: 'insert' | 'update' | 'delete', item: Doc, id?: any}} Operation */
 
@@ -29,16 +30,21 @@ export function checkUpdate(update, isReplacement) {
   if (!isReplacement && !hasOperators(update)) throw invalidArgument('Update document requires atomic operators');
 }
 
+/** @type {(flag: any) => boolean} mongosh ignores a flag that is not a boolean. */
+export const isSet = flag => (__host.legacy ? Boolean(flag) : flag === true);
+
 /**
- * A missing `_id` is added to a copy, so that a script can insert one object several times.
- * @type {(document: Doc) => Operation}
+ * A missing `_id` is added to a copy, so that a script can insert one object several times. Only mongosh's bulk methods also add
+ * it to the original (`assignsId`).
+ * @type {(document: Doc, assignsId?: boolean) => Operation}
  */
-export function insertion(document) {
+export function insertion(document, assignsId) {
   requireDocument(document, 'The document to insert');
   const own = document instanceof Map ? document.get('_id') : document._id;
   if (own != null) return { kind: 'insert', item: document, id: own };
   const id = new ObjectId();
   if (document instanceof Map) return { kind: 'insert', item: new Map([...document, ['_id', id]]), id };
+  if (assignsId && !__host.legacy) document._id = id;
   return { kind: 'insert', item: { ...document, _id: id }, id };
 }
 
@@ -57,7 +63,7 @@ export function modification(filter, update, options, mode) {
       u: update,
       multi: mode === 'many',
       ...fields,
-      upsert: __host.legacy ? Boolean(options?.upsert) : options?.upsert === true,
+      upsert: isSet(options?.upsert),
     },
   };
 }
@@ -70,13 +76,13 @@ export function deletion(filter, options, mode) {
 
 /**
  * One element of `bulkWrite`'s argument.
- * @type {(model: Doc) => Operation}
+ * @type {(model: Doc, assignsId: boolean) => Operation}
  */
-export function operationOf(model) {
+export function operationOf(model, assignsId) {
   const [[name, it] = []] = Object.entries(model);
   switch (name) {
     case 'insertOne':
-      return insertion(it.document ?? it);
+      return insertion(it.document ?? it, assignsId);
     case 'updateOne':
       return modification(it.filter, it.update, it, 'one');
     case 'updateMany':
@@ -135,7 +141,7 @@ export class Outcome {
     const count = Number(reply.n ?? 0);
     if (kind === 'insert') {
       result.insertedCount += count;
-      const failed = new Set(errors.map(error => error.index));
+      const failed = new Set(errors.map(error => Number(error.index)));
       positions.slice(0, ordered ? errors[0]?.index : undefined).forEach((position, index) => {
         if (!failed.has(index)) result.insertedIds[position] = operations[position].id;
       });
@@ -192,7 +198,8 @@ export class Outcome {
 export function execute(collection, operations, options) {
   if (operations.length === 0) throw invalidArgument('Invalid BulkOperation, Batch cannot be empty');
   const db = collection.getDB();
-  const ordered = options?.ordered ?? true;
+  const ordered = __host.legacy ? (options?.ordered ?? true) : options?.ordered !== false;
+  if (options?.checkKeys) for (const { kind, item } of operations) if (kind === 'insert') checkKeys(item);
   const outcome = new Outcome();
   outcome.result.acknowledged = db._writeConcern(options)?.w !== 0;
   for (const positions of groups(operations, ordered)) {
@@ -235,6 +242,7 @@ export function executeLegacy(collection, operations, options) {
  * @type {(value: any) => any}
  */
 function snapshot(value) {
+  if (value instanceof Binary) return new Binary(new Uint8Array(value.buffer), value.sub_type);
   if (value === null || typeof value !== 'object' || value[PARTS] || value.toBSON || value instanceof RegExp) return value;
   if (Array.isArray(value)) return value.map(snapshot);
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? value : new Date(value);
@@ -268,7 +276,7 @@ export class Bulk {
   }
   /** @param {Doc} document */
   insert(document) {
-    return this.#add(insertion(document));
+    return this.#add(insertion(document, true));
   }
   /** @param {Doc} filter */
   find(filter) {
@@ -283,10 +291,11 @@ export class Bulk {
       deleteOne: () => this.#add(deletion(filter, options, 'one')),
       delete: () => this.#add(deletion(filter, options, 'many')),
     };
-    for (const name of ['upsert', 'arrayFilters', 'collation', 'hint']) {
-      finder[name] = (value = true) => Object.assign(options, { [name]: value }) && finder;
+    for (const name of ['arrayFilters', 'collation', 'hint']) {
+      finder[name] = value => Object.assign(options, { [name]: value }) && finder;
     }
-    return Object.assign(finder, { removeOne: finder.deleteOne, remove: finder.delete });
+    const upsert = () => Object.assign(options, { upsert: true }) && finder;
+    return Object.assign(finder, { upsert, removeOne: finder.deleteOne, remove: finder.delete });
   }
   /** @param {Doc} [writeConcern] */
   execute(writeConcern) {

@@ -3,7 +3,7 @@
 //! `Long`. The legacy `mongo` shell stores every number as a double, and keeps `undefined`.
 //!
 //! Primitives, arrays and plain objects are converted here. Other values are converted by the
-//! functions `describe` and `revive` in `api/types.js`, which represent a value as a BSON type
+//! functions `describe` and `revive` in `api/codec.js`, which represent a value as a BSON type
 //! number and up to two components.
 
 use std::collections::HashSet;
@@ -31,6 +31,8 @@ pub(crate) struct Codec<'js> {
     ctx: Ctx<'js>,
     describe: Function<'js>,
     revive: Function<'js>,
+    /// Whether `revive` also receives int32 and double values.
+    revives_numbers: bool,
     plain_prototype: Option<Object<'js>>,
     is_legacy: bool,
     /// The name of a script that contained invalid UTF-8, if any; see `intact`.
@@ -43,10 +45,22 @@ impl<'js> Codec<'js> {
             ctx: host.ctx().clone(),
             describe: host.get("describe")?,
             revive: host.get("revive")?,
+            revives_numbers: false,
             plain_prototype: host.get_prototype(),
             is_legacy: host.get("legacy")?,
             invalid_input: host.get("invalidInput")?,
         })
+    }
+
+    /// Applies the `describe` and `revive` of a request, if it has its own.
+    pub fn with_conversions(mut self, request: &Object<'js>) -> Result<Self> {
+        if let Some(describe) = request.get("describe")? {
+            self.describe = describe;
+        }
+        if let Some(revive) = request.get("revive")? {
+            (self.revive, self.revives_numbers) = (revive, true);
+        }
+        Ok(self)
     }
 
     pub fn encode(&self, value: Value<'js>) -> Result<RawDocumentBuf> {
@@ -86,10 +100,9 @@ impl<'js> Codec<'js> {
                 self.check_size(length as usize)?;
                 for item in items.iter() {
                     self.check_size(array.as_bytes().len())?;
-                    array.push(
-                        self.encode_value(item?, depth + 1)?
-                            .unwrap_or(RawBson::Null),
-                    );
+                    if let Some(item) = self.encode_value(item?, depth + 1)? {
+                        array.push(item);
+                    }
                 }
                 RawBson::Array(array)
             }
@@ -185,6 +198,10 @@ impl<'js> Codec<'js> {
             RawBsonRef::Null => Ok(Value::new_null(ctx.clone())),
             RawBsonRef::Undefined => Ok(Value::new_undefined(ctx.clone())),
             RawBsonRef::Boolean(value) => value.into_js(ctx),
+            RawBsonRef::Int32(value) if self.revives_numbers => self.revived((kind, value)),
+            RawBsonRef::Double(value) if self.revives_numbers => {
+                self.revived((kind, Value::new_float(ctx.clone(), value)))
+            }
             RawBsonRef::Int32(value) => value.into_js(ctx),
             RawBsonRef::Double(value) => Ok(Value::new_float(ctx.clone(), value)),
             RawBsonRef::String(value) => value.into_js(ctx),
@@ -232,9 +249,9 @@ impl<'js> Codec<'js> {
     fn decode_document(&self, document: &RawDocument, depth: usize) -> Result<Value<'js>> {
         let object = Object::new(self.ctx.clone())?;
         let (mut is_reference, mut int32_fields) = (false, Vec::new());
-        for (index, field) in document.into_iter().enumerate() {
+        for field in document {
             let (name, value) = field.map_err(|error| self.error(error))?;
-            is_reference |= index == 0 && name.as_str() == "$ref";
+            is_reference |= name.as_str() == "$ref";
             if self.is_legacy && value.element_type() == ElementType::Int32 {
                 int32_fields.push(name.as_str());
             }

@@ -18,10 +18,14 @@ macro_rules! modules {
 }
 
 /// The modules in dependency order: each imports only those before it.
-const MODULES: [(&str, &str); 17] = modules![
+const MODULES: [(&str, &str); 21] = modules![
     "errors.js",
     "buffer.js",
+    "date_text.js",
+    "date.js",
+    "locale.js",
     "types.js",
+    "codec.js",
     "ejson.js",
     "inspect.js",
     "tojson.js",

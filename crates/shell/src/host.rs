@@ -267,7 +267,7 @@ fn send<'js>(
     check(ctx, interrupt)?;
     // Encode before borrowing `link`: encoding runs the script's getters, which may use the link
     // too.
-    let codec = Codec::of(&ctx.globals().get(NAME)?)?;
+    let codec = Codec::of(&ctx.globals().get(NAME)?)?.with_conversions(request)?;
     let command = codec.encode(request.get("command")?)?;
     let batch = match request.get::<_, Option<Object>>("batch")? {
         Some(batch) => Some((

@@ -1,8 +1,9 @@
 """Compares `cstore shell` with MongoDB's shells: the exit code and the stored data of each input, on a new server.
 
-The inputs are other people's, so they are not in this repository. CORPUS holds `scripts/*.js`, and `commands.json`, a list of
-`{"source": ..., "command": ...}` with command lines for bash. REFERENCE is a directory with `mongosh` and `mongo`. Everything runs
-as an unprivileged user in a private network namespace, where every host name is this machine. Needs root and PyMongo.
+One input is `mongosh_values.js`. The others are other people's, so they are not in this repository.
+CORPUS holds `scripts/*.js`, and `commands.json`, a list of `{"source": ..., "command": ...}` with command lines for bash.
+REFERENCE is a directory with `mongosh` and `mongo`. Everything runs as an unprivileged user in a private network namespace, where
+every host name is this machine. Needs root and PyMongo.
 Usage: python compare.py CORPUS REFERENCE [NAME...] (CSTORE names the program)
 """
 
@@ -131,10 +132,13 @@ def main(corpus: Path, reference: Path, names: list[str]) -> int:
     inputs = {path.name: (f"mongosh --quiet {VALUE} {path}", path.read_text(errors="replace")) for path in sorted(corpus.glob("scripts/*.js"))}
     for number, it in enumerate(json.loads((corpus / "commands.json").read_text())):
         inputs[f"command-{number}"] = (it["command"], it["command"])
+    values = Path(__file__).with_name("mongosh_values.js")
+    inputs[values.name] = (f"TZ=UTC mongosh --quiet {values.name}", "")
     inputs = {name: it for name, it in inputs.items() if name in names or not names}
     same = succeeded = 0
     with tempfile.TemporaryDirectory() as directory:
         work = Path(directory)
+        shutil.copy(values, work)
         prepare(work, [text for _, text in inputs.values()])
         for name, (command, text) in inputs.items():
             theirs, ours = (run(command, text, shells, work) for shells in (reference, work / "ours"))

@@ -71,6 +71,29 @@ async fn under_the_name_mongo_statements_give_the_results_of_the_legacy_shell() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn scripts_store_the_values_that_mongosh_stores() {
+    let cluster = Cluster::start(1).await;
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("shell/mongosh_values.js");
+    let mut command = shell("mongosh", &cluster.uri());
+    let outcome = run(command.arg(script).env("TZ", "UTC"), b"");
+    assert_eq!(outcome, (0, "all values are as expected\n".to_owned()));
+}
+
+#[test]
+fn local_times_are_right_around_a_change_to_or_from_daylight_saving_time() {
+    let script = "
+        const moved = new Date(2024, 2, 9, 5);
+        moved.setDate(10);
+        const [skipped, repeated] = [new Date('2024-03-10 02:30'), new Date('2024-11-03T01:30')];
+        [new Date(2024, 2, 10, 5), moved, skipped, repeated, new Date(2024, 10, 3, 3)]
+            .map(it => it.toISOString().slice(11, 16)).join()";
+    let mut command = shell("mongosh", "--nodb");
+    command.env("TZ", "EST5EDT,M3.2.0,M11.1.0");
+    let outcome = run(command.args(["--eval", script]), b"");
+    assert_eq!(outcome, (0, "09:00,09:00,07:30,05:30,08:00\n".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn exit_codes_follow_the_dialect_and_the_kind_of_input() {
     let cluster = Cluster::start(1).await;
     let directory = tempfile::tempdir().expect("a directory");

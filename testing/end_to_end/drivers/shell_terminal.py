@@ -36,6 +36,17 @@ class Session:
         return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
 
 
+def operations(**fields):
+    return client.admin.command("currentOp", **fields)["inprog"]
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, operations()
+        time.sleep(0.05)
+
+
 cstore, uri = sys.argv[1:]
 client = pymongo.MongoClient(uri)
 with tempfile.TemporaryDirectory() as home:
@@ -47,11 +58,18 @@ with tempfile.TemporaryDirectory() as home:
     session.type("print('st' + 'arted'); for (;;) {}\r", "started")
     session.type(CONTROL_C, "interrupted", PROMPT)
     session.type("db.authors.watch([], {comment: 'terminal'}).next()\r")
-    while not client.admin.command("currentOp", op="getmore", ns="terminal.authors")["inprog"]:
-        time.sleep(0.05)
+    wait_until(lambda: operations(op="getmore", ns="terminal.authors"))
     session.type(CONTROL_C, "interrupted", PROMPT)
+    # This update would take hours. The server does not stop a write when its client disconnects.
+    client.terminal.books.insert_one({})
+    session.type("var sum = it => ({$reduce: {input: {$range: [0, 1e4]}, initialValue: 0, in: {$add: ['$$value', it]}}})\r", PROMPT)
+    session.type("db.books.updateMany({$expr: sum(sum(sum({$rand: {}})))}, {$set: {n: 2}})\r")
+    wait_until(lambda: operations(ns="terminal.books"))
+    session.type(CONTROL_C, "interrupted", PROMPT)
+    wait_until(lambda: not operations(ns="terminal.books"))
     session.type("db.authors.countDocuments() + 42\r", "\n42", PROMPT)
     session.type("typeof {user: 'a', pwd: 'secret'}\r", "object", PROMPT)
+    session.type(f"{UP}\r", "object", PROMPT)
     session.type(CONTROL_D)
     assert session.exit_code() == 0
     history = Path(home, ".cstore_shell_history")

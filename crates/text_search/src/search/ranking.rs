@@ -4,7 +4,8 @@
 //! no encoding is a prefix of another. Inverting the bytes of an encoding therefore reverses its
 //! order.
 
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, HashMap};
+use std::hash::BuildHasher;
 
 use super::corpus::{Corpus, PerPart};
 use super::plan::Match;
@@ -59,11 +60,7 @@ pub(super) fn rank<'k>(
     if limit == 0 {
         return Ok(Vec::new());
     }
-    if matches.iter().map(Vec::len).sum::<usize>() > 1 {
-        for (field, columns) in order.fields.iter().zip(&columns) {
-            check_not_only_text(corpus, field, columns)?;
-        }
-    }
+    check_strings_are_sortable(corpus, order, &columns, matches)?;
     let mut start = order.start.clone();
     start
         .iter_mut()
@@ -165,24 +162,49 @@ fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumn
         .collect())
 }
 
-/// Rejects a sort by a field that holds only analyzed text, which would leave the hits unsorted.
+/// Rejects a sort if strings that are indexed only as text would decide the order of two matches.
 /// The definition cannot tell, because a dynamic mapping allows sortable types at every path.
-fn check_not_only_text(
+fn check_strings_are_sortable(
     corpus: &Corpus<'_>,
-    field: &SortField,
-    columns: &SortColumns<'_>,
+    order: &Order,
+    columns: &[SortColumns<'_>],
+    matches: &[Vec<Match>],
 ) -> Result<()> {
-    let Some(path) = &field.path else {
-        return Ok(());
-    };
-    if columns.iter().any(|(kind, _)| *kind != Kind::Null) {
-        return Ok(());
-    }
-    let text = corpus.field(&Kind::Text.field_name(path, ""))?;
-    if text.totals.documents > 0 {
-        return Err(invalid(format!(
-            "{path} is not indexed as sortable; to sort by strings, map it as \"token\""
-        )));
+    for (position, field) in order.fields.iter().enumerate() {
+        let Some(path) = &field.path else { continue };
+        // The document's key, which breaks ties, is an ascending `_id`.
+        let is_tie_breaker = path == "_id" && !field.descends && position + 1 == order.fields.len();
+        let mut types = corpus.definition.value_types(path);
+        if is_tie_breaker || types.any(|it| it.kind == Kind::Token && !it.is_facet_only) {
+            continue;
+        }
+        let name = Kind::Text.field_name(path, "");
+        let texts_of = |part: usize| corpus.parts[part].index.fields_under(&name);
+        if (0..matches.len()).all(|part| texts_of(part).next().is_none()) {
+            continue;
+        }
+        // For the hash of the earlier sort values: whether a match with them has a string.
+        let mut ties: HashMap<u64, bool> = HashMap::new();
+        let mut key = Vec::new();
+        for (part, matches) in matches.iter().enumerate() {
+            let texts: Vec<_> = texts_of(part).map(|(_, numbers)| numbers).collect();
+            for found in matches {
+                key.clear();
+                for (field, columns) in order.fields[..position].iter().zip(columns) {
+                    push_sort_value(field, columns, part, *found, &mut key);
+                }
+                corpus.poll(8 + key.len())?;
+                let has_string = texts
+                    .iter()
+                    .any(|it| it.binary_search(&found.number).is_ok());
+                let tied = ties.insert(ties.hasher().hash_one(&key), has_string);
+                if tied.is_some_and(|other_has_string| other_has_string || has_string) {
+                    return Err(invalid(format!(
+                        "{path} is not indexed as sortable; to sort by strings, map it as \"token\""
+                    )));
+                }
+            }
+        }
     }
     Ok(())
 }

@@ -23,14 +23,12 @@ const MONGOSH_FLAGS: &str = "--host 127.0.0.1 --port 27017 --quiet";
 /// A Bash function of the `mongo` image's entry point, which prints its argument as a JavaScript
 /// string. Scripts call it in a command substitution, where its absence would not stop them.
 const JS_ESCAPE: &str = r#"_js_escape() {
-    local LC_ALL=C text=$1 escaped= character index
-    for ((index = 0; index < ${#text}; index++)); do
-        character=${text:index:1}
-        case $character in
-            \" | \\) character=\\$character ;;
-            [[:cntrl:]]) printf -v character '\\u%04x' "'$character" ;;
-        esac
-        escaped+=$character
+    local LC_ALL=C escaped=$1 slash=\\ code character
+    escaped=${escaped//"$slash"/"$slash$slash"}
+    escaped=${escaped//\"/"$slash"\"}
+    for code in 0{1..9} 0{a..f} 1{0..9} 1{a..f}; do
+        printf -v character "\x$code"
+        escaped=${escaped//"$character"/"${slash}u00$code"}
     done
     printf '"%s"\n' "$escaped"
 }"#;
@@ -216,7 +214,7 @@ mod tests {
         for text in [
             "",
             "a \"quoted\" word",
-            "\\n $x `y` %s 'z'",
+            "\\n & $x `y` %s 'z'",
             "\t\u{1}\n",
             "pässwörd 密码",
         ] {

@@ -7,13 +7,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use super::partition_values::{self, KeyType};
 use crate::TransferError;
 
-/// Table formats whose directories keep files with deleted rows, by the name of their log.
-const TABLE_FORMATS: [(&str, &str); 2] = [("_delta_log", "Delta Lake"), (".hoodie", "Hudi")];
+// Notices about names, each of which is given once, with an example.
+const UNKEYED: &str = "directory names that are not KEY=VALUE add no field to the imported rows";
+const DECODED: &str = "% escapes in directory names are decoded, although some writers, such as \
+                       fastparquet, mean them literally";
+const SKIPPED: &str = "Parquet files whose names start with . or _ are skipped";
 
 pub(super) struct Directory {
     pub root: PathBuf,
@@ -21,8 +24,10 @@ pub(super) struct Directory {
     pub parts: Vec<Part>,
     /// The type of each partition key, which fits all of its values.
     pub types: BTreeMap<String, KeyType>,
-    /// The first directory that is not named `key=value`.
-    pub unkeyed: Option<PathBuf>,
+    /// The partition keys in the names of the root and its ancestors, which are not imported.
+    pub outer_keys: BTreeSet<String>,
+    /// Notices, each with the first path that it applies to.
+    pub examples: BTreeMap<&'static str, PathBuf>,
 }
 
 pub(super) struct Part {
@@ -41,7 +46,8 @@ impl Directory {
             root: root.to_owned(),
             parts: Vec::new(),
             types: BTreeMap::new(),
-            unkeyed: None,
+            outer_keys: outer_keys(root)?,
+            examples: BTreeMap::new(),
         };
         let mut seen = BTreeSet::new();
         let mut pending = vec![(PathBuf::new(), Keys::new())];
@@ -51,12 +57,13 @@ impl Directory {
             let metadata = fs::metadata(&full).map_err(|it| TransferError::file(&full, it))?;
             if metadata.is_file() {
                 let length = metadata.len();
-                directory.add(Part { path, length, keys });
+                directory.parts.push(Part { path, length, keys });
                 continue;
             }
             if !seen.insert((metadata.dev(), metadata.ino())) {
                 return Err(failed("a symbolic link leads to this directory twice"));
             }
+            reject_table(&full)?;
             match path.file_name().map(|name| name.to_str()) {
                 None => {}
                 Some(None) => return Err(failed("its name is not valid UTF-8")),
@@ -64,46 +71,97 @@ impl Directory {
                     Some((key, _)) if keys.iter().any(|(outer, _)| *outer == key) => {
                         return Err(failed(&format!("duplicate partition key {key:?}")));
                     }
-                    Some(key) => keys.push(key),
-                    None => _ = directory.unkeyed.get_or_insert_with(|| path.clone()),
+                    Some(key) => {
+                        if partition_values::has_escapes(name) {
+                            directory.note(DECODED, &path);
+                        }
+                        keys.push(key);
+                    }
+                    None => directory.note(UNKEYED, &path),
                 },
             }
-            let names = visible_names(&full)?.into_iter().rev();
+            let names = directory.visible_names(&path)?.into_iter().rev();
             pending.extend(names.map(|name| (path.join(name), keys.clone())));
         }
         if directory.parts.is_empty() {
             let reason = "the directory contains no Parquet files";
             return Err(TransferError::file(root, reason));
         }
+        directory.types = key_types(&directory.parts);
         Ok(directory)
     }
 
-    fn add(&mut self, part: Part) {
-        for (key, value) in &part.keys {
-            let known = self.types.entry(key.clone()).or_insert(KeyType::Null);
-            *known = known.widened(value.as_deref());
+    fn note(&mut self, notice: &'static str, path: &Path) {
+        self.examples.entry(notice).or_insert_with(|| path.into());
+    }
+
+    fn visible_names(&mut self, path: &Path) -> Result<BTreeSet<PathBuf>, TransferError> {
+        let full = self.root.join(path);
+        let failed = |error| TransferError::file(&full, error);
+        let mut names = BTreeSet::new();
+        for entry in fs::read_dir(&full).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name();
+            let text = name.to_string_lossy();
+            let is_hidden = text.starts_with('.') || (text.starts_with('_') && !text.contains('='));
+            if !is_hidden {
+                names.insert(name.into());
+            } else if text.to_ascii_lowercase().ends_with(".parquet") {
+                self.note(SKIPPED, &path.join(name));
+            }
         }
-        self.parts.push(part);
+        Ok(names)
     }
 }
 
-fn visible_names(directory: &Path) -> Result<BTreeSet<PathBuf>, TransferError> {
-    let failed = |error| TransferError::file(directory, error);
-    let mut names = BTreeSet::new();
-    for entry in fs::read_dir(directory).map_err(failed)? {
-        let name = entry.map_err(failed)?.file_name();
-        let text = name.to_string_lossy();
-        if let Some((_, format)) = TABLE_FORMATS.iter().find(|(log, _)| *log == text) {
-            let reason = format!(
-                "a {format} table is not supported, because its files can hold deleted rows; \
-                 export it to Parquet first"
-            );
-            return Err(TransferError::file(directory, reason));
-        }
-        let is_hidden = text.starts_with('.') || (text.starts_with('_') && !text.contains('='));
-        if !is_hidden {
-            names.insert(name.into());
+fn key_types(parts: &[Part]) -> BTreeMap<String, KeyType> {
+    let mut values = BTreeMap::<_, BTreeSet<_>>::new();
+    for (key, value) in parts.iter().flat_map(|part| &part.keys) {
+        values.entry(key).or_default().extend(value.as_deref());
+    }
+    let types = values.into_iter();
+    types
+        .map(|(key, values)| (key.clone(), KeyType::of(&values)))
+        .collect()
+}
+
+/// Follows `key=value` names up from `root` to the top of its data set, and returns their keys.
+/// Fails if the data set is a table.
+fn outer_keys(root: &Path) -> Result<BTreeSet<String>, TransferError> {
+    let mut keys = BTreeSet::new();
+    // A symbolic link can lead into a data set, or out of one.
+    for start in [fs::canonicalize(root), path::absolute(root)] {
+        let start = start.map_err(|it| TransferError::file(root, it))?;
+        for directory in start.ancestors() {
+            reject_table(directory)?;
+            let name = directory.file_name().unwrap_or_default().to_string_lossy();
+            let Some((key, _)) = partition_values::split(&name) else {
+                break;
+            };
+            keys.insert(key);
         }
     }
-    Ok(names)
+    Ok(keys)
+}
+
+/// Fails if `directory` is the top of the data files of a Delta Lake, Hudi or Iceberg table.
+fn reject_table(directory: &Path) -> Result<(), TransferError> {
+    let has_iceberg_metadata = || {
+        let entries = fs::read_dir(directory.with_file_name("metadata"));
+        let mut entries = entries.into_iter().flatten().flatten();
+        entries.any(|it| it.file_name().to_string_lossy().ends_with(".metadata.json"))
+    };
+    let table = if directory.join("_delta_log").exists() {
+        "a Delta Lake table"
+    } else if directory.join(".hoodie").exists() {
+        "a Hudi table"
+    } else if directory.ends_with("data") && has_iceberg_metadata() {
+        "an Iceberg table"
+    } else {
+        return Ok(());
+    };
+    let reason = format!(
+        "{table} is not supported, because its files can hold deleted rows; export it to Parquet \
+         first"
+    );
+    Err(TransferError::file(directory, reason))
 }

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 use bson::{Bson, Document};
+use jiff::{Timestamp, civil, tz::Offset};
 use parquet_files::{Error, Nulls, Reader};
 
 use super::input::Input;
 use super::parquet_directory::{Directory, Part};
+use super::partition_values::KeyType;
 use super::{ImportOptions, SourceError, Take};
 use crate::progress::TransferProgress;
 
@@ -25,7 +27,8 @@ pub(super) fn read(
         Nulls::Keep
     };
     let Some(directory) = &input.directory else {
-        return read_file(input.file.try_clone()?, input.length, nulls, progress, take);
+        let reader = Reader::open(input.file.try_clone()?, nulls).map_err(invalid)?;
+        return read_file(reader, input.length, progress, take);
     };
     // The files usually have the same notices.
     let mut notices = BTreeSet::new();
@@ -33,8 +36,13 @@ pub(super) fn read(
         let read = read_part(directory, part, nulls, progress, take);
         notices.extend(read.map_err(|error| located(error, part.path.display()))?);
     }
-    notices.extend(directory.unkeyed.iter().map(|path| {
-        format!("directory names that are not KEY=VALUE, such as {path:?}, are not imported")
+    let examples = directory.examples.iter();
+    notices.extend(examples.map(|(notice, path)| format!("{notice} (example: {path:?})")));
+    notices.extend(directory.outer_keys.iter().map(|key| {
+        format!(
+            "partition key {key:?} adds no field, because only the names below the imported \
+             directory do"
+        )
     }));
     Ok(notices.into_iter().collect())
 }
@@ -70,7 +78,11 @@ fn read_part(
         take(document)
     };
     let file = File::open(directory.root.join(&part.path))?;
-    let mut notices = read_file(file, part.length, nulls, progress, &mut extend)?;
+    let mut reader = Reader::open(file, nulls).map_err(invalid)?;
+    if directory.parts.len() > 1 || !directory.outer_keys.is_empty() {
+        reader.mark_as_part();
+    }
+    let mut notices = read_file(reader, part.length, progress, &mut extend)?;
     notices.extend(added.into_iter().map(|key| {
         let name = directory.types[key].name();
         format!("partition key {key:?}: the directory names become {name}")
@@ -89,19 +101,25 @@ fn differs(column: &Bson, text: Option<&str>) -> bool {
         Bson::String(it) => it != text.unwrap_or_default(),
         Bson::Int32(it) => integer() != Some((*it).into()),
         Bson::Int64(it) => integer() != Some(*it),
+        Bson::Boolean(_) => text.and_then(|it| KeyType::Boolean.parse(it)).as_ref() != Some(column),
+        Bson::DateTime(it) => text.and_then(milliseconds) != Some(it.timestamp_millis()),
         _ => false,
     }
 }
 
+/// Parses a date with an optional time and offset, to milliseconds since 1970.
+fn milliseconds(text: &str) -> Option<i64> {
+    let in_utc = |_| Offset::UTC.to_timestamp(text.parse::<civil::DateTime>()?);
+    let instant = text.parse::<Timestamp>().or_else(in_utc).ok()?;
+    Some(instant.as_millisecond())
+}
+
 fn read_file(
-    file: File,
+    mut reader: Reader,
     length: u64,
-    nulls: Nulls,
     progress: &TransferProgress,
     take: Take<'_>,
 ) -> Result<Vec<String>, SourceError> {
-    let invalid = |error: Error| SourceError::Input(error.to_string());
-    let mut reader = Reader::open(file, nulls).map_err(invalid)?;
     let (mut row, mut reported_bytes) = (0_u64, 0);
     while let Some(document) = reader.next_document().map_err(invalid)? {
         row += 1;
@@ -115,6 +133,10 @@ fn read_file(
         }
     }
     Ok(reader.notices())
+}
+
+fn invalid(error: Error) -> SourceError {
+    SourceError::Input(error.to_string())
 }
 
 fn located(error: SourceError, place: impl std::fmt::Display) -> SourceError {

@@ -2,6 +2,8 @@
 //! type other than string only if all of its values are that type's canonical text: `007` stays a
 //! string.
 
+use std::collections::BTreeSet;
+
 use bson::{Bson, DateTime};
 use jiff::civil::Date;
 use percent_encoding::percent_decode_str;
@@ -22,25 +24,24 @@ pub(super) enum KeyType {
 /// Splits a directory name into its key and value, and decodes their `%` escapes.
 pub(super) fn split(name: &str) -> Option<(String, Option<String>)> {
     let (key, value) = name.split_once('=').filter(|(key, _)| !key.is_empty())?;
-    let decode = |text| {
-        let decoded = percent_decode_str(text).decode_utf8();
-        decoded.map_or_else(|_| text.to_owned(), String::from)
-    };
     Some((decode(key), (value != NULL).then(|| decode(value))))
 }
 
+/// Whether [`split`] decodes a part of `name`.
+pub(super) fn has_escapes(name: &str) -> bool {
+    name.splitn(2, '=').any(|text| decode(text) != text)
+}
+
 impl KeyType {
-    /// The narrowest type for the values of `self` and for `value`.
-    pub fn widened(self, value: Option<&str>) -> KeyType {
+    /// The narrowest type that fits all of a key's values and keeps them distinct.
+    pub fn of(values: &BTreeSet<&str>) -> KeyType {
         use KeyType::{Boolean, Date, Int32, Int64, Null};
-        let Some(text) = value else { return self };
-        let candidates = match self {
-            Null => &[Int32, Int64, Boolean, Date][..],
-            Int32 => &[Int32, Int64],
-            _ => &[self],
-        };
-        let fitting = candidates.iter().find(|it| it.parse(text).is_some());
-        fitting.copied().unwrap_or(KeyType::String)
+        // Only booleans have several spellings, which differ in case.
+        let folded: BTreeSet<_> = values.iter().map(|it| it.to_ascii_lowercase()).collect();
+        let fits = |it: &KeyType| values.iter().all(|text| it.parse(text).is_some());
+        let narrowest = [Null, Int32, Int64, Boolean, Date].into_iter().find(fits);
+        let distinct = narrowest.filter(|_| folded.len() == values.len());
+        distinct.unwrap_or(KeyType::String)
     }
 
     /// Converts a value; `None` if it does not have this type.
@@ -69,6 +70,11 @@ impl KeyType {
             KeyType::String => "strings",
         }
     }
+}
+
+fn decode(text: &str) -> String {
+    let decoded = percent_decode_str(text).decode_utf8();
+    decoded.map_or_else(|_| text.to_owned(), String::from)
 }
 
 fn canonical<T: std::str::FromStr + ToString>(text: &str) -> Option<T> {

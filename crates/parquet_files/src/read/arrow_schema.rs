@@ -9,13 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::flatbuffer::Table;
 use super::layout::{Field, Kind, Node};
-use super::marks::{Mark, Marker, Unit};
+use super::marks::{Mark, Marker, Unit, excerpt};
 
 pub(super) const KEY: &str = "ARROW:schema";
 
-/// Limits on a field's metadata: the entries that are searched, and the bytes of one text.
+/// The number of entries of a field's metadata that are searched.
 const ENTRIES_MAX: usize = 32;
-const TEXT_BYTES_MAX: usize = 200;
 
 // Field numbers of the tables `Message`, `Schema` and `Field`.
 const MESSAGE_HEADER: usize = 2;
@@ -102,7 +101,7 @@ fn type_mark(arrow: Table<'_>) -> Option<Mark> {
         // A `date64` counts milliseconds.
         DATE if unit_code(1) == 1 => Some(Mark::Timestamp(Milliseconds, None)),
         TIME => Some(Mark::Time(unit(1)?)),
-        TIMESTAMP => Some(Mark::Timestamp(unit(0)?, parameters.string(1).map(text))),
+        TIMESTAMP => Some(Mark::Timestamp(unit(0)?, parameters.string(1).map(excerpt))),
         DURATION => Some(Mark::Duration(unit(1)?)),
         _ => None,
     }
@@ -112,7 +111,7 @@ fn extension_mark(arrow: Table<'_>) -> Option<Mark> {
     let value = |key: &[u8]| {
         let mut entries = (0..ENTRIES_MAX).map_while(|index| arrow.element(METADATA, index));
         let entry = entries.find(|entry| entry.string(0) == Some(key))?;
-        entry.string(1).map(text)
+        entry.string(1).map(excerpt)
     };
     let name = value(b"ARROW:extension:name")?;
     let parameters = value(b"ARROW:extension:metadata").unwrap_or_default();
@@ -123,15 +122,4 @@ fn extension_mark(arrow: Table<'_>) -> Option<Mark> {
         return Some(Mark::Period(frequency.to_owned()));
     }
     Some(Mark::Extension { name, parameters })
-}
-
-/// The start of a string, in a form that is safe to print on one line.
-fn text(bytes: &[u8]) -> String {
-    let start = String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
-    let ellipsis = if bytes.len() > TEXT_BYTES_MAX {
-        "..."
-    } else {
-        ""
-    };
-    start.replace(char::is_control, " ") + ellipsis
 }

@@ -15,6 +15,9 @@ use super::layout::{Kind, Node};
 use super::period::Frequency;
 use super::values::{Conversion, Meaning};
 
+/// The most bytes of one text in the metadata that reach a notice or a field name.
+pub(super) const TEXT_BYTES_MAX: usize = 200;
+
 pub(super) enum Mark {
     Duration(Unit),
     /// A time of day.
@@ -70,7 +73,7 @@ impl Marker<'_> {
         if let Some(meaning) = meaning {
             self.conversions[node.columns.start].meaning = meaning;
         }
-        let notice = notice.map(|notice| format!("column {path:?}: {notice}"));
+        let notice = notice.map(|notice| format!("column {:?}: {notice}", excerpt(path)));
         self.notices.extend(notice);
     }
 
@@ -113,6 +116,18 @@ impl Unit {
     fn digits(self) -> u32 {
         3 * self as u32
     }
+}
+
+/// The start of a string, in a form that is safe to print on one line.
+pub(super) fn excerpt(text: impl AsRef<[u8]>) -> String {
+    let bytes = text.as_ref();
+    let start = String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]);
+    let ellipsis = if bytes.len() > TEXT_BYTES_MAX {
+        "..."
+    } else {
+        ""
+    };
+    start.replace(char::is_control, " ") + ellipsis
 }
 
 fn interpret(mark: Mark, storage: Storage) -> Outcome {

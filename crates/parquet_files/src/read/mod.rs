@@ -13,6 +13,7 @@ mod layout;
 mod marks;
 mod pandas;
 mod period;
+mod python_json;
 mod values;
 
 use std::fs::File;
@@ -33,6 +34,7 @@ use column::Column;
 use layout::Layout;
 use marks::Marker;
 use pandas::RangeIndex;
+use python_json::Json;
 
 const MAGIC: [u8; 4] = *b"PAR1";
 const ENCRYPTED_MAGIC: [u8; 4] = *b"PARE";
@@ -79,6 +81,17 @@ impl Reader {
         }
         crate::checksum::verify(&file, length)?;
         catch_panic(|| Reader::from_footer(file, length, nulls))
+    }
+
+    /// Declares that the file holds only a part of a table. Its pandas range index is then not
+    /// imported, because Arrow copies the same range into every part.
+    pub fn mark_as_part(&mut self) {
+        let cause = "the file is one part of a data set, and the range may describe another";
+        let notice = self
+            .index
+            .take()
+            .map(|it| pandas::omission(&it.name, cause));
+        self.layout.notices.extend(notice);
     }
 
     /// The number of rows, according to the footer.
@@ -224,15 +237,15 @@ fn apply_marks(footer: &FileMetaData, layout: &mut Layout, rows: u64) -> Option<
     if arrow.is_some_and(|it| arrow_schema::apply(it, fields, &mut marker).is_none()) {
         marker.unreadable(arrow_schema::KEY);
     }
-    let pandas = serde_json::from_str(entry(footer, pandas::KEY)?);
-    let pandas = pandas
-        .inspect_err(|_| marker.unreadable(pandas::KEY))
-        .ok()?;
+    let Some(pandas) = Json::object(entry(footer, pandas::KEY)?) else {
+        marker.unreadable(pandas::KEY);
+        return None;
+    };
     // The Arrow schema takes precedence, because a cast in Arrow leaves the pandas types stale.
     if arrow.is_none() {
-        pandas::apply(&pandas, fields, &mut marker);
+        pandas::apply(pandas, fields, &mut marker);
     }
-    pandas::range_index(&pandas, fields, rows, &mut marker)
+    pandas::range_index(pandas, fields, rows, &mut marker)
 }
 
 /// Some writers give a column without a dictionary the offset 0, where the magic number is.

@@ -170,7 +170,7 @@ fn a_period_is_the_date_at_which_it_starts() {
 
 #[test]
 fn a_range_index_that_cannot_be_imported_leaves_a_notice() {
-    let cases: [(_, _, &[&str]); 7] = [
+    let cases: [(_, _, &[&str]); 8] = [
         (None, [0, 1, 1], &[]),
         (None, [5, 6, 1], &["it has no name"]),
         (Some("id"), [0, 2, 1], &["its length differs"]),
@@ -182,6 +182,7 @@ fn a_range_index_that_cannot_be_imported_leaves_a_notice() {
         (Some("id"), [0, 1, 0], &["malformed"]),
         (Some("v"), [0, 1, 1], &["a column has the same name"]),
         (Some("a\0"), [0, 1, 1], &["not a valid field name"]),
+        (Some("_id"), [0, 1, 1], &["to_parquet(index=True)"]),
     ];
     for (name, [start, stop, step], notices) in cases {
         let range =
@@ -196,10 +197,48 @@ fn a_range_index_that_cannot_be_imported_leaves_a_notice() {
 }
 
 #[test]
+fn pandas_metadata_may_hold_nan_and_infinity() {
+    let metadata = r#" {
+        "attributes": {"x": NaN, "index_columns": [Infinity, -Infinity], "y": "\"}],:\\"},
+        "index_columns" : [ {"kind": "range", "name": "NaN, \u00fc", "start": 5, "stop": 6, "step": 1} ]
+    } "#;
+    let rows = [doc! { "v": 9_i64, "NaN, ü": 5_i64 }];
+    check(&integers(&[9], "pandas", metadata), &rows, &[]);
+}
+
+#[test]
+fn large_pandas_metadata_is_searched_in_place() {
+    let (many, deep) = (r#"{"":0},"#.repeat(50_000), 50_000);
+    let nested = "[".repeat(deep) + &"]".repeat(deep);
+    let column = r#"{"name": "v", "numpy_type": "timedelta64[s]"}"#;
+    let metadata = format!(r#"{{"columns": [{many} {nested}, {column}]}}"#);
+    let file = integers(&[9], "pandas", &metadata);
+    check(&file, &[doc! { "v": 9_i64 }], &["numbers of seconds"]);
+}
+
+#[test]
+fn long_texts_are_truncated_in_notices() {
+    let long = "x".repeat(10_000);
+    let range = json!({ "kind": "range", "name": long, "start": 0, "stop": 1, "step": 1 });
+    let period = json!({ "name": "v", "numpy_type": format!("period[{long}]") });
+    let zoned =
+        json!({ "name": "v", "numpy_type": "datetime64[ms]", "metadata": { "timezone": long } });
+    for (metadata, value) in [
+        (json!({ "index_columns": [range] }), Bson::Int64(0)),
+        (json!({ "columns": [period] }), Bson::Int64(0)),
+        (json!({ "columns": [zoned] }), date("1970-01-01T00:00:00")),
+    ] {
+        let file = integers(&[0], "pandas", &metadata.to_string());
+        let truncated = format!("\"{}...\"", &long[..200]);
+        check(&file, &[doc! { "v": value }], &[&truncated]);
+    }
+}
+
+#[test]
 fn malformed_or_stale_metadata_never_fails_an_import() {
     let rows = [doc! { "v": 9_i64 }];
     for key in ["pandas", "ARROW:schema"] {
-        for metadata in ["", "{", "AAAAAAAAAAAAAAAA"] {
+        for metadata in ["", "{", "{a}", "[]", "AAAAAAAAAAAAAAAA"] {
             check(&integers(&[9], key, metadata), &rows, &["malformed"]);
         }
     }

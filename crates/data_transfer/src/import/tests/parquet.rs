@@ -72,19 +72,26 @@ fn errors_name_the_flag_or_the_row() {
     );
 }
 
-/// Imports a directory. A file whose name ends in `.parquet` has one row, in which `v` is its
-/// position in `paths`; other files are empty.
-fn import_tree(paths: &[&str], flags: &[&str]) -> Outcome {
+/// Writes a directory tree, with the `content` of each position in `paths`.
+fn tree(paths: &[&str], content: impl Fn(i32) -> Vec<u8>) -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a directory");
     for (position, path) in (0..).zip(paths) {
-        let bytes = path
-            .ends_with(".parquet")
-            .then(|| file(&[rawdoc! { "v": position }]));
+        let bytes = path.ends_with(".parquet").then(|| content(position));
         let path = root.path().join(path);
         std::fs::create_dir_all(path.parent().expect("a parent")).expect("writable");
         std::fs::write(path, bytes.unwrap_or_default()).expect("writable");
     }
-    import_path(root.path(), flags)
+    root
+}
+
+fn numbered(position: i32) -> Vec<u8> {
+    file(&[rawdoc! { "v": position }])
+}
+
+/// Imports a directory. A file whose name ends in `.parquet` has one row, in which `v` is its
+/// position in `paths`; other files are empty.
+fn import_tree(paths: &[&str], flags: &[&str]) -> Outcome {
+    import_path(tree(paths, numbered).path(), flags)
 }
 
 #[test]
@@ -104,9 +111,9 @@ fn partition_keys_become_fields_of_one_type() {
     ];
     let (documents, notices) = import_tree(&paths, &[]).expect("readable");
     assert_eq!(documents, expected);
-    assert_eq!(notices.len(), 5);
+    assert_eq!(notices.len(), 6);
     assert_eq!(
-        notices[0],
+        notices[1],
         "partition key \"_n\": the directory names become integers"
     );
     expected[1].remove("day");
@@ -123,12 +130,103 @@ fn directory_names_that_are_not_imported_leave_a_notice() {
             "v=1/0.parquet",
             Some("a column of that name has other values"),
         ),
-        ("2024/0.parquet", Some("such as \"2024\", are not imported")),
+        (
+            "2024/0.parquet",
+            Some("add no field to the imported rows (example: \"2024\")"),
+        ),
     ] {
         let (documents, notices) = import_tree(&[path], &[]).expect(path);
         assert_eq!(documents, [doc! { "v": 0 }]);
         assert_eq!(notices.len(), usize::from(expected.is_some()), "{path}");
         assert!(notices.concat().contains(expected.unwrap_or("")), "{path}");
+    }
+}
+
+#[test]
+fn partition_values_are_not_merged_silently() {
+    let paths = ["k=True/0.parquet", "k=true/0.parquet"];
+    let (documents, _) = import_tree(&paths, &[]).expect("readable");
+    assert_eq!(
+        documents,
+        [doc! { "v": 0, "k": "True" }, doc! { "v": 1, "k": "true" }]
+    );
+    for (name, is_decoded) in [("k=a%20b", true), ("k%20=%FC", true), ("k=5%", false)] {
+        let (_, notices) = import_tree(&[&format!("{name}/0.parquet")], &[]).expect(name);
+        assert_eq!(notices[0].contains("escapes"), is_decoded, "{name}");
+    }
+}
+
+#[test]
+fn a_range_index_is_not_imported_from_a_part_of_a_data_set() {
+    let pandas = include_bytes!("../../../../parquet_files/src/tests/fixtures/pandas.parquet");
+    let paths = ["all/m=1/0.parquet", "all/m=2/0.parquet", "one/0.parquet"];
+    let root = tree(&paths, |_| pandas.to_vec());
+    for (path, is_part) in [("all", true), ("all/m=2", true), ("one", false)] {
+        let (documents, notices) = import_path(&root.path().join(path), &[]).expect(path);
+        assert!(documents.iter().all(|it| it.contains_key("id") != is_part));
+        assert_eq!(notices.concat().contains("range index \"id\""), is_part);
+    }
+}
+
+#[test]
+fn dates_and_booleans_are_compared_with_directory_names() {
+    let row = [rawdoc! { "day": DateTime::from_millis(86_400_000), "ok": true }];
+    for (name, differs) in [
+        ("day=1970-01-02", false),
+        ("day=1970-01-02 00:00:00.000000", false),
+        ("day=1970-01-02 01:00:00+01:00", false),
+        ("day=1970-01-03", true),
+        ("day=__HIVE_DEFAULT_PARTITION__", true),
+        ("ok=True", false),
+        ("ok=false", true),
+    ] {
+        let root = tree(&[&format!("{name}/0.parquet")], |_| file(&row));
+        let (_, notices) = import_path(root.path(), &[]).expect(name);
+        assert_eq!(notices.concat().contains("other values"), differs, "{name}");
+    }
+}
+
+#[test]
+fn outer_partition_keys_and_skipped_files_leave_a_notice() {
+    let paths = [
+        "a=1/b=2/0.parquet",
+        "a=1/b=2/_users.parquet",
+        "a=1/b=2/_SUCCESS",
+    ];
+    let root = tree(&paths, numbered);
+    let (documents, notices) = import_path(&root.path().join("a=1/b=2/"), &[]).expect("readable");
+    assert_eq!(documents, [doc! { "v": 0 }]);
+    assert_eq!(notices.len(), 3);
+    assert!(notices[0].contains("skipped (example: \"_users.parquet\")"));
+    assert!(notices[1].contains("key \"a\" adds no field"));
+    assert!(notices[2].contains("key \"b\" adds no field"));
+}
+
+#[test]
+fn a_table_is_rejected_from_any_of_its_partitions() {
+    let paths = [
+        "delta/_delta_log/0.json",
+        "delta/a=1/b=2/0.parquet",
+        "delta/export/0.parquet",
+        "iceberg/metadata/v1.metadata.json",
+        "iceberg/data/a=1/0.parquet",
+        "plain/metadata/notes.json",
+        "plain/data/0.parquet",
+    ];
+    let root = tree(&paths, numbered);
+    std::os::unix::fs::symlink("delta/a=1", root.path().join("link")).expect("writable");
+    let import = |path| import_path(&root.path().join(path), &[]);
+    for (path, format) in [
+        ("delta/a=1/b=2", "Delta Lake"),
+        ("link", "Delta Lake"),
+        ("iceberg", "Iceberg"),
+        ("iceberg/data", "Iceberg"),
+        ("iceberg/data/a=1", "Iceberg"),
+    ] {
+        assert!(import(path).expect_err(path).contains(format), "{path}");
+    }
+    for path in ["delta/export", "plain/data", "delta/a=1/b=2/0.parquet"] {
+        import(path).expect(path);
     }
 }
 

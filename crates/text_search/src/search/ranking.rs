@@ -4,8 +4,8 @@
 //! no encoding is a prefix of another. Inverting the bytes of an encoding therefore reverses its
 //! order.
 
-use std::collections::{BinaryHeap, HashMap};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::hash::{DefaultHasher, Hasher};
 
 use super::corpus::{Corpus, PerPart};
 use super::plan::Match;
@@ -184,7 +184,7 @@ fn check_strings_are_sortable(
             continue;
         }
         // For the hash of the earlier sort values: whether a match with them has a string.
-        let mut ties: HashMap<u64, bool> = HashMap::new();
+        let mut ties: BTreeMap<u64, bool> = BTreeMap::new();
         let mut key = Vec::new();
         for (part, matches) in matches.iter().enumerate() {
             let texts: Vec<_> = texts_of(part).map(|(_, numbers)| numbers).collect();
@@ -197,7 +197,9 @@ fn check_strings_are_sortable(
                 let has_string = texts
                     .iter()
                     .any(|it| it.binary_search(&found.number).is_ok());
-                let tied = ties.insert(ties.hasher().hash_one(&key), has_string);
+                let mut hasher = DefaultHasher::new();
+                hasher.write(&key);
+                let tied = ties.insert(hasher.finish(), has_string);
                 if tied.is_some_and(|other_has_string| other_has_string || has_string) {
                     return Err(invalid(format!(
                         "{path} is not indexed as sortable; to sort by strings, map it as \"token\""

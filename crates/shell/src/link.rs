@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bson::oid::ObjectId;
 use bson::{RawBson, RawDocument, RawDocumentBuf, rawdoc};
 use client::{Access, Client, ClientError, Connection, ConnectionString, Password};
 
@@ -29,6 +30,8 @@ pub(crate) enum LinkError {
     NoSecondary,
     #[error("{0:?} is not a read preference")]
     ReadPreference(String),
+    #[error("a new connection to {0} could not be confirmed to reach the same server process")]
+    OtherProcess(String),
 }
 
 /// A command and how to send it.
@@ -50,8 +53,27 @@ enum Member {
 
 struct Channel {
     connection: Connection,
-    /// The server's `connectionId`, once [`identify`] has asked for it.
-    id: Option<RawBson>,
+    /// Set by [`identify`].
+    id: Option<ConnectionId>,
+}
+
+/// Identifies a connection. Its number alone does not: after a restart, or behind a load balancer,
+/// another client's connection can have the same one.
+struct ConnectionId {
+    /// The server's `connectionId`.
+    number: RawBson,
+    /// The server's `topologyVersion.processId`.
+    process: Option<ObjectId>,
+}
+
+impl ConnectionId {
+    fn of(connection: &mut Connection) -> Result<Option<Self>, ClientError> {
+        let reply = connection.run("admin", rawdoc! { "isMaster": 1 })?;
+        let version = reply.get_document("topologyVersion");
+        let process = version.and_then(|it| it.get_object_id("processId")).ok();
+        let number = reply.get("connectionId").ok().flatten().map(RawBson::from);
+        Ok(number.map(|number| ConnectionId { number, process }))
+    }
 }
 
 impl From<Connection> for Channel {
@@ -187,22 +209,25 @@ impl Link {
 /// Asks for the connection's id, if Ctrl-C may need it to find the running operation.
 fn identify(
     connection: &mut Connection,
-    id: &mut Option<RawBson>,
+    id: &mut Option<ConnectionId>,
     interrupt: &Interrupt,
 ) -> Result<(), ClientError> {
     if id.is_none() && interrupt.is_listening() {
-        let reply = connection.run("admin", rawdoc! { "isMaster": 1 })?;
-        *id = reply.get("connectionId").ok().flatten().map(RawBson::from);
+        *id = ConnectionId::of(connection)?;
     }
     Ok(())
 }
 
 /// Kills what the server is running for another connection. A user needs no privilege to list and
 /// kill its own operations.
-fn kill_operations(access: &Access, host: &str, id: &RawBson) -> Result<(), ClientError> {
+fn kill_operations(access: &Access, host: &str, id: &ConnectionId) -> Result<(), LinkError> {
     let mut connection = access.connect(host, KILL_TIMEOUT, KILL_TIMEOUT)?;
+    let process = ConnectionId::of(&mut connection)?.and_then(|it| it.process);
+    if process.is_none() || process != id.process {
+        return Err(LinkError::OtherProcess(host.to_owned()));
+    }
     connection.log_in(access)?;
-    let list = rawdoc! { "currentOp": 1, "$ownOps": true, "connectionId": id.clone() };
+    let list = rawdoc! { "currentOp": 1, "$ownOps": true, "connectionId": id.number.clone() };
     let reply = connection.run("admin", list)?;
     let operations = reply.get_array("inprog").into_iter().flatten().flatten();
     for operation in operations.filter_map(|it| it.as_document()?.get("opid").ok()?) {

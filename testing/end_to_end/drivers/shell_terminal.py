@@ -1,11 +1,14 @@
 """An interactive session of `cstore shell` on a pseudo-terminal. Usage: python shell_terminal.py CSTORE URI"""
 
+import contextlib
 import os
 import pty
 import re
 import select
+import socket
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -13,13 +16,16 @@ import pymongo
 
 PROMPT = "terminal> "
 CONTROL_C, CONTROL_D, UP = "\x03", "\x04", "\x1b[A"
+# This update would take hours. The server does not stop a write when its client disconnects.
+SUM = "var sum = it => ({$reduce: {input: {$range: [0, 1e4]}, initialValue: 0, in: {$add: ['$$value', it]}}})\r"
+SLOW_UPDATE = "db.books.updateMany({$expr: sum(sum(sum({$rand: {}})))}, {$set: {n: 2}})\r"
 
 
 class Session:
-    def __init__(self, home):
+    def __init__(self, home, address):
         self.pid, self.terminal = pty.fork()
         if self.pid == 0:
-            os.execve(cstore, [cstore, "shell", uri], {"HOME": home, "TERM": "xterm"})
+            os.execve(cstore, [cstore, "shell", address], {"HOME": home, "TERM": "xterm"})
         self.seen = ""
         self.type("", "test> ")
 
@@ -47,10 +53,48 @@ def wait_until(condition):
         time.sleep(0.05)
 
 
+def relay(listener, replacements):
+    """Forwards connections to the server, and replaces bytes in what it forwards."""
+
+    def forward(source, target):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                for old, new in list(replacements.items()):
+                    data = data.replace(old, new)
+                target.sendall(data)
+
+    while True:
+        ends = [listener.accept()[0], socket.create_connection(client.address)]
+        for direction in (ends, ends[::-1]):
+            threading.Thread(target=forward, args=direction, daemon=True).start()
+
+
+def check_that_another_process_is_left_alone(home):
+    """After a restart or behind a load balancer, the same connection id belongs to another client."""
+    process = client.admin.command("hello")["topologyVersion"]["processId"].binary
+    listener, replacements = socket.create_server(("127.0.0.1", 0)), dict[bytes, bytes]()
+    threading.Thread(target=relay, args=(listener, replacements), daemon=True).start()
+    session = Session(home, f"127.0.0.1:{listener.getsockname()[1]}")
+    session.type("use terminal\r", "switched to db terminal", PROMPT)
+    session.type(SUM, PROMPT)
+    for change in ({process: bytes(12)}, {b"processId": b"processXx"}):
+        session.type(SLOW_UPDATE)
+        wait_until(lambda: operations(ns="terminal.books"))
+        replacements.update(change)
+        session.type(CONTROL_C, "may still be running", PROMPT)
+        replacements.clear()
+        [operation] = operations(ns="terminal.books")
+        assert not operation.get("killPending")
+        client.admin.command("killOp", op=operation["opid"])
+        wait_until(lambda: not operations(ns="terminal.books"))
+    session.type(CONTROL_D)
+    assert session.exit_code() == 0
+
+
 cstore, uri = sys.argv[1:]
 client = pymongo.MongoClient(uri)
 with tempfile.TemporaryDirectory() as home:
-    session = Session(home)
+    session = Session(home, uri)
     session.type("use terminal\r", "switched to db terminal", PROMPT)
     session.type("db.authors.insertOne({\r", "... ")
     session.type("_id: 1})\r", "insertedId: 1", PROMPT)
@@ -60,10 +104,9 @@ with tempfile.TemporaryDirectory() as home:
     session.type("db.authors.watch([], {comment: 'terminal'}).next()\r")
     wait_until(lambda: operations(op="getmore", ns="terminal.authors"))
     session.type(CONTROL_C, "interrupted", PROMPT)
-    # This update would take hours. The server does not stop a write when its client disconnects.
     client.terminal.books.insert_one({})
-    session.type("var sum = it => ({$reduce: {input: {$range: [0, 1e4]}, initialValue: 0, in: {$add: ['$$value', it]}}})\r", PROMPT)
-    session.type("db.books.updateMany({$expr: sum(sum(sum({$rand: {}})))}, {$set: {n: 2}})\r")
+    session.type(SUM, PROMPT)
+    session.type(SLOW_UPDATE)
     wait_until(lambda: operations(ns="terminal.books"))
     session.type(CONTROL_C, "interrupted", PROMPT)
     wait_until(lambda: not operations(ns="terminal.books"))
@@ -75,9 +118,11 @@ with tempfile.TemporaryDirectory() as home:
     history = Path(home, ".cstore_shell_history")
     assert "secret" not in history.read_text() and history.stat().st_mode & 0o077 == 0
 
-    session = Session(home)
+    session = Session(home, uri)
     session.type(f"{UP}\r", "\n42", "test> ")
     session.type("exit\r")
     assert session.exit_code() == 0
+
+    check_that_another_process_is_left_alone(home)
 client.drop_database("terminal")
 print("editing, completion, interrupts and history work")

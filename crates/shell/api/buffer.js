@@ -13,6 +13,11 @@ const codeUnits = text => text.split('').map(it => it.charCodeAt(0));
 
 /** @type {(text: string) => Uint8Array} Accepts both alphabets, skips other characters, and stops at the padding. */
 function fromBase64(text) {
+  try {
+    return Uint8Array.fromBase64(text);
+  } catch {
+    // The engine accepts only well-formed text, which is the common case.
+  }
   const digits = text
     .split('=', 1)[0]
     .replaceAll('-', '+')
@@ -23,6 +28,11 @@ function fromBase64(text) {
 
 /** @type {(text: string) => Uint8Array} Stops at the first invalid pair of digits. */
 function fromHex(text) {
+  try {
+    return Uint8Array.fromHex(text);
+  } catch {
+    // The engine accepts only well-formed text, which is the common case.
+  }
   const length = `${text}.`.search(/[^0-9a-f]/i);
   return Uint8Array.fromHex(text.slice(0, length - (length % 2)));
 }
@@ -44,7 +54,8 @@ Object.assign(ENCODINGS, { binary: ENCODINGS.latin1, ucs2: ENCODINGS.utf16le });
 
 /** @param {any} name */
 function encoding(name) {
-  const key = name && typeof name === 'string' ? name.toLowerCase().replace('-', '') : 'utf8';
+  if (!name || typeof name !== 'string') return ENCODINGS.utf8;
+  const key = name.toLowerCase().replace('-', '');
   if (!Object.hasOwn(ENCODINGS, key)) throw unsupported(`the encoding ${name}`);
   return ENCODINGS[key];
 }
@@ -55,6 +66,8 @@ const patternOf = (value, name) => bytesOf(typeof value === 'string' || value in
 /** @type {(bytes: Bytes, method: 'indexOf' | 'lastIndexOf', value: any, offset?: any, name?: string) => number} */
 function search(bytes, method, value, offset, name) {
   if (typeof offset === 'string') [offset, name] = [undefined, offset];
+  if (typeof value === 'number')
+    return Uint8Array.prototype[method].call(bytes, value & 0xff, offset ?? (method === 'indexOf' ? 0 : -1));
   const start = offset < 0 ? offset + bytes.length : offset;
   if (start < 0 && method === 'lastIndexOf') return -1;
   return characters(bytes)[method](characters(patternOf(value, name)), start);
@@ -85,9 +98,11 @@ export class Bytes extends Uint8Array {
     if (typeof start === 'string') [start, end, name] = [undefined, undefined, start];
     if (typeof end === 'string') [end, name] = [undefined, end];
     if (start < 0 || end < 0 || end > this.length) throw new RangeError('the range to fill is outside of the buffer');
+    if (typeof value === 'number') return super.fill(value, start, end);
     const [pattern, range] = [patternOf(value === '' ? 0 : value, name), this.subarray(start, end)];
     if (pattern.length === 0) throw new TypeError('the value to fill a buffer with has no bytes');
-    for (let index = 0; index < range.length; index++) range[index] = pattern[index % pattern.length];
+    range.set(pattern.subarray(0, range.length));
+    for (let filled = pattern.length; filled < range.length; filled *= 2) range.copyWithin(filled, 0, filled);
     return this;
   }
   /** @type {(value: any, offset?: any, name?: string) => number} */
@@ -103,7 +118,16 @@ export class Bytes extends Uint8Array {
     return this.indexOf(value, offset, name) >= 0;
   }
 }
+// Looking up an inherited name runs the proxy of `noteUnknownNames`, which is too slow for these.
+const inherited = Object.getOwnPropertyDescriptors(Object.getPrototypeOf(Uint8Array.prototype));
+for (const name of ['length', 'buffer', 'byteOffset', 'byteLength', 'subarray', 'set'])
+  Object.defineProperty(Bytes.prototype, name, inherited[name]);
+for (const name of /** @type {const} */ (['toHex', 'toBase64']))
+  Object.defineProperty(Bytes.prototype, name, { value: Uint8Array.prototype[name], writable: true, configurable: true });
 noteUnknownNames(Bytes.prototype);
+
+/** @type {(bytes: Uint8Array) => Bytes} Turns an array that nothing else refers to into a `Buffer`, without a copy. */
+export const adopted = bytes => Object.setPrototypeOf(bytes, Bytes.prototype);
 
 /**
  * `Buffer.from`: a text and its encoding, a list of bytes, or an `ArrayBuffer` with an offset and a length.
@@ -119,12 +143,12 @@ export function bytesOf(data, second, length) {
 }
 
 /** @type {(view: ArrayBufferView) => Bytes} The same memory as a `Buffer`. */
-export const viewOf = view => bytesOf(view.buffer, view.byteOffset, view.byteLength);
+export const viewOf = view => new Bytes(/** @type {ArrayBuffer} */ (view.buffer), view.byteOffset, view.byteLength);
 
 /** @type {(size: number, fill?: any, name?: string) => Bytes} */
 function alloc(size, fill, name) {
   if (typeof size !== 'number') throw new TypeError('the size of a buffer must be a number');
-  return fill === undefined || size === 0 ? new Bytes(size) : new Bytes(size).fill(fill, 0, size, name);
+  return fill === undefined || fill === 0 || size === 0 ? new Bytes(size) : new Bytes(size).fill(fill, 0, size, name);
 }
 
 /** @type {(list: Uint8Array[], length?: number) => Bytes} */

@@ -1,8 +1,9 @@
 // `db.NAME`
 
 /** @import { Database } from './database.js' */
+import { withoutRaw } from './codec.js';
 import { ChangeStreamCursor, Cursor, FIND_OPTIONS, FindCursor, sortOf } from './cursor.js';
-import { checked, invalid, lacks, noteName, pick, rejectOptions, required } from './errors.js';
+import { checked, invalid, lacks, mongoshOnly, noteName, pick, rejectOptions, required } from './errors.js';
 import { ObjectId, SHOWN } from './types.js';
 import {
   Bulk,
@@ -12,7 +13,6 @@ import {
   executeLegacy,
   hasOperators,
   insertion,
-  isSet,
   modification,
   operationOf,
   requireDocument,
@@ -47,8 +47,13 @@ function indexOf(keys, options) {
   if (options != null && typeof options !== 'object') throw invalid('The "options" argument must be an object.');
   const key = sortOf(keys);
   // The stored key keeps the BSON type of each direction.
-  for (const [name, direction] of Object.entries(keys)) if (direction?._bsontype && key.has(name)) key.set(name, direction);
-  return { key, name: [...key.entries()].flat().join('_'), ...pick({ v: options?.version, ...options }, INDEX_OPTIONS) };
+  for (const [name, direction] of Object.entries(keys))
+    if (direction?._bsontype && key.has(name) && !__host.legacy) key.set(name, direction);
+  return {
+    key,
+    name: [...key.entries()].flat().join('_'),
+    ...pick({ v: mongoshOnly(options)?.version, ...options }, INDEX_OPTIONS),
+  };
 }
 
 /** @type {(result: Doc) => Doc} */
@@ -99,7 +104,7 @@ export class Collection {
   /** @type {(filter?: Doc, projection?: Doc, options?: any, skip?: number) => FindCursor} */
   find(filter, projection, options, skip) {
     if (__host.legacy && typeof options === 'number') options = { limit: options, skip };
-    const fields = pick({ ...(options?.timeout === false && { noCursorTimeout: true }), ...options }, FIND_OPTIONS);
+    const fields = pick({ ...(mongoshOnly(options)?.timeout === false && { noCursorTimeout: true }), ...options }, FIND_OPTIONS);
     const cursor = new FindCursor(this._db, { find: this._name, filter: filterOf(filter), ...fields }, options);
     cursor.projection(projection || options?.projection);
     if (options?.explain) throw invalid('the option explain is not supported; call explain() on the cursor');
@@ -116,7 +121,8 @@ export class Collection {
   }
   /** @type {(filter?: Doc, options?: Doc) => number} */
   countDocuments(filter, options) {
-    rejectOptions(options, 'explain', 'out');
+    // With these, mongosh returns 0 or a plan instead of the count.
+    rejectOptions(mongoshOnly(options), 'explain', 'raw', ...(typeof options?.out === 'string' ? ['out'] : []));
     const limits = Object.entries(pick(options, ['skip', 'limit'])).map(([name, value]) => ({ [`$${name}`]: value }));
     return Number(
       this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0,
@@ -132,7 +138,7 @@ export class Collection {
   }
   /** @param {Doc} [options] */
   estimatedDocumentCount(options) {
-    return this.count({}, { ...options, skip: null, limit: null, hint: null });
+    return this.count({}, __host.legacy ? options : { ...options, skip: null, limit: null, hint: null });
   }
   /** @type {(key: string, filter?: Doc, options?: Doc) => Doc} */
   _distinct(key, filter, options) {
@@ -246,7 +252,7 @@ export class Collection {
     // Without a filter, any document would match.
     if (!__host.legacy || options.query != null) requireDocument(options.query, 'The query');
     const { returnDocument, returnNewDocument, returnOriginal, sort, remove, upsert } = options;
-    if (!remove && !['before', 'after'].includes(returnDocument ?? 'after'))
+    if (!__host.legacy && !remove && !['before', 'after'].includes(returnDocument ?? 'after'))
       throw invalid("returnDocument needs to be either 'before' or 'after'");
     const isNew = returnDocument ? returnDocument === 'after' : (returnNewDocument ?? options.new ?? returnOriginal === false);
     return {
@@ -254,19 +260,24 @@ export class Collection {
       ...pick(options, [...READ_OPTIONS, 'query', 'remove', 'update', 'arrayFilters', 'let', 'bypassDocumentValidation']),
       ...pick({ fields: options.projection ?? options.fields, sort: sort && sortOf(sort) }, ['fields', 'sort']),
       new: Boolean(isNew) && !remove,
-      upsert: isSet(upsert) && !remove,
+      upsert: __host.legacy ? (upsert ?? false) : upsert === true && !remove,
     };
   }
   /** @type {(options: Doc) => Doc | null} */
   findAndModify(options) {
-    rejectOptions(options, 'raw', 'fieldsAsRaw');
-    return checked(this._db._write(this._findAndModify(options), options, { retryable: true })).value;
+    const { value } = checked(this._db._write(this._findAndModify(options), options, { retryable: true }));
+    return withoutRaw({ value }, options).value;
   }
   /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
   _findOneAnd(filter, change, options) {
     requireDocument(filter, 'The filter');
     // These belong to `findAndModify` alone.
-    return this.findAndModify({ ...options, fields: null, remove: null, update: null, query: filter, ...change });
+    return this.findAndModify({
+      ...options,
+      ...mongoshOnly({ fields: null, remove: null, update: null }),
+      query: filter,
+      ...change,
+    });
   }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc | null} */
   findOneAndUpdate(filter, update, options) {
@@ -284,7 +295,7 @@ export class Collection {
   }
 
   /** @type {(keys: Doc[], options?: Doc, commitQuorum?: any) => any} */
-  createIndexes(keys, options, commitQuorum = options?.commitQuorum) {
+  createIndexes(keys, options, commitQuorum = mongoshOnly(options)?.commitQuorum) {
     const indexes = keys.map(key => indexOf(key, options));
     const reply = this._db._change({ createIndexes: this._name, indexes, ...pick({ commitQuorum }, ['commitQuorum']) }, options);
     return __host.legacy ? reply : indexes.map(index => index.name);
@@ -329,9 +340,9 @@ export class Collection {
       index: { [typeof index === 'string' ? 'name' : 'keyPattern']: index, hidden },
     });
   }
-  /** @param {any} index */
-  hideIndex(index) {
-    return this._setHidden(index, true);
+  /** @type {(index: any, hidden?: boolean) => Doc} */
+  hideIndex(index, hidden = true) {
+    return this._setHidden(index, hidden || !__host.legacy);
   }
   /** @param {any} index */
   unhideIndex(index) {
@@ -379,7 +390,7 @@ export class Collection {
   }
   /** @param {Doc} [options] */
   drop(options) {
-    const reply = this._db._write({ drop: this._name, ...pick(options, ['comment', 'maxTimeMS']) }, options);
+    const reply = this._db._write({ drop: this._name, ...pick(mongoshOnly(options), ['comment', 'maxTimeMS']) }, options);
     return reply.code !== NAMESPACE_NOT_FOUND && Boolean(checked(reply));
   }
   /** @type {(name: string, dropTarget?: boolean) => Doc} */

@@ -1,6 +1,7 @@
 // Cursors. The command runs when the first document is needed.
 
 /** @import { Database } from './database.js' */
+import { withoutRaw } from './codec.js';
 import { invalid, lacks, named, noteUnknownNames, pick, rejectOptions } from './errors.js';
 import { PRINTED, textOf } from './output.js';
 import { settled } from './runtime.js';
@@ -36,7 +37,9 @@ export class Cursor {
     this._db = db;
     this._command = command;
     /** @type {Doc} */
-    this._options = { ...options };
+    this._options = __host.legacy
+      ? pick(options, ['readPreference', 'readConcern', 'writeConcern', 'batchSize', 'maxAwaitTimeMS'])
+      : { ...options };
     /** @type {string | undefined} Set by `collection.explain()`. */
     this._verbosity = undefined;
   }
@@ -53,7 +56,8 @@ export class Cursor {
   }
   /** @param {Doc} reply */
   _receive({ cursor }) {
-    this.#batch = cursor.firstBatch ?? cursor.nextBatch;
+    const { firstBatch, nextBatch } = withoutRaw(cursor, this._options);
+    this.#batch = firstBatch ?? nextBatch;
     this.#position = 0;
     this.#id = new Long(cursor.id);
     this.#namespace = cursor.ns;
@@ -235,7 +239,7 @@ export class FindCursor extends Cursor {
   /** @param {number} limit A negative limit asks for a single batch. */
   limit(limit) {
     // Otherwise, a missing limit would select every document.
-    if (!__host.legacy && Number.isNaN(Number(limit ?? NaN)))
+    if (!__host.legacy && typeof limit !== 'number' && Number.isNaN(Number(limit ?? NaN)))
       throw named('MongoInvalidArgumentError', 'Operation "limit" requires an integer');
     return this._set({ limit: Math.abs(limit), ...(limit < 0 && { singleBatch: true }) });
   }
@@ -246,7 +250,7 @@ export class FindCursor extends Cursor {
   /** @param {Doc | string[]} [fields] */
   projection(fields) {
     const projection = Array.isArray(fields) ? Object.fromEntries(['_id', ...fields].map(name => [name, 1])) : fields;
-    return this._set(pick({ projection }, ['projection']));
+    return this._set(projection == null ? {} : { projection });
   }
   /** @param {Doc} [options] */
   tailable(options) {
@@ -323,7 +327,15 @@ export class ChangeStreamCursor extends Cursor {
       'fullDocumentBeforeChange',
       'showExpandedEvents',
     ]);
-    super(db, { aggregate: target, pipeline: [{ $changeStream }, ...stages], ...pick(all, AGGREGATE_OPTIONS) }, all);
+    super(
+      db,
+      {
+        aggregate: target,
+        pipeline: [{ $changeStream }, ...stages],
+        ...pick(all, __host.legacy ? ['collation', 'comment'] : AGGREGATE_OPTIONS),
+      },
+      all,
+    );
     // The stream starts now, not at the first read.
     super._fetch();
   }

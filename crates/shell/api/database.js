@@ -1,9 +1,10 @@
 // `db`. Its methods with an underscore are how the other modules run commands.
 
 /** @import { Mongo, Route, Session } from './mongo.js' */
+import { checkKeys, withoutRaw } from './codec.js';
 import { Collection, withCollections } from './collection.js';
 import { AGGREGATE_OPTIONS, AggregationCursor, ChangeStreamCursor, Cursor } from './cursor.js';
-import { checked, invalid, lacks, pick, rejectOptions, required } from './errors.js';
+import { checked, invalid, lacks, mongoshOnly, pick, rejectOptions, required } from './errors.js';
 import { PRINTED, print, textOf } from './output.js';
 import { inspect } from './inspect.js';
 import { SHOWN } from './types.js';
@@ -67,20 +68,23 @@ export class Database {
   }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
-    rejectOptions(options, 'explain', 'raw', 'fieldsAsRaw');
+    if (__host.legacy) rejectOptions(options);
+    else rejectOptions(options, 'explain');
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
     const takesConcern = CONCERNED.includes(Object.keys(command)[0]) && !this._session?._inTransaction();
     const given = options?.readConcern ?? this._mongo._readConcern;
     const readConcern = { ...(typeof given === 'string' ? { level: given } : given), ...this._session?._causality() };
     const fields = takesConcern && Object.keys(readConcern).length > 0 && { readConcern };
-    if (writes) return checked(this._write({ ...command, ...(options?.readConcern && fields) }, options));
-    return this._run({ ...command, ...fields }, { preference: this._mongo._preference(options), isRead: true, options });
+    if (writes) return checked(this._write({ ...command, ...(mongoshOnly(options)?.readConcern && fields) }, options));
+    const reply = this._run({ ...command, ...fields }, { preference: this._mongo._preference(options), isRead: true, options });
+    // A cursor does this for each batch.
+    return reply.cursor ? reply : withoutRaw(reply, options);
   }
   /** @type {(options?: Doc) => Doc | undefined} */
   _writeConcern(options) {
     const given = options?.writeConcern ?? options;
     const concern = pick(
-      { ...given, j: given?.j ?? given?.journal ?? given?.fsync, wtimeout: given?.wtimeout ?? given?.wtimeoutMS },
+      { ...given, j: given?.j ?? given?.journal ?? mongoshOnly(given)?.fsync, wtimeout: given?.wtimeout ?? given?.wtimeoutMS },
       ['w', 'j', 'wtimeout'],
     );
     return Object.keys(concern).length > 0 ? concern : this._mongo._writeConcern;
@@ -88,6 +92,7 @@ export class Database {
   /** @type {(command: Doc, options?: Doc, route?: Route) => Doc} */
   _write(command, options, route) {
     rejectOptions(options, 'explain');
+    checkKeys(command, options);
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
     return this._send(
       { ...command, ...(writeConcern && { writeConcern }) },
@@ -106,11 +111,13 @@ export class Database {
   /** @type {(target: string | 1, values: any[], verbosity?: any) => any} */
   _aggregate(target, values, verbosity) {
     const [pipeline, options] = Array.isArray(values[0]) ? values : [values];
-    const stages = options?.out ? [...pipeline, { $out: options.out }] : pipeline;
+    const stages = typeof mongoshOnly(options)?.out === 'string' ? [...pipeline, { $out: options.out }] : pipeline;
     const command = { aggregate: target, pipeline: stages, ...pick(options, AGGREGATE_OPTIONS) };
     const cursor = new AggregationCursor(this, command, { ...options?.cursor, ...options });
     // mongosh also explains for `explain: false`, and runs the plans for `explain: true`.
-    const level = verbosity ?? (__host.legacy ? (options?.explain ? 'queryPlanner' : undefined) : options?.explain);
+    const level =
+      verbosity ??
+      (!__host.legacy ? options?.explain : options?.explain === true ? 'queryPlanner' : options?.explain || undefined);
     if (level != null) return cursor.explain(level);
     // A pipeline that writes runs even if the script ignores the cursor.
     if (pipeline.at(-1)?.$out || pipeline.at(-1)?.$merge) cursor.hasNext();
@@ -147,9 +154,9 @@ export class Database {
   /** @type {(command: string | Doc, options?: Doc) => Doc} */
   runCommand(command, options) {
     required('Database.runCommand', command);
-    rejectOptions(options, 'raw', 'fieldsAsRaw');
+    rejectOptions(mongoshOnly(options));
     const route = { options, ...(options?.readPreference && { preference: this._mongo._preference(options) }) };
-    return returned(this._send(typeof command === 'string' ? { [command]: 1 } : command, route));
+    return withoutRaw(returned(this._send(typeof command === 'string' ? { [command]: 1 } : command, route)), options);
   }
   /** @param {string | Doc} command */
   adminCommand(command) {
@@ -187,7 +194,11 @@ export class Database {
   }
   /** @type {(name: string, viewOn: string, pipeline: Doc[], options?: Doc) => Doc} */
   createView(name, viewOn, pipeline, options) {
-    return this.createCollection(name, { viewOn, pipeline, ...pick(options, ['collation', 'writeConcern']) });
+    return this.createCollection(name, {
+      viewOn,
+      pipeline,
+      ...(__host.legacy ? options : pick(options, ['collation', 'writeConcern'])),
+    });
   }
   /** @param {Doc} [writeConcern] */
   dropDatabase(writeConcern) {

@@ -1,7 +1,7 @@
 // Extended JSON, version 2 ("Extended JSON" of mongodb/specifications).
 
 import { dateOf } from './codec.js';
-import { unsupported } from './errors.js';
+import { mongoshOnly, unsupported } from './errors.js';
 import {
   BSONRegExp,
   BSONSymbol,
@@ -17,7 +17,7 @@ import {
   Timestamp,
   UUID,
 } from './types.js';
-import { bsonError } from './types.js';
+import { bsonError, decoded } from './types.js';
 
 /** The first instant of the year 10000. Relaxed mode writes later dates as numbers. */
 const YEAR_10000 = 253402300800000;
@@ -35,6 +35,9 @@ function canonicalDouble(value) {
 /** @type {(value: any, options: Doc, parents: any[]) => any} */
 function serialized(value, options, parents) {
   const { relaxed, legacy } = options;
+  // Only a round trip through JSON text turns these into what `EJSON.serialize` returns.
+  if (value === undefined || typeof value === 'function' || typeof value === 'symbol' || Object.is(value, -0))
+    options.needsRoundTrip = true;
   if (value == null) return value === undefined && options.ignoreUndefined ? undefined : null;
   if (typeof value === 'number') {
     if ((relaxed || legacy) && Number.isFinite(value)) return value;
@@ -43,15 +46,16 @@ function serialized(value, options, parents) {
       ? { $numberLong: String(BigInt(value)) }
       : canonicalDouble(value);
   }
-  if (['string', 'boolean', 'symbol'].includes(typeof value)) return value;
+  if (typeof value === 'string' || typeof value === 'boolean' || typeof value === 'symbol') return value;
   // `JSON.stringify` omits a function, or calls it if its name is `toJSON`.
   if (typeof value === 'function' && !value.toBSON) return value;
   if (parents.includes(value)) throw bsonError('cannot convert a circular structure to EJSON');
+  const path = parents.concat([value]);
   /** @type {(part: any) => any} */
-  const inner = part => serialized(part, options, [...parents, value]);
+  const inner = part => serialized(part, options, path);
   if (Array.isArray(value)) return value.map(inner);
   if (value instanceof Error) return inner({ ...value, message: value.message, stack: value.stack, name: value.name });
-  const [type, first, second] = __host.describe(value);
+  const { 0: type, 1: first, 2: second } = __host.describe(value);
   if (legacy && ([5, 9, 11].includes(type) || (type === 1 && !relaxed))) throw unsupported('the option legacy for this value');
   switch (type) {
     case 0:
@@ -111,8 +115,8 @@ const WRAPPERS = {
   $numberDecimal: text => new Decimal128(text),
   $date: value => (typeof value === 'string' ? new Date(value) : dateOf(value.$numberLong ?? value)),
   $binary: (value, wrapper) =>
-    Binary.createFromBase64(value.base64 ?? value, parseInt(value.subType ?? wrapper.$type ?? '0', 16)),
-  $uuid: text => new UUID(text),
+    decoded(Binary.createFromBase64(value.base64 ?? value, parseInt(value.subType ?? wrapper.$type ?? '0', 16))),
+  $uuid: text => decoded(new UUID(text)),
   $timestamp: value => new Timestamp(value),
   $regularExpression: value => new BSONRegExp(value.pattern, value.options),
   $regex: (pattern, wrapper, options) =>
@@ -143,15 +147,19 @@ function deserialized(value, options) {
   const wrapper = Object.keys(value).find(name => Object.hasOwn(WRAPPERS, name) && value[name] !== null);
   if (wrapper) return WRAPPERS[wrapper](value[wrapper], value, options);
   const document = mapValues(value, part => deserialized(part, options));
-  return '$ref' in document ? __host.revive(3, document, undefined) : document;
+  return '$ref' in document && !__host.legacy ? __host.revive(3, document, undefined) : document;
 }
 
 /** @type {(options: Doc | undefined) => Doc} */
-const withDefaults = options => ({ ...options, relaxed: options?.relaxed ?? true });
+const withDefaults = options => ({ ...mongoshOnly(options), relaxed: options?.relaxed ?? true });
 
 export const EJSON = {
   /** @type {(value: any, options?: Doc) => any} */
-  serialize: (value, options) => JSON.parse(EJSON.stringify(value, undefined, undefined, options)),
+  serialize(value, options) {
+    const settings = withDefaults(options);
+    const result = serialized(value, settings, []);
+    return settings.needsRoundTrip && !__host.legacy ? JSON.parse(JSON.stringify(result)) : result;
+  },
   /** @type {(value: any, options?: Doc) => any} */
   deserialize: (value, options) => deserialized(JSON.parse(JSON.stringify(value)), withDefaults(options)),
   /** @type {(text: string, options?: Doc) => any} */

@@ -87,13 +87,20 @@ export function noteUnknownNames(object, fallback) {
  * @type {(options: Doc | undefined, ...others: string[]) => void}
  */
 export function rejectOptions(options, ...others) {
-  if (options?.session) throw invalid('the option session is not supported; use session.getDatabase()');
+  if (options == null) return;
+  if (options.session) throw invalid('the option session is not supported; use session.getDatabase()');
   // mongosh explains an operation instead of running it even for `explain: false`.
-  const name = ['ignoreUndefined', ...others].find(it =>
-    it === 'explain' && !__host.legacy ? options?.[it] != null : options?.[it],
-  );
+  const name = options.ignoreUndefined
+    ? 'ignoreUndefined'
+    : others.find(it => (it === 'explain' && !__host.legacy ? options[it] != null : options[it]));
   if (name) throw unsupported(`the option ${name}`);
 }
+
+/**
+ * The options, for reading those that only mongosh has. The legacy dialect ignores them.
+ * @type {(options: Doc | undefined) => Doc | undefined}
+ */
+export const mongoshOnly = options => (__host.legacy ? undefined : options);
 
 /**
  * The named options that have a value. Like a driver, the shell ignores the others.

@@ -3,7 +3,7 @@
 import { Collection } from './collection.js';
 import { FIND_FLAGS, FindCursor, last, settings } from './cursor.js';
 import { Database } from './database.js';
-import { EJSON } from './ejson.js';
+import { EJSON } from './lazy.js';
 import { invalid, lacks, noteUnknownNames, unsupported } from './errors.js';
 import { Mongo, Session } from './mongo.js';
 import { PRINTED, console, print, printjson, table } from './output.js';

@@ -49,6 +49,8 @@ declare const __host: {
   /** Turns shell input, such as `use NAME`, into JavaScript. */
   rewrite(source: string): string;
   evaluate(code: string, name: string): any;
+  /** The exports of a module that is compiled on first use; see `LAZY_MODULES` in src/engine.rs. */
+  module(name: string): Doc;
   /** Runs the callbacks of settled promises. */
   runJobs(): void;
 

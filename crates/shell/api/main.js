@@ -2,10 +2,10 @@
 
 import { FindCursor } from './cursor.js';
 import { Database } from './database.js';
-import { EJSON } from './ejson.js';
 import { recentNames } from './errors.js';
 import { SHOW, connect, memberNames, scope } from './globals.js';
 import { inspect } from './inspect.js';
+import { EJSON } from './lazy.js';
 import { print, textOf } from './output.js';
 import { finishJobs, path, settled } from './runtime.js';
 

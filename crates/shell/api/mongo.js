@@ -237,11 +237,10 @@ export class Session {
     if (reply.operationTime) this.advanceOperationTime(reply.operationTime);
     const time = reply.$clusterTime;
     // The option `promoteLongs` may have changed the type that the server expects back.
-    if (time)
-      this.advanceClusterTime({
-        ...time,
-        ...(time.signature && { signature: { ...time.signature, keyId: new Long(time.signature.keyId) } }),
-      });
+    const keyId = time?.signature?.keyId;
+    if (keyId !== undefined && !(keyId instanceof Long))
+      this.advanceClusterTime({ ...time, signature: { ...time.signature, keyId: new Long(keyId) } });
+    else if (time) this.advanceClusterTime(time);
   }
   /** @type {(isRetryableWrite: boolean) => Doc} The session's fields for its next command. */
   _fields(isRetryableWrite) {

@@ -1,10 +1,9 @@
 // The parts of Node.js that scripts for mongosh commonly use: timers, `process`, `Buffer` and a few modules.
 
 import { Buffer, bytesOf, viewOf } from './buffer.js';
-import { isUtc } from './date.js';
+import { isUtc, selectMissingZone } from './date.js';
 import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
 import { inspect } from './inspect.js';
-import './locale.js';
 
 /** @type {Map<number, {due: number, interval?: number, run: () => void}>} */
 const timers = new Map();
@@ -158,18 +157,33 @@ const fs = {
 /** @type {(code?: any) => never} */
 export const quit = code => __host.exit(Number(code ?? process.exitCode ?? 0) | 0);
 
+const variables = __host.environment();
+const startingZone = variables.TZ;
+
+/** @type {(zone: string | undefined) => string | undefined} The system's rules for a time zone, in hexadecimal. */
+function zoneRules(zone = '/etc/localtime') {
+  const file = path.resolve(variables.TZDIR ?? '/usr/share/zoneinfo', zone.replace(/^:/, ''));
+  return fs.existsSync(file) && fs.statSync(file).isFile() ? __host.readFile(file).toHex() : undefined;
+}
+
+/** @type {(zone: string) => boolean} */
+function isStartingZone(zone) {
+  if (zone === startingZone || (isUtc && /^(Etc\/)?(UTC|UCT|GMT[-+]?0?|Universal|Zulu|Greenwich)$/.test(zone))) return true;
+  const rules = zoneRules(zone);
+  return rules !== undefined && rules === zoneRules(startingZone);
+}
+
 /** Node.js changes its time zone when a script assigns `TZ`, and QuickJS cannot. */
-const environment = new Proxy(__host.environment(), {
-  set(variables, name, value) {
-    const isCurrent = value === variables.TZ || (/^(Etc\/)?UTC$/.test(value) && isUtc(new Date()));
-    if (name === 'TZ' && !isCurrent) throw unsupported('changing process.env.TZ in a script');
+const environment = new Proxy(variables, {
+  set(_, name, value) {
+    if (name === 'TZ') selectMissingZone(isStartingZone(String(value)) ? undefined : String(value));
     return Reflect.set(variables, name, String(value));
   },
 });
 
 /** @type {Doc} */
 const process = strict('process', {
-  env: environment,
+  env: __host.legacy ? variables : environment,
   platform: __host.platform.replace('macos', 'darwin'),
   exitCode: undefined,
   exit: quit,

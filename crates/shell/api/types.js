@@ -1,8 +1,8 @@
 // The BSON types that JavaScript lacks.
 
-import { bytesOf, viewOf } from './buffer.js';
+import { Bytes, adopted, bytesOf, viewOf } from './buffer.js';
 import { ISODate } from './date.js';
-import { named, noteUnknownNames, unsupported } from './errors.js';
+import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
 
 /** The method that returns a value's BSON type number and parts. */
 export const PARTS = Symbol('parts');
@@ -14,24 +14,27 @@ export const bsonError = message => named('BSONError', message);
 
 /** @type {(value: any) => string} The digits of an ObjectId in any of its forms. */
 function hexOf(value) {
+  if (typeof value === 'string') return value.toLowerCase();
   const id = value?.id ?? value;
-  return id instanceof Uint8Array ? id.toHex() : typeof id === 'string' ? id.toLowerCase() : '';
+  return id instanceof Uint8Array ? id.toHex() : typeof id === 'string' || __host.legacy ? String(id).toLowerCase() : '';
 }
 
 export class ObjectId {
+  /** @type {string} */
   #hex;
   /** @param {any} [value] */
   constructor(value) {
     if (value == null) this.#hex = __host.objectId();
     else if (typeof value === 'number') this.#hex = (value >>> 0).toString(16).padStart(8, '0') + __host.objectId().slice(8);
-    else this.#hex = hexOf(value);
+    else this.#hex = value instanceof ObjectId ? value.#hex : hexOf(value);
     if (!/^[0-9a-f]{24}$/.test(this.#hex))
       throw bsonError('input must be a 24 character hex string, 12 byte Uint8Array, or an integer');
   }
   /** @type {(value: any) => boolean} */
-  static isValid = value => /^[0-9a-f]{24}$/.test(hexOf(value));
+  static isValid = value =>
+    value instanceof ObjectId || (__host.legacy && typeof value === 'number') || /^[0-9a-f]{24}$/.test(hexOf(value));
   /** @type {(hex: string) => ObjectId} */
-  static createFromHexString = hex => new ObjectId(String(hex));
+  static createFromHexString = hex => new ObjectId(__host.legacy ? hex : String(hex));
   /** @type {(seconds: number) => ObjectId} */
   static createFromTime = seconds => new ObjectId((seconds >>> 0).toString(16).padStart(8, '0').padEnd(24, '0'));
   /** @type {(date: Date) => ObjectId} */
@@ -73,12 +76,16 @@ function toBigInt(value) {
   if (typeof value === 'string' && /^\s*[-+]?\d+\s*$/.test(value)) return BigInt(value);
   if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
   // Of the other texts, mongosh reads only a short decimal fraction correctly.
-  const isMisread = typeof value === 'string' && !/^-?(?=.{1,8}$)\d+\.\d*$/.test(value);
+  const isMisread = typeof value === 'string' && !__host.legacy && !/^-?(?=.{1,8}$)[ +]?\d*\.\d*$/.test(value);
   if (isMisread || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
   return BigInt(Math.trunc(Number(value)));
 }
 
 export class Long {
+  // Declared here, because assigning a new field would consult the proxy of `noteUnknownNames`.
+  high;
+  low;
+  unsigned;
   /**
    * @param {any} [value] The number, or its low half.
    * @param {any} [high] The high half, or `unsigned`.
@@ -90,16 +97,20 @@ export class Long {
     this.high = Number(BigInt.asIntN(32, whole >> 32n));
     this.low = Number(BigInt.asIntN(32, whole));
     this.unsigned = unsigned === true;
-    if (typeof value !== 'bigint' && !isHalf && whole !== this.toBigInt()) {
+    if (
+      typeof value !== 'bigint' &&
+      !isHalf &&
+      whole !== (this.unsigned ? BigInt.asUintN(64, whole) : BigInt.asIntN(64, whole))
+    ) {
       throw bsonError(`${value} is out of range for a 64-bit integer`);
     }
   }
   /** @type {(value: any, unsigned?: boolean) => Long} */
-  static fromValue = (value, unsigned) => new Long(value, undefined, unsigned);
+  static fromValue = (value, unsigned) => new Long(value, undefined, unsigned && !__host.legacy);
   static fromNumber = Long.fromValue;
   static fromBigInt = Long.fromValue;
   /** @type {(value: number, unsigned?: boolean) => Long} */
-  static fromInt = (value, unsigned) => Long.fromValue(value | 0, unsigned);
+  static fromInt = (value, unsigned) => Long.fromValue(__host.legacy ? value : value | 0, unsigned);
   /** @type {(text: string, unsigned?: any, radix?: number) => Long} */
   static fromString(text, unsigned, radix = typeof unsigned === 'number' ? unsigned : 10) {
     const prefix = { 2: '0b', 8: '0o', 10: '', 16: '0x' }[radix];
@@ -148,7 +159,7 @@ export class Long {
   }
   /** @returns {any[]} */
   [PARTS]() {
-    return [18, String(BigInt.asIntN(64, this.toBigInt()))];
+    return [18, String((BigInt(this.high) << 32n) | BigInt(this.low >>> 0))];
   }
 }
 
@@ -185,7 +196,7 @@ for (const [names, operator] of Object.entries(LONG_OPERATORS)) {
   /** @type {(this: Long, other: any) => Long | boolean} */
   const value = function (other) {
     const result = operator(this.toBigInt(), toBigInt(other));
-    return typeof result === 'bigint' ? new Long(result, this.unsigned) : result;
+    return typeof result === 'bigint' ? new Long(result, this.unsigned && !__host.legacy) : result;
   };
   for (const name of names.split(' ')) Object.defineProperty(Long.prototype, name, { value });
 }
@@ -236,6 +247,7 @@ export class Timestamp extends Long {
 
 /** A number with an explicit BSON type. */
 export class TypedNumber {
+  value;
   /** @param {number} value */
   constructor(value) {
     this.value = value;
@@ -254,7 +266,7 @@ export class TypedNumber {
 
 export class Double extends TypedNumber {
   /** @param {any} [value] */
-  constructor(value) {
+  constructor(value = __host.legacy ? 0 : NaN) {
     super(Number(value));
   }
   [PARTS]() {
@@ -296,20 +308,34 @@ export class Decimal128 {
   }
 }
 
+/** @type {(text: string) => Uint8Array} Accepts both alphabets. */
+function fromBase64(text) {
+  try {
+    return Uint8Array.fromBase64(text);
+  } catch {
+    return Uint8Array.fromBase64(text.replaceAll('-', '+').replaceAll('_', '/'));
+  }
+}
+
 export class Binary {
+  buffer;
+  sub_type;
+  position;
   /**
    * @param {any} [bytes] The memory of a typed array is shared, not copied.
    * @param {number} [subtype]
    */
   constructor(bytes, subtype = 0) {
     if (typeof bytes === 'string') throw bsonError('Binary can only be constructed from Uint8Array or number[]');
-    this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes ?? []);
-    this.sub_type = subtype & 0xff;
+    if (__host.legacy) this.buffer = new Bytes(bytes ?? []);
+    else if (bytes instanceof Bytes) this.buffer = bytes;
+    else this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes ?? []);
+    // In the legacy dialect, storing a subtype that is not a byte fails.
+    this.sub_type = __host.legacy ? subtype : subtype & 0xff;
     this.position = this.buffer.length;
   }
   /** @type {(text: string, subtype?: number) => Binary} */
-  static createFromBase64 = (text, subtype) =>
-    binary(Uint8Array.fromBase64(text.replaceAll('-', '+').replaceAll('_', '/')), subtype);
+  static createFromBase64 = (text, subtype) => binary(fromBase64(text), subtype);
   /** @type {(text: string, subtype?: number) => Binary} */
   static createFromHexString = (text, subtype) => binary(Uint8Array.fromHex(text), subtype);
   length() {
@@ -328,8 +354,9 @@ export class Binary {
     return this.buffer.toBase64();
   }
   toUUID() {
-    if (this.sub_type !== 4) throw bsonError(`a Binary of subtype ${this.sub_type} is not a UUID, which has subtype 4`);
-    return new UUID(this.hex());
+    if (this.sub_type !== 4 && !__host.legacy)
+      throw bsonError(`a Binary of subtype ${this.sub_type} is not a UUID, which has subtype 4`);
+    return decoded(new UUID(this.hex()));
   }
   toJSON() {
     return this.base64();
@@ -347,12 +374,32 @@ const SUBTYPES = 'DEFAULT FUNCTION BYTE_ARRAY UUID_OLD UUID MD5 ENCRYPTED COLUMN
 for (const [value, name] of [...SUBTYPES.entries(), [128, 'USER_DEFINED']])
   Object.defineProperty(Binary, `SUBTYPE_${name}`, { value });
 
+/** Marks the first argument of `new UUID` as the `Buffer` to use. */
+const FROM_BYTES = Symbol('from bytes');
+
+/** @type {<T>(value: T) => T} Marks a UUID that was read or converted. mongosh's constructors create a plain Binary instead. */
+export let decoded;
+
 export class UUID extends Binary {
-  /** @param {any} [text] */
-  constructor(text = __host.uuid()) {
+  #isDecoded = false;
+  static {
+    decoded = value => {
+      if (value instanceof UUID) value.#isDecoded = !__host.legacy;
+      return value;
+    };
+  }
+  /**
+   * @param {any} [text]
+   * @param {any} [form]
+   */
+  constructor(text = __host.uuid(), form) {
+    super(form === FROM_BYTES ? text : UUID.#bytesOf(text), 4);
+  }
+  /** @param {any} text */
+  static #bytesOf(text) {
     const hex = String(text).replaceAll('-', '');
     if (!/^[0-9a-f]{32}$/i.test(hex)) throw bsonError(`${text} is not a UUID: expected 32 hexadecimal digits`);
-    super(Uint8Array.fromHex(hex), 4);
+    return adopted(Uint8Array.fromHex(hex));
   }
   get id() {
     return this.buffer;
@@ -369,13 +416,14 @@ export class UUID extends Binary {
   }
   /** @param {string} [encoding] */
   toString(encoding) {
-    return encoding === 'hex' || encoding === 'base64' ? super.toString(encoding) : this.toHexString();
+    const isEncoded = this.#isDecoded ? encoding === 'hex' || encoding === 'base64' : encoding;
+    return isEncoded ? super.toString(encoding) : this.toHexString();
   }
 }
 
-/** @type {(bytes: Uint8Array, subtype?: number) => Binary} */
+/** @type {(bytes: Uint8Array, subtype?: number) => Binary} Takes ownership of the bytes. */
 export const binary = (bytes, subtype) =>
-  subtype === 4 && bytes.length === 16 ? new UUID(bytes.toHex()) : new Binary(bytes, subtype);
+  subtype === 4 && bytes.length === 16 ? new UUID(adopted(bytes), FROM_BYTES) : new Binary(adopted(bytes), subtype);
 
 export class MinKey {
   [PARTS]() {
@@ -395,7 +443,7 @@ export class Code {
    */
   constructor(code = '', scope) {
     this.code = String(code);
-    this.scope = scope ?? null;
+    this.scope = scope ?? (__host.legacy ? undefined : null);
   }
   toJSON() {
     return { code: this.code, ...(this.scope && { scope: this.scope }) };
@@ -491,23 +539,29 @@ const numberInt = value => new Int32(typeof value === 'string' ? parseInt(value,
 
 /** @type {(type: any, create: (value: any) => any) => any} Ignores further arguments, such as those of `map`. */
 const unary = (type, create) =>
-  new Proxy(type, { apply: (_, __, [value]) => create(value), construct: (_, [value]) => create(value) });
+  new Proxy(type, { apply: (_, __, values) => create(values[0]), construct: (_, values) => create(values[0]) });
+
+/** @type {(name: string, subtype: any) => number} A text such as '80' may be meant as hexadecimal. */
+function subtypeOf(name, subtype) {
+  if (typeof subtype === 'number' || (subtype === undefined && __host.legacy)) return subtype;
+  throw invalid(`Argument at position 0 must be of type number, got ${typeof subtype} instead (${name})`);
+}
 
 /** The constructors that scripts see. */
 export const CONSTRUCTORS = {
   ...TYPES,
   ObjectID: TYPES.ObjectId,
   NumberInt: unary(Int32, numberInt),
-  NumberLong: unary(Long, Long.fromValue),
+  NumberLong: __host.legacy ? TYPES.Long : unary(Long, value => new Long(value)),
   NumberDecimal: TYPES.Decimal128,
   ISODate,
   /** @type {(subtype: number, text: string) => Binary} */
   BinData: function (subtype, text) {
-    return Binary.createFromBase64(text, subtype);
+    return binary(fromBase64(text), subtypeOf('BinData', subtype));
   },
   /** @type {(subtype: number, text: string) => Binary} */
   HexData: function (subtype, text) {
-    return Binary.createFromHexString(text, subtype);
+    return Binary.createFromHexString(text, subtypeOf('HexData', subtype));
   },
   /** @type {(text: string) => Binary} */
   MD5: function (text) {

@@ -30,9 +30,6 @@ export function checkUpdate(update, isReplacement) {
   if (!isReplacement && !hasOperators(update)) throw invalidArgument('Update document requires atomic operators');
 }
 
-/** @type {(flag: any) => boolean} mongosh ignores a flag that is not a boolean. */
-export const isSet = flag => (__host.legacy ? Boolean(flag) : flag === true);
-
 /**
  * A missing `_id` is added to a copy, so that a script can insert one object several times. Only mongosh's bulk methods also add
  * it to the original (`assignsId`).
@@ -63,7 +60,7 @@ export function modification(filter, update, options, mode) {
       u: update,
       multi: mode === 'many',
       ...fields,
-      upsert: isSet(options?.upsert),
+      upsert: __host.legacy ? Boolean(options?.upsert) : options?.upsert === true,
     },
   };
 }
@@ -199,7 +196,7 @@ export function execute(collection, operations, options) {
   if (operations.length === 0) throw invalidArgument('Invalid BulkOperation, Batch cannot be empty');
   const db = collection.getDB();
   const ordered = __host.legacy ? (options?.ordered ?? true) : options?.ordered !== false;
-  if (options?.checkKeys) for (const { kind, item } of operations) if (kind === 'insert') checkKeys(item);
+  if (options?.checkKeys) for (const { item } of operations) checkKeys(item, options);
   const outcome = new Outcome();
   outcome.result.acknowledged = db._writeConcern(options)?.w !== 0;
   for (const positions of groups(operations, ordered)) {
@@ -294,7 +291,7 @@ export class Bulk {
     for (const name of ['arrayFilters', 'collation', 'hint']) {
       finder[name] = value => Object.assign(options, { [name]: value }) && finder;
     }
-    const upsert = () => Object.assign(options, { upsert: true }) && finder;
+    const upsert = (flag = true) => Object.assign(options, { upsert: flag || !__host.legacy }) && finder;
     return Object.assign(finder, { upsert, removeOne: finder.deleteOne, remove: finder.delete });
   }
   /** @param {Doc} [writeConcern] */

@@ -26,6 +26,8 @@ const BYTES_MAX: usize = 30 << 20;
 /// fields, so that they stay int32 when the document is written back. The NUL prevents a collision
 /// with a field name.
 const INT32_FIELDS: &str = "\0int32";
+const DATE_MILLISECONDS_MAX: u64 = 8_640_000_000_000_000;
+const SURROGATE_FIRST_BYTE: u8 = 0xed;
 
 pub(crate) struct Codec<'js> {
     ctx: Ctx<'js>,
@@ -100,7 +102,8 @@ impl<'js> Codec<'js> {
                 self.check_size(length as usize)?;
                 for item in items.iter() {
                     self.check_size(array.as_bytes().len())?;
-                    if let Some(item) = self.encode_value(item?, depth + 1)? {
+                    let item = self.encode_value(item?, depth + 1)?;
+                    if let Some(item) = item.or(self.is_legacy.then_some(RawBson::Null)) {
                         array.push(item);
                     }
                 }
@@ -219,7 +222,13 @@ impl<'js> Codec<'js> {
                 self.revived((kind, bytes, u8::from(binary.subtype)))
             }
             RawBsonRef::ObjectId(id) => self.revived((kind, id.to_hex())),
-            RawBsonRef::DateTime(date) => self.revived((kind, date.timestamp_millis().to_string())),
+            RawBsonRef::DateTime(date) => match date.timestamp_millis() {
+                // A number is cheaper than a text, but exact only within JavaScript's dates.
+                time if time.unsigned_abs() <= DATE_MILLISECONDS_MAX => {
+                    self.revived((kind, time as f64))
+                }
+                time => self.revived((kind, time.to_string())),
+            },
             RawBsonRef::RegularExpression(regex) => {
                 self.revived((kind, regex.pattern.as_str(), regex.options.as_str()))
             }
@@ -249,9 +258,9 @@ impl<'js> Codec<'js> {
     fn decode_document(&self, document: &RawDocument, depth: usize) -> Result<Value<'js>> {
         let object = Object::new(self.ctx.clone())?;
         let (mut is_reference, mut int32_fields) = (false, Vec::new());
-        for field in document {
+        for (index, field) in document.into_iter().enumerate() {
             let (name, value) = field.map_err(|error| self.error(error))?;
-            is_reference |= name.as_str() == "$ref";
+            is_reference |= (index == 0 || !self.is_legacy) && name.as_str() == "$ref";
             if self.is_legacy && value.element_type() == ElementType::Int32 {
                 int32_fields.push(name.as_str());
             }
@@ -320,7 +329,20 @@ pub(crate) fn throw(ctx: &Ctx<'_>, name: &str, message: impl std::fmt::Display) 
 
 /// A value as a string. An unpaired surrogate becomes U+FFFD.
 pub(crate) fn text(value: &Value<'_>) -> Result<String> {
-    value.get::<Coerced<rquickjs::String>>()?.to_string_lossy()
+    let string = value.get::<Coerced<rquickjs::String>>()?.0.to_cstring()?;
+    let bytes = string.as_bytes();
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        return Ok(text.to_owned());
+    }
+    // The engine encodes a surrogate as three bytes, each of which is invalid on its own.
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        if chunk.invalid().first() == Some(&SURROGATE_FIRST_BYTE) {
+            text.push(char::REPLACEMENT_CHARACTER);
+        }
+    }
+    Ok(text)
 }
 
 /// Decodes the output of JavaScript's `toHex`.

@@ -8,6 +8,7 @@ use rquickjs::{
 };
 
 use crate::ShellError;
+use crate::codec::throw;
 use crate::host::{self, Settings};
 use crate::interrupt::Interrupt;
 
@@ -18,15 +19,13 @@ macro_rules! modules {
 }
 
 /// The modules in dependency order: each imports only those before it.
-const MODULES: [(&str, &str); 21] = modules![
+const MODULES: [(&str, &str); 19] = modules![
     "errors.js",
     "buffer.js",
-    "date_text.js",
     "date.js",
-    "locale.js",
+    "lazy.js",
     "types.js",
     "codec.js",
-    "ejson.js",
     "inspect.js",
     "tojson.js",
     "output.js",
@@ -41,6 +40,9 @@ const MODULES: [(&str, &str); 21] = modules![
     "globals.js",
     "main.js"
 ];
+
+/// The modules that `__host.module` compiles on first use. They import only those of [`MODULES`].
+const LAZY_MODULES: [(&str, &str); 3] = modules!["date_text.js", "ejson.js", "locale.js"];
 
 pub(crate) struct Engine {
     /// Never dropped: the process is about to exit, and freeing every object takes time.
@@ -61,7 +63,8 @@ impl Engine {
         runtime.set_host_promise_rejection_tracker(Some(Box::new(host::track_rejection)));
         let context = ManuallyDrop::new(Context::full(&runtime).map_err(failed)?);
         let main = context.with(|ctx| {
-            let main = host::install(&ctx, settings, &interrupt).and_then(|()| load(&ctx));
+            let main =
+                host::install(&ctx, settings, &interrupt).and_then(|()| load(&ctx, &MODULES));
             let main = main.catch(&ctx);
             let main = main.map_err(|error| ShellError::Engine(error.to_string()))?;
             Ok::<_, ShellError>(Persistent::save(&ctx, main))
@@ -89,9 +92,23 @@ impl Engine {
     }
 }
 
-fn load<'js>(ctx: &Ctx<'js>) -> rquickjs::Result<Object<'js>> {
+/// The exports of one of [`LAZY_MODULES`], which `host` keeps under the module's name.
+pub(crate) fn lazy_module<'js>(host: &Object<'js>, name: &str) -> rquickjs::Result<Object<'js>> {
+    if let Some(exports) = host.get(name)? {
+        return Ok(exports);
+    }
+    let Some(module) = LAZY_MODULES.iter().find(|it| it.0 == name) else {
+        return Err(throw(host.ctx(), "Error", format!("no module {name}")));
+    };
+    let exports = load(host.ctx(), &[*module])?;
+    host.set(name, exports.clone())?;
+    Ok(exports)
+}
+
+/// Compiles the modules, runs the last one and its imports, and returns its exports.
+fn load<'js>(ctx: &Ctx<'js>, modules: &[(&str, &str)]) -> rquickjs::Result<Object<'js>> {
     let mut last = None;
-    for (name, source) in MODULES {
+    for &(name, source) in modules {
         last = Some(Module::declare(
             ctx.clone(),
             format!("<shell>/{name}"),

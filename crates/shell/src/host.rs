@@ -19,7 +19,7 @@ use crate::codec::{Codec, from_hex, text, throw};
 use crate::interrupt::Interrupt;
 use crate::link::{Link, LinkError, Request};
 use crate::options::ServerApi;
-use crate::{Dialect, password, source};
+use crate::{Dialect, engine, password, source};
 
 const NAME: &str = "__host";
 /// The size limit of a write batch. A single document that is larger forms its own batch.
@@ -108,6 +108,9 @@ fn add_process<'js>(host: &Object<'js>, interrupt: Interrupt) -> Result<()> {
             ctx.eval_with_options::<Value, _>(code, options)
         },
     )?;
+    define(host, "module", |host: This<Object<'js>>, name: String| {
+        engine::lazy_module(&host, &name)
+    })?;
     define(host, "runJobs", |ctx: Ctx<'js>| {
         ctx.drain_jobs().map_err(|_| rquickjs::Error::Exception)
     })

@@ -93,6 +93,30 @@ fn local_times_are_right_around_a_change_to_or_from_daylight_saving_time() {
     assert_eq!(outcome, (0, "09:00,09:00,07:30,05:30,08:00\n".to_owned()));
 }
 
+#[test]
+fn after_a_script_selects_another_time_zone_only_local_time_fails() {
+    let evaluate = |zone: &str, expression: &str| {
+        let script = format!("process.env.TZ = '{zone}'; {expression}");
+        let mut command = shell("mongosh", "--nodb");
+        run(command.env("TZ", "UTC").args(["--eval", &script]), b"")
+    };
+    let zero = (0, "0\n".to_owned());
+    let absolute = "+ISODate('1970-01-01') + +new Date('1970-01-01T01:00+01:00')";
+    assert_eq!(evaluate("Asia/Tokyo", absolute), zero);
+    for local in [
+        "+new Date(1970, 0)",
+        "+new Date('1970-01-01 00:00')",
+        "new Date(0).getHours()",
+        "new Date(0).setDate(1)",
+    ] {
+        assert_eq!(evaluate("Etc/GMT", local), zero);
+        let restored = format!("process.env.TZ = 'UTC'; {local}");
+        assert_eq!(evaluate("Asia/Tokyo", &restored), zero);
+        let (code, output) = evaluate("Asia/Tokyo", local);
+        assert!(code == 1 && output.contains("process.env.TZ"), "{output}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_codes_follow_the_dialect_and_the_kind_of_input() {
     let cluster = Cluster::start(1).await;

@@ -42,6 +42,28 @@ fn wait_for_statuses(notes: &Collection<Document>, expected: &[&str]) {
 }
 
 #[test]
+fn a_sort_by_dynamically_mapped_strings_uses_the_snapshot() -> Result<()> {
+    let (_directory, database) = open();
+    let notes = database.collection::<Document>("notes");
+    let names = ["pear", "apple", "fig"];
+    notes.insert_many(
+        (0..)
+            .zip(names)
+            .map(|(id, name)| doc! { "_id": id, "name": name }),
+    )?;
+    notes.create_search_index(SearchIndex::text(doc! { "mappings": { "dynamic": true } }))?;
+    wait_for_statuses(&notes, &["READY"]);
+    let by_name = || doc! { "$search": { "exists": { "path": "name" }, "sort": { "name": 1 } } };
+    let transaction = database.begin(Isolation::Snapshot)?;
+    let within = notes.within(&transaction);
+    within.insert_many([doc! { "_id": 3, "name": "lime" }])?;
+    notes.update_many(doc! { "_id": 1 }, doc! { "$set": { "name": "quince" } })?;
+    assert_eq!(ids(&within, by_name())?, [1, 2, 3, 0]);
+    assert_eq!(ids(&notes, by_name())?, [2, 0, 1]);
+    Ok(())
+}
+
+#[test]
 fn a_transaction_searches_its_snapshot_after_many_writes_and_a_dropped_index() -> Result<()> {
     let (_directory, database) = open();
     let notes = database.collection::<Document>("notes");

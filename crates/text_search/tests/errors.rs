@@ -3,7 +3,6 @@
 use bson::{RawBson, RawDocumentBuf, cstr, rawbson, rawdoc};
 use text_search::{Definition, Query, Stage};
 
-use crate::fixture::Fixture;
 use crate::tables::animals;
 
 fn with(name: &bson::raw::CStr, value: RawBson) -> RawDocumentBuf {
@@ -127,68 +126,6 @@ fn invalid_queries_name_the_cause() {
             "{error}"
         );
     }
-}
-
-#[test]
-fn a_sort_by_dynamically_mapped_strings_is_rejected_unless_it_cannot_matter() {
-    let dynamic = rawdoc! { "mappings": { "dynamic": true } };
-    let documents = [
-        rawdoc! { "_id": 0, "name": "pear", "n": 2 },
-        rawdoc! { "_id": 1, "name": "apple", "n": 1 },
-        rawdoc! { "_id": 2, "name": null, "n": 3 },
-    ];
-    let fixture = Fixture::new(&dynamic, documents.clone());
-    let sorted_by = |sort: RawDocumentBuf| rawdoc! { "exists": { "path": "n" }, "sort": sort };
-    let by_name = sorted_by(rawdoc! { "name": 1 });
-    let error = fixture.search(&by_name).err().unwrap();
-    assert!(error.message.contains(r#"map it as "token""#), "{error}");
-
-    assert_eq!(
-        fixture.ids(&sorted_by(rawdoc! { "absent": 1, "n": 1 })),
-        [1, 0, 2]
-    );
-    let by_unique_n = sorted_by(rawdoc! { "n": 1, "name": 1 });
-    assert_eq!(fixture.ids(&by_unique_n), [1, 0, 2]);
-    let one_match = rawdoc! { "equals": { "path": "n", "value": 1 }, "sort": { "name": 1 } };
-    assert_eq!(fixture.ids(&one_match), [1]);
-
-    let name = rawdoc! { "name": [{ "type": "string" }, { "type": "token" }] };
-    let mapped = rawdoc! { "mappings": { "dynamic": true, "fields": name } };
-    assert_eq!(Fixture::new(&mapped, documents).ids(&by_name), [2, 1, 0]);
-}
-
-#[test]
-fn only_the_strings_of_matches_prevent_a_sort() {
-    let dynamic = rawdoc! { "mappings": { "dynamic": true } };
-    let documents = [
-        rawdoc! { "_id": 0, "f": 7, "n": 1 },
-        rawdoc! { "_id": 1, "f": 5, "n": 1 },
-        rawdoc! { "_id": 2, "f": "pear" },
-    ];
-    let fixture = Fixture::new(&dynamic, documents);
-    let having = |path: &str| rawdoc! { "exists": { "path": path }, "sort": { "f": 1 } };
-    assert_eq!(fixture.ids(&having("n")), [1, 0]);
-    assert!(fixture.search(&having("f")).is_err());
-}
-
-#[test]
-fn a_string_id_breaks_ties_in_ascending_order() {
-    let dynamic = rawdoc! { "mappings": { "dynamic": true } };
-    let fixture = Fixture::new(
-        &dynamic,
-        ["pear", "apple"].map(|id| rawdoc! { "_id": id, "n": 1 }),
-    );
-    let by_id = |order: i32| {
-        fixture.search(&rawdoc! { "exists": { "path": "n" }, "sort": { "n": 1, "_id": order } })
-    };
-    let numbers: Vec<_> = by_id(1)
-        .unwrap()
-        .hits
-        .iter()
-        .map(|hit| hit.number)
-        .collect();
-    assert_eq!(numbers, [1, 0]);
-    assert!(by_id(-1).is_err());
 }
 
 #[test]

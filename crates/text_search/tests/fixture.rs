@@ -83,10 +83,16 @@ pub fn search_all(
         .iter()
         .map(|it| move |number: u32| &it.keys[number as usize][..])
         .collect();
-    let parts = fixtures.iter().zip(&keys).map(|(it, key)| Part {
+    let documents: Vec<_> = fixtures
+        .iter()
+        .map(|it| move |number: u32| it.documents.get(number as usize).cloned())
+        .collect();
+    let parts = fixtures.iter().zip(&keys).zip(&documents);
+    let parts = parts.map(|((it, key), document)| Part {
         index: &it.index,
         masked: &it.masked,
         key,
+        document,
     });
     search(&query, &parts.collect::<Vec<_>>(), wanted, stop)
 }

@@ -1,8 +1,9 @@
 //! Examples of analyzers, operators and options.
 
 use bson::{DateTime, RawArrayBuf, RawBson, RawDocument, RawDocumentBuf, cstr, rawbson, rawdoc};
+use text_search::Wanted;
 
-use crate::fixture::Fixture;
+use crate::fixture::{EVERYTHING, Fixture, search_all};
 
 /// An index of the field `f`, with one document for each value. Ids count from 0.
 fn field(mapping: RawBson, values: RawBson) -> Fixture {
@@ -467,6 +468,60 @@ fn values_of_different_types_sort_as_in_bson() {
         |order| fixture.ids(&rawdoc! { "exists": { "path": "f" }, "sort": { "f": order } });
     assert_eq!(sorted(1), [6, 5, 4, 3, 2, 1, 0]);
     assert_eq!(sorted(-1), [0, 1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
+fn dynamically_mapped_strings_sort_and_page_like_tokens() {
+    let values = rawbson!([
+        "pear",
+        true,
+        ["zoo", "ant"],
+        3,
+        null,
+        "",
+        "Pear",
+        [7, "fig"],
+        "pear"
+    ]);
+    let values = document::raw::members(values.as_array().unwrap()).zip(0..);
+    let documents: Vec<_> = values
+        .map(|(value, id)| rawdoc! { "_id": id, "n": id % 2, "o": { "f": document::raw::owned(value) } })
+        .collect();
+    let dynamic = rawdoc! { "mappings": { "dynamic": true } };
+    let dynamic = Fixture::new(&dynamic, documents.clone());
+    let types =
+        RawArrayBuf::from_iter(["boolean", "token", "number"].map(|it| rawdoc! { "type": it }));
+    let o = rawdoc! { "type": "document", "fields": { "f": types } };
+    let tokens = rawdoc! { "mappings": { "dynamic": true, "fields": { "o": o } } };
+    let tokens = Fixture::new(&tokens, documents);
+
+    let all = |sort: &RawDocumentBuf| rawdoc! { "exists": { "path": "n" }, "sort": sort.clone() };
+    let ascending = rawdoc! { "o.f": 1 };
+    assert_eq!(dynamic.ids(&all(&ascending)), [4, 3, 7, 5, 6, 2, 0, 8, 1]);
+    let two = Wanted {
+        hits: Some(2),
+        ..EVERYTHING
+    };
+    let page = |fixture: &Fixture, query: &RawDocumentBuf| {
+        let results = search_all(std::slice::from_ref(fixture), query, two, &|| false);
+        let hits = results.unwrap().hits.into_iter();
+        hits.map(|hit| (hit.number, hit.sequence_token))
+            .collect::<Vec<_>>()
+    };
+    for sort in [
+        ascending,
+        rawdoc! { "o.f": -1 },
+        rawdoc! { "n": -1, "o.f": 1 },
+    ] {
+        assert_eq!(dynamic.ids(&all(&sort)), tokens.ids(&all(&sort)));
+        for hit in tokens.search(&all(&sort)).unwrap().hits {
+            for side in [cstr!("searchAfter"), cstr!("searchBefore")] {
+                let mut query = all(&sort);
+                query.append(side, hit.sequence_token.as_deref().unwrap());
+                assert_eq!(page(&dynamic, &query), page(&tokens, &query));
+            }
+        }
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! together. Results and scores are therefore the same on every member, regardless of its indexing
 //! lag.
 
+use std::cell::Cell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::vec::IntoIter;
 
@@ -233,15 +234,26 @@ fn search_parts(
     let keys: Vec<_> = (parts.iter())
         .map(|&(contents, _)| move |number| contents.key(number).map_or(&[][..], |key| key))
         .collect();
-    let searched = parts.iter().zip(&keys);
-    let searched = searched.map(|(&(contents, masked), key)| Part {
+    let failure = Cell::new(None);
+    let read = |key: &[u8]| {
+        let document = search.fetch_result(key);
+        let document = document.and_then(|it| Ok(parsed(&it)?.to_owned()));
+        document.map_err(|error| failure.set(Some(error))).ok()
+    };
+    let documents: Vec<_> = (keys.iter())
+        .map(|key| move |number| read(key(number)))
+        .collect();
+    let searched = parts.iter().zip(&keys).zip(&documents);
+    let searched = searched.map(|((&(contents, masked), key), document)| Part {
         index: contents.text.as_ref().expect("its definition has one"),
         masked,
         key,
+        document,
     });
     let searched: Vec<Part<'_>> = searched.collect();
     let results = text_search::search(query, &searched, wanted, &|| search.is_stopped());
     search.check_interrupt()?;
+    failure.take().map_or(Ok(()), Err)?;
     let Results {
         hits,
         meta,

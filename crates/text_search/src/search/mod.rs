@@ -44,6 +44,8 @@ pub struct Part<'a> {
     /// Maps a document number to its key, which must be unique among the searched documents and
     /// breaks ties in the sort order.
     pub key: &'a dyn Fn(u32) -> &'a [u8],
+    /// Reads a document, to sort by strings that are indexed only as text. `None` fails the search.
+    pub document: &'a dyn Fn(u32) -> Option<RawDocumentBuf>,
 }
 
 /// A matching document.
@@ -127,8 +129,7 @@ pub fn search(
         }
         _ => corpus.matches(&plan)?,
     };
-    let key = |part: usize, number| (parts[part].key)(number);
-    let mut hits = ranking::rank(&corpus, &query.order, &matches, wanted, &key)?;
+    let mut hits = ranking::rank(&corpus, &query.order, &matches, wanted, parts)?;
     if query.wants_score_details {
         let mut bytes = 0;
         for hit in &mut hits {

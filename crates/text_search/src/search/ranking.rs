@@ -4,17 +4,19 @@
 //! no encoding is a prefix of another. Inverting the bytes of an encoding therefore reverses its
 //! order.
 
-use std::collections::{BTreeMap, BinaryHeap};
-use std::hash::{DefaultHasher, Hasher};
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
 
-use super::corpus::{Corpus, PerPart};
+use bson::RawDocument;
+
+use super::corpus::{Corpus, PerPart, Searched};
 use super::plan::Match;
-use super::{Hit, Wanted};
-use crate::definition::ValueType;
-use crate::index::Column;
+use super::{Hit, Part, Wanted};
+use crate::definition::{FieldType, ValueType};
+use crate::index::{Column, Leaf, each_leaf};
 use crate::query::order::{Order, SortField};
 use crate::syntax::{Result, invalid};
-use crate::value::Kind;
+use crate::value::{Kind, Scalar};
 
 /// Only this many leading bytes of a string are compared, which bounds the size of a sort key and
 /// of a sequence token.
@@ -44,12 +46,12 @@ struct Leading<'a> {
     score_min: f32,
 }
 
-pub(super) fn rank<'k>(
+pub(super) fn rank(
     corpus: &Corpus<'_>,
     order: &Order,
     matches: &[Vec<Match>],
     wanted: Wanted,
-    document_key: &dyn Fn(usize, u32) -> &'k [u8],
+    parts: &[Part<'_>],
 ) -> Result<Vec<Hit>> {
     let columns: Vec<_> = order
         .fields
@@ -60,7 +62,9 @@ pub(super) fn rank<'k>(
     if limit == 0 {
         return Ok(Vec::new());
     }
-    check_strings_are_sortable(corpus, order, &columns, matches)?;
+    let texts: Vec<_> = (0..order.fields.len())
+        .map(|position| only_as_text(corpus, order, position))
+        .collect();
     let mut start = order.start.clone();
     start
         .iter_mut()
@@ -74,21 +78,34 @@ pub(super) fn rank<'k>(
     };
     let mut key = Vec::new();
     for (part, matches) in matches.iter().enumerate() {
-        for found in matches {
+        'matches: for found in matches {
             if found.score < leading.score_min {
                 continue;
             }
             key.clear();
-            for (field, columns) in order.fields.iter().zip(&columns) {
-                push_sort_value(field, columns, part, *found, &mut key);
+            for ((field, columns), texts) in order.fields.iter().zip(&columns).zip(&texts) {
+                let mut string = None;
+                if texts[part].binary_search(&found.number).is_ok() {
+                    // Read the document only if the earlier fields have not ruled it out.
+                    if !leading.has_room_for(&key) {
+                        corpus.poll(8 + key.len())?;
+                        continue 'matches;
+                    }
+                    let document = (parts[part].document)(found.number)
+                        .ok_or_else(|| invalid("a matching document cannot be read"))?;
+                    corpus.poll(document.as_bytes().len())?;
+                    string = extreme_string(corpus, field, &document);
+                }
+                let start = key.len();
+                push_sort_value(field, columns, part, *found, string.as_deref(), &mut key);
+                invert_if(field.descends != order.is_reversed, &mut key[start..]);
             }
             corpus.poll(8 + key.len())?;
-            invert_if(order.is_reversed, &mut key);
             // Most matches are rejected on their sort values alone, without looking up their
             // document's key.
             if leading.has_room_for(&key) {
                 let values_end = key.len();
-                push_terminated(document_key(part, found.number), &mut key);
+                push_terminated((parts[part].key)(found.number), &mut key);
                 invert_if(order.is_reversed, &mut key[values_end..]);
                 leading.offer(&key, part, *found);
             }
@@ -162,65 +179,54 @@ fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumn
         .collect())
 }
 
-/// Rejects a sort if strings that are indexed only as text would decide the order of two matches.
-/// The definition cannot tell, because a dynamic mapping allows sortable types at every path.
-fn check_strings_are_sortable(
-    corpus: &Corpus<'_>,
-    order: &Order,
-    columns: &[SortColumns<'_>],
-    matches: &[Vec<Match>],
-) -> Result<()> {
-    for (position, field) in order.fields.iter().enumerate() {
-        let Some(path) = &field.path else { continue };
+/// For each part, the documents whose strings in a sort field are indexed only as text, as with a
+/// dynamic mapping. No column has these strings, so they are read from the documents.
+fn only_as_text<'a>(corpus: &Corpus<'a>, order: &Order, position: usize) -> PerPart<&'a [u32]> {
+    let field = &order.fields[position];
+    let name = field.path.as_deref().filter(|path| {
         // The document's key, which breaks ties, is an ascending `_id`.
-        let is_tie_breaker = path == "_id" && !field.descends && position + 1 == order.fields.len();
+        let is_tie_breaker =
+            *path == "_id" && !field.descends && position + 1 == order.fields.len();
         let mut types = corpus.definition.value_types(path);
-        if is_tie_breaker || types.any(|it| it.kind == Kind::Token && !it.is_facet_only) {
-            continue;
-        }
-        let name = Kind::Text.field_name(path, "");
-        let texts_of = |part: usize| corpus.parts[part].index.fields_under(&name);
-        if (0..matches.len()).all(|part| texts_of(part).next().is_none()) {
-            continue;
-        }
-        // For the hash of the earlier sort values: whether a match with them has a string.
-        let mut ties: BTreeMap<u64, bool> = BTreeMap::new();
-        let mut key = Vec::new();
-        for (part, matches) in matches.iter().enumerate() {
-            let texts: Vec<_> = texts_of(part).map(|(_, numbers)| numbers).collect();
-            for found in matches {
-                key.clear();
-                for (field, columns) in order.fields[..position].iter().zip(columns) {
-                    push_sort_value(field, columns, part, *found, &mut key);
-                }
-                corpus.poll(8 + key.len())?;
-                let has_string = texts
-                    .iter()
-                    .any(|it| it.binary_search(&found.number).is_ok());
-                let mut hasher = DefaultHasher::new();
-                hasher.write(&key);
-                let tied = ties.insert(hasher.finish(), has_string);
-                if tied.is_some_and(|other_has_string| other_has_string || has_string) {
-                    return Err(invalid(format!(
-                        "{path} is not indexed as sortable; to sort by strings, map it as \"token\""
-                    )));
-                }
+        !is_tie_breaker && !types.any(|it| it.kind == Kind::Token && !it.is_facet_only)
+    });
+    let name = name.map(|path| Kind::Text.field_name(path, ""));
+    let numbers = |part: &Searched<'a>| Some(part.index.fields_under(name.as_deref()?).next()?.1);
+    let parts = corpus.parts.iter();
+    parts.map(|part| numbers(part).unwrap_or(&[])).collect()
+}
+
+/// The string of `document` by which it sorts, among those that are indexed as text in `field`.
+fn extreme_string(
+    corpus: &Corpus<'_>,
+    field: &SortField,
+    document: &RawDocument,
+) -> Option<Vec<u8>> {
+    let mut extreme: Option<Vec<u8>> = None;
+    let _ = each_leaf(corpus.definition, document, |path, leaf| {
+        if let Leaf::Scalar(Scalar::String(text), FieldType::Text(_)) = leaf
+            && field.path.as_deref() == Some(path)
+        {
+            let text = &text.as_bytes()[..text.len().min(SORTED_BYTES_MAX)];
+            if (extreme.as_deref()).is_none_or(|it| (text > it) == field.descends) {
+                extreme = Some(text.to_vec());
             }
         }
-    }
-    Ok(())
+        ControlFlow::Continue(())
+    });
+    extreme
 }
 
 /// Appends a match's value for one sort field to `key`. An array sorts by its least element in
-/// ascending order, and by its greatest in descending order.
+/// ascending order, and by its greatest in descending order. `string` is a value that no column has.
 fn push_sort_value(
     field: &SortField,
     columns: &SortColumns<'_>,
     part: usize,
     found: Match,
+    string: Option<&[u8]>,
     key: &mut Vec<u8>,
 ) {
-    let start = key.len();
     if field.path.is_none() {
         // The bits of floats that are not negative sort like their values.
         key.extend(found.score.to_bits().to_be_bytes());
@@ -242,6 +248,7 @@ fn push_sort_value(
                 value,
             ))
         });
+        let extremes = extremes.chain(string.map(|it| (Kind::Token as u8, it)));
         let extreme = if field.descends {
             extremes.max()
         } else {
@@ -251,7 +258,6 @@ fn push_sort_value(
         key.push(rank);
         push_terminated(&value[..value.len().min(SORTED_BYTES_MAX)], key);
     }
-    invert_if(field.descends, &mut key[start..]);
 }
 
 /// Appends `bytes` and a terminating zero. The bytes 0 and 1 are escaped in a way that preserves

@@ -16,7 +16,7 @@ use crate::TransferError;
 const UNKEYED: &str = "directory names that are not KEY=VALUE add no field to the imported rows";
 const DECODED: &str = "% escapes in directory names are decoded, although some writers, such as \
                        fastparquet, mean them literally";
-const SKIPPED: &str = "Parquet files whose names start with . or _ are skipped";
+const SKIPPED: &str = "files and directories whose names start with . or _ are skipped";
 
 pub(super) struct Directory {
     pub root: PathBuf,
@@ -105,7 +105,9 @@ impl Directory {
             let is_hidden = text.starts_with('.') || (text.starts_with('_') && !text.contains('='));
             if !is_hidden {
                 names.insert(name.into());
-            } else if text.to_ascii_lowercase().ends_with(".parquet") {
+            } else if text.to_ascii_lowercase().contains(".parq") && !text.ends_with(".crc")
+                || full.join(&name).is_dir()
+            {
                 self.note(SKIPPED, &path.join(name));
             }
         }
@@ -122,6 +124,13 @@ fn key_types(parts: &[Part]) -> BTreeMap<String, KeyType> {
     types
         .map(|(key, values)| (key.clone(), KeyType::of(&values)))
         .collect()
+}
+
+/// Whether the directory of `file` is named `key=value`.
+pub(super) fn is_in_partition(file: &Path) -> bool {
+    let file = fs::canonicalize(file).unwrap_or_default();
+    let name = file.parent().and_then(Path::file_name);
+    name.is_some_and(|name| partition_values::split(&name.to_string_lossy()).is_some())
 }
 
 /// Follows `key=value` names up from `root` to the top of its data set, and returns their keys.
@@ -143,7 +152,8 @@ fn outer_keys(root: &Path) -> Result<BTreeSet<String>, TransferError> {
     Ok(keys)
 }
 
-/// Fails if `directory` is the top of the data files of a Delta Lake, Hudi or Iceberg table.
+/// Fails if `directory` is the top of the data files of a Delta Lake, Hudi or Iceberg table, or a
+/// partition of a Hudi table.
 fn reject_table(directory: &Path) -> Result<(), TransferError> {
     let has_iceberg_metadata = || {
         let entries = fs::read_dir(directory.with_file_name("metadata"));
@@ -152,7 +162,10 @@ fn reject_table(directory: &Path) -> Result<(), TransferError> {
     };
     let table = if directory.join("_delta_log").exists() {
         "a Delta Lake table"
-    } else if directory.join(".hoodie").exists() {
+    } else if [".hoodie", ".hoodie_partition_metadata"]
+        .iter()
+        .any(|it| directory.join(it).exists())
+    {
         "a Hudi table"
     } else if directory.ends_with("data") && has_iceberg_metadata() {
         "an Iceberg table"

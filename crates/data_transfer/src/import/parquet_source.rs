@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::fs::File;
 
 use bson::{Bson, Document};
-use jiff::{Timestamp, civil, tz::Offset};
+use jiff::{Timestamp, civil};
 use parquet_files::{Error, Nulls, Reader};
 
 use super::input::Input;
-use super::parquet_directory::{Directory, Part};
+use super::parquet_directory::{Directory, Part, is_in_partition};
 use super::partition_values::KeyType;
 use super::{ImportOptions, SourceError, Take};
 use crate::progress::TransferProgress;
@@ -27,7 +27,10 @@ pub(super) fn read(
         Nulls::Keep
     };
     let Some(directory) = &input.directory else {
-        let reader = Reader::open(input.file.try_clone()?, nulls).map_err(invalid)?;
+        let mut reader = Reader::open(input.file.try_clone()?, nulls).map_err(invalid)?;
+        if args.file().is_some_and(is_in_partition) {
+            reader.mark_as_part();
+        }
         return read_file(reader, input.length, progress, take);
     };
     // The files usually have the same notices.
@@ -101,6 +104,11 @@ fn differs(column: &Bson, text: Option<&str>) -> bool {
         Bson::String(it) => it != text.unwrap_or_default(),
         Bson::Int32(it) => integer() != Some((*it).into()),
         Bson::Int64(it) => integer() != Some(*it),
+        Bson::Double(it) => {
+            // The name can have the precision of a 32-bit float.
+            let named = text.and_then(|text| text.parse::<f64>().ok());
+            named.is_none_or(|named| named as f32 != *it as f32 && !(named.is_nan() && it.is_nan()))
+        }
         Bson::Boolean(_) => text.and_then(|it| KeyType::Boolean.parse(it)).as_ref() != Some(column),
         Bson::DateTime(it) => text.and_then(milliseconds) != Some(it.timestamp_millis()),
         _ => false,
@@ -109,9 +117,13 @@ fn differs(column: &Bson, text: Option<&str>) -> bool {
 
 /// Parses a date with an optional time and offset, to milliseconds since 1970.
 fn milliseconds(text: &str) -> Option<i64> {
-    let in_utc = |_| Offset::UTC.to_timestamp(text.parse::<civil::DateTime>()?);
-    let instant = text.parse::<Timestamp>().or_else(in_utc).ok()?;
-    Some(instant.as_millisecond())
+    if let Ok(instant) = text.parse::<Timestamp>() {
+        return Some(instant.as_millisecond());
+    }
+    // A `Timestamp` cannot hold the last day of 9999.
+    let clock: civil::DateTime = text.parse().ok()?;
+    let elapsed = clock.duration_since(civil::date(1970, 1, 1).into());
+    elapsed.as_millis().try_into().ok()
 }
 
 fn read_file(

@@ -111,9 +111,10 @@ fn partition_keys_become_fields_of_one_type() {
     ];
     let (documents, notices) = import_tree(&paths, &[]).expect("readable");
     assert_eq!(documents, expected);
-    assert_eq!(notices.len(), 6);
+    assert_eq!(notices.len(), 7);
+    assert!(notices[1].contains("skipped (example: \"_temporary\")"));
     assert_eq!(
-        notices[1],
+        notices[2],
         "partition key \"_n\": the directory names become integers"
     );
     expected[1].remove("day");
@@ -161,7 +162,13 @@ fn a_range_index_is_not_imported_from_a_part_of_a_data_set() {
     let pandas = include_bytes!("../../../../parquet_files/src/tests/fixtures/pandas.parquet");
     let paths = ["all/m=1/0.parquet", "all/m=2/0.parquet", "one/0.parquet"];
     let root = tree(&paths, |_| pandas.to_vec());
-    for (path, is_part) in [("all", true), ("all/m=2", true), ("one", false)] {
+    for (path, is_part) in [
+        ("all", true),
+        ("all/m=2", true),
+        (paths[1], true),
+        ("one", false),
+        (paths[2], false),
+    ] {
         let (documents, notices) = import_path(&root.path().join(path), &[]).expect(path);
         assert!(documents.iter().all(|it| it.contains_key("id") != is_part));
         assert_eq!(notices.concat().contains("range index \"id\""), is_part);
@@ -169,9 +176,14 @@ fn a_range_index_is_not_imported_from_a_part_of_a_data_set() {
 }
 
 #[test]
-fn dates_and_booleans_are_compared_with_directory_names() {
-    let row = [rawdoc! { "day": DateTime::from_millis(86_400_000), "ok": true }];
+fn dates_doubles_and_booleans_are_compared_with_directory_names() {
+    let end = DateTime::from_millis(253_402_214_400_000);
+    let row =
+        [rawdoc! { "day": DateTime::from_millis(86_400_000), "ok": true, "x": 2.5, "end": end }];
     for (name, differs) in [
+        ("end=9999-12-31", false),
+        ("x=2.50", false),
+        ("x=1.5", true),
         ("day=1970-01-02", false),
         ("day=1970-01-02 00:00:00.000000", false),
         ("day=1970-01-02 01:00:00+01:00", false),
@@ -208,6 +220,8 @@ fn a_table_is_rejected_from_any_of_its_partitions() {
         "delta/_delta_log/0.json",
         "delta/a=1/b=2/0.parquet",
         "delta/export/0.parquet",
+        "hudi/2024/01/.hoodie_partition_metadata",
+        "hudi/2024/01/0.parquet",
         "iceberg/metadata/v1.metadata.json",
         "iceberg/data/a=1/0.parquet",
         "plain/metadata/notes.json",
@@ -219,6 +233,7 @@ fn a_table_is_rejected_from_any_of_its_partitions() {
     for (path, format) in [
         ("delta/a=1/b=2", "Delta Lake"),
         ("link", "Delta Lake"),
+        ("hudi/2024", "Hudi"),
         ("iceberg", "Iceberg"),
         ("iceberg/data", "Iceberg"),
         ("iceberg/data/a=1", "Iceberg"),

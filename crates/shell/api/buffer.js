@@ -66,6 +66,7 @@ const patternOf = (value, name) => bytesOf(typeof value === 'string' || value in
 /** @type {(bytes: Bytes, method: 'indexOf' | 'lastIndexOf', value: any, offset?: any, name?: string) => number} */
 function search(bytes, method, value, offset, name) {
   if (typeof offset === 'string') [offset, name] = [undefined, offset];
+  offset = Number.isNaN(Number(offset)) ? undefined : Number(offset);
   if (typeof value === 'number')
     return Uint8Array.prototype[method].call(bytes, value & 0xff, offset ?? (method === 'indexOf' ? 0 : -1));
   const start = offset < 0 ? offset + bytes.length : offset;

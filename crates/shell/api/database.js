@@ -68,8 +68,8 @@ export class Database {
   }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
-    if (__host.legacy) rejectOptions(options);
-    else rejectOptions(options, 'explain');
+    if (!__host.legacy && options?.explain) rejectOptions(options, 'explain');
+    else rejectOptions(options);
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
     const takesConcern = CONCERNED.includes(Object.keys(command)[0]) && !this._session?._inTransaction();
     const given = options?.readConcern ?? this._mongo._readConcern;

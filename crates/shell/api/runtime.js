@@ -159,16 +159,19 @@ export const quit = code => __host.exit(Number(code ?? process.exitCode ?? 0) | 
 
 const variables = __host.environment();
 const startingZone = variables.TZ;
+const SYSTEM_ZONE = '/etc/localtime';
 
 /** @type {(zone: string | undefined) => string | undefined} The system's rules for a time zone, in hexadecimal. */
-function zoneRules(zone = '/etc/localtime') {
+function zoneRules(zone = SYSTEM_ZONE) {
   const file = path.resolve(variables.TZDIR ?? '/usr/share/zoneinfo', zone.replace(/^:/, ''));
   return fs.existsSync(file) && fs.statSync(file).isFile() ? __host.readFile(file).toHex() : undefined;
 }
 
 /** @type {(zone: string) => boolean} */
 function isStartingZone(zone) {
-  if (zone === startingZone || (isUtc && /^(Etc\/)?(UTC|UCT|GMT[-+]?0?|Universal|Zulu|Greenwich)$/.test(zone))) return true;
+  // Node.js takes an unknown zone for UTC. A script that restores an unset variable assigns "undefined".
+  const utc = /^(Etc\/)?((UTC|GMT)[-+]?0?|UCT|Universal|Zulu|Greenwich|undefined|)$/i;
+  if (zone === startingZone || (isUtc && utc.test(zone))) return true;
   const rules = zoneRules(zone);
   return rules !== undefined && rules === zoneRules(startingZone);
 }
@@ -178,6 +181,10 @@ const environment = new Proxy(variables, {
   set(_, name, value) {
     if (name === 'TZ') selectMissingZone(isStartingZone(String(value)) ? undefined : String(value));
     return Reflect.set(variables, name, String(value));
+  },
+  deleteProperty(_, name) {
+    if (name === 'TZ') selectMissingZone(startingZone === undefined || isStartingZone(SYSTEM_ZONE) ? undefined : SYSTEM_ZONE);
+    return Reflect.deleteProperty(variables, name);
   },
 });
 

@@ -75,9 +75,9 @@ function toBigInt(value) {
   if (typeof value === 'bigint') return value;
   if (typeof value === 'string' && /^\s*[-+]?\d+\s*$/.test(value)) return BigInt(value);
   if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
-  // Of the other texts, mongosh reads only a short decimal fraction correctly.
-  const isMisread = typeof value === 'string' && !__host.legacy && !/^-?(?=.{1,8}$)[ +]?\d*\.\d*$/.test(value);
-  if (isMisread || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
+  const isText = typeof value === 'string' && !__host.legacy;
+  if (isText && /^\s*[-+]?\d+\.\d*\s*$/.test(value)) return BigInt(value.split('.')[0]);
+  if ((isText && value === '') || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
   return BigInt(Math.trunc(Number(value)));
 }
 
@@ -543,7 +543,9 @@ const unary = (type, create) =>
 
 /** @type {(name: string, subtype: any) => number} A text such as '80' may be meant as hexadecimal. */
 function subtypeOf(name, subtype) {
-  if (typeof subtype === 'number' || (subtype === undefined && __host.legacy)) return subtype;
+  if (typeof subtype === 'number' || subtype === undefined) return subtype;
+  // mongosh rejects these too. A longer text could be decimal or hexadecimal.
+  if (subtype instanceof Int32 || /^\d$/.test(subtype)) return Number(subtype);
   throw invalid(`Argument at position 0 must be of type number, got ${typeof subtype} instead (${name})`);
 }
 

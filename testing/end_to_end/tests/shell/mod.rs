@@ -101,6 +101,12 @@ fn after_a_script_selects_another_time_zone_only_local_time_fails() {
         run(command.env("TZ", "UTC").args(["--eval", &script]), b"")
     };
     let zero = (0, "0\n".to_owned());
+    let unset = "process.env.TZ = 'Asia/Tokyo'; delete process.env.TZ; new Date(0).getSeconds() + 0 * new Date(0).getHours()";
+    let mut command = shell("mongosh", "--nodb");
+    assert_eq!(
+        run(command.env_remove("TZ").args(["--eval", unset]), b""),
+        zero
+    );
     let absolute = "+ISODate('1970-01-01') + +new Date('1970-01-01T01:00+01:00')";
     assert_eq!(evaluate("Asia/Tokyo", absolute), zero);
     for local in [
@@ -109,7 +115,9 @@ fn after_a_script_selects_another_time_zone_only_local_time_fails() {
         "new Date(0).getHours()",
         "new Date(0).setDate(1)",
     ] {
-        assert_eq!(evaluate("Etc/GMT", local), zero);
+        for utc in ["Etc/GMT", "utc", "UTC0", "", "undefined"] {
+            assert_eq!(evaluate(utc, local), zero);
+        }
         let restored = format!("process.env.TZ = 'UTC'; {local}");
         assert_eq!(evaluate("Asia/Tokyo", &restored), zero);
         let (code, output) = evaluate("Asia/Tokyo", local);

@@ -208,9 +208,9 @@ mod tests {
 
     #[test]
     fn a_shell_script_can_quote_any_text_with_js_escape() {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().expect("a directory");
         let script = directory.path().join("user.sh");
-        std::fs::write(&script, "cat <<END\n$(_js_escape \"$TEXT\")\nEND\n").unwrap();
+        std::fs::write(&script, "cat <<END\n$(_js_escape \"$TEXT\")\nEND\n").expect("writable");
         for text in [
             "",
             "a \"quoted\" word",
@@ -218,9 +218,9 @@ mod tests {
             "\t\u{1}\n",
             "pässwörd 密码",
         ] {
-            let mut command = command_for(&script).unwrap().unwrap();
-            let output = command.env("TEXT", text).output().unwrap();
-            let printed: String = serde_json::from_slice(&output.stdout).unwrap();
+            let mut command = command_for(&script).expect("bash").expect("a script");
+            let output = command.env("TEXT", text).output().expect("it runs");
+            let printed: String = serde_json::from_slice(&output.stdout).expect("a string");
             assert_eq!(printed, text);
         }
     }

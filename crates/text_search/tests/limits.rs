@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use bson::raw::CString;
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::raw::{self, DocumentWriter};
 use splitmix::Random;
@@ -381,4 +382,36 @@ fn more_like_this_keeps_no_repeated_words_and_no_unknown_fields() {
     let query = rawdoc! { "moreLikeThis": { "like": like.finish() } };
     let measured = allocation_counter::measure(|| assert_eq!(fixture.ids(&query), [1]));
     assert!(measured.bytes_max < 3 * query.as_bytes().len() as u64);
+}
+
+#[test]
+fn the_strings_that_a_sort_reads_from_documents_are_limited() {
+    let definition = rawdoc! { "analyzer": "lucene.keyword", "mappings": { "dynamic": true } };
+    let text = "x".repeat(8_000);
+    let documents = (0..300).map(|id| {
+        let mut document = rawdoc! { "_id": id };
+        for number in 0..32 {
+            document.append(CString::try_from(format!("f{number}")).unwrap(), &*text);
+        }
+        document
+    });
+    let fixtures = [Fixture::new(&definition, documents)];
+    let mut sort = RawDocumentBuf::new();
+    for number in 0..32 {
+        sort.append(CString::try_from(format!("f{number}")).unwrap(), 1);
+    }
+    let query = rawdoc! { "exists": { "path": "_id" }, "sort": sort };
+    let error = fixtures[0].search(&query).err().unwrap();
+    assert!(error.message.contains("add a $limit"), "{error}");
+    let ten = Wanted {
+        hits: Some(10),
+        ..EVERYTHING
+    };
+    assert_eq!(
+        search_all(&fixtures, &query, ten, &|| false)
+            .unwrap()
+            .hits
+            .len(),
+        10
+    );
 }

@@ -525,6 +525,18 @@ fn dynamically_mapped_strings_sort_and_page_like_tokens() {
 }
 
 #[test]
+fn strings_above_the_ignored_length_count_as_missing_in_a_sort() {
+    let multi = rawdoc! { "m": { "type": "string" } };
+    let text = rawdoc! { "type": "string", "ignoreAbove": 3, "multi": multi };
+    let mapping = || rawbson!([text.clone(), { "type": "number" }]);
+    let sorted = rawdoc! { "exists": { "path": "f" }, "sort": { "f": 1 } };
+    let long = field(mapping(), rawbson!(["pear", "apple"]));
+    assert_eq!(long.ids(&sorted), [0, 1]);
+    let mixed = field(mapping(), rawbson!(["pear", "apple", ["c", "aaaa"], "b"]));
+    assert_eq!(mixed.ids(&sorted), [0, 1, 3, 2]);
+}
+
+#[test]
 fn a_facet_ignores_the_filters_that_do_not_affect_it() {
     let fixture = field(
         rawbson!([{ "type": "stringFacet" }, { "type": "token" }]),

@@ -21,6 +21,9 @@ use crate::value::{Kind, Scalar};
 /// Only this many leading bytes of a string are compared, which bounds the size of a sort key and
 /// of a sequence token.
 const SORTED_BYTES_MAX: usize = 8192;
+/// The limit on the sort keys that are held at once if they include strings from documents. Other
+/// keys are no larger than the columns, which `--search-memory` limits.
+const READ_KEYS_BYTES_MAX: usize = 64 << 20;
 
 /// The columns of a sort field, in ascending order of type.
 type SortColumns<'a> = Vec<(Kind, PerPart<Option<&'a Column>>)>;
@@ -41,6 +44,8 @@ struct Leading<'a> {
     start: Option<Vec<u8>>,
     /// A max-heap, so the entry that sorts last is evicted first.
     heap: BinaryHeap<Entry>,
+    /// The total size of the keys in the heap.
+    key_bytes: usize,
     /// The lowest score that can still enter the heap. Only raised when sorting by descending
     /// score.
     score_min: f32,
@@ -74,6 +79,7 @@ pub(super) fn rank(
         limit,
         start,
         heap: BinaryHeap::new(),
+        key_bytes: 0,
         score_min: 0.0,
     };
     let mut key = Vec::new();
@@ -90,6 +96,12 @@ pub(super) fn rank(
                     if !leading.has_room_for(&key) {
                         corpus.poll(8 + key.len())?;
                         continue 'matches;
+                    }
+                    if leading.key_bytes > READ_KEYS_BYTES_MAX {
+                        return Err(invalid(format!(
+                            "the sort keys of all hits exceed {READ_KEYS_BYTES_MAX} bytes; add a \
+                             $limit, or map the sorted strings as \"token\""
+                        )));
                     }
                     let document = (parts[part].document)(found.number)
                         .ok_or_else(|| invalid("a matching document cannot be read"))?;
@@ -124,8 +136,9 @@ impl Leading<'_> {
             return;
         }
         if self.heap.len() == self.limit {
-            self.heap.pop();
+            self.key_bytes -= self.heap.pop().map_or(0, |last| last.key.len());
         }
+        self.key_bytes += key.len();
         self.heap.push(Entry {
             key: key.to_vec(),
             part,
@@ -191,7 +204,12 @@ fn only_as_text<'a>(corpus: &Corpus<'a>, order: &Order, position: usize) -> PerP
         !is_tie_breaker && !types.any(|it| it.kind == Kind::Token && !it.is_facet_only)
     });
     let name = name.map(|path| Kind::Text.field_name(path, ""));
-    let numbers = |part: &Searched<'a>| Some(part.index.fields_under(name.as_deref()?).next()?.1);
+    // Only the field itself counts, not its `multi` variants, whose names begin with its name.
+    let numbers = |part: &Searched<'a>| {
+        let name = name.as_deref()?;
+        let (first, numbers) = part.index.fields_under(name).next()?;
+        (first == name).then_some(numbers)
+    };
     let parts = corpus.parts.iter();
     parts.map(|part| numbers(part).unwrap_or(&[])).collect()
 }
@@ -204,8 +222,9 @@ fn extreme_string(
 ) -> Option<Vec<u8>> {
     let mut extreme: Option<Vec<u8>> = None;
     let _ = each_leaf(corpus.definition, document, |path, leaf| {
-        if let Leaf::Scalar(Scalar::String(text), FieldType::Text(_)) = leaf
+        if let Leaf::Scalar(Scalar::String(text), FieldType::Text(variants)) = leaf
             && field.path.as_deref() == Some(path)
+            && variants[0].indexes(text)
         {
             let text = &text.as_bytes()[..text.len().min(SORTED_BYTES_MAX)];
             if (extreme.as_deref()).is_none_or(|it| (text > it) == field.descends) {

@@ -77,7 +77,9 @@ function toBigInt(value) {
   if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
   const isText = typeof value === 'string' && !__host.legacy;
   if (isText && /^\s*[-+]?\d+\.\d*\s*$/.test(value)) return BigInt(value.split('.')[0]);
-  if ((isText && value === '') || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
+  // Other texts are read as doubles, which would round a large number.
+  const isMisread = isText && (value.trim() === '' || Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER);
+  if (isMisread || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
   return BigInt(Math.trunc(Number(value)));
 }
 
@@ -544,7 +546,7 @@ const unary = (type, create) =>
 /** @type {(name: string, subtype: any) => number} A text such as '80' may be meant as hexadecimal. */
 function subtypeOf(name, subtype) {
   if (typeof subtype === 'number' || subtype === undefined) return subtype;
-  // mongosh rejects these too. A longer text could be decimal or hexadecimal.
+  // Unlike mongosh, accept what is unambiguous. A longer text could be decimal or hexadecimal.
   if (subtype instanceof Int32 || /^\d$/.test(subtype)) return Number(subtype);
   throw invalid(`Argument at position 0 must be of type number, got ${typeof subtype} instead (${name})`);
 }

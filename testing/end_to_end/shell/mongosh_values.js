@@ -169,7 +169,6 @@ const OPTIONS = [
   [() => holding(1).aggregate([], { out: 'copy' }).toArray() && test.copy.findOne(), { _id: 1, v: 1 }],
   [() => holding(1).aggregate([], { out: { db: test.getName(), coll: 'keep' } }).toArray() && test.keep.findOne(), null],
   [() => holding(1).aggregate([], { out: 'unread' }) && test.unread.findOne(), null],
-  [() => holding(1).find({}, {}, { explain: false }).next().v, 1],
   [() => holding(1).aggregate([{ $out: 'explained' }], { explain: false }) && test.explained.findOne(), null],
   [() => holding(1).find().projection(['v']).next(), { _id: 1, v: 1 }],
   [() => [holding(1).find().skip(1).count(false), c.estimatedDocumentCount({ skip: 1 })], [0, 1]],

@@ -402,7 +402,7 @@ fn the_strings_that_a_sort_reads_from_documents_are_limited() {
     }
     let query = rawdoc! { "exists": { "path": "_id" }, "sort": sort };
     let error = fixtures[0].search(&query).err().unwrap();
-    assert!(error.message.contains("add a $limit"), "{error}");
+    assert!(error.message.contains("lower a $limit"), "{error}");
     let ten = Wanted {
         hits: Some(10),
         ..EVERYTHING

@@ -82,7 +82,7 @@ pub(super) fn rank(
         key_bytes: 0,
         score_min: 0.0,
     };
-    let mut key = Vec::new();
+    let (mut key, mut has_read) = (Vec::new(), false);
     for (part, matches) in matches.iter().enumerate() {
         'matches: for found in matches {
             if found.score < leading.score_min {
@@ -97,12 +97,7 @@ pub(super) fn rank(
                         corpus.poll(8 + key.len())?;
                         continue 'matches;
                     }
-                    if leading.key_bytes > READ_KEYS_BYTES_MAX {
-                        return Err(invalid(format!(
-                            "the sort keys of all hits exceed {READ_KEYS_BYTES_MAX} bytes; add a \
-                             $limit, or map the sorted strings as \"token\""
-                        )));
-                    }
+                    has_read = true;
                     let document = (parts[part].document)(found.number)
                         .ok_or_else(|| invalid("a matching document cannot be read"))?;
                     corpus.poll(document.as_bytes().len())?;
@@ -120,6 +115,12 @@ pub(super) fn rank(
                 push_terminated((parts[part].key)(found.number), &mut key);
                 invert_if(order.is_reversed, &mut key[values_end..]);
                 leading.offer(&key, part, *found);
+            }
+            if has_read && leading.key_bytes > READ_KEYS_BYTES_MAX {
+                return Err(invalid(format!(
+                    "the sort keys exceed {READ_KEYS_BYTES_MAX} bytes; add or lower a $limit, or \
+                     map the sorted strings as \"token\""
+                )));
             }
         }
     }

@@ -76,10 +76,14 @@ function toBigInt(value) {
   if (typeof value === 'string' && /^\s*[-+]?\d+\s*$/.test(value)) return BigInt(value);
   if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
   const isText = typeof value === 'string' && !__host.legacy;
-  if (isText && /^\s*[-+]?\d+\.\d*\s*$/.test(value)) return BigInt(value.split('.')[0]);
-  // Other texts are read as doubles, which would round a large number.
-  const isMisread = isText && (value.trim() === '' || Math.abs(Number(value)) > Number.MAX_SAFE_INTEGER);
-  if (isMisread || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
+  if ((isText && value.trim() === '') || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
+  if (isText && Math.abs(Number(value)) >= 1) {
+    // A double would round the text.
+    const [, whole, fraction, exponent = 0] = /^([-+]?\d*)\.?(\d*)(?:e([-+]?\d+))?$/i.exec(value.trim()) ?? [];
+    if (whole === undefined) return BigInt(value);
+    const [digits, shift] = [BigInt(whole + fraction), Number(exponent) - fraction.length];
+    return shift < 0 ? digits / 10n ** BigInt(-shift) : digits * 10n ** BigInt(shift);
+  }
   return BigInt(Math.trunc(Number(value)));
 }
 

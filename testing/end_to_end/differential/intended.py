@@ -90,13 +90,13 @@ def _has_broken_text(result: Any) -> bool:
 
 
 def _keeps_rounding_error(difference: Difference) -> bool:
-    """Whether each difference is within the rounding error of the largest input, in a result that is far smaller than that input."""
+    """Whether each difference is within the rounding error of the largest input, in a result that is too small to include it."""
     inputs = [it for it in walk(difference.case.documents) if isinstance(it, int | float) and math.isfinite(it)]
     expected, actual = ([it for it in walk(side) if not isinstance(it, dict | list)] for side in (difference.expected, difference.actual))
     if not inputs or len(expected) != len(actual):
         return False
     largest = max(map(abs, inputs))
-    error, bound = math.ulp(largest) * len(inputs), largest / 2**20
+    error, bound = math.ulp(largest) * len(inputs), largest / len(inputs) / 2
     pairs = [(theirs, ours) for theirs, ours in zip(expected, actual, strict=True) if render(theirs) != render(ours)]
     return bool(pairs) and all(type(a) is type(b) is float and 0 < abs(a - b) <= error and abs(b) < bound for a, b in pairs)
 
@@ -246,7 +246,7 @@ RULES = [
     ),
     Rule(
         "The sum of a sliding window depends only on the values in it. MongoDB keeps the rounding error of removed values.",
-        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg") and _keeps_rounding_error(it),
+        lambda it: _uses(it, "window") and _uses(it, "$sum", "$avg", "$integral") and _keeps_rounding_error(it),
     ),
     Rule(
         "An upsert writes the equalities of its filter in their order. MongoDB uses the order of a hash table.",

@@ -32,6 +32,8 @@ class Lifecycle(unittest.TestCase):
         directory = tempfile.TemporaryDirectory(prefix="with space ")
         self.addCleanup(directory.cleanup)
         self.temporary = Path(directory.name)
+        # The manual's example exits without `stop`, so its members may still be stopping.
+        self.wait_until(lambda: not self.remains())
 
     def launch(self, sets: int, members: int, *flags: str) -> "subprocess.Popen[str]":
         user = subprocess.Popen(

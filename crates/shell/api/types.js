@@ -360,8 +360,6 @@ export class Binary {
     return this.buffer.toBase64();
   }
   toUUID() {
-    if (this.sub_type !== 4 && !__host.legacy)
-      throw bsonError(`a Binary of subtype ${this.sub_type} is not a UUID, which has subtype 4`);
     return decoded(new UUID(this.hex()));
   }
   toJSON() {

@@ -60,7 +60,6 @@ const TYPES = [
   [() => Binary(new Float32Array([1.5])), bytes('0000c03f')],
   [() => Binary(5), FAILS],
   [() => BinData(0, '-_8='), bytes('fbff')],
-  [() => BinData(3, 'ABEiM0RVZneImaq7zN3u/w==').toUUID(), FAILS],
   [() => BinData('80', 'YQ=='), FAILS],
   [() => HexData('80', '61'), FAILS],
   [() => 'a😀'.slice(0, 2), 'a\ufffd'],

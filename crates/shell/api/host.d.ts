@@ -23,6 +23,14 @@ interface Link {
   close(): void;
 }
 
+/** The common cases of some built-in functions, in Rust. */
+interface Shortcuts {
+  /** A function that calls `general` in the other cases. `name` is `Date` or one such as `Date.setHours`; see src/shortcuts.rs. */
+  before(name: string, general: Function, inUtc?: boolean): any;
+  /** While this is set, every use of local time is left to the general function. */
+  setZoneReplaced(isReplaced: boolean): void;
+}
+
 declare const __host: {
   /** Whether the shell was started as `mongo`. */
   legacy: boolean;
@@ -53,6 +61,8 @@ declare const __host: {
   module(name: string): Doc;
   /** Runs the callbacks of settled promises. */
   runJobs(): void;
+
+  shortcuts(date: DateConstructor, isUtc: boolean): Shortcuts;
 
   readFile(path: string): Uint8Array;
   readScript(path: string): string;

@@ -1,5 +1,7 @@
 // The entry points of modules that few scripts use. Compiling those modules on first use shortens every start of the shell.
 
+import { shortcuts } from './date.js';
+
 /**
  * Defines each function as a method that calls the function of the same name in an exported object.
  * @type {(target: Doc, module: string, table: string, names: string[]) => Doc}
@@ -16,6 +18,11 @@ function delegate(target, module, table, names) {
   return target;
 }
 
+/** @type {(type: Function, names: string[]) => void} */
+function addShortcuts({ name: type, prototype }, names) {
+  for (const name of names) prototype[name] = shortcuts.before(`${type}.${name}`, prototype[name]);
+}
+
 export const EJSON = delegate({}, 'ejson.js', 'EJSON', ['serialize', 'deserialize', 'parse', 'stringify']);
 
 // `locale.js` finds the engine's methods here after they are replaced.
@@ -26,15 +33,20 @@ export const ENGINE_METHODS = {
   toLocaleTimeString: Date.prototype.toLocaleTimeString,
 };
 
-delegate(Date.prototype, 'locale.js', 'DATE_METHODS', ['toLocaleString', 'toLocaleDateString', 'toLocaleTimeString']);
+const DATE_FORMATS = ['toLocaleString', 'toLocaleDateString', 'toLocaleTimeString'];
+const CASES = ['toLocaleLowerCase', 'toLocaleUpperCase'];
+
+delegate(Date.prototype, 'locale.js', 'DATE_METHODS', DATE_FORMATS);
 delegate(Number.prototype, 'locale.js', 'NUMBER_METHODS', ['toLocaleString']);
 delegate(String.prototype, 'locale.js', 'STRING_METHODS', ['localeCompare']);
 if (!__host.legacy) {
   // An assignment would create an enumerable property, since only `Object.prototype` has this method.
   Object.defineProperty(BigInt.prototype, 'toLocaleString', {
-    value: Number.prototype.toLocaleString,
+    value: shortcuts.before('BigInt.toLocaleString', Number.prototype.toLocaleString),
     writable: true,
     configurable: true,
   });
-  delegate(String.prototype, 'locale.js', 'STRING_METHODS', ['toLocaleLowerCase', 'toLocaleUpperCase']);
+  delegate(String.prototype, 'locale.js', 'STRING_METHODS', CASES);
+  addShortcuts(String, CASES);
+  addShortcuts(Date, DATE_FORMATS);
 }

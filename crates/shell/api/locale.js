@@ -1,6 +1,7 @@
 // The locale methods for American English. QuickJS has no `Intl`, and would ignore a locale and options.
 // `lazy.js` installs them. The legacy dialect keeps the engine's date formats and its order of characters.
 
+import { requireZone, shortcuts } from './date.js';
 import { unsupported } from './errors.js';
 import { ENGINE_METHODS } from './lazy.js';
 
@@ -20,31 +21,16 @@ function requireEnglish(method, locale, options, known) {
 
 /** @typedef {Record<string, (this: any, ...values: any[]) => any>} Methods */
 
-/** @type {(clock: Date) => string} Years before 1 count backwards, without an era. */
-function dayText(clock) {
-  const year = clock.getUTCFullYear();
-  return `${clock.getUTCMonth() + 1}/${clock.getUTCDate()}/${year > 0 ? year : 1 - year}`;
-}
-
-/** @type {(clock: Date) => string} */
-function timeText(clock) {
-  const hours = clock.getUTCHours();
-  return `${hours % 12 || 12}${clock.toISOString().slice(-11, -5)} ${hours < 12 ? 'AM' : 'PM'}`;
-}
-
 /** @type {Methods} */
 export const DATE_METHODS = {};
-for (const [name, parts] of Object.entries({
-  toLocaleString: [dayText, timeText],
-  toLocaleDateString: [dayText],
-  toLocaleTimeString: [timeText],
-})) {
+for (const name of ['toLocaleString', 'toLocaleDateString', 'toLocaleTimeString']) {
+  const original = Reflect.get(ENGINE_METHODS, name);
+  const [inLocalTime, inUtc] = [false, true].map(inUtc => shortcuts.before(`Date.${name}`, original, inUtc));
   DATE_METHODS[name] = function (locale, options) {
     requireEnglish(name, locale, options, { timeZone: 'UTC' });
-    if (__host.legacy && !options?.timeZone) return Reflect.get(ENGINE_METHODS, name).call(this);
-    if (Number.isNaN(this.getTime())) return 'Invalid Date';
-    const clock = options?.timeZone ? this : new Date(this.getTime() - this.getTimezoneOffset() * 60_000);
-    return parts.map(part => part(clock)).join(', ');
+    if (options?.timeZone) return inUtc.call(this);
+    requireZone();
+    return (__host.legacy ? original : inLocalTime).call(this);
   };
 }
 

@@ -42,7 +42,7 @@ const MODULES: [(&str, &str); 19] = modules![
 ];
 
 /// The modules that `__host.module` compiles on first use. They import only those of [`MODULES`].
-const LAZY_MODULES: [(&str, &str); 3] = modules!["date_text.js", "ejson.js", "locale.js"];
+const LAZY_MODULES: [(&str, &str); 2] = modules!["ejson.js", "locale.js"];
 
 pub(crate) struct Engine {
     /// Never dropped: the process is about to exit, and freeing every object takes time.

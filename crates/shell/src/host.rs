@@ -19,7 +19,7 @@ use crate::codec::{Codec, from_hex, text, throw};
 use crate::interrupt::Interrupt;
 use crate::link::{Link, LinkError, Request};
 use crate::options::ServerApi;
-use crate::{Dialect, engine, password, source};
+use crate::{Dialect, engine, password, shortcuts, source};
 
 const NAME: &str = "__host";
 /// The size limit of a write batch. A single document that is larger forms its own batch.
@@ -179,6 +179,7 @@ fn add_files<'js>(host: &Object<'js>) -> Result<()> {
 }
 
 fn add_values<'js>(host: &Object<'js>) -> Result<()> {
+    define(host, "shortcuts", shortcuts::create)?;
     define(host, "objectId", || bson::oid::ObjectId::new().to_hex())?;
     define(host, "uuid", || bson::Uuid::new().to_string())?;
     define(host, "decimal", |text: String| {

@@ -9,6 +9,7 @@
 
 mod address;
 mod codec;
+mod date;
 mod engine;
 mod host;
 mod input;
@@ -17,6 +18,7 @@ mod link;
 mod options;
 mod password;
 mod scanner;
+mod shortcuts;
 mod source;
 
 use std::ffi::{OsStr, OsString};

@@ -176,9 +176,14 @@ impl<T: DeserializeOwned> Find<T> {
 
     /// Compares strings by a collation, for example `doc! { "locale": "en", "strength": 2 }`.
     pub fn collation(self, collation: Document) -> Self {
-        let catalog = self.collection.instance.layer.catalog();
+        let database = &self.collection.instance.layer;
+        let (catalog, level) = (database.catalog(), database.feature_level());
         let collation = argument(collation)
-            .map(|given| catalog.resolve_collation(&self.collection.namespace, given))
+            .and_then(|given| {
+                catalog
+                    .resolve_collation(&self.collection.namespace, given, level)
+                    .translate()
+            })
             .and_then(|resolved| Collation::parse(&resolved).translate());
         self.change(|request| {
             request.context = request.context.clone().with_collation(collation?);

@@ -45,10 +45,10 @@ pub async fn create_indexes(
         let catalog = context.database.catalog();
         let level = context.database.feature_level();
         let resolved = |spec: RawDocumentBuf| match spec.get_document("collation") {
-            Ok(given) if catalog::stores_collation_as_given(given, level) => spec,
-            _ => catalog.resolve_index_collation(&namespace, spec),
+            Ok(given) if catalog::stores_collation_as_given(given, level) => Ok(spec),
+            _ => catalog.resolve_index_collation(&namespace, spec, level),
         };
-        specs.into_iter().map(resolved).collect()
+        specs.into_iter().map(resolved).collect::<Result<_, _>>()?
     };
     let reservations = &context.database.index_reservations;
     let _reserved = reservations.reserve(context, &namespace, &specs).await?;

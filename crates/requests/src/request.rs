@@ -299,12 +299,21 @@ impl<'a> Request<'a> {
 
     /// Chooses the spelling of `collation` that agrees with existing collections and indexes; see
     /// [`state_machine::Catalog::resolve_collation`].
-    pub fn resolve_collation(&self, namespace: &Namespace, collation: &mut Option<RawDocumentBuf>) {
+    pub fn resolve_collation(
+        &self,
+        namespace: &Namespace,
+        collation: &mut Option<RawDocumentBuf>,
+    ) -> Result<(), Failure> {
         if let Some(member) = self.member
             && let Some(given) = collation.take()
         {
-            *collation = Some(member.catalog().resolve_collation(namespace, given));
+            let resolved =
+                member
+                    .catalog()
+                    .resolve_collation(namespace, given, member.feature_level());
+            *collation = Some(resolved.map_err(database::Error::from)?);
         }
+        Ok(())
     }
 
     /// Parses the generic arguments, and rejects any other field that is not in `fields`. If

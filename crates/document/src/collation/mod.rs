@@ -10,6 +10,9 @@
 //! Indexes store sort keys, which may differ between versions of the rules. The version is
 //! therefore pinned in the workspace's `Cargo.toml`, and is part of [`Collation::document`].
 
+mod options;
+mod substitution;
+mod supplement;
 #[cfg(test)]
 mod tests;
 
@@ -17,11 +20,11 @@ use std::sync::Arc;
 
 use bson::raw::{CString, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, cstr};
 use icu_collator::CollatorBorrowed;
-use icu_collator::options::{AlternateHandling, CaseLevel, CollatorOptions, MaxVariable, Strength};
-use icu_locale_core::Locale;
+use icu_normalizer::DecomposingNormalizerBorrowed;
 
-use crate::order::Number;
-use crate::{DocumentError, ErrorKind, raw};
+use self::options::Options;
+use self::supplement::Supplement;
+use crate::{DocumentError, raw};
 
 /// The version of the collation rules, as reported in a collation's `version` field.
 const VERSION: &str = "icu4x-2.4";
@@ -39,16 +42,8 @@ const UPPER_FIRST: [&str; 2] = ["da", "mt"];
 /// A suffix of the locale that does turn `caseFirst` off, in every release.
 const CASE_FIRST_OFF: &str = "@collation=standard-kf-false";
 
-/// Languages that MongoDB has collations for.
-const LANGUAGES: &[&str] = &[
-    "af", "sq", "am", "ar", "hy", "as", "az", "be", "bn", "bs", "bg", "my", "ca", "chr", "zh",
-    "hr", "cs", "da", "nl", "dz", "en", "eo", "et", "ee", "fo", "fil", "fi", "fr", "gl", "ka",
-    "de", "el", "gu", "ha", "haw", "he", "hi", "hu", "is", "ig", "smn", "id", "ga", "it", "ja",
-    "kl", "kn", "kk", "km", "kok", "ko", "ky", "lkt", "lo", "lv", "ln", "lt", "dsb", "lb", "mk",
-    "ms", "ml", "mt", "mr", "mn", "ne", "se", "nb", "nn", "or", "om", "ps", "fa", "pl", "pt", "pa",
-    "ro", "ru", "sr", "si", "sk", "sl", "es", "sw", "sv", "ta", "te", "th", "bo", "to", "tr", "uk",
-    "hsb", "ur", "ug", "vi", "wae", "cy", "yi", "yo", "zu",
-];
+/// The byte between the levels of a sort key, which is lower than every weight.
+const LEVEL_SEPARATOR: u8 = 1;
 
 /// A collation other than the simple one. Cheap to clone.
 #[derive(Clone)]
@@ -59,6 +54,9 @@ pub struct Collation {
 struct Inner {
     document: RawDocumentBuf,
     collator: CollatorBorrowed<'static>,
+    supplement: Option<Supplement>,
+    /// Whether keys end with the text. At strength 5, the collator would append the substituted one.
+    appends_text: bool,
 }
 
 impl std::fmt::Debug for Collation {
@@ -88,6 +86,8 @@ impl Collation {
             inner: Arc::new(Inner {
                 collator: options.collator(specification)?,
                 document: options.document(),
+                appends_text: options.appends_text(),
+                supplement: options.supplement,
             }),
         }))
     }
@@ -95,6 +95,11 @@ impl Collation {
     /// All options with defaults filled in, as `listIndexes` reports them.
     pub fn document(&self) -> &RawDocument {
         &self.inner.document
+    }
+
+    /// Whether releases below feature level 10 lack this collation.
+    pub fn is_supplemented(&self) -> bool {
+        self.inner.supplement.is_some()
     }
 
     /// `value` with its strings replaced by their sort keys.
@@ -130,7 +135,19 @@ impl Collation {
     /// The sort key of a string, with each byte of the key stored as one character.
     fn key(&self, text: &str) -> String {
         let mut key: Vec<u8> = Vec::with_capacity(text.len() * 2 + 4);
-        let Ok(()) = self.inner.collator.write_sort_key_to(text, &mut key);
+        let inner = &*self.inner;
+        let substituted = inner.supplement.as_ref().map(|it| it.substituted(text));
+        let Ok(()) = inner
+            .collator
+            .write_sort_key_to(substituted.as_deref().unwrap_or(text), &mut key);
+        if inner.appends_text {
+            key.push(LEVEL_SEPARATOR);
+            key.extend(
+                DecomposingNormalizerBorrowed::new_nfd()
+                    .normalize(text)
+                    .bytes(),
+            );
+        }
         key.into_iter().map(char::from).collect()
     }
 }
@@ -140,17 +157,19 @@ impl Collation {
 /// was copied from a listing such as `listIndexes`.
 ///
 /// The parser itself cannot be corrected, because indexes and the log store specifications whose
-/// meaning must not change. Every release interprets the rewritten form in the same way, so it
-/// needs no feature level.
+/// meaning must not change. Every release interprets the rewritten form in the same way, unless it
+/// [is supplemented](Collation::is_supplemented).
 pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
     let thai = [
         (cstr!("alternate"), RawBsonRef::String("shifted")),
         (cstr!("normalization"), RawBsonRef::Boolean(true)),
     ];
     let upper = [(cstr!("caseFirst"), RawBsonRef::String("upper"))];
+    let supplemented = [(cstr!("version"), RawBsonRef::String(supplement::VERSION))];
     let suffixed;
     let (locale, defaults): (_, &[_]) = match given.get_str("locale").ok()? {
         _ if raw::field(given, "version").is_some() => return None,
+        locale if Supplement::of(locale).is_some() => (locale, &supplemented),
         POSIX => (TAILORED_POSIX, &[]),
         "th" => ("th", &thai),
         locale if is_implicitly_upper_first(given) => match raw::field(given, "caseFirst") {
@@ -258,233 +277,4 @@ impl CollatedValue<'_> {
             CollatedValue::Key(value) => value,
         }
     }
-}
-
-struct Options<'d> {
-    locale: &'d str,
-    strength: i64,
-    case_level: bool,
-    case_first: &'d str,
-    numeric_ordering: bool,
-    alternate: &'d str,
-    max_variable: &'d str,
-    normalization: bool,
-    backwards: Option<bool>,
-}
-
-impl<'d> Options<'d> {
-    fn parse(specification: &'d RawDocument) -> Result<Options<'d>, DocumentError> {
-        let mut options = Options {
-            locale: "",
-            strength: 3,
-            case_level: false,
-            case_first: "off",
-            numeric_ordering: false,
-            alternate: "non-ignorable",
-            max_variable: "punct",
-            normalization: false,
-            backwards: None,
-        };
-        for element in raw::elements(specification) {
-            let (name, value) = (element.name, element.value());
-            match name {
-                "locale" => options.locale = text(name, value)?,
-                "strength" => {
-                    options.strength = match Number::of(value).and_then(|n| n.truncate_to_i64()) {
-                        Some(strength @ 1..=5) => strength,
-                        Some(other) => return Err(no_such_value(name, &other.to_string())),
-                        None => return Err(wrong_type(name)),
-                    }
-                }
-                "caseLevel" => options.case_level = flag(name, value)?,
-                "caseFirst" => {
-                    options.case_first = one_of(name, value, &["upper", "lower", "off"])?
-                }
-                "numericOrdering" => options.numeric_ordering = flag(name, value)?,
-                "alternate" => {
-                    options.alternate = one_of(name, value, &["non-ignorable", "shifted"])?
-                }
-                "maxVariable" => options.max_variable = one_of(name, value, &["punct", "space"])?,
-                "normalization" => options.normalization = flag(name, value)?,
-                "backwards" => options.backwards = Some(flag(name, value)?),
-                "version" => {
-                    if text(name, value)? != VERSION {
-                        return Err(DocumentError::bad_value(format!(
-                            "Requested collation version is not available; this server has {VERSION}"
-                        )));
-                    }
-                }
-                other => {
-                    return Err(DocumentError::location(
-                        40415,
-                        format!("BSON field 'collation.{other}' is an unknown field."),
-                    ));
-                }
-            }
-        }
-        options.check()?;
-        Ok(options)
-    }
-
-    fn check(&self) -> Result<(), DocumentError> {
-        if self.locale.is_empty() {
-            return Err(DocumentError::location(
-                40414,
-                "BSON field 'collation.locale' is missing but a required field",
-            ));
-        }
-        if self.case_first != "off" && !self.case_level && self.strength < 3 {
-            return Err(DocumentError::bad_value(
-                "'caseFirst' is invalid unless 'caseLevel' is on or 'strength' is greater than 2",
-            ));
-        }
-        if self.backwards == Some(true) && self.strength == 1 {
-            return Err(DocumentError::bad_value(
-                "'backwards' is invalid with 'strength' of 1",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Whether the locale compares accents backwards by default.
-    fn is_backwards_by_default(&self) -> bool {
-        self.locale.starts_with("fr_CA")
-    }
-
-    fn collator(
-        &self,
-        specification: &RawDocument,
-    ) -> Result<CollatorBorrowed<'static>, DocumentError> {
-        let invalid = || {
-            DocumentError::bad_value(format!(
-                "Field 'locale' is invalid in: {}",
-                crate::display::document(specification)
-            ))
-        };
-        if let Some(backwards) = self.backwards
-            && backwards != self.is_backwards_by_default()
-        {
-            return Err(DocumentError::new(
-                ErrorKind::CommandNotSupported,
-                format!(
-                    "collation.backwards: {backwards} with locale '{}' is not supported",
-                    self.locale
-                ),
-            ));
-        }
-        let locale: Locale = self
-            .language_tag()
-            .ok_or_else(invalid)?
-            .parse()
-            .map_err(|_| invalid())?;
-        let mut options = CollatorOptions::default();
-        options.strength = Some(match self.strength {
-            1 => Strength::Primary,
-            2 => Strength::Secondary,
-            4 => Strength::Quaternary,
-            5 => Strength::Identical,
-            _ => Strength::Tertiary,
-        });
-        options.alternate_handling = Some(match self.alternate {
-            "shifted" => AlternateHandling::Shifted,
-            _ => AlternateHandling::NonIgnorable,
-        });
-        options.max_variable = Some(match self.max_variable {
-            "space" => MaxVariable::Space,
-            _ => MaxVariable::Punctuation,
-        });
-        options.case_level = Some(match self.case_level {
-            true => CaseLevel::On,
-            false => CaseLevel::Off,
-        });
-        CollatorBorrowed::try_new((&locale).into(), options).map_err(|_| invalid())
-    }
-
-    /// Converts a MongoDB locale such as `de_AT@collation=phonebook` to a BCP 47 language tag,
-    /// which also carries the `caseFirst` and `numericOrdering` options.
-    fn language_tag(&self) -> Option<String> {
-        let (name, keywords) = match self.locale.split_once('@') {
-            Some((name, keywords)) => (name, Some(keywords)),
-            None => (self.locale, None),
-        };
-        let language = name.split('_').next()?;
-        if !LANGUAGES.contains(&language) {
-            return None;
-        }
-        let mut tag = match name {
-            POSIX => "en-US-u-va-posix".to_owned(),
-            name => format!("{}-u", name.replace('_', "-")),
-        };
-        if let Some(keywords) = keywords {
-            let kind = keywords.strip_prefix("collation=")?;
-            let kind = match kind {
-                "phonebook" => "phonebk",
-                "traditional" => "trad",
-                "dictionary" => "dict",
-                "gb2312han" => "gb2312",
-                kind => kind,
-            };
-            tag.push_str(&format!("-co-{kind}"));
-        }
-        if self.case_first != "off" {
-            tag.push_str(&format!("-kf-{}", self.case_first));
-        }
-        tag.push_str(if self.numeric_ordering {
-            "-kn"
-        } else {
-            "-kn-false"
-        });
-        Some(tag)
-    }
-
-    fn document(&self) -> RawDocumentBuf {
-        let mut document = RawDocumentBuf::new();
-        document.append(cstr!("locale"), self.locale);
-        document.append(cstr!("caseLevel"), self.case_level);
-        document.append(cstr!("caseFirst"), self.case_first);
-        document.append(cstr!("strength"), self.strength as i32);
-        document.append(cstr!("numericOrdering"), self.numeric_ordering);
-        document.append(cstr!("alternate"), self.alternate);
-        document.append(cstr!("maxVariable"), self.max_variable);
-        document.append(cstr!("normalization"), self.normalization);
-        document.append(cstr!("backwards"), self.is_backwards_by_default());
-        document.append(cstr!("version"), VERSION);
-        document
-    }
-}
-
-fn text<'d>(name: &str, value: RawBsonRef<'d>) -> Result<&'d str, DocumentError> {
-    match value {
-        RawBsonRef::String(text) => Ok(text),
-        _ => Err(wrong_type(name)),
-    }
-}
-
-fn flag(name: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
-    match value {
-        RawBsonRef::Boolean(flag) => Ok(flag),
-        _ => Err(wrong_type(name)),
-    }
-}
-
-fn one_of<'d>(
-    name: &str,
-    value: RawBsonRef<'d>,
-    allowed: &[&str],
-) -> Result<&'d str, DocumentError> {
-    let given = text(name, value)?;
-    match allowed.contains(&given) {
-        true => Ok(given),
-        false => Err(no_such_value(name, given)),
-    }
-}
-
-fn wrong_type(name: &str) -> DocumentError {
-    DocumentError::type_mismatch(format!("BSON field 'collation.{name}' is the wrong type"))
-}
-
-fn no_such_value(name: &str, given: &str) -> DocumentError {
-    DocumentError::bad_value(format!(
-        "Enumeration value '{given}' for field 'collation.{name}' is not a valid value."
-    ))
 }

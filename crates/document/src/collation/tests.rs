@@ -167,3 +167,99 @@ fn the_collation_document_includes_default_options() {
     assert_eq!(shown.get("alternate"), Some(&bson!("non-ignorable")));
     assert_eq!(shown.len(), 10);
 }
+
+/// As MongoDB 8.0 sorts them. The number of `<` is the lowest strength at which two texts differ.
+#[rustfmt::skip]
+const SUPPLEMENTED_ORDERS: &[(&str, &str)] = &[
+    ("haw", "a < az < e << É < i < O < u < b < w < wz < ʻ < x"),
+    ("kl", "d << đ <<< Đ << ð < e < q << ĸ < th <<< þ <<< Th <<< Þ < y << ü << ű < z < æ << ä < ø << ö << œ < å <<< Å"),
+    ("lkt", "c < cz < č <<< Č < d < ệ < gz < ǧ < hz < ȟ < sz < š < zz < z\u{ffff} < ž"),
+    ("lv", "a << ā < b < cz < č < d < i << ī << y < iz < j < k < ķ < l"),
+    ("ln", "e < ez < ɛ <<< Ɛ < f < o << ó << ɔ <<< Ɔ < oz"),
+    ("ln@collation=phonetic", "g < gz < gb <<< gB <<< Gb <<< GB < h < n < no < nd < ng < ngz < ngb < nk < nz < o"),
+    ("se", "a < az < á << ạ\u{301} < b < cz < č < ʒ < ǯ < d < n < ŋ << ń << ñ < z < ž < ø << œ < æ < å << ȧ < ä << ã < ö <<< Ö << ô"),
+    ("smn", "az < â << à < b < n < ŋ << ñ < z < ž < æ < ø < å < ã < ä < á < ö"),
+    ("sv@collation=standard", "va << wa < wb < vc < x < z < å < ä < ö"),
+    ("zh@collation=standard", "a < z < 一 < 丁 < 啊 < 阿"),
+    ("zh@collation=big5han", "ā << a < z < 一 < 乙 < 丁 < 阿 < 啊 < 丂"),
+    ("zh@collation=gb2312han", "a < z < 啊 < 阿 < 埃 < 丁 < 一 < 丂"),
+    ("yi", "\u{5d1} < \u{5d1}\u{5ea} < \u{5d1}\u{5bf} < \u{5d2} < \u{5d9} < \u{5db}\u{5bc} < \u{5db} < \u{5e4}\u{5bc} < \u{5e4} << \u{5e4}\u{5bf} <<< \u{5e3} < a"),
+    ("de@collation=search", "= < ≠ < > < ad < ae << ä <<< Ä < af < az"),
+    ("cs@collation=search", "az < á < b < cg < ch < ci < č < d < h < i"),
+    ("sv@collation=search", "va << wa < wb < vc < z < å"),
+    ("pl@collation=search", "a << ą < az < b < l << ł < lz"),
+    ("da@collation=search", "a <<< A < z < æ < ø << œ < å <<< aa"),
+    ("ar@collation=search", "\u{627} << \u{622} << \u{623} << \u{625} < \u{627}\u{628} < \u{628} < \u{647} << \u{647}\u{640} << \u{629}"),
+    ("he@collation=search", "\u{5d2} << \u{5d2}\u{5f3} << \u{5d2}' < \u{5d2}\u{5d0}"),
+    ("th@collation=search", "ก < ข < ฮ < เก < เข"),
+    ("ko@collation=search", "까 = \u{1100}가 < 가 < 각 = 가\u{1100} < 개 < 갸 < 나"),
+    ("ko@collation=searchjl", "\u{1100} << 까 << 가 << 각 << 고 < 가나 << 고노 < 나"),
+];
+
+fn supplemented(locale: &str, strength: i32) -> Collation {
+    let given = raw(doc! { "locale": locale, "strength": strength });
+    let parsed = Collation::parse(&respelled(&given).expect(locale)).unwrap();
+    parsed.expect("not the simple one")
+}
+
+#[test]
+fn supplemented_collations_have_mongodbs_order() {
+    for (locale, order) in SUPPLEMENTED_ORDERS {
+        let words: Vec<_> = order.split(' ').collect();
+        for strength in [1, 2, 3, 5] {
+            let collation = supplemented(locale, strength);
+            for pair in words.windows(3).step_by(2) {
+                let found = order_of(&collation, pair[0], pair[2]);
+                let is_right = match pair[1] {
+                    "=" => found.is_eq() == (strength < 5),
+                    sign if sign.len() as i32 <= strength => found.is_lt(),
+                    _ => found.is_eq(),
+                };
+                assert!(is_right, "{locale} at {strength}: {pair:?} is {found:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stored_collation_keeps_its_order_with_and_without_the_supplement() {
+    for version in [doc! {}, doc! { "version": "icu4x-2.4" }] {
+        let mut stored = doc! { "locale": "se" };
+        stored.extend(version);
+        assert!(order_of(&collation(stored), "ä", "z").is_lt());
+    }
+    let listed = Document::try_from(supplemented("se", 3).document()).unwrap();
+    assert_eq!(listed.get_str("locale").unwrap(), "se");
+    assert!(order_of(&collation(listed), "ä", "z").is_gt());
+    let english = raw(doc! { "locale": "en", "version": "icu4x-2.4+1" });
+    assert_eq!(Collation::parse(&english).unwrap_err().kind.code(), 2);
+}
+
+#[test]
+fn a_long_run_of_accents_is_substituted() {
+    let collation = supplemented("se@collation=search", 1);
+    let text = format!("a{}\u{30a}", "\u{e3a}\u{323}".repeat(50_000));
+    assert!(order_of(&collation, &text, "å").is_eq());
+}
+
+/// Indexes store these keys: a change needs a new version of the supplement.
+#[test]
+fn supplemented_sort_keys_fingerprint() {
+    use md5::{Digest, Md5};
+    let mut digest = Md5::new();
+    let others = ["ca", "fi", "sk"].map(|it| format!("{it}@collation=search"));
+    let locales = SUPPLEMENTED_ORDERS.iter().map(|it| it.0);
+    for locale in locales.chain(others.iter().map(String::as_str)) {
+        let last = if locale.ends_with("han") {
+            '\u{9fff}'
+        } else {
+            '\u{11ff}'
+        };
+        let text: String = (' '..=last).chain('\u{fb00}'..='\u{feff}').collect();
+        digest.update(supplemented(locale, 3).key(&text));
+    }
+    assert_eq!(
+        digest.finalize()[..8],
+        [113, 83, 138, 78, 149, 182, 205, 245]
+    );
+}

@@ -316,7 +316,9 @@ impl<D: Disk> Work<'_, D> {
         let has_level_9_formats = table_format(&head) == TableFormat::Current
             || applied.checksum.is_some()
             || machine.reader().catalog().needs_feature_level_9();
-        let feature_floor = if has_level_9_formats {
+        let feature_floor = if machine.reader().catalog().has_supplemented_collation() {
+            Some(state_machine::FEATURE_LEVEL_COLLATIONS)
+        } else if has_level_9_formats {
             Some(state_machine::FEATURE_LEVEL_IDENTITIES)
         } else {
             has_new_formats.then_some(FEATURE_LEVEL_FLOOR)

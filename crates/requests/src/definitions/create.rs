@@ -58,7 +58,10 @@ pub fn plan(
     let parse_collation = |given: &RawDocument| -> Result<_, Failure> {
         let mut resolved = adopted(given)?;
         if !database::catalog::stores_collation_as_given(&resolved, feature_level) {
-            resolved = snapshot.catalog().resolve_collation(&namespace, resolved);
+            let catalog = snapshot.catalog();
+            resolved = catalog
+                .resolve_collation(&namespace, resolved, feature_level)
+                .map_err(database::Error::from)?;
         }
         Ok(Collation::parse(&resolved)?)
     };

@@ -84,7 +84,7 @@ pub(crate) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation
             request.resolve_collation(
                 &Namespace::new(request.database, collection),
                 &mut collation,
-            );
+            )?;
             Ok(collation.as_deref().map(Collation::parse).transpose()?)
         }
         _ => Ok(None),
@@ -96,9 +96,9 @@ pub(crate) fn resolve_statement_collation(
     request: &Request<'_>,
     namespace: &Namespace,
     statement: &mut BulkStatement,
-) {
+) -> Result<(), Failure> {
     match statement {
-        BulkStatement::Insert(_) => {}
+        BulkStatement::Insert(_) => Ok(()),
         BulkStatement::Update(update, _) => {
             request.resolve_collation(namespace, &mut update.collation)
         }

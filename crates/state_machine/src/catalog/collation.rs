@@ -5,13 +5,29 @@ use document::collation::respelled;
 use document::{Collation, DocumentError};
 
 use super::{Catalog, CollectionEntry, Namespace};
-use crate::CommandError;
 use crate::fields::DecodeError;
+use crate::{CommandError, FormatTooNew};
 
 /// The option's name.
 pub(super) const OPTION: &str = "collation";
 
+/// From this level on, every member has the [supplemented](Collation::is_supplemented) collations.
+pub const FEATURE_LEVEL_COLLATIONS: u32 = 10;
+
+impl CollectionEntry {
+    pub(super) fn has_supplemented_collation(&self) -> bool {
+        let indexes = self.indexes.iter().map(|index| &index.collation);
+        let mut collations = indexes.chain([&self.collation]).flatten();
+        collations.any(Collation::is_supplemented)
+    }
+}
+
 impl Catalog {
+    /// Whether any collection, view or index needs [`FEATURE_LEVEL_COLLATIONS`].
+    pub fn has_supplemented_collation(&self) -> bool {
+        self.collections().any(|it| it.has_supplemented_collation())
+    }
+
     /// Chooses which form of a client's collation a command on `namespace` uses and logs: as given,
     /// or [`respelled`], that is, rewritten so that it sorts as in MongoDB.
     ///
@@ -24,10 +40,31 @@ impl Catalog {
         &self,
         namespace: &Namespace,
         given: RawDocumentBuf,
-    ) -> RawDocumentBuf {
-        let Some(respelled) = respelled(&given) else {
-            return given;
+        feature_level: u32,
+    ) -> Result<RawDocumentBuf, FormatTooNew> {
+        let is_too_new = |form: &RawDocument| {
+            feature_level < FEATURE_LEVEL_COLLATIONS
+                && form.get_str("version").is_ok()
+                && Collation::parse(form).is_ok_and(|it| it.is_some_and(|it| it.is_supplemented()))
         };
+        match respelled(&given) {
+            Some(respelled) if !is_too_new(&respelled) => {
+                Ok(self.choose_form(namespace, given, respelled))
+            }
+            None if is_too_new(&given) => Err(FormatTooNew {
+                needed: FEATURE_LEVEL_COLLATIONS,
+                present: feature_level,
+            }),
+            _ => Ok(given),
+        }
+    }
+
+    fn choose_form(
+        &self,
+        namespace: &Namespace,
+        given: RawDocumentBuf,
+        respelled: RawDocumentBuf,
+    ) -> RawDocumentBuf {
         // Leave an invalid collation unchanged, so that the later error quotes what the client
         // sent.
         let Ok(as_given) = Collation::parse(&given) else {
@@ -57,11 +94,12 @@ impl Catalog {
         &self,
         namespace: &Namespace,
         spec: RawDocumentBuf,
-    ) -> RawDocumentBuf {
+        feature_level: u32,
+    ) -> Result<RawDocumentBuf, FormatTooNew> {
         let Ok(given) = spec.get_document(OPTION) else {
-            return spec;
+            return Ok(spec);
         };
-        let collation = self.resolve_collation(namespace, given.to_owned());
+        let collation = self.resolve_collation(namespace, given.to_owned(), feature_level)?;
         let mut resolved = RawDocumentBuf::new();
         for field in &spec {
             match field {
@@ -69,10 +107,10 @@ impl Catalog {
                     resolved.append(name, RawBsonRef::Document(&collation))
                 }
                 Ok((name, value)) => resolved.append(name, value),
-                Err(_) => return spec.clone(),
+                Err(_) => return Ok(spec.clone()),
             }
         }
-        resolved
+        Ok(resolved)
     }
 }
 

@@ -54,6 +54,7 @@ pub use crate::namespace::Namespace;
 pub use array_paths::path_prefixes;
 pub use attachment::Attachment;
 pub use capped::{Cap, CappedWindow};
+pub use collation::FEATURE_LEVEL_COLLATIONS;
 pub use counters::CollectionCounts;
 pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;

@@ -40,6 +40,8 @@ const VERSION_OF_LAYOUTS: u8 = 7;
 /// id, recorded array paths, MongoDB's stop words for all languages, or text options although it is
 /// not a text index.
 const VERSION_OF_BUILDS: u8 = 8;
+/// Used for a collection, view or index with a supplemented collation. The encoding is unchanged.
+const VERSION_OF_COLLATIONS: u8 = 9;
 
 /// Introduces an index's optional `Shadow`, which is encoded before the index state.
 const SHADOW_TAG: u8 = 2;
@@ -155,6 +157,11 @@ fn version_of(collection: &CollectionEntry) -> u8 {
     indexes
         .chain(options)
         .chain(journal)
+        .chain(
+            collection
+                .has_supplemented_collation()
+                .then_some(VERSION_OF_COLLATIONS),
+        )
         .chain((!collection.search_indexes.is_empty()).then_some(VERSION_OF_BUILDS))
         .chain(collection.id_expiry_seconds().map(|_| VERSION_OF_BUILDS))
         .chain(collection.has_long_keys.then_some(VERSION_OF_LONG_KEYS))
@@ -267,7 +274,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_BUILDS).contains(&version) {
+    if !(VERSION..=VERSION_OF_COLLATIONS).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;

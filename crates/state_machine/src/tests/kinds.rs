@@ -384,3 +384,20 @@ fn a_text_index_has_no_word_count_limit_from_the_second_edition_on() {
         );
     }
 }
+
+#[test]
+fn a_supplemented_collation_needs_catalog_record_9() {
+    for (version, record) in [("icu4x-2.4", 2), ("icu4x-2.4+1", 9)] {
+        let mut host = Host::new().clustered();
+        let options = doc! { "collation": { "locale": "se", "version": version } };
+        host.apply_in(
+            Edition::Second,
+            &create_index(doc! { "a": 1 }, "a", options),
+        );
+        host.rotate();
+        let host = Host::on(host.durable_copy());
+        assert_eq!(record_version(&host), record);
+        let is_supplemented = host.snapshot().catalog().has_supplemented_collation();
+        assert_eq!(is_supplemented, record == 9);
+    }
+}

@@ -93,7 +93,12 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let errors_only = request.boolean("errorsOnly")?;
     // Validate the whole command before any write.
     let batch_size = batches::batch_size(request)?;
-    let runs = runs(&operations, &namespaces(request)?)?;
+    let mut runs = runs(&operations, &namespaces(request)?)?;
+    for run in &mut runs {
+        for (_, statement) in &mut run.statements {
+            resolve_statement_collation(request, &run.namespace, statement)?;
+        }
+    }
     let need = need(&runs, options.terms.bypass_validation);
     Ok(Prepared::new(need, async move {
         runs.iter()
@@ -102,11 +107,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let mut first = 0;
         for run in runs {
             let count = run.statements.len();
-            let (kinds, mut statements): (Vec<Kind>, Vec<BulkStatement>) =
+            let (kinds, statements): (Vec<Kind>, Vec<BulkStatement>) =
                 run.statements.into_iter().unzip();
-            for statement in &mut statements {
-                resolve_statement_collation(request, &run.namespace, statement);
-            }
             let options = WriteOptions {
                 namespace: run.namespace,
                 statement_ids: ids(&options, first, count),

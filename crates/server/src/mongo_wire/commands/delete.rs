@@ -43,7 +43,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     for statement in &mut statements {
         invocation
             .request
-            .resolve_collation(&options.namespace, &mut statement.collation);
+            .resolve_collation(&options.namespace, &mut statement.collation)?;
     }
     let need = Need::collection(&options.namespace, actions!("remove"));
     Ok(Prepared::new(need, async move {

@@ -180,7 +180,7 @@ fn of_statement(
     };
     find.limit = (!multi).then_some(1);
     find.context = query_options::context(request)?;
-    request.resolve_collation(&find.namespace, &mut collation);
+    request.resolve_collation(&find.namespace, &mut collation)?;
     if let Some(collation) = collation {
         find.context = find.context.with_collation(Collation::parse(&collation)?);
     }

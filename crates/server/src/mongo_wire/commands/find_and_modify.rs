@@ -54,7 +54,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let request = &invocation.request;
     let options = insert::options(invocation, 1)?;
     let mut modify = parse(request)?;
-    request.resolve_collation(&options.namespace, &mut modify.collation);
+    request.resolve_collation(&options.namespace, &mut modify.collation)?;
     let need = insert::need(&options, actions_of(&modify));
     Ok(Prepared::new(need, async move {
         let remove = matches!(modify.operation, FindAndModifyOperation::Remove);

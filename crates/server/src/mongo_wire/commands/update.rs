@@ -45,7 +45,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let options = insert::options(invocation, updates.len())?;
     let mut statements: Vec<_> = updates.into_iter().map(parse).collect::<Result<_, _>>()?;
     for statement in &mut statements {
-        resolve_statement_collation(&invocation.request, &options.namespace, statement);
+        resolve_statement_collation(&invocation.request, &options.namespace, statement)?;
     }
     let need = insert::need(&options, insert::actions_of(&statements));
     Ok(Prepared::new(need, async move {

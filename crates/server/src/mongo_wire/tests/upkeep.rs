@@ -365,6 +365,36 @@ async fn at_level_9_a_danish_collation_is_stored_as_earlier_releases_expect_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_level_9_no_command_uses_a_supplemented_collation() {
+    let server = TestServer::start_at(9, |_| {}).await;
+    let mut client = server.connect().await;
+    let index = |collation| doc! {"key": {"s": 1}, "name": "s", "collation": collation};
+    let create =
+        doc! {"createIndexes": "c", "indexes": [index(doc! {"locale": "se"})], "$db": "test"};
+    run(&mut client, create).await;
+    let listed = run(&mut client, doc! {"listIndexes": "c", "$db": "test"}).await;
+    assert!(listed.to_string().contains(r#""icu4x-2.4""#), "{listed}");
+    let new = doc! {"locale": "se", "version": "icu4x-2.4+1"};
+    for mut command in [
+        doc! {"createIndexes": "d", "indexes": [index(new.clone())]},
+        doc! {"create": "d", "collation": &new},
+        doc! {"create": "d", "viewOn": "c", "collation": &new},
+        doc! {"update": "c", "updates": [{"q": {}, "u": {}, "collation": &new}]},
+        doc! {"delete": "c", "deletes": [{"q": {}, "limit": 0, "collation": &new}]},
+        doc! {"findAndModify": "c", "remove": true, "collation": &new},
+        doc! {"aggregate": "c", "pipeline": [{"$out": "d"}], "cursor": {}, "collation": &new},
+    ] {
+        command.insert("$db", "test");
+        let reply = client.command(&command).await;
+        assert!(
+            reply.to_string().contains("feature level 10"),
+            "{command}: {reply}"
+        );
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_size_uses_a_partial_index_that_holds_the_range() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;

@@ -1,0 +1,195 @@
+//! The collations that ICU4X's data lacks, or orders much differently than MongoDB. Each is a base
+//! collation with [`Substitutions`]. The orders were determined by sorting with MongoDB 8.0.
+//!
+//! Indexes store the resulting sort keys, so a change needs a new [`VERSION`].
+
+use std::sync::LazyLock;
+
+use encoding_rs::{BIG5, Encoding, GBK};
+
+use super::substitution::{Substitutions, substituted};
+
+/// The `version` of a collation that has a supplement. Without it, the same locale has the order of
+/// earlier releases.
+pub(super) const VERSION: &str = "icu4x-2.4+1";
+
+type Table = LazyLock<Substitutions>;
+
+macro_rules! tables {
+    ($($name:ident = $($rules:expr),+;)*) => {
+        $(static $name: Table = LazyLock::new(|| Substitutions::of_rules(&[$(&$rules[..]),+].concat()));)*
+    };
+}
+
+// An anchor such as `ɕ` is the last letter before the next basic one, here `d`. A full-width
+// anchor differs from the plain letter as a case does.
+tables! {
+    HAWAIIAN = ["&a < e < i < o < u &w < ʻ"];
+    GREENLANDIC = ["&d << đ << ð &q << ĸ &ｔh = þ &y << ü << ű &ʖ < æ << ä << ę < ø << ö << ő << œ < å"];
+    LAKOTA = ["&c < č &g < ǧ &h < ȟ &s < š &z < ž"];
+    LATVIAN = ["&ɕ < č &ƣ < ģ &i << y &ʞ < ķ &ʎ < ļ &ŋ < ņ &ʁ < ŗ &ʆ < š &ʑ < ž"];
+    LINGALA = LINGALA_VOWELS;
+    LINGALA_PHONETIC = LINGALA_VOWELS, [
+        "&g < gb &k < kp &m < mb < mf < mp < mv &n < nd < ng < ngb < nk < ns < nt < ny < nz &s < sh &t < ts"
+    ];
+    NORTHERN_SAMI = [
+        "&ɒ < á &ɕ < č < ʒ < ǯ &ƌ < đ << ð &ƣ < ǧ < ǥ &ʞ < ǩ &ŋ << ń << ñ &ʆ < š &ʇ < ŧ << þ &y << ü << ű",
+        "&ʖ < ž < ø << œ < æ < å << ȧ < ä << ã < ö << ő << õ << ô << ǫ"
+    ];
+    INARI_SAMI = ["&a < â << à &c < č &d < đ &n < ŋ << ñ << ń &s < š &z < ž < æ < ø < å < ã < ä < á < ö"];
+    YIDDISH = [
+        "&\u{5d1} < \u{5d1}\u{5bf}",
+        "&\u{5d5} << \u{5d5}\u{5bc} << \u{5d5}\u{5d5} << \u{5d5}\u{5d9}",
+        "&\u{5d9} << \u{5d9}\u{5b4} << \u{5d9}\u{5d9} << \u{5f2}\u{5b7}",
+        "&\u{5d9} < \u{5db}\u{5bc} &\u{5e2} < \u{5e4}\u{5bc}",
+        "&\u{5e3}\u{5bf} = \u{5e3}",
+        "&\u{5e9} < \u{5e9}\u{5c2} < \u{5ea}\u{5bc}"
+    ];
+    CATALAN_SEARCH = ["&l < ŀ = l·"];
+    CZECH_SEARCH = CZECH_AND_SLOVAK, ["&r < ř"];
+    SLOVAK_SEARCH = CZECH_AND_SLOVAK, ["&a < á < ä &l < ĺ < ľ &o < ó < ô &r < ŕ < ř"];
+    DANISH_SEARCH = ["&ő << œ"];
+    HEBREW_SEARCH = ["& << \u{5f3} << ' << \u{5f4} << \" << \u{640} << \u{e3a}"];
+    SEARCH = SCRIPTS, [SIGNS, "&= < ≠"], MODERN_JAMO;
+    KOREAN_SEARCH = ARCHAIC_JAMO;
+    KOREAN_INITIALS = SCRIPTS, [SIGNS, JAMO_AS_ACCENTS, DOUBLE_INITIALS];
+}
+
+const LINGALA_VOWELS: [&str; 1] = ["&e < ɛ &o << ɔ"];
+const CZECH_AND_SLOVAK: [&str; 1] =
+    ["&a < á &c < č &d < ď &e < é < ě &i < í &n < ň &o < ó &s < š &t < ť &u < ú < ů &y < ý &z < ž"];
+
+/// Variants of Arabic letters with their presentation forms, and Thai and Lao vowels.
+const SCRIPTS: [&str; 6] = [
+    "&\u{627} << \u{622} << \u{623} << \u{625} &\u{647} << \u{629} &\u{648} << \u{624}",
+    "&\u{fe8e} << \u{fe82} << \u{fe84} << \u{fe88} &\u{feea} << \u{fe94} &\u{feee} << \u{fe86}",
+    "&\u{fe8d} << \u{fe81} << \u{fe83} << \u{fe87} &\u{fee9} << \u{fe93} &\u{feed} << \u{fe85}",
+    "&\u{64a} << \u{626} << \u{649} &\u{fef3} << \u{fe8b} << \u{fbe8} &\u{fef4} << \u{fe8c} << \u{fbe9}",
+    "&\u{fef2} << \u{fe8a} << \u{fef0} &\u{fef1} << \u{fe89} << \u{feef}",
+    // These vowels are no longer swapped with the consonant that follows them.
+    "&เ = เ &แ = แ &โ = โ &ใ = ใ &ไ = ไ &ເ = ເ &ແ = ແ &ໂ = ໂ &ໃ = ໃ &ໄ = ໄ",
+];
+/// Hebrew, Arabic and Thai signs that count only as accents.
+const SIGNS: &str = "& << \u{5f3} << \u{5f4} << \u{640} << \u{e3a}";
+
+/// Final and compound Korean letters, spelled with simple initial ones.
+const MODERN_JAMO: &[&str] = &[
+    "&ᄀ = ᆨ &ᄀᄀ = ᄁ = ᆩ &ᄀᄉ = ᆪ &ᄂ = ᆫ &ᄂᄌ = ᆬ &ᄂᄒ = ᆭ &ᄃ = ᆮ",
+    "&ᄃᄃ = ᄄ &ᄅ = ᆯ &ᄅᄀ = ᆰ &ᄅᄆ = ᆱ &ᄅᄇ = ᆲ &ᄅᄉ = ᆳ &ᄅᄐ = ᆴ",
+    "&ᄅᄑ = ᆵ &ᄅᄒ = ᆶ &ᄆ = ᆷ &ᄇ = ᆸ &ᄇᄇ = ᄈ &ᄇᄉ = ᆹ &ᄉ = ᆺ",
+    "&ᄉᄉ = ᄊ = ᆻ &ᄋ = ᆼ &ᄌ = ᆽ &ᄌᄌ = ᄍ &ᄎ = ᆾ &ᄏ = ᆿ &ᄐ = ᇀ",
+    "&ᄑ = ᇁ &ᄒ = ᇂ &ᅡᅵ = ᅢ &ᅣᅵ = ᅤ &ᅥᅵ = ᅦ &ᅧᅵ = ᅨ &ᅩᅡ = ᅪ",
+    "&ᅩᅡᅵ = ᅫ &ᅩᅵ = ᅬ &ᅮᅴ = ᅯ &ᅮᅴᅵ = ᅰ &ᅮᅵ = ᅱ",
+];
+const ARCHAIC_JAMO: &[&str] = &[
+    "&ᄀᄂ = ᇺ &ᄀᄃ = ᅚ &ᄀᄅ = ᇃ &ᄀᄇ = ᇻ &ᄀᄉᄀ = ᇄ &ᄀᄎ = ᇼ &ᄀᄏ = ᇽ",
+    "&ᄀᄒ = ᇾ &ᄂᄀ = ᄓ = ᇅ &ᄂᄂ = ᄔ = ᇿ &ᄂᄃ = ᄕ = ᇆ &ᄂᄇ = ᄖ &ᄂᄉ = ᅛ = ᇇ &ᄂᄌ = ᅜ",
+    "&ᄂᄐ = ᇉ &ᄂᄒ = ᅝ &ᄃᄀ = ᄗ = ᇊ &ᄃᄅ = ᅞ = ᇋ &ᄅᄀᄉ = ᇌ &ᄅᄂ = ᄘ = ᇍ &ᄅᄃ = ᇎ",
+    "&ᄅᄃᄒ = ᇏ &ᄅᄅ = ᄙ = ᇐ &ᄅᄆᄀ = ᇑ &ᄅᄆᄉ = ᇒ &ᄅᄇᄉ = ᇓ &ᄅᄇᄋ = ᇕ &ᄅᄇᄒ = ᇔ",
+    "&ᄅᄉᄉ = ᇖ &ᄅᄋ = ᄛ &ᄅᄏ = ᇘ &ᄅᄒ = ᄚ &ᄆᄀ = ᇚ &ᄆᄅ = ᇛ &ᄆᄇ = ᄜ = ᇜ",
+    "&ᄆᄉ = ᇝ &ᄆᄉᄉ = ᇞ &ᄆᄋ = ᄝ = ᇢ &ᄆᄎ = ᇠ &ᄆᄒ = ᇡ &ᄇᄀ = ᄞ &ᄇᄂ = ᄟ",
+    "&ᄇᄃ = ᄠ &ᄇᄅ = ᇣ &ᄇᄇᄋ = ᄬ &ᄇᄉ = ᄡ &ᄇᄉᄀ = ᄢ &ᄇᄉᄃ = ᄣ &ᄇᄉᄇ = ᄤ",
+    "&ᄇᄉᄉ = ᄥ &ᄇᄉᄌ = ᄦ &ᄇᄋ = ᄫ = ᇦ &ᄇᄌ = ᄧ &ᄇᄎ = ᄨ &ᄇᄐ = ᄩ &ᄇᄑ = ᄪ = ᇤ",
+    "&ᄇᄒ = ᇥ &ᄉᄀ = ᄭ = ᇧ &ᄉᄂ = ᄮ &ᄉᄃ = ᄯ = ᇨ &ᄉᄅ = ᄰ = ᇩ &ᄉᄆ = ᄱ &ᄉᄇ = ᄲ = ᇪ",
+    "&ᄉᄇᄀ = ᄳ &ᄉᄉᄉ = ᄴ &ᄉᄋ = ᄵ &ᄉᄌ = ᄶ &ᄉᄎ = ᄷ &ᄉᄏ = ᄸ &ᄉᄐ = ᄹ",
+    "&ᄉᄑ = ᄺ &ᄉᄒ = ᄻ &ᄋᄀ = ᅁ = ᇬ &ᄋᄀᄀ = ᇭ &ᄋᄃ = ᅂ &ᄋᄆ = ᅃ &ᄋᄇ = ᅄ",
+    "&ᄋᄉ = ᅅ &ᄋᄋ = ᅇ = ᇮ &ᄋᄌ = ᅈ &ᄋᄎ = ᅉ &ᄋᄏ = ᇯ &ᄋᄐ = ᅊ &ᄋᄑ = ᅋ",
+    "&ᄌᄋ = ᅍ &ᄎᄏ = ᅒ &ᄎᄒ = ᅓ &ᄑᄇ = ᅖ = ᇳ &ᄑᄋ = ᅗ = ᇴ &ᄒᄂ = ᇵ &ᄒᄅ = ᇶ",
+    "&ᄒᄆ = ᇷ &ᄒᄇ = ᇸ &ᄒᄒ = ᅘ &ᅡᅩ = ᅶ &ᅡᅮ = ᅷ &ᅡᅳ = ᆣ &ᅣᅩ = ᅸ",
+    "&ᅣᅭ = ᅹ &ᅣᅮ = ᆤ &ᅥᅩ = ᅺ &ᅥᅮ = ᅻ &ᅥᅳ = ᅼ &ᅧᅣ = ᆥ &ᅧᅩ = ᅽ",
+    "&ᅧᅮ = ᅾ &ᅩᅣ = ᆦ &ᅩᅣᅵ = ᆧ &ᅩᅥ = ᅿ &ᅩᅥᅵ = ᆀ &ᅩᅧᅵ = ᆁ &ᅩᅩ = ᆂ",
+    "&ᅩᅮ = ᆃ &ᅭᅣ = ᆄ &ᅭᅣᅵ = ᆅ &ᅭᅧ = ᆆ &ᅭᅩ = ᆇ &ᅭᅵ = ᆈ &ᅮᅡ = ᆉ",
+    "&ᅮᅡᅵ = ᆊ &ᅮᅥᅳ = ᆋ &ᅮᅧᅵ = ᆌ &ᅮᅮ = ᆍ &ᅲᅡ = ᆎ &ᅲᅥ = ᆏ &ᅲᅥᅵ = ᆐ",
+    "&ᅲᅧ = ᆑ &ᅲᅧᅵ = ᆒ &ᅲᅮ = ᆓ &ᅲᅵ = ᆔ &ᅳᅮ = ᆕ &ᅳᅳ = ᆖ &ᅴᅮ = ᆗ",
+    "&ᅵᅡ = ᆘ &ᅵᅣ = ᆙ &ᅵᅩ = ᆚ &ᅵᅮ = ᆛ &ᅵᅳ = ᆜ",
+];
+/// Continues [`SIGNS`] with the Korean vowels and final consonants.
+const JAMO_AS_ACCENTS: &str = "\
+    << ᅡ << ᅢ << ᅣ << ᅤ << ᅥ << ᅦ << ᅧ << ᅨ << ᅩ << ᅪ << ᅫ << ᅬ << ᅭ << ᅮ << ᅯ << ᅰ << ᅱ << ᅲ << ᅳ << ᅴ << ᅵ \
+    << ᆨ << ᆩ << ᆪ << ᆫ << ᆬ << ᆭ << ᆮ << ᆯ << ᆰ << ᆱ << ᆲ << ᆳ << ᆴ << ᆵ \
+    << ᆶ << ᆷ << ᆸ << ᆹ << ᆺ << ᆻ << ᆼ << ᆽ << ᆾ << ᆿ << ᇀ << ᇁ << ᇂ";
+/// A doubled consonant differs by an accent, which sorts before the vowels.
+const DOUBLE_INITIALS: &str = "\
+    &ᄀ\u{20e8} = ᄁ = ᄀᄀ &ᄃ\u{20e8} = ᄄ = ᄃᄃ &ᄇ\u{20e8} = ᄈ = ᄇᄇ \
+    &ᄉ\u{20e8} = ᄊ = ᄉᄉ &ᄌ\u{20e8} = ᄍ = ᄌᄌ";
+
+static BIG5_ORDER: Table = LazyLock::new(|| {
+    ideographs(
+        BIG5,
+        (0xa259..=0xa261)
+            .chain(0xa440..=0xc67e)
+            .chain(0xc940..=0xf9d5),
+    )
+});
+static GB2312_ORDER: Table =
+    LazyLock::new(|| ideographs(GBK, (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0)));
+
+/// Puts the ideographs after the Latin letters: first those with these `codes`, then the other ones
+/// of the Basic Multilingual Plane.
+fn ideographs(encoding: &'static Encoding, codes: impl Iterator<Item = u16>) -> Substitutions {
+    const UNIFIED: std::ops::RangeInclusive<char> = '\u{4e00}'..='\u{9fff}';
+    let decoded = codes.filter_map(|code| {
+        let bytes = code.to_be_bytes();
+        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
+        text.chars().next().filter(|it| UNIFIED.contains(it))
+    });
+    let mut substitutions = Substitutions::default();
+    substitutions.add_alphabet('ʭ', decoded.chain(UNIFIED).chain('\u{3400}'..='\u{4dbf}'));
+    substitutions
+}
+
+/// Languages whose `search` variant keeps their usual alphabet. Most others get the English one.
+const SEARCH_EXTENDS: [&str; 10] = ["az", "bs", "es", "fo", "gl", "hr", "is", "nb", "nn", "tr"];
+
+/// How to build the order of one locale.
+pub(super) struct Supplement {
+    /// The locale of the base collation, as MongoDB spells it.
+    pub base: &'static str,
+    tables: [Option<&'static Table>; 2],
+}
+
+impl Supplement {
+    /// Returns `None` if ICU4X has MongoDB's order for the locale.
+    pub fn of(locale: &str) -> Option<Supplement> {
+        let (name, variant) = locale.split_once("@collation=").unwrap_or((locale, ""));
+        let language = name.split('_').next()?;
+        let is_usual = matches!(variant, "" | "standard" | "search");
+        let (base, own) = match (language, variant) {
+            ("ca", "search") => ("ca", Some(&CATALAN_SEARCH)),
+            ("cs", "search") => ("en", Some(&CZECH_SEARCH)),
+            ("da", "search") => ("da", Some(&DANISH_SEARCH)),
+            ("de", "search") => ("de@collation=phonebook", None),
+            ("fi", "search") => ("fi@collation=traditional", None),
+            ("he" | "yi", "search") => ("en", Some(&HEBREW_SEARCH)),
+            ("ko", "search") => ("en", Some(&KOREAN_SEARCH)),
+            ("ko", "searchjl") => ("en", Some(&KOREAN_INITIALS)),
+            ("sk", "search") => ("en", Some(&SLOVAK_SEARCH)),
+            ("sr", "search") if name.starts_with("sr_Latn") => ("hr", None),
+            ("sv", "search" | "standard") => ("sv@collation=traditional", None),
+            ("kl", _) if is_usual => ("en", Some(&GREENLANDIC)),
+            ("se", _) if is_usual => ("en", Some(&NORTHERN_SAMI)),
+            ("smn", _) if is_usual => ("en", Some(&INARI_SAMI)),
+            (_, "search") => {
+                let extended = SEARCH_EXTENDS.into_iter().find(|it| *it == language);
+                (extended.unwrap_or("en"), None)
+            }
+            ("haw", _) if is_usual => ("en", Some(&HAWAIIAN)),
+            ("lkt", _) if is_usual => ("en", Some(&LAKOTA)),
+            ("ln", _) if is_usual => ("en", Some(&LINGALA)),
+            ("ln", "phonetic") => ("en", Some(&LINGALA_PHONETIC)),
+            ("lv", _) if is_usual => ("en", Some(&LATVIAN)),
+            ("yi", _) if is_usual => ("he", Some(&YIDDISH)),
+            ("zh", "standard") => ("en", None),
+            ("zh", "big5han") => ("zh", Some(&BIG5_ORDER)),
+            ("zh", "gb2312han") => ("zh", Some(&GB2312_ORDER)),
+            _ => return None,
+        };
+        let tables = [own, (variant == "search").then_some(&SEARCH)];
+        Some(Supplement { base, tables })
+    }
+
+    /// The text to which the base collation gives the place of `text`.
+    pub fn substituted(&self, text: &str) -> String {
+        substituted(self.tables.iter().flatten().map(|it| &***it), text)
+    }
+}

@@ -1,11 +1,11 @@
 //! Puts Rust code in front of a JavaScript function, for the shell.
 //!
 //! A call through the safe interface of `rquickjs` costs as much as a whole built-in function of
-//! QuickJS. A *shortcut* reads primitive arguments in place and runs no script, so it can replace a
-//! built-in function at no cost. The calls that it declines go to a general function.
+//! QuickJS. A *shortcut* reads its arguments in place, so it can replace a built-in function at no
+//! cost. The calls that it declines go to a general function. A conversion that throws returns
+//! `None`; if the shortcut then declines, the call throws.
 
 use std::ffi::c_int;
-use std::marker::PhantomData;
 use std::{ptr, slice};
 
 use rquickjs::qjs::{self, JSContext, JSValue};
@@ -21,19 +21,23 @@ pub enum Answer {
     Date(f64),
     /// Assigns this time to `this`, as `setTime` does.
     SetTime(f64),
+    /// Calls the built-in function that was replaced.
+    Original,
 }
 
-/// Creates functions with shortcuts. They are never freed.
+/// Creates functions with shortcuts. They are never freed, so their runtime must not be dropped.
 #[derive(Clone)]
 pub struct Shortcuts<'js> {
     date: Function<'js>,
     get_time: Function<'js>,
     set_time: Function<'js>,
+    primitive_of: Function<'js>,
 }
 
 struct Target<'js, F> {
     shortcuts: Shortcuts<'js>,
     general: Function<'js>,
+    original: Function<'js>,
     shortcut: F,
 }
 
@@ -44,18 +48,27 @@ impl<'js> Shortcuts<'js> {
         Ok(Shortcuts {
             get_time: prototype.get("getTime")?,
             set_time: prototype.get("setTime")?,
+            // The engine does not export this conversion, but an addition begins with it.
+            primitive_of: date
+                .ctx()
+                .eval("it => (typeof (it += 0) === 'string' ? it.slice(0, -1) : it)")?,
             date,
         })
     }
 
     /// A function that calls `shortcut`, and then `general` if that returns `None`. It is a
-    /// constructor if `general` is one.
-    pub fn before<F>(&self, general: Function<'js>, shortcut: F) -> Result<Function<'js>>
+    /// constructor if `original`, the built-in function that it replaces, is one.
+    pub fn before<F>(
+        &self,
+        general: Function<'js>,
+        original: Function<'js>,
+        shortcut: F,
+    ) -> Result<Function<'js>>
     where
-        F: Fn(&Call<'_>) -> Option<Answer> + 'static,
+        F: Fn(&Call<'_, '_>) -> Option<Answer> + 'static,
     {
         let ctx = self.date.ctx();
-        let (raw, is_constructor) = (ctx.as_raw().as_ptr(), general.is_constructor());
+        let (raw, is_constructor) = (ctx.as_raw().as_ptr(), original.is_constructor());
         let prototype = Function::prototype(ctx.clone());
         let class = qjs::JSClassDef {
             class_name: c"Function".as_ptr(),
@@ -67,6 +80,7 @@ impl<'js> Shortcuts<'js> {
         let target = Box::new(Target {
             shortcuts: self.clone(),
             general,
+            original,
             shortcut,
         });
         // SAFETY: `'js` proves that the runtime is locked. The engine copies `class`. The class has
@@ -89,7 +103,7 @@ impl<'js> Shortcuts<'js> {
 }
 
 /// The entry point of the functions that [`Shortcuts::before`] creates.
-unsafe extern "C" fn enter<F: Fn(&Call<'_>) -> Option<Answer>>(
+unsafe extern "C" fn enter<F: Fn(&Call<'_, '_>) -> Option<Answer>>(
     ctx: *mut JSContext,
     function: JSValue,
     this: JSValue,
@@ -107,8 +121,7 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_>) -> Option<Answer>>(
             this: Operand {
                 ctx,
                 value: this,
-                get_time: engine.get_time.as_raw(),
-                call: PhantomData,
+                engine,
             },
             arguments: match count {
                 0 => &[],
@@ -132,6 +145,10 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_>) -> Option<Answer>>(
             Some(Answer::SetTime(time)) => {
                 qjs::JS_Call(ctx, engine.set_time.as_raw(), this, 1, &mut number(time))
             }
+            Some(Answer::Original) => {
+                qjs::JS_Call(ctx, target.original.as_raw(), this, count, arguments)
+            }
+            None if qjs::JS_HasException(ctx) => qjs::JS_EXCEPTION,
             None if is_construction => {
                 qjs::JS_CallConstructor2(ctx, general, this, count, arguments)
             }
@@ -141,18 +158,18 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_>) -> Option<Answer>>(
 }
 
 /// A call from JavaScript.
-pub struct Call<'c> {
+pub struct Call<'c, 'js> {
     /// The receiver, or `new.target` in a construction.
-    pub this: Operand<'c>,
+    pub this: Operand<'c, 'js>,
     /// Whether the function was called with `new`.
     pub is_construction: bool,
     arguments: &'c [JSValue],
 }
 
-impl<'c> Call<'c> {
+impl<'c, 'js> Call<'c, 'js> {
     /// The arguments that were passed.
     #[inline]
-    pub fn arguments(&self) -> impl ExactSizeIterator<Item = Operand<'c>> + use<'c> {
+    pub fn arguments(&self) -> impl ExactSizeIterator<Item = Operand<'c, 'js>> + use<'c, 'js> {
         let this = self.this;
         let values = self.arguments.iter();
         values.map(move |&value| Operand { value, ..this })
@@ -161,49 +178,59 @@ impl<'c> Call<'c> {
 
 /// A value that the engine lends for the duration of a call.
 #[derive(Clone, Copy)]
-pub struct Operand<'c> {
+pub struct Operand<'c, 'js> {
     ctx: *mut JSContext,
     value: JSValue,
-    get_time: JSValue,
-    call: PhantomData<&'c ()>,
+    engine: &'c Shortcuts<'js>,
 }
 
-impl Operand<'_> {
+impl<'js> Operand<'_, 'js> {
     #[inline]
     fn tag(self) -> i32 {
         // SAFETY: reads only the value itself.
         unsafe { qjs::JS_VALUE_GET_NORM_TAG(self.value) }
     }
 
-    /// Whether this is a primitive string.
+    /// Whether this is `undefined`.
     #[inline]
-    pub fn is_text(self) -> bool {
-        matches!(self.tag(), qjs::JS_TAG_STRING | qjs::JS_TAG_STRING_ROPE)
+    pub fn is_undefined(self) -> bool {
+        self.tag() == qjs::JS_TAG_UNDEFINED
     }
 
-    /// Converts a primitive, other than a bigint or a symbol, to a number.
+    /// This operand, if it is a primitive string.
     #[inline]
-    pub fn to_number(self) -> Option<f64> {
-        let mut number = 0.0;
-        // SAFETY: each accessor matches the tag, and the value is live.
+    pub fn text(self) -> Option<Self> {
+        matches!(self.tag(), qjs::JS_TAG_STRING | qjs::JS_TAG_STRING_ROPE).then_some(self)
+    }
+
+    /// This operand, if it is a primitive bigint.
+    #[inline]
+    pub fn bigint(self) -> Option<Self> {
+        matches!(self.tag(), qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT).then_some(self)
+    }
+
+    /// The value of a primitive number.
+    #[inline]
+    pub fn number(self) -> Option<f64> {
+        // SAFETY: each accessor matches the tag.
         unsafe {
             match self.tag() {
                 qjs::JS_TAG_INT => Some(qjs::JS_VALUE_GET_INT(self.value).into()),
                 qjs::JS_TAG_FLOAT64 => Some(qjs::JS_VALUE_GET_FLOAT64(self.value)),
-                qjs::JS_TAG_OBJECT | qjs::JS_TAG_SYMBOL => None,
-                qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT => None,
-                _ => (qjs::JS_ToFloat64(self.ctx, &mut number, self.value) == 0).then_some(number),
+                _ => None,
             }
         }
     }
 
-    /// The value of a bigint that the engine stores without an allocation.
-    pub fn small_bigint(self) -> Option<i64> {
-        let mut number = 0;
-        // SAFETY: the value is live.
-        let is_read = self.tag() == qjs::JS_TAG_SHORT_BIG_INT
-            && unsafe { qjs::JS_ToBigInt64(self.ctx, &mut number, self.value) == 0 };
-        is_read.then_some(number)
+    /// Converts the value to a number.
+    #[inline]
+    pub fn to_number(self) -> Option<f64> {
+        self.number().or_else(|| {
+            let mut number = 0.0;
+            // SAFETY: the value is live.
+            let status = unsafe { qjs::JS_ToFloat64(self.ctx, &mut number, self.value) };
+            (status == 0).then_some(number)
+        })
     }
 
     /// The time of a `Date`.
@@ -211,29 +238,58 @@ impl Operand<'_> {
     pub fn time(self) -> Option<f64> {
         // SAFETY: both values are live. `getTime` returns a number, which needs no freeing.
         let value = unsafe {
+            let get_time = self.engine.get_time.as_raw();
             qjs::JS_IsDate(self.value)
-                .then(|| qjs::JS_Call(self.ctx, self.get_time, self.value, 0, ptr::null_mut()))?
+                .then(|| qjs::JS_Call(self.ctx, get_time, self.value, 0, ptr::null_mut()))?
         };
-        // SAFETY: reads only the value itself.
-        unsafe { qjs::JS_IsNumber(value) }.then(|| Operand { value, ..self }.to_number())?
+        Operand { value, ..self }.number()
     }
 
-    /// Passes a primitive string to `read`, unless it has an unpaired surrogate.
+    /// Converts an object to a string or a number, and passes that to `read`. Passes a primitive as
+    /// it is.
     #[inline]
-    pub fn read_text<T>(self, read: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    pub fn read_primitive<T>(
+        mut self,
+        read: impl FnOnce(Operand<'_, 'js>) -> Option<T>,
+    ) -> Option<T> {
+        if self.tag() != qjs::JS_TAG_OBJECT {
+            return read(self);
+        }
+        // SAFETY: both values are live, and the result is freed only after `read` has returned.
+        unsafe {
+            let convert = self.engine.primitive_of.as_raw();
+            let value = qjs::JS_Call(self.ctx, convert, qjs::JS_UNDEFINED, 1, &mut self.value);
+            let result = (!qjs::JS_IsException(value)).then(|| read(Operand { value, ..self }));
+            qjs::JS_FreeValue(self.ctx, value);
+            result?
+        }
+    }
+
+    /// Converts the value to a string, and passes that to `read` in UTF-8. An unpaired surrogate
+    /// becomes three invalid bytes.
+    #[inline]
+    pub fn read_bytes<T>(self, read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
         let mut length = 0;
         // SAFETY: the value is live, and the engine's `length` bytes are until they are freed.
         unsafe {
-            let convert = || qjs::JS_ToCStringLen2(self.ctx, &mut length, self.value, false);
-            let start = self.is_text().then(convert).filter(|it| !it.is_null())?;
-            let bytes = slice::from_raw_parts(start.cast::<u8>(), length as usize);
-            let result = match bytes.is_ascii() {
-                true => read(str::from_utf8_unchecked(bytes)),
-                false => str::from_utf8(bytes).ok().and_then(read),
-            };
+            let start = qjs::JS_ToCStringLen2(self.ctx, &mut length, self.value, false);
+            if start.is_null() {
+                return None;
+            }
+            let result = read(slice::from_raw_parts(start.cast(), length as usize));
             qjs::JS_FreeCString(self.ctx, start);
             result
         }
+    }
+
+    /// Like [`Operand::read_bytes`], with U+FFFD in place of invalid bytes.
+    #[inline]
+    pub fn read_text<T>(self, read: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        self.read_bytes(|bytes| match bytes.is_ascii() {
+            // SAFETY: ASCII is valid UTF-8.
+            true => read(unsafe { str::from_utf8_unchecked(bytes) }),
+            false => read(&String::from_utf8_lossy(bytes)),
+        })
     }
 }
 

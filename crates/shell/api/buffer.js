@@ -3,13 +3,18 @@
 // Every method of `Uint8Array` that behaves differently in a `Buffer` is overridden. The methods that read and write numbers are
 // missing, so a call fails.
 
+import { shortcuts } from './date.js';
 import { noteUnknownNames, unsupported } from './errors.js';
 
 /** @type {(codes: Iterable<number>, mask?: number) => string} */
 const characters = (codes, mask = 0xffff) => Array.from(codes, code => String.fromCharCode(code & mask)).join('');
 
 /** @type {(text: string) => number[]} */
-const codeUnits = text => text.split('').map(it => it.charCodeAt(0));
+function codeUnits(text) {
+  const units = [];
+  for (let index = 0; index < text.length; index++) units[index] = text.charCodeAt(index);
+  return units;
+}
 
 /** @type {(text: string) => Uint8Array} Accepts both alphabets, skips other characters, and stops at the padding. */
 function fromBase64(text) {
@@ -67,11 +72,16 @@ const patternOf = (value, name) => bytesOf(typeof value === 'string' || value in
 function search(bytes, method, value, offset, name) {
   if (typeof offset === 'string') [offset, name] = [undefined, offset];
   offset = Number.isNaN(Number(offset)) ? undefined : Number(offset);
-  if (typeof value === 'number')
-    return Uint8Array.prototype[method].call(bytes, value & 0xff, offset ?? (method === 'indexOf' ? 0 : -1));
+  const find = Uint8Array.prototype[method];
+  if (typeof value === 'number') return find.call(bytes, value & 0xff, offset ?? (method === 'indexOf' ? 0 : -1));
   const start = offset < 0 ? offset + bytes.length : offset;
   if (start < 0 && method === 'lastIndexOf') return -1;
-  return characters(bytes)[method](characters(patternOf(value, name)), start);
+  const [pattern, step] = [patternOf(value, name), method === 'indexOf' ? 1 : -1];
+  const first = Math.min(Math.max(Math.trunc(start ?? (step > 0 ? 0 : Infinity)), 0), bytes.length);
+  if (pattern.length === 0) return first;
+  for (let at = first; at >= 0 && (at = find.call(bytes, pattern[0], at)) >= 0; at += step)
+    if (pattern.every((byte, index) => byte === bytes[at + index])) return at;
+  return -1;
 }
 
 export class Bytes extends Uint8Array {
@@ -125,6 +135,8 @@ for (const name of ['length', 'buffer', 'byteOffset', 'byteLength', 'subarray', 
   Object.defineProperty(Bytes.prototype, name, inherited[name]);
 for (const name of /** @type {const} */ (['toHex', 'toBase64']))
   Object.defineProperty(Bytes.prototype, name, { value: Uint8Array.prototype[name], writable: true, configurable: true });
+for (const name of /** @type {const} */ (['fill', 'indexOf', 'lastIndexOf', 'includes']))
+  Bytes.prototype[name] = shortcuts.before(`Buffer.${name}`, Bytes.prototype[name], Uint8Array.prototype[name]);
 noteUnknownNames(Bytes.prototype);
 
 /** @type {(bytes: Uint8Array) => Bytes} Turns an array that nothing else refers to into a `Buffer`, without a copy. */
@@ -135,7 +147,9 @@ export const adopted = bytes => Object.setPrototypeOf(bytes, Bytes.prototype);
  * @type {(data: any, second?: any, length?: number) => Bytes}
  */
 export function bytesOf(data, second, length) {
-  if (typeof data === 'string' || data instanceof String) return new Bytes(encoding(second)[0](String(data)));
+  if (typeof data === 'string') return new Bytes(encoding(second)[0](data));
+  if (Array.isArray(data) || data instanceof Uint8Array) return new Bytes(data);
+  if (data instanceof String) return bytesOf(String(data), second);
   if (data instanceof ArrayBuffer) return new Bytes(data, second, length);
   const list = data?.type === 'Buffer' ? data.data : data;
   if (typeof list !== 'object' || typeof list?.length !== 'number')

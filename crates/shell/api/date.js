@@ -26,50 +26,22 @@ export function requireZone() {
   if (missingZone !== undefined) throw unsupported(`local time after changing process.env.TZ to ${missingZone}`);
 }
 
-/** @type {(value: any) => any} What the constructor makes of an object that is its only argument. */
-function primitiveOf(value) {
-  const primitive = value.valueOf ? value.valueOf() : value;
-  if (typeof primitive === 'string' || (primitive && typeof primitive === 'object')) return parse(value);
-  return +(value[Symbol.toPrimitive] ? value : primitive);
-}
-
-// The general functions convert their arguments, and then use the shortcut. It declines converted ones only for a missing zone.
-
-/** @type {(text: any) => number} */
-const parse = shortcuts.before('Date.parse', (/** @type {any} */ value) => {
-  const text = `${value}`.toWellFormed();
-  if (text === value) requireZone();
-  return parse(text);
-});
-
-/** @type {(...values: any[]) => Date | void} */
-function construct(...values) {
-  if (values.length > 1 || !new.target) requireZone();
-  const [value] = values;
-  const converted = values.length > 1 ? values.slice(0, 7).map(it => +it) : [typeof value === 'string' ? parse(value) : primitiveOf(value)];
-  return new.target && Reflect.construct(CorrectedDate, converted, new.target);
-}
-const CorrectedDate = shortcuts.before('Date', construct);
-
-/** @type {(name: string, count: number) => void} Replaces a method that has `count` numeric parameters. */
-function correctMethod(name, count) {
-  const { getTime } = methods;
-  const general = {
-    /** @type {(this: Date, ...values: any[]) => any} */
-    call(...values) {
-      getTime.call(this);
-      requireZone();
-      return corrected.apply(this, values.slice(0, count).map(it => +it));
-    },
-  };
-  const corrected = (methods[name] = shortcuts.before(`Date.${name}`, general.call));
+/** @type {(name: string, original: Function) => any} The shortcut declines only a missing zone, and a receiver that is no date. */
+function corrected(name, original) {
+  /** @type {(this: any) => any} */
+  function general() {
+    requireZone();
+    return original.call(this);
+  }
+  return shortcuts.before(name, general, original);
 }
 
 if (!__host.legacy) {
-  EngineDate.parse = parse;
-  globalThis.Date = methods.constructor = Object.defineProperties(CorrectedDate, Object.getOwnPropertyDescriptors(EngineDate));
+  EngineDate.parse = corrected('Date.parse', Date.parse);
+  const statics = Object.getOwnPropertyDescriptors(EngineDate);
+  globalThis.Date = methods.constructor = Object.defineProperties(corrected('Date', EngineDate), statics);
   const setters = isUtc ? [] : UNITS.map(unit => `set${unit}`);
-  for (const name of ['toString', 'toTimeString', ...setters]) correctMethod(name, methods[name].length);
+  for (const name of ['toString', 'toTimeString', ...setters]) methods[name] = corrected(`Date.${name}`, methods[name]);
 }
 
 let isGuarded = false;

@@ -1,7 +1,8 @@
 // Extended JSON, version 2 ("Extended JSON" of mongodb/specifications).
 
 import { dateOf } from './codec.js';
-import { mongoshOnly, unsupported } from './errors.js';
+import { unsupported } from './errors.js';
+import { EJSON } from './lazy.js';
 import {
   BSONRegExp,
   BSONSymbol,
@@ -22,9 +23,11 @@ import { bsonError, decoded } from './types.js';
 /** The first instant of the year 10000. Relaxed mode writes later dates as numbers. */
 const YEAR_10000 = 253402300800000;
 
-/** @type {(document: Doc, convert: (value: any) => any) => Doc} */
-const mapValues = (document, convert) =>
-  Object.fromEntries(Object.entries(document).map(([name, value]) => [name, convert(value)]));
+/** @type {(entries: [string, any][], convert: (value: any, options: Doc) => any, options: Doc) => Doc} Overwrites `entries`. */
+function mapValues(entries, convert, options) {
+  for (let index = 0; index < entries.length; index++) entries[index][1] = convert(entries[index][1], options);
+  return Object.fromEntries(entries);
+}
 
 /** @type {(value: number) => Doc} */
 function canonicalDouble(value) {
@@ -36,9 +39,10 @@ function canonicalDouble(value) {
 function serialized(value, options, parents) {
   const { relaxed, legacy } = options;
   // Only a round trip through JSON text turns these into what `EJSON.serialize` returns.
-  if (value === undefined || typeof value === 'function' || typeof value === 'symbol' || Object.is(value, -0))
+  const isOmitted = value === undefined && options.ignoreUndefined;
+  if (isOmitted || typeof value === 'function' || typeof value === 'symbol' || (value === 0 && 1 / value < 0))
     options.needsRoundTrip = true;
-  if (value == null) return value === undefined && options.ignoreUndefined ? undefined : null;
+  if (value == null) return isOmitted ? undefined : null;
   if (typeof value === 'number') {
     if ((relaxed || legacy) && Number.isFinite(value)) return value;
     if (Object.is(value, value | 0)) return { $numberInt: String(value) };
@@ -64,7 +68,7 @@ function serialized(value, options, parents) {
     case 1:
       return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);
     case 3:
-      return mapValues(Object.fromEntries(first), inner);
+      return mapValues(first, inner, options);
     case 5:
       return { $binary: { base64: Uint8Array.fromHex(first).toBase64(), subType: second.toString(16).padStart(2, '0') } };
     case 7:
@@ -105,12 +109,11 @@ const WRAPPERS = {
   $numberInt: (text, _, options) => (options.relaxed ? parseInt(text, 10) : new Int32(text)),
   $numberDouble: (text, _, options) => (options.relaxed ? parseFloat(text) : new Double(parseFloat(text))),
   $numberLong(text, _, options) {
+    const number = options.relaxed && !options.useBigInt64 ? +text : NaN;
+    if (Number.isSafeInteger(number) && `${number}` === text) return number;
     const long = new Long(text);
-    return options.useBigInt64
-      ? long.toBigInt()
-      : options.relaxed && Number.isSafeInteger(long.toNumber())
-        ? long.toNumber()
-        : long;
+    if (options.useBigInt64) return long.toBigInt();
+    return options.relaxed && Number.isSafeInteger(long.toNumber()) ? long.toNumber() : long;
   },
   $numberDecimal: text => new Decimal128(text),
   $date: value => (typeof value === 'string' ? new Date(value) : dateOf(value.$numberLong ?? value)),
@@ -122,7 +125,7 @@ const WRAPPERS = {
   $regex: (pattern, wrapper, options) =>
     typeof pattern === 'string'
       ? new BSONRegExp(pattern, wrapper.$options)
-      : mapValues(wrapper, part => deserialized(part, options)),
+      : mapValues(Object.entries(wrapper), deserialized, options),
   $code: (code, wrapper, options) => new Code(code, deserialized(wrapper.$scope, options)),
   $dbPointer: (value, _, options) => deserialized(value, options),
   $symbol: text => new BSONSymbol(text),
@@ -144,16 +147,17 @@ function deserialized(value, options) {
   }
   if (value === null || typeof value !== 'object') return value;
   if (Array.isArray(value)) return value.map(item => deserialized(item, options));
-  const wrapper = Object.keys(value).find(name => Object.hasOwn(WRAPPERS, name) && value[name] !== null);
-  if (wrapper) return WRAPPERS[wrapper](value[wrapper], value, options);
-  const document = mapValues(value, part => deserialized(part, options));
+  for (const name in value)
+    if (Object.hasOwn(WRAPPERS, name) && value[name] !== null) return WRAPPERS[name](value[name], value, options);
+  const document = mapValues(Object.entries(value), deserialized, options);
   return '$ref' in document && !__host.legacy ? __host.revive(3, document, undefined) : document;
 }
 
 /** @type {(options: Doc | undefined) => Doc} */
-const withDefaults = options => ({ ...mongoshOnly(options), relaxed: options?.relaxed ?? true });
+const withDefaults = options =>
+  options == null || __host.legacy ? { relaxed: options?.relaxed ?? true } : { ...options, relaxed: options.relaxed ?? true };
 
-export const EJSON = {
+export const METHODS = {
   /** @type {(value: any, options?: Doc) => any} */
   serialize(value, options) {
     const settings = withDefaults(options);
@@ -169,7 +173,8 @@ export const EJSON = {
    * @type {(value: any, replacer?: any, space?: any, options?: Doc) => string}
    */
   stringify(value, replacer, space, options) {
-    options ??= [replacer, space].find(it => it && typeof it === 'object' && !Array.isArray(it));
+    if (replacer || space) options ??= [replacer, space].find(it => it && typeof it === 'object' && !Array.isArray(it));
     return JSON.stringify(serialized(value, withDefaults(options), []), replacer, space);
   },
 };
+Object.assign(EJSON, METHODS);

@@ -26,7 +26,7 @@ interface Link {
 /** The common cases of some built-in functions, in Rust. */
 interface Shortcuts {
   /** A function that calls `general` in the other cases. `name` is `Date` or one such as `Date.setHours`; see src/shortcuts.rs. */
-  before(name: string, general: Function, inUtc?: boolean): any;
+  before(name: string, general: Function, original: Function, inUtc?: boolean): any;
   /** While this is set, every use of local time is left to the general function. */
   setZoneReplaced(isReplaced: boolean): void;
 }

@@ -3,50 +3,39 @@
 import { shortcuts } from './date.js';
 
 /**
- * Defines each function as a method that calls the function of the same name in an exported object.
- * @type {(target: Doc, module: string, table: string, names: string[]) => Doc}
+ * A method that calls the function of the same name in an exported object.
+ * @type {(module: string, table: string, name: string) => (this: any, ...values: any[]) => any}
  */
-function delegate(target, module, table, names) {
+function delegate(module, table, name) {
+  /** @type {Function | undefined} */
+  let method;
+  return function (first, second, third, fourth) {
+    return (method ??= __host.module(module)[table][name]).call(this, first, second, third, fourth);
+  };
+}
+
+/** @type {Doc} `ejson.js` replaces these methods when it is compiled. */
+export const EJSON = {};
+for (const name of ['serialize', 'deserialize', 'parse', 'stringify']) EJSON[name] = delegate('ejson.js', 'METHODS', name);
+
+/** @type {Doc} `locale.js` finds the engine's methods here after they are replaced. */
+export const ENGINE_METHODS = {};
+
+/** @type {(type: Function, table: string, names: string[], hasShortcut?: boolean) => void} */
+function replace({ name: type, prototype }, table, names, hasShortcut = true) {
   for (const name of names) {
-    /** @type {Function | undefined} */
-    let method;
-    /** @type {(this: any, ...values: any[]) => any} */
-    target[name] = function (first, second, third, fourth) {
-      return (method ??= __host.module(module)[table][name]).call(this, first, second, third, fourth);
-    };
+    const [general, original] = [delegate('locale.js', table, name), prototype[name]];
+    ENGINE_METHODS[`${type}.${name}`] = original;
+    const value = hasShortcut ? shortcuts.before(`${type}.${name}`, general, original) : general;
+    // An assignment would create an enumerable property where the method is inherited.
+    Object.defineProperty(prototype, name, { value, writable: true, configurable: true });
   }
-  return target;
 }
 
-/** @type {(type: Function, names: string[]) => void} */
-function addShortcuts({ name: type, prototype }, names) {
-  for (const name of names) prototype[name] = shortcuts.before(`${type}.${name}`, prototype[name]);
-}
-
-export const EJSON = delegate({}, 'ejson.js', 'EJSON', ['serialize', 'deserialize', 'parse', 'stringify']);
-
-// `locale.js` finds the engine's methods here after they are replaced.
-export const ENGINE_METHODS = {
-  localeCompare: String.prototype.localeCompare,
-  toLocaleString: Date.prototype.toLocaleString,
-  toLocaleDateString: Date.prototype.toLocaleDateString,
-  toLocaleTimeString: Date.prototype.toLocaleTimeString,
-};
-
-const DATE_FORMATS = ['toLocaleString', 'toLocaleDateString', 'toLocaleTimeString'];
-const CASES = ['toLocaleLowerCase', 'toLocaleUpperCase'];
-
-delegate(Date.prototype, 'locale.js', 'DATE_METHODS', DATE_FORMATS);
-delegate(Number.prototype, 'locale.js', 'NUMBER_METHODS', ['toLocaleString']);
-delegate(String.prototype, 'locale.js', 'STRING_METHODS', ['localeCompare']);
+replace(Date, 'DATE_METHODS', ['toLocaleString', 'toLocaleDateString', 'toLocaleTimeString'], !__host.legacy);
+replace(Number, 'NUMBER_METHODS', ['toLocaleString']);
+replace(String, 'STRING_METHODS', ['localeCompare'], !__host.legacy);
 if (!__host.legacy) {
-  // An assignment would create an enumerable property, since only `Object.prototype` has this method.
-  Object.defineProperty(BigInt.prototype, 'toLocaleString', {
-    value: shortcuts.before('BigInt.toLocaleString', Number.prototype.toLocaleString),
-    writable: true,
-    configurable: true,
-  });
-  delegate(String.prototype, 'locale.js', 'STRING_METHODS', CASES);
-  addShortcuts(String, CASES);
-  addShortcuts(Date, DATE_FORMATS);
+  replace(BigInt, 'NUMBER_METHODS', ['toLocaleString']);
+  replace(String, 'STRING_METHODS', ['toLocaleLowerCase', 'toLocaleUpperCase']);
 }

@@ -72,14 +72,16 @@ export function sleep(milliseconds) {
  * Makes a missing member an error that names it, instead of `undefined`.
  * @type {(name: string, members: Doc) => Doc}
  */
-export const strict = (name, members) =>
-  new Proxy(members, {
-    get(target, member) {
-      if (typeof member === 'symbol' || member in target || ['then', 'toJSON', 'toBSON'].includes(member))
-        return Reflect.get(target, member);
-      throw unsupported(`${name}.${member}`);
-    },
-  });
+export function strict(name, members) {
+  /** @type {(target: object, member: string | symbol, receiver: any) => any} */
+  function get(target, member, receiver) {
+    if (typeof member === 'symbol' || member in target || ['then', 'toJSON', 'toBSON'].includes(member))
+      return Reflect.get(target, member, receiver);
+    throw unsupported(`${name}.${member}`);
+  }
+  // As the prototype, the proxy does not slow down the members that exist.
+  return Object.setPrototypeOf(members, new Proxy(Object.create(Object.getPrototypeOf(members)), { get }));
+}
 
 /**
  * Gives a file error the `code` that scripts test for.
@@ -105,7 +107,7 @@ function normalize(path) {
 }
 
 /** @type {(path: string) => string} */
-const keepingSlash = path => normalize(path).replace(/(?<!\/)$/, path.endsWith('/') ? '/' : '');
+const keepingSlash = path => (path.endsWith('/') ? normalize(path).replace(/\/?$/, '/') : normalize(path));
 
 /** @type {Record<string, (...values: string[]) => any>} */
 export const path = {
@@ -180,7 +182,8 @@ function isStartingZone(zone) {
 const environment = new Proxy(variables, {
   set(_, name, value) {
     if (name === 'TZ') selectMissingZone(isStartingZone(String(value)) ? undefined : String(value));
-    return Reflect.set(variables, name, String(value));
+    variables[/** @type {string} */ (name)] = `${value}`;
+    return true;
   },
   deleteProperty(_, name) {
     if (name === 'TZ') selectMissingZone(startingZone === undefined || isStartingZone(SYSTEM_ZONE) ? undefined : SYSTEM_ZONE);

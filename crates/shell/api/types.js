@@ -4,6 +4,8 @@ import { Bytes, adopted, bytesOf, viewOf } from './buffer.js';
 import { ISODate } from './date.js';
 import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
 
+const isLegacy = __host.legacy;
+
 /** The method that returns a value's BSON type number and parts. */
 export const PARTS = Symbol('parts');
 /** The method that returns what is printed for a value: a text, or another value. */
@@ -16,7 +18,7 @@ export const bsonError = message => named('BSONError', message);
 function hexOf(value) {
   if (typeof value === 'string') return value.toLowerCase();
   const id = value?.id ?? value;
-  return id instanceof Uint8Array ? id.toHex() : typeof id === 'string' || __host.legacy ? String(id).toLowerCase() : '';
+  return id instanceof Uint8Array ? id.toHex() : typeof id === 'string' || isLegacy ? String(id).toLowerCase() : '';
 }
 
 export class ObjectId {
@@ -32,9 +34,13 @@ export class ObjectId {
   }
   /** @type {(value: any) => boolean} */
   static isValid = value =>
-    value instanceof ObjectId || (__host.legacy && typeof value === 'number') || /^[0-9a-f]{24}$/.test(hexOf(value));
+    typeof value === 'number'
+      ? isLegacy
+      : typeof value === 'string'
+        ? /^[0-9a-f]{24}$/i.test(value)
+        : value instanceof ObjectId || /^[0-9a-f]{24}$/.test(hexOf(value));
   /** @type {(hex: string) => ObjectId} */
-  static createFromHexString = hex => new ObjectId(__host.legacy ? hex : String(hex));
+  static createFromHexString = hex => new ObjectId(isLegacy ? hex : String(hex));
   /** @type {(seconds: number) => ObjectId} */
   static createFromTime = seconds => new ObjectId((seconds >>> 0).toString(16).padStart(8, '0').padEnd(24, '0'));
   /** @type {(date: Date) => ObjectId} */
@@ -56,10 +62,10 @@ export class ObjectId {
     return this.#hex;
   }
   toString() {
-    return __host.legacy ? `ObjectId("${this.#hex}")` : this.#hex;
+    return isLegacy ? `ObjectId("${this.#hex}")` : this.#hex;
   }
   valueOf() {
-    return __host.legacy ? this.#hex : this;
+    return isLegacy ? this.#hex : this;
   }
   toJSON() {
     return this.#hex;
@@ -75,7 +81,7 @@ function toBigInt(value) {
   if (typeof value === 'bigint') return value;
   if (typeof value === 'string' && /^\s*[-+]?\d+\s*$/.test(value)) return BigInt(value);
   if (typeof value?.low === 'number') return new Long(value.low, value.high, value.unsigned).toBigInt();
-  const isText = typeof value === 'string' && !__host.legacy;
+  const isText = typeof value === 'string' && !isLegacy;
   if ((isText && value.trim() === '') || !Number.isFinite(Number(value))) throw bsonError(`${value} is not a valid 64-bit integer`);
   if (isText && Math.abs(Number(value)) >= 1) {
     // A double would round the text.
@@ -99,24 +105,25 @@ export class Long {
    */
   constructor(value = 0, high, unsigned = high === true) {
     const isHalf = typeof high === 'number' && typeof value === 'number';
-    const whole = isHalf ? (BigInt(high | 0) << 32n) | BigInt(value >>> 0) : toBigInt(value);
+    this.unsigned = unsigned === true;
+    if (isHalf || (Number.isSafeInteger(value) && (value >= 0 || !this.unsigned))) {
+      this.high = (isHalf ? high : Math.floor(value / 2 ** 32)) | 0;
+      this.low = value | 0;
+      return;
+    }
+    const whole = toBigInt(value);
     this.high = Number(BigInt.asIntN(32, whole >> 32n));
     this.low = Number(BigInt.asIntN(32, whole));
-    this.unsigned = unsigned === true;
-    if (
-      typeof value !== 'bigint' &&
-      !isHalf &&
-      whole !== (this.unsigned ? BigInt.asUintN(64, whole) : BigInt.asIntN(64, whole))
-    ) {
+    if (typeof value !== 'bigint' && whole !== (this.unsigned ? BigInt.asUintN(64, whole) : BigInt.asIntN(64, whole))) {
       throw bsonError(`${value} is out of range for a 64-bit integer`);
     }
   }
   /** @type {(value: any, unsigned?: boolean) => Long} */
-  static fromValue = (value, unsigned) => new Long(value, undefined, unsigned && !__host.legacy);
+  static fromValue = (value, unsigned) => new Long(value, undefined, unsigned && !isLegacy);
   static fromNumber = Long.fromValue;
   static fromBigInt = Long.fromValue;
   /** @type {(value: number, unsigned?: boolean) => Long} */
-  static fromInt = (value, unsigned) => Long.fromValue(__host.legacy ? value : value | 0, unsigned);
+  static fromInt = (value, unsigned) => Long.fromValue(isLegacy ? value : value | 0, unsigned);
   /** @type {(text: string, unsigned?: any, radix?: number) => Long} */
   static fromString(text, unsigned, radix = typeof unsigned === 'number' ? unsigned : 10) {
     const prefix = { 2: '0b', 8: '0o', 10: '', 16: '0x' }[radix];
@@ -148,7 +155,7 @@ export class Long {
   }
   // In mongosh, `Long(5) + 1` concatenates.
   valueOf() {
-    return __host.legacy ? this.toNumber() : this;
+    return isLegacy ? this.toNumber() : this;
   }
   /** @param {any} other */
   compare(other) {
@@ -202,7 +209,7 @@ for (const [names, operator] of Object.entries(LONG_OPERATORS)) {
   /** @type {(this: Long, other: any) => Long | boolean} */
   const value = function (other) {
     const result = operator(this.toBigInt(), toBigInt(other));
-    return typeof result === 'bigint' ? new Long(result, this.unsigned && !__host.legacy) : result;
+    return typeof result === 'bigint' ? new Long(result, this.unsigned && !isLegacy) : result;
   };
   for (const name of names.split(' ')) Object.defineProperty(Long.prototype, name, { value });
 }
@@ -272,7 +279,7 @@ export class TypedNumber {
 
 export class Double extends TypedNumber {
   /** @param {any} [value] */
-  constructor(value = __host.legacy ? 0 : NaN) {
+  constructor(value = isLegacy ? 0 : NaN) {
     super(Number(value));
   }
   [PARTS]() {
@@ -333,11 +340,11 @@ export class Binary {
    */
   constructor(bytes, subtype = 0) {
     if (typeof bytes === 'string') throw bsonError('Binary can only be constructed from Uint8Array or number[]');
-    if (__host.legacy) this.buffer = new Bytes(bytes ?? []);
+    if (isLegacy) this.buffer = new Bytes(bytes ?? []);
     else if (bytes instanceof Bytes) this.buffer = bytes;
     else this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes ?? []);
     // In the legacy dialect, storing a subtype that is not a byte fails.
-    this.sub_type = __host.legacy ? subtype : subtype & 0xff;
+    this.sub_type = isLegacy ? subtype : subtype & 0xff;
     this.position = this.buffer.length;
   }
   /** @type {(text: string, subtype?: number) => Binary} */
@@ -360,7 +367,7 @@ export class Binary {
     return this.buffer.toBase64();
   }
   toUUID() {
-    return decoded(new UUID(this.hex()));
+    return decoded(this.buffer.length === 16 ? new UUID(new Bytes(this.buffer), FROM_BYTES) : new UUID(this.hex()));
   }
   toJSON() {
     return this.base64();
@@ -388,7 +395,7 @@ export class UUID extends Binary {
   #isDecoded = false;
   static {
     decoded = value => {
-      if (value instanceof UUID) value.#isDecoded = !__host.legacy;
+      if (value instanceof UUID) value.#isDecoded = !isLegacy;
       return value;
     };
   }
@@ -447,7 +454,7 @@ export class Code {
    */
   constructor(code = '', scope) {
     this.code = String(code);
-    this.scope = scope ?? (__host.legacy ? undefined : null);
+    this.scope = scope ?? (isLegacy ? undefined : null);
   }
   toJSON() {
     return { code: this.code, ...(this.scope && { scope: this.scope }) };
@@ -525,7 +532,7 @@ export class DBRef {
  */
 function callable(type) {
   Object.defineProperty(type.prototype, '_bsontype', { value: type === UUID ? 'Binary' : type.name });
-  return new Proxy(type, { apply: (_, __, values) => new type(...values) });
+  return new Proxy(type, { apply: (_, __, values) => Reflect.construct(type, values) });
 }
 
 const TYPES = Object.fromEntries(
@@ -558,7 +565,7 @@ export const CONSTRUCTORS = {
   ...TYPES,
   ObjectID: TYPES.ObjectId,
   NumberInt: unary(Int32, numberInt),
-  NumberLong: __host.legacy ? TYPES.Long : unary(Long, value => new Long(value)),
+  NumberLong: isLegacy ? TYPES.Long : unary(Long, value => new Long(value)),
   NumberDecimal: TYPES.Decimal128,
   ISODate,
   /** @type {(subtype: number, text: string) => Binary} */

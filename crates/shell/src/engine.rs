@@ -21,8 +21,8 @@ macro_rules! modules {
 /// The modules in dependency order: each imports only those before it.
 const MODULES: [(&str, &str); 19] = modules![
     "errors.js",
-    "buffer.js",
     "date.js",
+    "buffer.js",
     "lazy.js",
     "types.js",
     "codec.js",

@@ -15,6 +15,7 @@ mod host;
 mod input;
 mod interrupt;
 mod link;
+mod locale;
 mod options;
 mod password;
 mod scanner;

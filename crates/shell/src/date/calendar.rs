@@ -11,10 +11,11 @@ const ERA_DAYS: i64 = 146_097;
 /// The reading for a year, a month (from 0), a day, an hour, a minute, a second and a millisecond.
 /// Each is a whole number that may exceed its usual range, or NaN.
 pub(super) fn clock_of([year, month, day, hour, minute, second, millisecond]: [f64; 7]) -> f64 {
-    let months = year * 12.0 + month - 2.0;
-    if months.is_nan() || months.abs() > 12e6 {
+    // These are V8's limits.
+    if !(year.abs() <= 1e6 && month.abs() <= 1e7) {
         return f64::NAN;
     }
+    let months = year * 12.0 + month - 2.0;
     let (year, month) = (
         (months as i64).div_euclid(12),
         (months as i64).rem_euclid(12),

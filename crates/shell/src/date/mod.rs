@@ -1,6 +1,6 @@
 //! The parts of `Date` that QuickJS computes differently than V8, the engine of mongosh: parsing,
-//! formatting, and the conversion of local time. Each is a shortcut, which declines arguments that
-//! only JavaScript can convert, and local time after a script has selected another time zone.
+//! formatting, and the conversion of local time. Each is a shortcut, which declines to use local time
+//! after a script has selected another time zone.
 
 mod calendar;
 mod format;
@@ -40,7 +40,7 @@ impl Dates {
     }
 
     /// `Date`, with or without `new`.
-    pub fn construct(&self, call: &Call<'_>) -> Option<Answer> {
+    pub fn construct(&self, call: &Call<'_, '_>) -> Option<Answer> {
         let now = || bson::DateTime::now().timestamp_millis() as f64;
         if !call.is_construction {
             return self.text(Format::of_method("toString"), now());
@@ -56,14 +56,20 @@ impl Dates {
                 }
                 self.zone.instant(clock_of(fields))?
             }
-            Some(value) if value.is_text() => value.read_text(|text| self.time_of(text))?,
-            Some(value) => value.to_number().or_else(|| value.time())?,
+            Some(value) => match value.number().or_else(|| value.time()) {
+                Some(time) => time,
+                None => value.read_primitive(|primitive| match primitive.text() {
+                    Some(text) => text.read_text(|text| self.time_of(text)),
+                    None => primitive.to_number(),
+                })?,
+            },
         }))
     }
 
     /// `Date.parse`.
-    pub fn parse(&self, call: &Call<'_>) -> Option<Answer> {
-        let time = call.arguments().next()?.read_text(|it| self.time_of(it))?;
+    pub fn parse(&self, call: &Call<'_, '_>) -> Option<Answer> {
+        let text = call.arguments().next();
+        let time = text.map_or(Some(f64::NAN), |it| it.read_text(|it| self.time_of(it)))?;
         Some(Answer::Number(match time.abs() <= TIME_MAX {
             true => time,
             false => f64::NAN,
@@ -81,12 +87,12 @@ impl Dates {
     }
 
     /// The setter of local time with this name, such as `setHours`.
-    pub fn setter(name: &str) -> Option<impl Fn(&Dates, &Call<'_>) -> Option<Answer> + use<>> {
+    pub fn setter(name: &str) -> Option<impl Fn(&Dates, &Call<'_, '_>) -> Option<Answer> + use<>> {
         let first = UNITS
             .iter()
             .position(|&it| name.strip_prefix("set") == Some(it))?;
         let end = if first < HOURS { HOURS } else { UNITS.len() };
-        Some(move |dates: &Dates, call: &Call<'_>| {
+        Some(move |dates: &Dates, call: &Call<'_, '_>| {
             let before = call.this.time()?;
             let mut fields = match before + dates.zone.offset(before)? {
                 // Only `setFullYear` makes an invalid date valid.
@@ -101,7 +107,7 @@ impl Dates {
     }
 
     /// The method with this name, such as `toString`. A locale method takes no arguments.
-    pub fn formatter(name: &str) -> impl Fn(&Dates, &Call<'_>) -> Option<Answer> + use<> {
+    pub fn formatter(name: &str) -> impl Fn(&Dates, &Call<'_, '_>) -> Option<Answer> + use<> {
         let (format, has_options) = (Format::of_method(name), name.contains("Locale"));
         move |dates, call| match has_options && call.arguments().len() > 0 {
             true => None,
@@ -116,7 +122,7 @@ impl Dates {
 }
 
 /// Overwrites the first fields with the arguments.
-fn assign(fields: &mut [f64], call: &Call<'_>) -> Option<()> {
+fn assign(fields: &mut [f64], call: &Call<'_, '_>) -> Option<()> {
     for (field, value) in fields.iter_mut().zip(call.arguments()) {
         let number = value.to_number()?;
         // The cast is much faster than `trunc`, which is a library call on x86-64.

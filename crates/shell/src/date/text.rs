@@ -25,7 +25,7 @@ pub(super) struct Reading {
 
 /// Returns `None` for an invalid date.
 pub(super) fn read(text: &str) -> Option<Reading> {
-    let mut input = Input(text);
+    let mut input = Input(text.find('\0').map_or(text, |end| &text[..end]));
     let mut fields = Fields::default();
     let ends_with_number = fields.read_iso_day(&mut input);
     let mut time = input;
@@ -108,9 +108,12 @@ impl<'t> Input<'t> {
     }
 }
 
-/// White space as ECMAScript defines it.
+/// White space as ECMAScript defines it, without the line and paragraph separators.
 fn is_space(character: char) -> bool {
-    character == '\u{feff}' || (character != '\u{85}' && character.is_whitespace())
+    match character {
+        '\u{85}' | '\u{2028}' | '\u{2029}' => false,
+        _ => character == '\u{feff}' || character.is_whitespace(),
+    }
 }
 
 fn number_of(digits: &str) -> i64 {
@@ -371,7 +374,10 @@ impl Fields {
         let [hour, minute, second, millisecond] = time;
         let fields = [year, month - 1, day, hour, minute, second, millisecond];
         let minutes = |zone: Zone| zone.sign * (zone.hours * 60 + zone.minutes.unwrap_or(0));
-        (is_day && (is_time || time == [24, 0, 0, 0])).then(|| Reading {
+        let is_zone = self
+            .zone
+            .is_none_or(|zone| minutes(zone).abs() * 60 <= i32::MAX.into());
+        (is_day && is_zone && (is_time || time == [24, 0, 0, 0])).then(|| Reading {
             clock: clock_of(fields.map(|it| it as f64)),
             offset: self.zone.map(|zone| minutes(zone) as f64 * 60_000.0),
         })

@@ -6,13 +6,23 @@ use platform::shortcut::local_offset_seconds;
 
 use super::calendar::{DAY, TIME_MAX};
 
-/// A period of 2^29 ms is about six days, which is less than the time between two changes of an offset.
-const PERIOD_BITS: u32 = 29;
-/// About 280 years of periods.
+/// About 37 hours. With [`MARGIN`] on both sides, that is less than the four days between the two
+/// closest changes of an offset.
+const PERIOD_BITS: u32 = 27;
+/// More than any offset.
+const MARGIN: f64 = DAY * 2.0 / 3.0;
+/// About 70 years of periods.
 const SLOTS: usize = 1 << 14;
 
-/// A period, and the offset around it unless that changes.
-type Slot = Option<(i32, Option<i32>)>;
+/// The offsets in and around one period, in seconds.
+#[derive(Clone, Copy)]
+struct Period {
+    number: i32,
+    before: i32,
+    after: i32,
+    /// The first second with the offset `after`, from the start of the period.
+    change: i32,
+}
 
 /// The time zone of the process.
 #[derive(Default)]
@@ -20,7 +30,7 @@ pub(super) struct LocalZone {
     pub is_utc: bool,
     /// Whether the script has selected another zone, which makes every conversion return `None`.
     pub is_replaced: Cell<bool>,
-    periods: OnceCell<Box<[Cell<Slot>]>>,
+    periods: OnceCell<Box<[Cell<Option<Period>>]>>,
 }
 
 impl LocalZone {
@@ -33,48 +43,70 @@ impl LocalZone {
 
     /// How far the local clock is ahead of UTC at an instant.
     pub fn offset(&self, instant: f64) -> Option<f64> {
-        let offset = || self.steady(instant).unwrap_or_else(|| offset_at(instant));
-        (!self.is_replaced.get()).then(offset)
+        self.choose(instant, |change, _, _| instant >= change)
     }
 
     /// The instant at which the local clock has this reading. A reading that is skipped or repeated
     /// by a change of the offset uses the earlier offset. QuickJS's own conversion is wrong for some
     /// hours around such a change.
     pub fn instant(&self, clock: f64) -> Option<f64> {
-        let near_change = || {
-            let (before, after) = (offset_at(clock - DAY), offset_at(clock + DAY));
-            let fits = |offset| offset_at(clock - offset) == offset;
-            if !fits(before) && fits(after) {
-                after
-            } else {
-                before
-            }
-        };
-        (!self.is_replaced.get()).then(|| clock - self.steady(clock).unwrap_or_else(near_change))
+        let is_after = |change, before: f64, after| clock >= change + before.max(after);
+        Some(clock - self.choose(clock, is_after)?)
     }
 
-    /// The offset, if it is constant for two days on both sides of `time`.
-    fn steady(&self, time: f64) -> Option<f64> {
+    /// One of the offsets near `time`. `is_after` receives the instant of a change, and the offsets
+    /// before and after it.
+    fn choose(&self, time: f64, is_after: impl Fn(f64, f64, f64) -> bool) -> Option<f64> {
+        if self.is_replaced.get() {
+            return None;
+        }
         if self.is_utc || time.is_nan() || time.abs() > TIME_MAX + DAY {
             return Some(0.0);
         }
-        let period = (time as i64 >> PERIOD_BITS) as i32;
+        let number = (time as i64 >> PERIOD_BITS) as i32;
         let slots = self
             .periods
             .get_or_init(|| vec![Cell::new(None); SLOTS].into());
-        let slot = &slots[period as usize % SLOTS];
-        let known = slot.get().filter(|it| it.0 == period).unwrap_or_else(|| {
-            let start = |period: i32| (i64::from(period) << PERIOD_BITS) as f64;
-            let first = offset_at(start(period) - 2.0 * DAY);
-            let last = offset_at(start(period + 1) + 2.0 * DAY);
-            (period, (first == last).then_some(first as i32))
-        });
-        slot.set(Some(known));
-        known.1.map(f64::from)
+        let slot = &slots[number as usize % SLOTS];
+        let known = slot.get().filter(|it| it.number == number);
+        let period = known.unwrap_or_else(|| Period::read(number));
+        slot.set(Some(period));
+        let change = Period::start(number) + i64::from(period.change);
+        let [change, before, after] =
+            [change, period.before.into(), period.after.into()].map(|it| it as f64 * 1000.0);
+        Some(if is_after(change, before, after) {
+            after
+        } else {
+            before
+        })
     }
 }
 
-/// In whole minutes, like the offset that the engine's accessors use.
-fn offset_at(instant: f64) -> f64 {
-    (local_offset_seconds(instant as i64 / 1000) / 60 * 60_000) as f64
+impl Period {
+    fn start(number: i32) -> i64 {
+        (i64::from(number) << PERIOD_BITS) / 1000
+    }
+
+    fn read(number: i32) -> Period {
+        // In whole minutes, like the offset that the engine's accessors use.
+        let offset_at = |second| (local_offset_seconds(second) / 60 * 60) as i32;
+        let (start, margin) = (Period::start(number), MARGIN as i64 / 1000);
+        let (mut low, mut high) = (start - margin, Period::start(number + 1) + margin);
+        let (before, after) = (offset_at(low), offset_at(high));
+        while before != after && high - low > 1 {
+            let middle = low.midpoint(high);
+            *(if offset_at(middle) == before {
+                &mut low
+            } else {
+                &mut high
+            }) = middle;
+        }
+        let change = (high - start) as i32;
+        Period {
+            number,
+            before,
+            after,
+            change,
+        }
+    }
 }

@@ -107,5 +107,8 @@ export const mongoshOnly = options => (__host.legacy ? undefined : options);
  * @type {(options: Doc | null | undefined, names: string[]) => Doc}
  */
 export function pick(options, names) {
-  return Object.fromEntries(names.filter(name => options?.[name] != null).map(name => [name, options?.[name]]));
+  /** @type {Doc} */
+  const picked = {};
+  if (options != null) for (const name of names) if (options[name] != null) picked[name] = options[name];
+  return picked;
 }

@@ -71,7 +71,7 @@ declare const __host: {
   isDirectory(path: string): boolean;
 
   objectId(): string;
-  uuid(): string;
+  uuid(): Uint8Array;
   /** The canonical text of a decimal128, if the text is one. */
   decimal(text: string): string | undefined;
   md5(text: string): Uint8Array;

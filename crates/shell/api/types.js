@@ -93,6 +93,10 @@ function toBigInt(value) {
   return BigInt(Math.trunc(Number(value)));
 }
 
+/** Converts between a bigint and its low and high half, on a little-endian CPU as all supported ones are. */
+const WORD = new BigInt64Array(1);
+const HALVES = new Int32Array(WORD.buffer);
+
 export class Long {
   // Declared here, because assigning a new field would consult the proxy of `noteUnknownNames`.
   high;
@@ -112,8 +116,9 @@ export class Long {
       return;
     }
     const whole = toBigInt(value);
-    this.high = Number(BigInt.asIntN(32, whole >> 32n));
-    this.low = Number(BigInt.asIntN(32, whole));
+    WORD[0] = whole;
+    this.high = HALVES[1];
+    this.low = HALVES[0];
     if (typeof value !== 'bigint' && whole !== (this.unsigned ? BigInt.asUintN(64, whole) : BigInt.asIntN(64, whole))) {
       throw bsonError(`${value} is out of range for a 64-bit integer`);
     }
@@ -135,7 +140,9 @@ export class Long {
   /** @type {(value: any) => boolean} */
   static isLong = value => value instanceof Long;
   toBigInt() {
-    return (BigInt(this.unsigned ? this.high >>> 0 : this.high) << 32n) | BigInt(this.low >>> 0);
+    HALVES[0] = this.low;
+    HALVES[1] = this.high;
+    return this.unsigned ? BigInt.asUintN(64, WORD[0]) : WORD[0];
   }
   toNumber() {
     return Number(this.toBigInt());
@@ -165,7 +172,7 @@ export class Long {
     return this.compare(0) === 0;
   }
   isNegative() {
-    return !this.unsigned && this.high < 0;
+    return this.high < 0 && !this.unsigned;
   }
   negate() {
     return new Long(-this.toBigInt());
@@ -209,7 +216,7 @@ for (const [names, operator] of Object.entries(LONG_OPERATORS)) {
   /** @type {(this: Long, other: any) => Long | boolean} */
   const value = function (other) {
     const result = operator(this.toBigInt(), toBigInt(other));
-    return typeof result === 'bigint' ? new Long(result, this.unsigned && !isLegacy) : result;
+    return typeof result === 'bigint' ? new Long(result, undefined, this.unsigned && !isLegacy) : result;
   };
   for (const name of names.split(' ')) Object.defineProperty(Long.prototype, name, { value });
 }
@@ -330,6 +337,9 @@ function fromBase64(text) {
   }
 }
 
+/** Marks the first argument of `new Binary` or `new UUID` as the `Buffer` to use. */
+const FROM_BYTES = Symbol('from bytes');
+
 export class Binary {
   buffer;
   sub_type;
@@ -337,12 +347,14 @@ export class Binary {
   /**
    * @param {any} [bytes] The memory of a typed array is shared, not copied.
    * @param {number} [subtype]
+   * @param {any} [form]
    */
-  constructor(bytes, subtype = 0) {
-    if (typeof bytes === 'string') throw bsonError('Binary can only be constructed from Uint8Array or number[]');
-    if (isLegacy) this.buffer = new Bytes(bytes ?? []);
+  constructor(bytes, subtype = 0, form) {
+    if (form === FROM_BYTES) this.buffer = bytes;
+    else if (typeof bytes === 'string') throw bsonError('Binary can only be constructed from Uint8Array or number[]');
+    else if (isLegacy || bytes == null || Array.isArray(bytes)) this.buffer = new Bytes(bytes ?? 0);
     else if (bytes instanceof Bytes) this.buffer = bytes;
-    else this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes ?? []);
+    else this.buffer = ArrayBuffer.isView(bytes) ? viewOf(bytes) : bytesOf(bytes);
     // In the legacy dialect, storing a subtype that is not a byte fails.
     this.sub_type = isLegacy ? subtype : subtype & 0xff;
     this.position = this.buffer.length;
@@ -385,9 +397,6 @@ const SUBTYPES = 'DEFAULT FUNCTION BYTE_ARRAY UUID_OLD UUID MD5 ENCRYPTED COLUMN
 for (const [value, name] of [...SUBTYPES.entries(), [128, 'USER_DEFINED']])
   Object.defineProperty(Binary, `SUBTYPE_${name}`, { value });
 
-/** Marks the first argument of `new UUID` as the `Buffer` to use. */
-const FROM_BYTES = Symbol('from bytes');
-
 /** @type {<T>(value: T) => T} Marks a UUID that was read or converted. mongosh's constructors create a plain Binary instead. */
 export let decoded;
 
@@ -403,8 +412,8 @@ export class UUID extends Binary {
    * @param {any} [text]
    * @param {any} [form]
    */
-  constructor(text = __host.uuid(), form) {
-    super(form === FROM_BYTES ? text : UUID.#bytesOf(text), 4);
+  constructor(text, form) {
+    super(form === FROM_BYTES ? text : text === undefined ? adopted(__host.uuid()) : UUID.#bytesOf(text), 4, FROM_BYTES);
   }
   /** @param {any} text */
   static #bytesOf(text) {
@@ -434,7 +443,7 @@ export class UUID extends Binary {
 
 /** @type {(bytes: Uint8Array, subtype?: number) => Binary} Takes ownership of the bytes. */
 export const binary = (bytes, subtype) =>
-  subtype === 4 && bytes.length === 16 ? new UUID(adopted(bytes), FROM_BYTES) : new Binary(adopted(bytes), subtype);
+  subtype === 4 && bytes.length === 16 ? new UUID(adopted(bytes), FROM_BYTES) : new Binary(adopted(bytes), subtype, FROM_BYTES);
 
 export class MinKey {
   [PARTS]() {
@@ -457,7 +466,7 @@ export class Code {
     this.scope = scope ?? (isLegacy ? undefined : null);
   }
   toJSON() {
-    return { code: this.code, ...(this.scope && { scope: this.scope }) };
+    return this.scope ? { code: this.code, scope: this.scope } : { code: this.code };
   }
   [PARTS]() {
     return [this.scope ? 15 : 13, this.code, this.scope];
@@ -554,7 +563,7 @@ const unary = (type, create) =>
 
 /** @type {(name: string, subtype: any) => number} A text such as '80' may be meant as hexadecimal. */
 function subtypeOf(name, subtype) {
-  if (typeof subtype === 'number' || subtype === undefined) return subtype;
+  if (subtype === undefined) return subtype;
   // Unlike mongosh, accept what is unambiguous. A longer text could be decimal or hexadecimal.
   if (subtype instanceof Int32 || /^\d$/.test(subtype)) return Number(subtype);
   throw invalid(`Argument at position 0 must be of type number, got ${typeof subtype} instead (${name})`);
@@ -570,14 +579,14 @@ export const CONSTRUCTORS = {
   ISODate,
   /** @type {(subtype: number, text: string) => Binary} */
   BinData: function (subtype, text) {
-    return binary(fromBase64(text), subtypeOf('BinData', subtype));
+    return binary(fromBase64(text), typeof subtype === 'number' ? subtype : subtypeOf('BinData', subtype));
   },
   /** @type {(subtype: number, text: string) => Binary} */
   HexData: function (subtype, text) {
-    return Binary.createFromHexString(text, subtypeOf('HexData', subtype));
+    return binary(Uint8Array.fromHex(text), typeof subtype === 'number' ? subtype : subtypeOf('HexData', subtype));
   },
   /** @type {(text: string) => Binary} */
   MD5: function (text) {
-    return Binary.createFromHexString(text, 5);
+    return binary(Uint8Array.fromHex(text), 5);
   },
 };

@@ -181,7 +181,9 @@ fn add_files<'js>(host: &Object<'js>) -> Result<()> {
 fn add_values<'js>(host: &Object<'js>) -> Result<()> {
     define(host, "shortcuts", shortcuts::create)?;
     define(host, "objectId", || bson::oid::ObjectId::new().to_hex())?;
-    define(host, "uuid", || bson::Uuid::new().to_string())?;
+    define(host, "uuid", |ctx: Ctx<'js>| {
+        TypedArray::<u8>::new_copy(ctx, bson::Uuid::new().bytes())
+    })?;
     define(host, "decimal", |text: String| {
         text.parse::<bson::Decimal128>()
             .ok()

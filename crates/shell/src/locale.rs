@@ -6,17 +6,16 @@ use icu_collator::{Collator, CollatorBorrowed};
 use platform::shortcut::{Answer, Call};
 
 /// The languages that convert the case of some letters in their own way.
-const SPECIAL_CASES: [&str; 4] = ["az", "el", "lt", "tr"];
+const SPECIAL_CASES: [&[u8; 2]; 4] = [b"az", b"el", b"lt", b"tr"];
 const DECIMAL_PLACES: usize = 3;
 
 /// `toLocaleLowerCase` or `toLocaleUpperCase`.
-pub(crate) fn case(convert: fn(&str) -> String) -> impl Fn(&Call<'_, '_>) -> Option<Answer> {
+pub(crate) fn case(convert: impl Fn(&str) -> String) -> impl Fn(&Call<'_, '_>) -> Option<Answer> {
     move |call| {
         if let Some(locale) = call.arguments().next().filter(|it| !it.is_undefined()) {
             locale.text()?.read_bytes(|name| {
-                let language = name.get(..2)?;
-                let is = |it: &&str| it.as_bytes().eq_ignore_ascii_case(language);
-                (!SPECIAL_CASES.iter().any(is)).then_some(())
+                let language = name.first_chunk()?.map(|it| it.to_ascii_lowercase());
+                (!SPECIAL_CASES.contains(&&language)).then_some(())
             })?;
         }
         // The result must keep an unpaired surrogate.

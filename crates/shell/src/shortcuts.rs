@@ -53,9 +53,11 @@ pub(crate) fn create<'js>(date: Function<'js>, is_utc: bool) -> Result<Object<'j
     Ok(object)
 }
 
-/// With a byte as its only argument, a method of `Buffer` is that of `Uint8Array`.
+/// With a byte and at most a start that is not negative, a method of `Buffer` is that of `Uint8Array`.
 fn one_byte(call: &Call<'_, '_>) -> Option<Answer> {
     let mut arguments = call.arguments();
     let number = arguments.next()?.number()?;
-    (arguments.len() == 0 && f64::from(number as u8) == number).then_some(Answer::Original)
+    let start = arguments.next().map_or(Some(0.0), |it| it.number())?;
+    (arguments.len() == 0 && start >= 0.0 && f64::from(number as u8) == number)
+        .then_some(Answer::Original)
 }

@@ -108,12 +108,19 @@ const DATES = [
   [() => ['13/01/2024', '20240105', '2024-01-05 10:30 CET', '2024-01-05T10', '1/5/24 13:00 pm', ''].filter(iso), []],
   [() => EJSON.parse('{"$date": "2024-01-05 10:30:00:123"}'), ISODate('2024-01-05T10:30:00.123Z')],
   [() => [null, true, Int32(5), new Date(7), ['2024']].map(it => Number(new Date(it))), [0, 1, 5, 7, 1704067200000]],
+  [() => [{ toString: () => 5000 }, { [Symbol.toPrimitive]: () => 5 }].map(it => Number(new Date(it))), [5000, 5]],
+  [() => new Date({ valueOf: () => '2024-01-05' }), ISODate('2024-01-05')],
+  [() => new Date(2024, { valueOf: () => JSON.parse('') }), FAILS],
+  [() => ['\x002024-01-05', '5\u2028January 2024', '2024-01-05 10:30+01999999999:00'].map(iso), [null, null, null]],
+  [() => [Date.parse.length, new Date(-1e14).toString().slice(0, 16)], [1, 'Tue Feb 15 -1199']],
   [() => after(new Date(NaN), it => it.setFullYear(2024, 1)), ISODate('2024-02-01')],
   [() => [new Date().constructor === Date, new (class extends Date {})(2024, 0).getFullYear()], [true, 2024]],
   [() => String(new Date(0)), 'Thu Jan 01 1970 00:00:00 GMT+0000 (Coordinated Universal Time)'],
 ];
 
 const LOCALES = [
+  [() => [-12345678901234n, 999n, -0.0004, 999.9995].map(it => it.toLocaleString()), ['-12,345,678,901,234', '999', '-0', '1,000']],
+  [() => sorted('яЁеΩαz'), 'zαΩеЁя'],
   [() => new Date(2024, 0, 5).toLocaleDateString('en-US'), '1/5/2024'],
   [() => new Date(2024, 0, 5, 13, 2).toLocaleString('en-US', { timeZone: 'UTC' }).replace(/\s/g, ' '), '1/5/2024, 1:02:00 PM'],
   [() => [-1234.5675, -0, 1e-7, Infinity, 12345n].map(it => it.toLocaleString('en-US')).join(' '), '-1,234.568 -0 0 ∞ 12,345'],

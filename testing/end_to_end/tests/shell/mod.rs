@@ -94,6 +94,22 @@ fn local_times_are_right_around_a_change_to_or_from_daylight_saving_time() {
 }
 
 #[test]
+fn local_times_are_right_when_an_offset_lasts_only_four_days() {
+    let script = "[9, 12, 15].map(day => new Date(2023, 0, day, 12).getUTCHours()).join()";
+    let mut command = shell("mongosh", "--nodb");
+    command.env("TZ", "AAA0BBB,J10,J14");
+    let outcome = run(command.args(["--eval", script]), b"");
+    assert_eq!(outcome, (0, "12,11,12\n".to_owned()));
+}
+
+#[test]
+fn an_iso_date_can_have_an_offset_without_minutes() {
+    let script = "new Date('2024-01-05T10:30:00+01').toISOString()";
+    let outcome = run(shell("mongosh", "--nodb").args(["--eval", script]), b"");
+    assert_eq!(outcome, (0, "2024-01-05T09:30:00.000Z\n".to_owned()));
+}
+
+#[test]
 fn after_a_script_selects_another_time_zone_only_local_time_fails() {
     let evaluate = |zone: &str, expression: &str| {
         let script = format!("process.env.TZ = '{zone}'; {expression}");

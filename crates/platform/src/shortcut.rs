@@ -5,6 +5,7 @@
 //! cost. The calls that it declines go to a general function. A conversion that throws returns
 //! `None`; if the shortcut then declines, the call throws.
 
+use std::cell::Cell;
 use std::ffi::c_int;
 use std::{ptr, slice};
 
@@ -117,11 +118,13 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_, '_>) -> Option<Answer>>(
         let target = &*qjs::JS_GetAnyOpaque(function, &mut 0).cast::<Target<'_, F>>();
         let (general, engine) = (target.general.as_raw(), &target.shortcuts);
         let is_construction = flags & qjs::JS_CALL_FLAG_CONSTRUCTOR as c_int != 0;
+        let has_thrown = &Cell::new(false);
         let call = Call {
             this: Operand {
                 ctx,
                 value: this,
                 engine,
+                has_thrown,
             },
             arguments: match count {
                 0 => &[],
@@ -148,7 +151,7 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_, '_>) -> Option<Answer>>(
             Some(Answer::Original) => {
                 qjs::JS_Call(ctx, target.original.as_raw(), this, count, arguments)
             }
-            None if qjs::JS_HasException(ctx) => qjs::JS_EXCEPTION,
+            None if has_thrown.get() => qjs::JS_EXCEPTION,
             None if is_construction => {
                 qjs::JS_CallConstructor2(ctx, general, this, count, arguments)
             }
@@ -182,6 +185,7 @@ pub struct Operand<'c, 'js> {
     ctx: *mut JSContext,
     value: JSValue,
     engine: &'c Shortcuts<'js>,
+    has_thrown: &'c Cell<bool>,
 }
 
 impl<'js> Operand<'_, 'js> {
@@ -189,6 +193,13 @@ impl<'js> Operand<'_, 'js> {
     fn tag(self) -> i32 {
         // SAFETY: reads only the value itself.
         unsafe { qjs::JS_VALUE_GET_NORM_TAG(self.value) }
+    }
+
+    /// Records the failure of a conversion, which has left an exception pending.
+    #[inline]
+    fn check(self, has_succeeded: bool) -> Option<()> {
+        self.has_thrown.set(self.has_thrown.get() || !has_succeeded);
+        has_succeeded.then_some(())
     }
 
     /// Whether this is `undefined`.
@@ -229,7 +240,7 @@ impl<'js> Operand<'_, 'js> {
             let mut number = 0.0;
             // SAFETY: the value is live.
             let status = unsafe { qjs::JS_ToFloat64(self.ctx, &mut number, self.value) };
-            (status == 0).then_some(number)
+            self.check(status == 0).map(|()| number)
         })
     }
 
@@ -242,7 +253,8 @@ impl<'js> Operand<'_, 'js> {
             qjs::JS_IsDate(self.value)
                 .then(|| qjs::JS_Call(self.ctx, get_time, self.value, 0, ptr::null_mut()))?
         };
-        Operand { value, ..self }.number()
+        let time = Operand { value, ..self }.number();
+        self.check(time.is_some()).and(time)
     }
 
     /// Converts an object to a string or a number, and passes that to `read`. Passes a primitive as
@@ -259,9 +271,10 @@ impl<'js> Operand<'_, 'js> {
         unsafe {
             let convert = self.engine.primitive_of.as_raw();
             let value = qjs::JS_Call(self.ctx, convert, qjs::JS_UNDEFINED, 1, &mut self.value);
-            let result = (!qjs::JS_IsException(value)).then(|| read(Operand { value, ..self }));
+            self.check(!qjs::JS_IsException(value))?;
+            let result = read(Operand { value, ..self });
             qjs::JS_FreeValue(self.ctx, value);
-            result?
+            result
         }
     }
 
@@ -273,9 +286,7 @@ impl<'js> Operand<'_, 'js> {
         // SAFETY: the value is live, and the engine's `length` bytes are until they are freed.
         unsafe {
             let start = qjs::JS_ToCStringLen2(self.ctx, &mut length, self.value, false);
-            if start.is_null() {
-                return None;
-            }
+            self.check(!start.is_null())?;
             let result = read(slice::from_raw_parts(start.cast(), length as usize));
             qjs::JS_FreeCString(self.ctx, start);
             result

@@ -71,13 +71,13 @@ const patternOf = (value, name) => bytesOf(typeof value === 'string' || value in
 /** @type {(bytes: Bytes, method: 'indexOf' | 'lastIndexOf', value: any, offset?: any, name?: string) => number} */
 function search(bytes, method, value, offset, name) {
   if (typeof offset === 'string') [offset, name] = [undefined, offset];
-  offset = Number.isNaN(Number(offset)) ? undefined : Number(offset);
+  offset = Number.isNaN(Number(offset)) ? undefined : Math.trunc(offset) + 0;
   const find = Uint8Array.prototype[method];
   if (typeof value === 'number') return find.call(bytes, value & 0xff, offset ?? (method === 'indexOf' ? 0 : -1));
   const start = offset < 0 ? offset + bytes.length : offset;
   if (start < 0 && method === 'lastIndexOf') return -1;
   const [pattern, step] = [patternOf(value, name), method === 'indexOf' ? 1 : -1];
-  const first = Math.min(Math.max(Math.trunc(start ?? (step > 0 ? 0 : Infinity)), 0), bytes.length);
+  const first = Math.min(Math.max(start ?? (step > 0 ? 0 : Infinity), 0), bytes.length);
   if (pattern.length === 0) return first;
   for (let at = first; at >= 0 && (at = find.call(bytes, pattern[0], at)) >= 0; at += step)
     if (pattern.every((byte, index) => byte === bytes[at + index])) return at;

@@ -13,11 +13,8 @@ export const EngineDate = Date;
 const methods = Date.prototype;
 const UNITS = ['FullYear', 'Month', 'Date', 'Hours', 'Minutes', 'Seconds', 'Milliseconds'];
 
-/** Whether local time is always UTC. The zones of places that use UTC today had their own mean time in 1800, or no population. */
-export const isUtc = [1800, 1975, 2025].every(year =>
-  [0, 6].every(month => new EngineDate(Date.UTC(year, month)).getTimezoneOffset() === 0),
-);
-export const shortcuts = __host.shortcuts(EngineDate, isUtc);
+export const shortcuts = __host.shortcuts(EngineDate);
+export const { isUtc } = shortcuts;
 
 /** @type {string | undefined} A time zone that the script has selected, and that the engine cannot switch to. */
 let missingZone;

@@ -2,7 +2,6 @@
 
 import { dateOf } from './codec.js';
 import { unsupported } from './errors.js';
-import { EJSON } from './lazy.js';
 import {
   BSONRegExp,
   BSONSymbol,
@@ -57,7 +56,7 @@ function serialized(value, options, parents) {
   const path = parents.concat([value]);
   /** @type {(part: any) => any} */
   const inner = part => serialized(part, options, path);
-  if (Array.isArray(value)) return value.map(inner);
+  if (Array.isArray(value)) return (value.includes(undefined) ? [...value] : value).map(inner);
   if (value instanceof Error) return inner({ ...value, message: value.message, stack: value.stack, name: value.name });
   const { 0: type, 1: first, 2: second } = __host.describe(value);
   if (legacy && ([5, 9, 11].includes(type) || (type === 1 && !relaxed))) throw unsupported('the option legacy for this value');
@@ -66,7 +65,7 @@ function serialized(value, options, parents) {
     case 16:
       return inner(first);
     case 1:
-      return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);
+      return relaxed && Number.isFinite(first) ? inner(first) : canonicalDouble(first);
     case 3:
       return mapValues(first, inner, options);
     case 5:
@@ -157,7 +156,7 @@ function deserialized(value, options) {
 const withDefaults = options =>
   options == null || __host.legacy ? { relaxed: options?.relaxed ?? true } : { ...options, relaxed: options.relaxed ?? true };
 
-export const METHODS = {
+export const EJSON = {
   /** @type {(value: any, options?: Doc) => any} */
   serialize(value, options) {
     const settings = withDefaults(options);
@@ -177,4 +176,3 @@ export const METHODS = {
     return JSON.stringify(serialized(value, withDefaults(options), []), replacer, space);
   },
 };
-Object.assign(EJSON, METHODS);

@@ -25,6 +25,8 @@ interface Link {
 
 /** The common cases of some built-in functions, in Rust. */
 interface Shortcuts {
+  /** Whether local time is always UTC. */
+  isUtc: boolean;
   /** A function that calls `general` in the other cases. `name` is `Date` or one such as `Date.setHours`; see src/shortcuts.rs. */
   before(name: string, general: Function, original: Function, inUtc?: boolean): any;
   /** While this is set, every use of local time is left to the general function. */
@@ -62,7 +64,7 @@ declare const __host: {
   /** Runs the callbacks of settled promises. */
   runJobs(): void;
 
-  shortcuts(date: DateConstructor, isUtc: boolean): Shortcuts;
+  shortcuts(date: DateConstructor): Shortcuts;
 
   readFile(path: string): Uint8Array;
   readScript(path: string): string;

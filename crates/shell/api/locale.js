@@ -79,7 +79,7 @@ function requireCommonCase(text, locale, name) {
 export const STRING_METHODS = {
   localeCompare(other, locale, options) {
     requireEnglish('localeCompare', locale, options);
-    return __host.legacy ? compareLegacy(String(this), String(other)) : compare.call(this.toString(), other);
+    return __host.legacy ? compareLegacy(String(this), String(other)) : compare.call(`${this}`, other);
   },
   toLocaleLowerCase(locale) {
     if (locale !== undefined) requireCommonCase(String(this), locale, 'Lower');

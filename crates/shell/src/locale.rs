@@ -30,10 +30,18 @@ pub(crate) fn compare(call: &Call<'_, '_>) -> Option<Answer> {
         LazyLock::new(|| Collator::try_new(Default::default(), Default::default()).ok());
     let mut arguments = call.arguments();
     let other = arguments.next().filter(|_| arguments.len() == 0)?;
-    let order = call
-        .this
-        .text()?
-        .read_text(|left| other.read_text(|right| Some(ENGLISH.as_ref()?.compare(left, right))))?;
+    let order = call.this.text()?.read_bytes(|left| {
+        other.read_bytes(|right| {
+            // The collator takes all unpaired surrogates for the same character.
+            let has_surrogate = || str::from_utf8(left).and(str::from_utf8(right)).is_err();
+            let order = ENGLISH.as_ref()?.compare_utf8(left, right);
+            Some(if order.is_eq() && has_surrogate() {
+                left.cmp(right)
+            } else {
+                order
+            })
+        })
+    })?;
     Some(Answer::Number(f64::from(order as i8)))
 }
 
@@ -53,7 +61,13 @@ pub(crate) fn number_text(call: &Call<'_, '_>) -> Option<Answer> {
         let text = number.is_nan().then(|| "NaN".to_owned());
         return Some(Answer::Text(text.unwrap_or_else(infinity)));
     }
-    let shortest = number.abs().to_string();
+    // Rust and JavaScript round a tie in the last digit differently, which matters only here.
+    let shortest = match (1e9..1e21).contains(&number.abs()) {
+        true => call
+            .this
+            .read_text(|it| Some(it.trim_start_matches('-').to_owned()))?,
+        false => number.abs().to_string(),
+    };
     let Some((whole, fraction)) = shortest.split_once('.') else {
         return Some(Answer::Text(format!("{sign}{}", grouped(&shortest))));
     };

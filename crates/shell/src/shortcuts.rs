@@ -7,14 +7,16 @@ use platform::shortcut::{Answer, Call, Shortcuts};
 use rquickjs::function::Opt;
 use rquickjs::{Function, Object, Result};
 
-use crate::date::Dates;
+use crate::date::{Dates, is_always_utc};
 use crate::locale::{bigint_text, case, compare, number_text};
 
-pub(crate) fn create<'js>(date: Function<'js>, is_utc: bool) -> Result<Object<'js>> {
+pub(crate) fn create<'js>(date: Function<'js>) -> Result<Object<'js>> {
+    let is_utc = is_always_utc();
     let ctx = date.ctx().clone();
     let shortcuts = Shortcuts::new(date)?;
     let (local, utc) = (Rc::new(Dates::new(is_utc)), Rc::new(Dates::new(true)));
     let object = Object::new(ctx.clone())?;
+    object.set("isUtc", is_utc)?;
     let shared = local.clone();
     let set_zone_replaced = move |is_replaced: bool| shared.set_zone_replaced(is_replaced);
     object.set(

@@ -35,6 +35,7 @@ const BUFFERS = [
   [() => Buffer.from('\ud83d'), bytes('efbfbd')],
   [() => ['indexOf', 'lastIndexOf'].map(name => Buffer.from('aba')[name](353)), [0, 2]],
   [() => [null, NaN].map(offset => Buffer.from('aba').lastIndexOf(97, offset)), [0, 2]],
+  [() => ['indexOf', 'lastIndexOf'].map(name => Buffer.from('aabab')[name]('ab', -0.5)), [1, -1]],
   [() => Buffer.from('abz1', 'hex'), bytes('ab')],
   [() => Buffer.from('aGV sbG8-_w==aGk=', 'base64'), bytes('68656c6c6f3eff')],
   [() => Buffer.from('é€', 'utf16le'), bytes('e900ac20')],
@@ -112,7 +113,7 @@ const DATES = [
   [() => new Date({ valueOf: () => '2024-01-05' }), ISODate('2024-01-05')],
   [() => new Date(2024, { valueOf: () => JSON.parse('') }), FAILS],
   [() => ['\x002024-01-05', '5\u2028January 2024', '2024-01-05 10:30+01999999999:00'].map(iso), [null, null, null]],
-  [() => [Date.parse.length, new Date(-1e14).toString().slice(0, 16)], [1, 'Tue Feb 15 -1199']],
+  [() => [Date.parse.length, new Date(-1e14).toString().slice(0, 16)], [1, 'Thu Feb 15 -1199']],
   [() => after(new Date(NaN), it => it.setFullYear(2024, 1)), ISODate('2024-02-01')],
   [() => [new Date().constructor === Date, new (class extends Date {})(2024, 0).getFullYear()], [true, 2024]],
   [() => String(new Date(0)), 'Thu Jan 01 1970 00:00:00 GMT+0000 (Coordinated Universal Time)'],
@@ -120,6 +121,7 @@ const DATES = [
 
 const LOCALES = [
   [() => [-12345678901234n, 999n, -0.0004, 999.9995].map(it => it.toLocaleString()), ['-12,345,678,901,234', '999', '-0', '1,000']],
+  [() => [(2 ** 49 + 0.25).toLocaleString(), '\ud800'.localeCompare('\ud801')], ['562,949,953,421,312.2', -1]],
   [() => sorted('яЁеΩαz'), 'zαΩеЁя'],
   [() => new Date(2024, 0, 5).toLocaleDateString('en-US'), '1/5/2024'],
   [() => new Date(2024, 0, 5, 13, 2).toLocaleString('en-US', { timeZone: 'UTC' }).replace(/\s/g, ' '), '1/5/2024, 1:02:00 PM'],

@@ -12,6 +12,7 @@ use platform::shortcut::{Answer, Call};
 use calendar::{TIME_MAX, clock_of, fields_of};
 use format::Format;
 use zone::LocalZone;
+pub(crate) use zone::is_always_utc;
 
 /// The names in `setFullYear` and the other setters, in the order of the calendar fields.
 const UNITS: [&str; 7] = [

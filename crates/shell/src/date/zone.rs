@@ -4,7 +4,7 @@ use std::cell::{Cell, OnceCell};
 
 use platform::shortcut::local_offset_seconds;
 
-use super::calendar::{DAY, TIME_MAX};
+use super::calendar::{DAY, TIME_MAX, clock_of};
 
 /// About 37 hours. With [`MARGIN`] on both sides, that is less than the four days between the two
 /// closest changes of an offset.
@@ -13,6 +13,15 @@ const PERIOD_BITS: u32 = 27;
 const MARGIN: f64 = DAY * 2.0 / 3.0;
 /// About 70 years of periods.
 const SLOTS: usize = 1 << 14;
+
+/// The zones of places that use UTC today had their own mean time in 1800, or no population.
+pub(crate) fn is_always_utc() -> bool {
+    let months = [1800.0, 1975.0, 2025.0].map(|year| [(year, 0.0), (year, 6.0)]);
+    months.as_flattened().iter().all(|&(year, month)| {
+        let instant = clock_of([year, month, 1.0, 0.0, 0.0, 0.0, 0.0]);
+        local_offset_seconds(instant as i64 / 1000) == 0
+    })
+}
 
 /// The offsets in and around one period, in seconds.
 #[derive(Clone, Copy)]

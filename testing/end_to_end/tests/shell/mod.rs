@@ -110,6 +110,14 @@ fn an_iso_date_can_have_an_offset_without_minutes() {
 }
 
 #[test]
+fn a_caught_stack_overflow_does_not_fail_a_later_call() {
+    let script =
+        "async function f() { await f() }; f().catch(() => {}); Buffer.from('ba').indexOf('a')";
+    let outcome = run(shell("mongosh", "--nodb").args(["--eval", script]), b"");
+    assert_eq!(outcome, (0, "1\n".to_owned()));
+}
+
+#[test]
 fn after_a_script_selects_another_time_zone_only_local_time_fails() {
     let evaluate = |zone: &str, expression: &str| {
         let script = format!("process.env.TZ = '{zone}'; {expression}");

@@ -96,7 +96,7 @@ impl Definition {
     ) -> Result<Definition> {
         let mut options = Document::try_from(row.get_document("options")?)?;
         for described in indexes.iter_mut().chain([&mut options]) {
-            forget_collation_version(described);
+            adapt_collation(described);
         }
         let mut unsupported = Vec::new();
         let supported = match validate_namespace(&namespace) {
@@ -122,7 +122,7 @@ impl Definition {
                 (Shape::Unsupported, Document::new(), Vec::new(), Vec::new())
             }
         };
-        indexes.iter_mut().for_each(forget_collation_version);
+        indexes.iter_mut().for_each(adapt_collation);
         let fixed = Sha256::digest(bytes(&canonical_only(&options, |it| {
             FIXED_OPTIONS.contains(&it)
         })));
@@ -269,7 +269,11 @@ pub(crate) fn canonical(described: &Document) -> Document {
 
 fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Document {
     let mut described = described.clone();
-    forget_collation_version(&mut described);
+    adapt_collation(&mut described);
+    // Below feature level 10, the target lists another version than the one that it was given.
+    if let Ok(collation) = described.get_document_mut("collation") {
+        collation.remove("version");
+    }
     let mut fields = Vec::new();
     for (name, value) in described {
         let value = match (name.as_str(), value) {
@@ -327,11 +331,10 @@ fn unify_exists(filter: &mut Bson) {
     }
 }
 
-/// Removes the collation's `version`, which is specific to one server's collation library and is
-/// rejected by other servers.
-fn forget_collation_version(described: &mut Document) {
+/// Replaces the collation's `version`, which is specific to one server's collation library.
+fn adapt_collation(described: &mut Document) {
     if let Ok(collation) = described.get_document_mut("collation") {
-        document::collation::make_portable(collation);
+        document::collation::make_restorable(collation);
     }
 }
 

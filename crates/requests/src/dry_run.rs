@@ -16,7 +16,7 @@ use state_machine::{
 
 use crate::accounts::roles::{self, RoleName};
 use crate::accounts::users;
-use crate::definitions::collation::adopted_index;
+use crate::definitions::collation::CollationTarget;
 use crate::definitions::create;
 use crate::definitions::view_definition::ViewDefinition;
 use crate::failure::Failure;
@@ -61,7 +61,12 @@ impl DryRunCollection {
 
     /// Runs `createIndexes` with one specification.
     pub fn create_index(&mut self, spec: &RawDocument) -> Result<(), DryRunError> {
-        let spec = adopted_index(spec).map_err(rejected)?;
+        let target = CollationTarget {
+            catalog: &self.machine.reader().catalog(),
+            namespace: &self.namespace,
+            feature_level: u32::MAX,
+        };
+        let spec = target.adopted_index(spec).map_err(rejected)?;
         self.apply(&Command::CreateIndexes {
             namespace: self.namespace.clone(),
             specs: check_index_specs(&[&spec], false).map_err(rejected)?,

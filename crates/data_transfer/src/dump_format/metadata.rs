@@ -153,6 +153,9 @@ impl Metadata {
             }
         }
         metadata.remove_collation_versions();
+        metadata
+            .collations_mut()
+            .for_each(document::collation::make_restorable);
         Ok(metadata)
     }
 }
@@ -219,6 +222,32 @@ mod tests {
             let mut read = Metadata::parse(&text, "c").expect("sound");
             assert!(read.collations_mut().all(|it| it == expected), "{rest}");
             assert_eq!(Metadata::parse(&read.to_json(), "c"), Ok(read));
+        }
+    }
+
+    #[test]
+    fn a_collation_is_restored_with_its_supplement_only_if_it_had_mongodbs_order() {
+        for (listed, restored) in [
+            ("icu4x-2.4", "icu4x-2.4"),
+            ("icu4x-2.4+1", "57.1"),
+            ("57.1", "57.1"),
+        ] {
+            let described = |version| doc! { "collation": { "locale": "lv", "version": version } };
+            let mut dumped = Metadata {
+                options: described(listed),
+                indexes: vec![described(listed)],
+                ..Metadata::default()
+            };
+            dumped.remove_collation_versions();
+            assert!(
+                !dumped.to_json().contains("icu4x"),
+                "MongoDB would reject {dumped:?}"
+            );
+            let read = Metadata::parse(&dumped.to_json(), "c").expect("sound");
+            assert_eq!(
+                (read.options, read.indexes),
+                (described(restored), vec![described(restored)])
+            );
         }
     }
 

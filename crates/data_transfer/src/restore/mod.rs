@@ -55,7 +55,7 @@ pub fn run(
 ) -> Result<Restored, TransferError> {
     let into = (dump.db.as_deref(), dump.collection.as_deref());
     let mut source = Source::open(from, into)?;
-    let plan = Plan::new(&source.entries, dump)?;
+    let mut plan = Plan::new(&source.entries, dump)?;
     if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
         return Err(TransferError::file(
             from,
@@ -74,7 +74,7 @@ pub fn run(
         false => Some(2 * source.bytes),
     };
     let progress = TransferProgress::new(total, quiet);
-    let restored = restore(dump, connect, &mut source, &plan, &progress, warn);
+    let restored = restore(dump, connect, &mut source, &mut plan, &progress, warn);
     progress.finish();
     for what in &plan.left_out {
         warn(&format!("skipped {what}"));
@@ -151,7 +151,7 @@ fn restore(
     dump: &RestoreOptions,
     connect: Connect<'_>,
     source: &mut Source,
-    plan: &Plan,
+    plan: &mut Plan,
     progress: &TransferProgress,
     warn: &dyn Fn(&str),
 ) -> Result<Restored, TransferError> {
@@ -185,6 +185,8 @@ fn restore(
     let access = connect()?;
     let mut client = Client::new(&access);
     client.primary()?;
+    plan.adapt_collations(&mut client)?;
+    let plan = &*plan;
     progress.say("creating collections");
     let mut cleanup = access::Cleanup(None);
     if plan.targets.iter().any(Target::holds_accounts) {

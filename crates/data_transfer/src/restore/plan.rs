@@ -1,6 +1,7 @@
 //! The restore plan: decides how to handle each part of a dump before anything is changed.
 
 use bson::Document;
+use client::Client;
 use requests::DryRunCollection;
 use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
@@ -65,6 +66,23 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Removes this server's collation versions if the target is MongoDB, which rejects them.
+    pub fn adapt_collations(&mut self, client: &mut Client) -> Result<(), TransferError> {
+        let targets = self.targets.iter_mut();
+        let described = targets.flat_map(|it| it.indexes.iter_mut().chain([&mut it.options]));
+        let collations = described.filter_map(|it| it.get_document_mut("collation").ok());
+        let versioned: Vec<_> = collations.filter(|it| it.contains_key("version")).collect();
+        if !versioned.is_empty() {
+            let about = client.run(ADMIN, &bson::rawdoc! { "buildInfo": 1 })?;
+            if about.get_str("cstoreVersion").is_err() {
+                versioned
+                    .into_iter()
+                    .for_each(document::collation::make_portable);
+            }
+        }
+        Ok(())
+    }
+
     /// Plans every entry. All unsupported features are reported together in one error.
     pub fn new(entries: &[Entry], args: &RestoreOptions) -> Result<Plan, TransferError> {
         let (selection, renaming) = (args.selection(), args.renaming()?);

@@ -29,6 +29,9 @@ use crate::{DocumentError, raw};
 /// The version of the collation rules, as reported in a collation's `version` field.
 const VERSION: &str = "icu4x-2.4";
 
+/// The collation version of every MongoDB release that has collations.
+pub const MONGODB_VERSION: &str = "57.1";
+
 /// MongoDB's name for the locale that orders ASCII by code point. Indexes and log entries that
 /// store this spelling sort like `en` instead, because the language tag built from it does not
 /// select ICU4X's POSIX tailoring.
@@ -97,11 +100,6 @@ impl Collation {
         &self.inner.document
     }
 
-    /// Whether releases below feature level 10 lack this collation.
-    pub fn is_supplemented(&self) -> bool {
-        self.inner.supplement.is_some()
-    }
-
     /// `value` with its strings replaced by their sort keys.
     pub fn of<'v>(&self, value: RawBsonRef<'v>) -> CollatedValue<'v> {
         match value {
@@ -134,7 +132,7 @@ impl Collation {
 
     /// The sort key of a string, with each byte of the key stored as one character.
     fn key(&self, text: &str) -> String {
-        let mut key: Vec<u8> = Vec::with_capacity(text.len() * 2 + 4);
+        let mut key: Vec<u8> = Vec::with_capacity(text.len() * 3 + 8);
         let inner = &*self.inner;
         let substituted = inner.supplement.as_ref().map(|it| it.substituted(text));
         let Ok(()) = inner
@@ -148,7 +146,10 @@ impl Collation {
                     .bytes(),
             );
         }
-        key.into_iter().map(char::from).collect()
+        let mut characters =
+            String::with_capacity(key.len() + key.iter().filter(|it| !it.is_ascii()).count());
+        characters.extend(key.into_iter().map(char::from));
+        characters
     }
 }
 
@@ -158,7 +159,7 @@ impl Collation {
 ///
 /// The parser itself cannot be corrected, because indexes and the log store specifications whose
 /// meaning must not change. Every release interprets the rewritten form in the same way, unless it
-/// [is supplemented](Collation::is_supplemented).
+/// [selects a supplement](selects_supplement).
 pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
     let thai = [
         (cstr!("alternate"), RawBsonRef::String("shifted")),
@@ -215,10 +216,15 @@ fn is_implicitly_upper_first(specification: &RawDocument) -> bool {
 
 /// Makes a collation from a listing such as `listIndexes` acceptable to other servers: removes the
 /// `version`, which differs there, and restores MongoDB's spelling of the locale and `caseFirst`.
+///
+/// A locale that has a supplement gets [`MONGODB_VERSION`] if it has MongoDB's order.
 pub fn make_portable(listed: &mut bson::Document) {
-    let is_ours = listed
-        .remove("version")
-        .is_some_and(|it| it.as_str() == Some(VERSION));
+    let version = listed.remove("version");
+    let version = version.as_ref().and_then(bson::Bson::as_str);
+    if matches!(version, Some(supplement::VERSION | MONGODB_VERSION)) && has_supplement(listed) {
+        listed.insert("version", MONGODB_VERSION);
+    }
+    let is_ours = version == Some(VERSION);
     if is_ours && RawDocumentBuf::try_from(&*listed).is_ok_and(|it| is_implicitly_upper_first(&it))
     {
         listed.insert("caseFirst", "upper");
@@ -229,6 +235,28 @@ pub fn make_portable(listed: &mut bson::Document) {
             other => other.trim_end_matches(CASE_FIRST_OFF).to_owned(),
         };
     }
+}
+
+/// Like [`make_portable`], for this server alone. A collation that lacked its supplement keeps that
+/// order, in which other strings are equal, so that its unique indexes accept the same documents.
+pub fn make_restorable(listed: &mut bson::Document) {
+    make_portable(listed);
+    if has_supplement(listed) && !listed.contains_key("version") {
+        listed.insert("version", VERSION);
+    }
+}
+
+fn has_supplement(listed: &bson::Document) -> bool {
+    listed
+        .get_str("locale")
+        .is_ok_and(|it| Supplement::of(it).is_some())
+}
+
+/// Whether a specification selects a supplement, which releases below feature level 10 lack.
+pub fn selects_supplement(specification: &RawDocument) -> bool {
+    specification
+        .get_str("version")
+        .is_ok_and(|it| it == supplement::VERSION)
 }
 
 /// Whether `value` contains a string at any depth, so that a collation affects it.

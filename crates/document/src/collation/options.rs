@@ -115,9 +115,10 @@ impl<'d> Options<'d> {
         Ok(())
     }
 
-    /// Whether the locale compares accents backwards by default.
-    fn is_backwards_by_default(&self) -> bool {
-        self.locale.starts_with("fr_CA") && self.supplement.is_none()
+    /// Whether accents are compared backwards, as they are by default in `fr_CA` except for `search`.
+    fn is_backwards(&self) -> bool {
+        self.locale.starts_with("fr_CA")
+            && (self.supplement.is_none() || self.backwards == Some(true))
     }
 
     pub fn collator(
@@ -131,7 +132,7 @@ impl<'d> Options<'d> {
             ))
         };
         if let Some(backwards) = self.backwards
-            && backwards != self.is_backwards_by_default()
+            && backwards != self.is_backwards()
         {
             return Err(DocumentError::new(
                 ErrorKind::CommandNotSupported,
@@ -144,7 +145,12 @@ impl<'d> Options<'d> {
         let parse = |name| self.language_tag(name)?.parse::<Locale>().ok();
         let mut locale = parse(self.locale).ok_or_else(invalid)?;
         if let Some(supplement) = &self.supplement {
-            locale = parse(supplement.base).ok_or_else(invalid)?;
+            let base = if self.is_backwards() {
+                "fr_CA"
+            } else {
+                supplement.base
+            };
+            locale = parse(base).ok_or_else(invalid)?;
         }
         let mut options = CollatorOptions::default();
         options.strength = Some(match self.strength {
@@ -219,7 +225,7 @@ impl<'d> Options<'d> {
         document.append(cstr!("alternate"), self.alternate);
         document.append(cstr!("maxVariable"), self.max_variable);
         document.append(cstr!("normalization"), self.normalization);
-        document.append(cstr!("backwards"), self.is_backwards_by_default());
+        document.append(cstr!("backwards"), self.is_backwards());
         let version = self.supplement.as_ref().map(|_| supplement::VERSION);
         document.append(cstr!("version"), version.unwrap_or(VERSION));
         document
@@ -254,7 +260,8 @@ fn one_of<'d>(
 
 fn no_such_version() -> DocumentError {
     DocumentError::bad_value(format!(
-        "Requested collation version is not available; this server has {VERSION}"
+        "Requested collation version is not available; this server has {VERSION}, and {} for some locales",
+        supplement::VERSION
     ))
 }
 

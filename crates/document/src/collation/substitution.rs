@@ -2,31 +2,34 @@
 //! compile rules at run time.
 //!
 //! A new letter after `z` becomes `z`, U+FFFF, which has the highest weight, and a letter that gives
-//! its rank and case. An accented variant of `z` becomes `z`, the accent with the highest weight, and
-//! accents that give its rank.
-
-use std::collections::BTreeMap;
+//! its rank and case. An accented variant of `z` becomes `z` and the accent with the highest weight,
+//! repeated to give its rank.
 
 use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
 use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed as CombiningClasses;
 
 const LAST_LETTER: char = '\u{ffff}';
 const LAST_ACCENT: char = '\u{20e9}';
+/// Starts a new accent. It sorts after the usual accents, and before [`LAST_ACCENT`].
+const NEW_ACCENT: char = '\u{20e7}';
 /// Has no weight, but keeps the characters on its sides from being reordered or contracted.
 const SEPARATOR: char = '\u{34f}';
 /// The Armenian alphabet, which has two cases, and which no base collation reorders.
 const LETTER_RANKS: std::ops::Range<u32> = 0x561..0x587;
 const LETTER_RADIX: u32 = LETTER_RANKS.end - LETTER_RANKS.start;
-/// Combining marks in the order of their weights.
+/// Combining marks in the order of their weights. Normalization keeps the order of marks that have
+/// the same combining class, as these do.
 const ACCENT_RANKS: [char; 8] = [
-    '\u{20d0}', '\u{20d1}', '\u{20d2}', '\u{20d4}', '\u{20d5}', '\u{20d6}', '\u{20d7}', '\u{20db}',
+    '\u{20d0}', '\u{20d1}', '\u{20d4}', '\u{20d5}', '\u{20d6}', '\u{20d7}', '\u{20db}', '\u{20dc}',
 ];
 
 /// Replacements of decomposed text.
 #[derive(Default)]
 pub(super) struct Substitutions {
-    /// By first character, the rest of each text and its replacement.
-    texts: BTreeMap<char, Vec<(Vec<char>, String)>>,
+    /// By first character, the position in `groups` plus one, or 0 for no group.
+    positions: Vec<u16>,
+    /// The texts with one first character, longest first: the rest of each, and its replacement.
+    groups: Vec<Vec<(Vec<char>, String)>>,
 }
 
 /// A position in a collation's order.
@@ -50,16 +53,12 @@ impl Position<'_> {
             let cased = text.split_off(cased_from);
             text.push_str(&cased.to_uppercase());
         }
-        if self.accent > 0 {
+        if self.anchor.is_empty() {
             let radix = ACCENT_RANKS.len();
-            // A variant of a letter sorts after that letter with any accent, including the new ones.
-            let high = if self.anchor.is_empty() {
-                self.accent / radix
-            } else {
-                radix - 1
-            };
-            let [high, low] = [high, self.accent % radix].map(|it| ACCENT_RANKS[it]);
-            text.extend([SEPARATOR, LAST_ACCENT, SEPARATOR, high, SEPARATOR, low]);
+            let [high, low] = [self.accent / radix, self.accent % radix].map(|it| ACCENT_RANKS[it]);
+            text.extend([SEPARATOR, NEW_ACCENT, high, low]);
+        } else {
+            text.extend(std::iter::repeat_n(LAST_ACCENT, self.accent));
         }
         text.push(SEPARATOR);
         text
@@ -131,10 +130,22 @@ impl Substitutions {
     pub fn add_alphabet(&mut self, anchor: char, letters: impl Iterator<Item = char>) {
         for (number, letter) in (0..).zip(letters) {
             let digits = [2, 1, 0].map(|place| rank(number / LETTER_RADIX.pow(place)));
-            let text = [anchor, LAST_LETTER, rank(1)].into_iter().chain(digits);
-            let entry = self.texts.entry(letter);
-            entry.or_insert_with(|| vec![(Vec::new(), text.collect())]);
+            let group = self.group_mut(letter);
+            if group.is_empty() {
+                let text = [anchor, LAST_LETTER].into_iter().chain(digits);
+                group.push((Vec::new(), text.collect()));
+            }
         }
+    }
+
+    fn group_mut(&mut self, first: char) -> &mut Vec<(Vec<char>, String)> {
+        let code = first as usize;
+        self.positions.resize(self.positions.len().max(code + 1), 0);
+        if self.positions[code] == 0 {
+            self.groups.push(Vec::new());
+            self.positions[code] = self.groups.len() as u16;
+        }
+        &mut self.groups[usize::from(self.positions[code]) - 1]
     }
 
     fn add(&mut self, text: &str, replacement: String) {
@@ -142,7 +153,7 @@ impl Substitutions {
         let Some(first) = characters.next() else {
             return;
         };
-        let (rest, known) = (characters.collect(), self.texts.entry(first).or_default());
+        let (rest, known) = (characters.collect(), self.group_mut(first));
         known.retain(|it| it.0 != rest);
         known.push((rest, replacement));
         known.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
@@ -150,15 +161,19 @@ impl Substitutions {
 
     /// Finds the longest known text that is `first` and a start of `rest`, and removes it from there.
     fn take(&self, first: char, rest: &mut &mut [char]) -> Option<&str> {
-        let known = self.texts.get(&first)?;
-        let mut found = known.iter().find(|it| rest.starts_with(&it.0));
+        let position = self.positions.get(first as usize)?.checked_sub(1)?;
+        let known = &self.groups[usize::from(position)];
+        let mut found = known.iter().find(|it| {
+            rest.get(..it.0.len())
+                .is_some_and(|start| start.iter().eq(&it.0))
+        });
         let mut length = found.map_or(0, |it| it.0.len());
         // A known accent also counts behind others, unless one of those has the same class.
         let class = |character| CombiningClasses::new().get_u8(character);
         let mut blocked = 0;
         for at in length..if known[0].0.is_empty() { 0 } else { rest.len() } {
             let accent = rest[at];
-            if class(accent) == 0 {
+            if accent.is_ascii() || class(accent) == 0 {
                 break;
             }
             let extends = |text: &[char]| text.split_last() == Some((&accent, &rest[..length]));
@@ -183,10 +198,11 @@ pub(super) fn substituted<'t>(
     tables: impl Iterator<Item = &'t Substitutions> + Clone,
     text: &str,
 ) -> String {
-    let mut characters: Vec<char> = match text.is_ascii() {
-        true => text.chars().collect(),
-        false => Normalizer::new_nfd().normalize_iter(text.chars()).collect(),
-    };
+    let mut characters = Vec::with_capacity(text.len());
+    match text.is_ascii() {
+        true => characters.extend(text.bytes().map(char::from)),
+        false => characters.extend(Normalizer::new_nfd().normalize_iter(text.chars())),
+    }
     let (mut rest, mut result) = (&mut characters[..], String::with_capacity(text.len() * 2));
     while let Some(&mut first) = rest.split_off_first_mut() {
         match tables

@@ -25,7 +25,7 @@ macro_rules! tables {
 // anchor differs from the plain letter as a case does.
 tables! {
     HAWAIIAN = ["&a < e < i < o < u &w < ʻ"];
-    GREENLANDIC = ["&d << đ << ð &q << ĸ &ｔh = þ &y << ü << ű &ʖ < æ << ä << ę < ø << ö << ő << œ < å"];
+    GREENLANDIC = ["&d << đ << ð &q << ĸ &Q << K' &ｔh = þ &y << ü << ű &ʖ < æ << ä << ę < ø << ö << ő << œ < å"];
     LAKOTA = ["&c < č &g < ǧ &h < ȟ &s < š &z < ž"];
     LATVIAN = ["&ɕ < č &ƣ < ģ &i << y &ʞ < ķ &ʎ < ļ &ŋ < ņ &ʁ < ŗ &ʆ < š &ʑ < ž"];
     LINGALA = LINGALA_VOWELS;
@@ -110,8 +110,9 @@ const JAMO_AS_ACCENTS: &str = "\
     << ᆶ << ᆷ << ᆸ << ᆹ << ᆺ << ᆻ << ᆼ << ᆽ << ᆾ << ᆿ << ᇀ << ᇁ << ᇂ";
 /// A doubled consonant differs by an accent, which sorts before the vowels.
 const DOUBLE_INITIALS: &str = "\
-    &ᄀ\u{20e8} = ᄁ = ᄀᄀ &ᄃ\u{20e8} = ᄄ = ᄃᄃ &ᄇ\u{20e8} = ᄈ = ᄇᄇ \
-    &ᄉ\u{20e8} = ᄊ = ᄉᄉ &ᄌ\u{20e8} = ᄍ = ᄌᄌ";
+    &ᄀ\u{20e1} = ᄁ = ᄀᄀ &ᄃ\u{20e1} = ᄄ = ᄃᄃ &ᄇ\u{20e1} = ᄈ = ᄇᄇ \
+    &ᄉ\u{20e1} = ᄊ = ᄉᄉ &ᄌ\u{20e1} = ᄍ = ᄌᄌ \
+    &ㄱ\u{20e1} = ㄲ &ㄷ\u{20e1} = ㄸ &ㅂ\u{20e1} = ㅃ &ㅅ\u{20e1} = ㅆ &ㅈ\u{20e1} = ㅉ";
 
 static BIG5_ORDER: Table = LazyLock::new(|| {
     ideographs(

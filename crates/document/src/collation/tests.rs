@@ -193,6 +193,8 @@ const SUPPLEMENTED_ORDERS: &[(&str, &str)] = &[
     ("he@collation=search", "\u{5d2} << \u{5d2}\u{5f3} << \u{5d2}' < \u{5d2}\u{5d0}"),
     ("th@collation=search", "ก < ข < ฮ < เก < เข"),
     ("ko@collation=search", "까 = \u{1100}가 < 가 < 각 = 가\u{1100} < 개 < 갸 < 나"),
+    ("ko@collation=searchjl", "ㄱㅊ << ㄲㅊ << 까치 < ㅆ << 쌀"),
+    ("kl", "qa << ĸa <<< K'a"),
     ("ko@collation=searchjl", "\u{1100} << 까 << 가 << 각 << 고 < 가나 << 고노 < 나"),
 ];
 
@@ -258,8 +260,5 @@ fn supplemented_sort_keys_fingerprint() {
         let text: String = (' '..=last).chain('\u{fb00}'..='\u{feff}').collect();
         digest.update(supplemented(locale, 3).key(&text));
     }
-    assert_eq!(
-        digest.finalize()[..8],
-        [113, 83, 138, 78, 149, 182, 205, 245]
-    );
+    assert_eq!(digest.finalize()[..8], [16, 252, 166, 229, 75, 147, 8, 108]);
 }

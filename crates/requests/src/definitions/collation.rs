@@ -7,38 +7,57 @@
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use database::values;
+use document::collation::MONGODB_VERSION;
+use state_machine::{Catalog, Namespace};
 
 use crate::failure::Failure;
 
-/// The collation version of every MongoDB release that has collations.
-const MONGODB_ICU_VERSION: &str = "57.1";
-
-/// Normalizes a collation, and removes its `version` field if that is MongoDB's ICU version.
-pub(super) fn adopted(collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
-    let mut adopted = RawDocumentBuf::new();
-    for field in &normalized_collation(collation)? {
-        let (name, value) = field?;
-        if name != "version" || value != RawBsonRef::String(MONGODB_ICU_VERSION) {
-            adopted.append(CString::from(name), value);
-        }
-    }
-    Ok(adopted)
+/// The collection that receives a collation, and the state of its cluster.
+#[derive(Clone, Copy)]
+pub struct CollationTarget<'a> {
+    /// The current catalog.
+    pub catalog: &'a Catalog,
+    /// The collection or view.
+    pub namespace: &'a Namespace,
+    /// The cluster's feature level.
+    pub feature_level: u32,
 }
 
-/// An index specification, with MongoDB's `version` removed from its collation.
-pub fn adopted_index(spec: &RawDocument) -> Result<RawDocumentBuf, Failure> {
-    let mut adopted_spec = RawDocumentBuf::new();
-    for field in spec {
-        let (name, value) = field?;
-        match value {
-            RawBsonRef::Document(collation) if name == "collation" => {
-                adopted_spec.append(cstr!("collation"), adopted(collation)?);
+impl CollationTarget<'_> {
+    /// Normalizes a collation, and replaces its `version` field if that is MongoDB's ICU version.
+    pub(super) fn adopted(self, collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+        let (mut adopted, mut is_from_mongodb) = (RawDocumentBuf::new(), false);
+        for field in &normalized_collation(collation)? {
+            match field? {
+                (name, RawBsonRef::String(MONGODB_VERSION)) if name == "version" => {
+                    is_from_mongodb = true
+                }
+                (name, value) => adopted.append(CString::from(name), value),
             }
-            RawBsonRef::Null if name == "collation" => {}
-            value => adopted_spec.append(CString::from(name), value),
         }
+        Ok(match is_from_mongodb {
+            true => self
+                .catalog
+                .adopt_collation(self.namespace, adopted, self.feature_level),
+            false => adopted,
+        })
     }
-    Ok(adopted_spec)
+
+    /// An index specification, without MongoDB's `version` in its collation.
+    pub fn adopted_index(self, spec: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+        let mut adopted_spec = RawDocumentBuf::new();
+        for field in spec {
+            let (name, value) = field?;
+            match value {
+                RawBsonRef::Document(collation) if name == "collation" => {
+                    adopted_spec.append(cstr!("collation"), self.adopted(collation)?);
+                }
+                RawBsonRef::Null if name == "collation" => {}
+                value => adopted_spec.append(CString::from(name), value),
+            }
+        }
+        Ok(adopted_spec)
+    }
 }
 
 /// Converts a client's collation to the form that every release can parse, because the collation

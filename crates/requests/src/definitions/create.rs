@@ -8,7 +8,7 @@ use state_machine::{
     Command as Replicated, Namespace, OWN_OPTIONS, Snapshot, Validator, check_index_specs,
 };
 
-use super::collation::{adopted, adopted_index};
+use super::collation::CollationTarget;
 use super::collection_options::{self, IMAGES};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
@@ -55,10 +55,15 @@ pub fn plan(
     let mut options = capped_options::create_options(request)?;
     let shared = collection_options::read(request, view, snapshot, None, edition)?;
     capped_options::append_all(&mut options, &shared)?;
+    let catalog = snapshot.catalog();
+    let target = CollationTarget {
+        catalog,
+        namespace: &namespace,
+        feature_level,
+    };
     let parse_collation = |given: &RawDocument| -> Result<_, Failure> {
-        let mut resolved = adopted(given)?;
+        let mut resolved = target.adopted(given)?;
         if !database::catalog::stores_collation_as_given(&resolved, feature_level) {
-            let catalog = snapshot.catalog();
             resolved = catalog
                 .resolve_collation(&namespace, resolved, feature_level)
                 .map_err(database::Error::from)?;
@@ -69,7 +74,9 @@ pub fn plan(
         Some(given) if !given.is_empty() => parse_collation(given)?,
         _ => None,
     };
-    check(request, &|given| Ok(parse_collation(given)? == collation))?;
+    check(request, target, &|given| {
+        Ok(parse_collation(given)? == collation)
+    })?;
     if let Some(collation) = collation {
         options.append(cstr!("collation"), collation.document());
     }
@@ -102,7 +109,11 @@ fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {
 type IsOwnCollation<'a> = &'a dyn Fn(&RawDocument) -> Result<bool, Failure>;
 
 /// Rejects options that contradict each other or the collection.
-fn check(request: &Request<'_>, is_own: IsOwnCollation<'_>) -> Result<(), Failure> {
+fn check(
+    request: &Request<'_>,
+    target: CollationTarget<'_>,
+    is_own: IsOwnCollation<'_>,
+) -> Result<(), Failure> {
     if request
         .document("collation")?
         .is_some_and(RawDocument::is_empty)
@@ -125,7 +136,7 @@ fn check(request: &Request<'_>, is_own: IsOwnCollation<'_>) -> Result<(), Failur
         ));
     }
     check_id_index(index, is_own)?;
-    check_index_specs(&[&adopted_index(index)?], false)?;
+    check_index_specs(&[&target.adopted_index(index)?], false)?;
     Ok(())
 }
 

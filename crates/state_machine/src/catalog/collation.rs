@@ -1,7 +1,7 @@
 //! The `collation` option of collections and indexes.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::collation::respelled;
+use document::collation::{respelled, selects_supplement};
 use document::{Collation, DocumentError};
 
 use super::{Catalog, CollectionEntry, Namespace};
@@ -11,14 +11,18 @@ use crate::{CommandError, FormatTooNew};
 /// The option's name.
 pub(super) const OPTION: &str = "collation";
 
-/// From this level on, every member has the [supplemented](Collation::is_supplemented) collations.
+/// From this level on, every member has the [supplemented](selects_supplement) collations.
 pub const FEATURE_LEVEL_COLLATIONS: u32 = 10;
 
 impl CollectionEntry {
+    fn has_collation(&self, wanted: &Option<Collation>) -> bool {
+        self.collation == *wanted || self.indexes.iter().any(|it| it.collation == *wanted)
+    }
+
     pub(super) fn has_supplemented_collation(&self) -> bool {
         let indexes = self.indexes.iter().map(|index| &index.collation);
         let mut collations = indexes.chain([&self.collation]).flatten();
-        collations.any(Collation::is_supplemented)
+        collations.any(|it| selects_supplement(it.document()))
     }
 }
 
@@ -43,9 +47,7 @@ impl Catalog {
         feature_level: u32,
     ) -> Result<RawDocumentBuf, FormatTooNew> {
         let is_too_new = |form: &RawDocument| {
-            feature_level < FEATURE_LEVEL_COLLATIONS
-                && form.get_str("version").is_ok()
-                && Collation::parse(form).is_ok_and(|it| it.is_some_and(|it| it.is_supplemented()))
+            feature_level < FEATURE_LEVEL_COLLATIONS && selects_supplement(form)
         };
         match respelled(&given) {
             Some(respelled) if !is_too_new(&respelled) => {
@@ -59,30 +61,48 @@ impl Catalog {
         }
     }
 
+    /// Selects the supplement for a collation that was copied from MongoDB, even while other
+    /// collections lack it, unless `namespace` already has the collation without it.
+    pub fn adopt_collation(
+        &self,
+        namespace: &Namespace,
+        given: RawDocumentBuf,
+        feature_level: u32,
+    ) -> RawDocumentBuf {
+        let is_in_use = || {
+            let target = self
+                .collection(namespace)
+                .zip(Collation::parse(&given).ok());
+            target.is_some_and(|(target, collation)| target.has_collation(&collation))
+        };
+        let is_available = |form: &RawDocumentBuf| {
+            feature_level >= FEATURE_LEVEL_COLLATIONS && selects_supplement(form)
+        };
+        let supplemented = respelled(&given).filter(|it| is_available(it) && !is_in_use());
+        supplemented.unwrap_or(given)
+    }
+
     fn choose_form(
         &self,
         namespace: &Namespace,
         given: RawDocumentBuf,
         respelled: RawDocumentBuf,
     ) -> RawDocumentBuf {
-        // Leave an invalid collation unchanged, so that the later error quotes what the client
-        // sent.
         let Ok(as_given) = Collation::parse(&given) else {
-            return given;
-        };
-        let has = |collection: &CollectionEntry, wanted: &Option<Collation>| {
-            let mut indexes = collection.indexes.iter();
-            collection.collation == *wanted || indexes.any(|index| index.collation == *wanted)
+            // Leave an invalid collation unchanged, so that the later error quotes what the client
+            // sent.
+            let is_valid = selects_supplement(&respelled) && Collation::parse(&respelled).is_ok();
+            return if is_valid { respelled } else { given };
         };
         if let Some(target) = self.collection(namespace) {
-            if has(target, &as_given) {
+            if target.has_collation(&as_given) {
                 return given;
             }
-            if Collation::parse(&respelled).is_ok_and(|it| has(target, &it)) {
+            if Collation::parse(&respelled).is_ok_and(|it| target.has_collation(&it)) {
                 return respelled;
             }
         }
-        if self.collections().any(|it| has(it, &as_given)) {
+        if self.collections().any(|it| it.has_collation(&as_given)) {
             given
         } else {
             respelled

@@ -4,7 +4,7 @@ use bson::RawDocument;
 use bson::raw::RawBsonRef;
 use database::{Acknowledgement, index_build, values};
 use document::raw::DocumentWriter;
-use requests::definitions::collation::adopted_index;
+use requests::definitions::collation::CollationTarget;
 use state_machine::{Namespace, check_index_specs};
 
 use super::count::write_count;
@@ -41,11 +41,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "Must specify at least one index to create",
             ));
         }
-        let specs = specs.into_iter().map(adopted_index);
-        let specs = specs.collect::<Result<Vec<_>, _>>()?;
+        let namespace = Namespace::new(request.database, request.collection()?);
+        let specs = {
+            let database = invocation.context.database;
+            let target = CollationTarget {
+                catalog: &database.catalog(),
+                namespace: &namespace,
+                feature_level: database.feature_level(),
+            };
+            let specs = specs.into_iter().map(|spec| target.adopted_index(spec));
+            specs.collect::<Result<Vec<_>, _>>()?
+        };
         let specs: Vec<&RawDocument> = specs.iter().map(|spec| &**spec).collect();
         let ignores_unknown = request.boolean("ignoreUnknownIndexOptions")?;
-        let namespace = Namespace::new(request.database, request.collection()?);
         let specs = check_index_specs(&specs, ignores_unknown)?;
         let quorum = CommitQuorum::of(invocation)?;
         let created = index_build::create_indexes(&invocation.context, namespace, specs).await?;

@@ -37,7 +37,7 @@ if (!__host.legacy) {
   EngineDate.parse = corrected('Date.parse', Date.parse);
   const statics = Object.getOwnPropertyDescriptors(EngineDate);
   globalThis.Date = methods.constructor = Object.defineProperties(corrected('Date', EngineDate), statics);
-  const setters = isUtc ? [] : UNITS.map(unit => `set${unit}`);
+  const setters = UNITS.map(unit => `set${unit}`);
   for (const name of ['toString', 'toTimeString', ...setters]) methods[name] = corrected(`Date.${name}`, methods[name]);
 }
 

@@ -14,7 +14,10 @@ pub(crate) fn create<'js>(date: Function<'js>) -> Result<Object<'js>> {
     let is_utc = is_always_utc();
     let ctx = date.ctx().clone();
     let shortcuts = Shortcuts::new(date)?;
-    let (local, utc) = (Rc::new(Dates::new(is_utc)), Rc::new(Dates::new(true)));
+    let (local, utc) = (
+        Rc::new(Dates::new(false, is_utc)),
+        Rc::new(Dates::new(true, true)),
+    );
     let object = Object::new(ctx.clone())?;
     object.set("isUtc", is_utc)?;
     let shared = local.clone();

@@ -28,12 +28,14 @@ const HOURS: usize = 3;
 
 pub(crate) struct Dates {
     zone: LocalZone,
+    is_named_utc: bool,
 }
 
 impl Dates {
-    pub fn new(is_utc: bool) -> Dates {
-        let zone = LocalZone::new(is_utc);
-        Dates { zone }
+    /// Uses UTC if `in_utc` is set, and otherwise the time zone of the process.
+    pub fn new(in_utc: bool, is_named_utc: bool) -> Dates {
+        let zone = LocalZone::new(in_utc);
+        Dates { zone, is_named_utc }
     }
 
     pub fn set_zone_replaced(&self, is_replaced: bool) {
@@ -118,7 +120,11 @@ impl Dates {
 
     fn text(&self, format: Format, time: f64) -> Option<Answer> {
         let offset = self.zone.offset(time)?;
-        Some(Answer::Text(format.text(time, offset, self.zone.is_utc)))
+        Some(Answer::Text(format.text(
+            time,
+            offset,
+            self.is_named_utc && offset == 0.0,
+        )))
     }
 }
 

@@ -14,7 +14,8 @@ const MARGIN: f64 = DAY * 2.0 / 3.0;
 /// About 70 years of periods.
 const SLOTS: usize = 1 << 14;
 
-/// The zones of places that use UTC today had their own mean time in 1800, or no population.
+/// Whether the time zone of the process is named UTC, judging by some samples. The zones of places
+/// that use UTC today had their own mean time in 1800, or no population.
 pub(crate) fn is_always_utc() -> bool {
     let months = [1800.0, 1975.0, 2025.0].map(|year| [(year, 0.0), (year, 6.0)]);
     months.as_flattened().iter().all(|&(year, month)| {
@@ -36,7 +37,8 @@ struct Period {
 /// The time zone of the process.
 #[derive(Default)]
 pub(super) struct LocalZone {
-    pub is_utc: bool,
+    /// Whether this is UTC instead.
+    is_utc: bool,
     /// Whether the script has selected another zone, which makes every conversion return `None`.
     pub is_replaced: Cell<bool>,
     periods: OnceCell<Box<[Cell<Option<Period>>]>>,

@@ -149,7 +149,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("load_generator", &["client"]),
-    ("shell", &["client", "tls"]),
+    ("shell", &["client", "platform", "tls"]),
     (
         "cstore",
         &[
@@ -258,6 +258,7 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
         "document",
         &[
             "bson",
+            "encoding_rs",
             "icu_collator",
             "icu_locale_core",
             "icu_normalizer",

@@ -171,7 +171,8 @@ impl Substitutions {
         // A known accent also counts behind others, unless one of those has the same class.
         let class = |character| CombiningClasses::new().get_u8(character);
         let mut blocked = 0;
-        for at in length..if known[0].0.is_empty() { 0 } else { rest.len() } {
+        let (start, has_longer) = (length, !known[0].0.is_empty());
+        for at in (start..rest.len()).take_while(|_| has_longer) {
             let accent = rest[at];
             if accent.is_ascii() || class(accent) == 0 {
                 break;

@@ -5,6 +5,9 @@
 //! its rank and case. An accented variant of `z` becomes `z` and the accent with the highest weight,
 //! repeated to give its rank.
 
+use std::borrow::Cow;
+use std::sync::OnceLock;
+
 use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
 use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed as CombiningClasses;
 
@@ -30,6 +33,18 @@ pub(super) struct Substitutions {
     positions: Vec<u16>,
     /// The texts with one first character, longest first: the rest of each, and its replacement.
     groups: Vec<Vec<(Vec<char>, String)>>,
+    /// By code point, for the characters below [`FIRST_ACCENT`].
+    latin: OnceLock<Vec<Latin>>,
+}
+
+/// The first combining character.
+const FIRST_ACCENT: char = '\u{300}';
+
+/// What becomes of a character that no combining character follows.
+enum Latin {
+    Kept,
+    Replaced(String),
+    StartsDigraph,
 }
 
 /// A position in a collation's order.
@@ -159,10 +174,30 @@ impl Substitutions {
         known.sort_by_key(|it| std::cmp::Reverse(it.0.len()));
     }
 
+    fn latin(&self) -> &[Latin] {
+        let outcome = |character: char| {
+            let text = character.to_string();
+            let decomposed = Normalizer::new_nfd().normalize(&text);
+            let is_letter = |it: &char| CombiningClasses::new().get_u8(*it) == 0;
+            let known = self.group(character).unwrap_or_default();
+            match substituted_in_full([self].into_iter(), &text) {
+                _ if known.iter().any(|it| it.0.iter().any(is_letter)) => Latin::StartsDigraph,
+                same if same == decomposed => Latin::Kept,
+                other => Latin::Replaced(other.trim_end_matches(SEPARATOR).to_owned()),
+            }
+        };
+        self.latin
+            .get_or_init(|| ('\0'..FIRST_ACCENT).map(outcome).collect())
+    }
+
+    fn group(&self, first: char) -> Option<&[(Vec<char>, String)]> {
+        let position = self.positions.get(first as usize)?.checked_sub(1)?;
+        Some(&self.groups[usize::from(position)])
+    }
+
     /// Finds the longest known text that is `first` and a start of `rest`, and removes it from there.
     fn take(&self, first: char, rest: &mut &mut [char]) -> Option<&str> {
-        let position = self.positions.get(first as usize)?.checked_sub(1)?;
-        let known = &self.groups[usize::from(position)];
+        let known = self.group(first)?;
         let mut found = known.iter().find(|it| {
             rest.get(..it.0.len())
                 .is_some_and(|start| start.iter().eq(&it.0))
@@ -194,8 +229,32 @@ impl Substitutions {
     }
 }
 
-/// Decomposes `text`, and applies the first of `tables` that knows each part.
-pub(super) fn substituted<'t>(
+/// Applies to each part of `text` the first of `tables` that knows it.
+pub(super) fn substituted<'s, 't>(
+    tables: impl Iterator<Item = &'t Substitutions> + Clone,
+    text: &'s str,
+) -> Cow<'s, str> {
+    let (mut result, mut copied) = (String::new(), 0);
+    // Most Latin text needs no decomposition.
+    for (at, character) in text.char_indices() {
+        let mut outcomes = tables.clone().map(|it| it.latin().get(character as usize));
+        match outcomes.find(|it| !matches!(it, Some(Latin::Kept))) {
+            None => {}
+            Some(Some(Latin::Replaced(replacement))) => {
+                result.reserve(if copied == 0 { text.len() * 2 } else { 0 });
+                result.extend([&text[copied..at], replacement]);
+                copied = at + character.len_utf8();
+            }
+            Some(_) => return substituted_in_full(tables, text).into(),
+        }
+    }
+    match copied {
+        0 => text.into(),
+        _ => (result + &text[copied..]).into(),
+    }
+}
+
+fn substituted_in_full<'t>(
     tables: impl Iterator<Item = &'t Substitutions> + Clone,
     text: &str,
 ) -> String {

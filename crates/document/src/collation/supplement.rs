@@ -3,6 +3,7 @@
 //!
 //! Indexes store the resulting sort keys, so a change needs a new [`VERSION`].
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use encoding_rs::{BIG5, Encoding, GBK};
@@ -190,7 +191,7 @@ impl Supplement {
     }
 
     /// The text to which the base collation gives the place of `text`.
-    pub fn substituted(&self, text: &str) -> String {
+    pub fn substituted<'t>(&self, text: &'t str) -> Cow<'t, str> {
         substituted(self.tables.iter().flatten().map(|it| &***it), text)
     }
 }

@@ -238,6 +238,20 @@ fn a_stored_collation_keeps_its_order_with_and_without_the_supplement() {
 }
 
 #[test]
+fn latin_text_has_the_same_key_when_it_is_substituted_in_full() {
+    let others = ["ca@collation=search", "sk@collation=search"];
+    for locale in SUPPLEMENTED_ORDERS.iter().map(|it| it.0).chain(others) {
+        let collation = supplemented(locale, 3);
+        for character in ' '..'\u{300}' {
+            let text = format!("{character}h{character}{character}");
+            // This character has no weight, and is not Latin.
+            let in_full = collation.key(&format!("{text}\u{34f}"));
+            assert_eq!(collation.key(&text), in_full, "{locale}: {text}");
+        }
+    }
+}
+
+#[test]
 fn a_long_run_of_accents_is_substituted() {
     let collation = supplemented("se@collation=search", 1);
     let text = format!("a{}\u{30a}", "\u{e3a}\u{323}".repeat(50_000));

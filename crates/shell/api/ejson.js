@@ -51,7 +51,7 @@ function serialized(value, options, parents) {
   }
   if (typeof value === 'string' || typeof value === 'boolean' || typeof value === 'symbol') return value;
   // `JSON.stringify` omits a function, or calls it if its name is `toJSON`.
-  if (typeof value === 'function' && !value.toBSON) return value;
+  if (typeof value === 'function' && !value.toBSON && !__host.legacy) return value;
   if (parents.includes(value)) throw bsonError('cannot convert a circular structure to EJSON');
   const path = parents.concat([value]);
   /** @type {(part: any) => any} */
@@ -73,7 +73,7 @@ function serialized(value, options, parents) {
     case 7:
       return { $oid: first };
     case 9:
-      if (first === '0' && Number.isNaN(value.getTime())) return { $date: { $numberLong: 'NaN' } };
+      if (first === '0' && Number.isNaN(value.getTime()) && !__host.legacy) return { $date: { $numberLong: 'NaN' } };
       return {
         $date:
           relaxed && first >= 0 && first < YEAR_10000

@@ -1,5 +1,6 @@
 //! The shortcuts of the locale methods of strings and numbers, for American English.
 
+use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use icu_collator::{Collator, CollatorBorrowed};
@@ -32,17 +33,26 @@ pub(crate) fn compare(call: &Call<'_, '_>) -> Option<Answer> {
     let other = arguments.next().filter(|_| arguments.len() == 0)?;
     let order = call.this.text()?.read_bytes(|left| {
         other.read_bytes(|right| {
-            // The collator takes all unpaired surrogates for the same character.
-            let has_surrogate = || str::from_utf8(left).and(str::from_utf8(right)).is_err();
-            let order = ENGLISH.as_ref()?.compare_utf8(left, right);
-            Some(if order.is_eq() && has_surrogate() {
-                left.cmp(right)
-            } else {
-                order
-            })
+            Some(
+                ENGLISH
+                    .as_ref()?
+                    .compare_utf8(&well_formed(left), &well_formed(right)),
+            )
         })
     })?;
     Some(Answer::Number(f64::from(order as i8)))
+}
+
+/// Turns unpaired surrogates, which the collator would take for one character, into private-use
+/// characters of the same order.
+fn well_formed(text: &[u8]) -> Cow<'_, [u8]> {
+    let mut result = Cow::Borrowed(text);
+    for (at, pair) in text.windows(2).enumerate() {
+        if let [0xed, 0xa0..=0xbf] = pair {
+            result.to_mut()[at] = 0xee;
+        }
+    }
+    result
 }
 
 /// `toLocaleString` of a bigint, without a locale.

@@ -230,14 +230,12 @@ impl Substitutions {
 }
 
 /// Applies to each part of `text` the first of `tables` that knows it.
-pub(super) fn substituted<'s, 't>(
-    tables: impl Iterator<Item = &'t Substitutions> + Clone,
-    text: &'s str,
-) -> Cow<'s, str> {
+pub(super) fn substituted<'s>(tables: [Option<&Substitutions>; 2], text: &'s str) -> Cow<'s, str> {
     let (mut result, mut copied) = (String::new(), 0);
     // Most Latin text needs no decomposition.
+    let latin = tables.map(|table| table.map(Substitutions::latin));
     for (at, character) in text.char_indices() {
-        let mut outcomes = tables.clone().map(|it| it.latin().get(character as usize));
+        let mut outcomes = latin.iter().flatten().map(|it| it.get(character as usize));
         match outcomes.find(|it| !matches!(it, Some(Latin::Kept))) {
             None => {}
             Some(Some(Latin::Replaced(replacement))) => {
@@ -245,7 +243,7 @@ pub(super) fn substituted<'s, 't>(
                 result.extend([&text[copied..at], replacement]);
                 copied = at + character.len_utf8();
             }
-            Some(_) => return substituted_in_full(tables, text).into(),
+            Some(_) => return substituted_in_full(tables.into_iter().flatten(), text).into(),
         }
     }
     match copied {

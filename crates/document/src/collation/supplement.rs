@@ -192,6 +192,6 @@ impl Supplement {
 
     /// The text to which the base collation gives the place of `text`.
     pub fn substituted<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        substituted(self.tables.iter().flatten().map(|it| &***it), text)
+        substituted(self.tables.map(|table| table.map(LazyLock::force)), text)
     }
 }

@@ -7,7 +7,7 @@
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use database::values;
-use document::collation::MONGODB_VERSION;
+use document::collation::{Collation, MONGODB_VERSION};
 use state_machine::{Catalog, Namespace};
 
 use crate::failure::Failure;
@@ -25,7 +25,12 @@ pub struct CollationTarget<'a> {
 
 impl CollationTarget<'_> {
     /// Normalizes a collation, and replaces its `version` field if that is MongoDB's ICU version.
-    pub(super) fn adopted(self, collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    /// `index` names the index that it is for, if any.
+    pub(super) fn adopted(
+        self,
+        collation: &RawDocument,
+        index: Option<&str>,
+    ) -> Result<RawDocumentBuf, Failure> {
         let (mut adopted, mut is_from_mongodb) = (RawDocumentBuf::new(), false);
         for field in &normalized_collation(collation)? {
             match field? {
@@ -35,12 +40,16 @@ impl CollationTarget<'_> {
                 (name, value) => adopted.append(CString::from(name), value),
             }
         }
-        Ok(match is_from_mongodb {
-            true => self
-                .catalog
-                .adopt_collation(self.namespace, adopted, self.feature_level),
-            false => adopted,
-        })
+        // Some options are valid only with the supplement.
+        Ok(
+            match is_from_mongodb || Collation::parse(&adopted).is_err() {
+                true => {
+                    self.catalog
+                        .adopt_collation(self.namespace, index, adopted, self.feature_level)
+                }
+                false => adopted,
+            },
+        )
     }
 
     /// An index specification, without MongoDB's `version` in its collation.
@@ -50,7 +59,8 @@ impl CollationTarget<'_> {
             let (name, value) = field?;
             match value {
                 RawBsonRef::Document(collation) if name == "collation" => {
-                    adopted_spec.append(cstr!("collation"), self.adopted(collation)?);
+                    let index = spec.get_str("name").unwrap_or_default();
+                    adopted_spec.append(cstr!("collation"), self.adopted(collation, Some(index))?);
                 }
                 RawBsonRef::Null if name == "collation" => {}
                 value => adopted_spec.append(CString::from(name), value),

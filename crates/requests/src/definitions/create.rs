@@ -62,7 +62,7 @@ pub fn plan(
         feature_level,
     };
     let parse_collation = |given: &RawDocument| -> Result<_, Failure> {
-        let mut resolved = target.adopted(given)?;
+        let mut resolved = target.adopted(given, None)?;
         if !database::catalog::stores_collation_as_given(&resolved, feature_level) {
             resolved = catalog
                 .resolve_collation(&namespace, resolved, feature_level)

@@ -62,23 +62,30 @@ impl Catalog {
     }
 
     /// Selects the supplement for a collation that was copied from MongoDB, even while other
-    /// collections lack it, unless `namespace` already has the collation without it.
+    /// collections lack it, unless the collection, or its `index`, already exists without it.
     pub fn adopt_collation(
         &self,
         namespace: &Namespace,
+        index: Option<&str>,
         given: RawDocumentBuf,
         feature_level: u32,
     ) -> RawDocumentBuf {
-        let is_in_use = || {
-            let target = self
-                .collection(namespace)
-                .zip(Collation::parse(&given).ok());
-            target.is_some_and(|(target, collation)| target.has_collation(&collation))
-        };
+        let existing = self.collection(namespace).and_then(|target| match index {
+            None => Some(&target.collation),
+            Some(name) => target
+                .indexes
+                .iter()
+                .find(|it| it.name == name)
+                .map(|it| &it.collation),
+        });
+        let is_repeated =
+            || existing.is_some() && Collation::parse(&given).ok().as_ref() == existing;
         let is_available = |form: &RawDocumentBuf| {
-            feature_level >= FEATURE_LEVEL_COLLATIONS && selects_supplement(form)
+            feature_level >= FEATURE_LEVEL_COLLATIONS
+                && selects_supplement(form)
+                && Collation::parse(form).is_ok()
         };
-        let supplemented = respelled(&given).filter(|it| is_available(it) && !is_in_use());
+        let supplemented = respelled(&given).filter(|it| is_available(it) && !is_repeated());
         supplemented.unwrap_or(given)
     }
 

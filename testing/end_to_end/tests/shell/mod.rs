@@ -118,6 +118,17 @@ fn a_caught_stack_overflow_does_not_fail_a_later_call() {
 }
 
 #[test]
+fn the_legacy_dialect_writes_a_function_as_code_in_extended_json() {
+    let script = "EJSON.stringify([function(){}, new Date(NaN)])";
+    let outcome = run(
+        shell("mongo", "--nodb").args(["--quiet", "--eval", script]),
+        b"",
+    );
+    let expected = r#"[{"$code":"function(){}"},{"$date":"1970-01-01T00:00:00Z"}]"#;
+    assert_eq!(outcome, (0, format!("{expected}\n")));
+}
+
+#[test]
 fn after_a_script_selects_another_time_zone_only_local_time_fails() {
     let evaluate = |zone: &str, expression: &str| {
         let script = format!("process.env.TZ = '{zone}'; {expression}");

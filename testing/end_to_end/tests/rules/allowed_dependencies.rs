@@ -3,7 +3,7 @@
 /// Which of our crates each crate may use (`ARCHITECTURE.md` has the picture). Arrows go down only.
 pub const MAY_USE: &[(&str, &[&str])] = &[
     ("splitmix", &[]),
-    ("shared_features", &[]),
+    ("shared_features", &["platform"]),
     ("consensus", &["splitmix"]),
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),

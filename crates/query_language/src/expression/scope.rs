@@ -18,6 +18,8 @@ pub(crate) struct Scope<'p> {
     operators: ParseOperator,
     innermost: Option<BoundVariable<'p>>,
     depth: usize,
+    /// Whether MongoDB's optimizer reaches this part of the expression.
+    pub(super) is_optimized: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +36,7 @@ impl<'p> Scope<'p> {
             operators,
             innermost: None,
             depth: 0,
+            is_optimized: true,
         }
     }
 

@@ -54,6 +54,7 @@ pub(super) fn parse(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
+    let scope = &operand_order::scope_within(name, scope);
     let edition = scope.context().edition();
     let is_known = name != "$toUUID" || edition >= Edition::Third;
     let Some((name, entry)) = registry::find(name).filter(|_| is_known) else {
@@ -102,7 +103,7 @@ pub(super) fn parse(
         Entry::AtLeast(least, evaluate) => {
             let mut operands = list(argument, scope)?;
             check_at_least(name, *least, operands.len())?;
-            if edition >= Edition::Fourth {
+            if edition >= Edition::Fourth && scope.is_optimized {
                 operand_order::move_constants(name, &mut operands, scope.context());
             }
             (operands, evaluate)

@@ -7,25 +7,36 @@
 use bson::raw::RawBsonRef;
 
 use crate::context::Context;
+use crate::expression::scope::Scope;
 use crate::expression::tree::{Expression, Node};
 
-/// Operators that MongoDB does not fold into a constant, even if all their operands are constants.
-const NEVER_FOLDED: [&str; 14] = [
-    "$firstN",
-    "$getField",
-    "$lastN",
-    "$maxN",
-    "$median",
-    "$minN",
-    "$percentile",
-    "$replaceAll",
-    "$replaceOne",
-    "$setEquals",
-    "$setField",
-    "$toHashedIndexKey",
-    "$unsetField",
-    "$zip",
-];
+/// Whether MongoDB's optimizer skips this operator, including its operands.
+fn is_skipped(name: &str) -> bool {
+    matches!(
+        name,
+        "$firstN"
+            | "$getField"
+            | "$lastN"
+            | "$maxN"
+            | "$median"
+            | "$minN"
+            | "$percentile"
+            | "$setField"
+            | "$toHashedIndexKey"
+            | "$unsetField"
+    )
+}
+
+/// Further operators that MongoDB does not fold into a constant, even if all their operands are
+/// constants.
+const NEVER_FOLDED: [&str; 4] = ["$replaceAll", "$replaceOne", "$setEquals", "$zip"];
+
+/// The scope of the operands of the operator `name`.
+pub(super) fn scope_within<'p>(name: &str, scope: &Scope<'p>) -> Scope<'p> {
+    let mut within = *scope;
+    within.is_optimized &= !is_skipped(name);
+    within
+}
 
 /// Moves the constant operands of the operator `name` to the end if MongoDB does.
 pub(super) fn move_constants(name: &str, operands: &mut [Expression], context: &Context) {
@@ -58,7 +69,7 @@ fn is_constant(expression: &Expression) -> bool {
         Node::Object(fields) => fields.iter().all(|(_, value)| is_constant(value)),
         Node::Array(items) => items.iter().all(is_constant),
         Node::Operator { name, operands, .. } => {
-            !NEVER_FOLDED.contains(name) && operands.iter().all(is_constant)
+            !is_skipped(name) && !NEVER_FOLDED.contains(name) && operands.iter().all(is_constant)
         }
     }
 }

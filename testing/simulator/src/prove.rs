@@ -67,7 +67,13 @@ pub fn run(options: &Options) -> Result<(), String> {
         sources: target.join("planted/sources"),
         build: target.join("planted/build"),
     };
+    // `.ci/release` runs two steps at once that share the copy.
+    let lock = fs::create_dir_all(&place.sources)
+        .and_then(|()| fs::File::open(&place.sources))
+        .and_then(|directory| directory.lock().map(|()| directory))
+        .map_err(|error| format!("cannot lock {}: {error}", place.sources.display()))?;
     place.copy(&root, &patched)?;
+    drop(lock);
     place.build()?;
     if options.build_only {
         println!("{}", place.program().display());

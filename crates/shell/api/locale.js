@@ -41,7 +41,7 @@ export const NUMBER_METHODS = {
   toLocaleString(locale, options) {
     requireEnglish('toLocaleString', locale, options);
     const value = this.valueOf();
-    return (typeof value === 'bigint' ? bigintText : numberText).call(value);
+    return typeof value === 'bigint' ? bigintText.call(value) : numberText.call(Number(value));
   },
 };
 
@@ -79,7 +79,7 @@ function requireCommonCase(text, locale, name) {
 export const STRING_METHODS = {
   localeCompare(other, locale, options) {
     requireEnglish('localeCompare', locale, options);
-    return __host.legacy ? compareLegacy(String(this), String(other)) : compare.call(`${this}`, other);
+    return __host.legacy ? compareLegacy(String(this), String(other)) : compare.call(String(this), String(other));
   },
   toLocaleLowerCase(locale) {
     if (locale !== undefined) requireCommonCase(String(this), locale, 'Lower');

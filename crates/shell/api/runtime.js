@@ -182,7 +182,7 @@ function isStartingZone(zone) {
 const environment = new Proxy(variables, {
   set(_, name, value) {
     if (name === 'TZ') selectMissingZone(isStartingZone(String(value)) ? undefined : String(value));
-    variables[/** @type {string} */ (name)] = `${value}`;
+    variables[/** @type {string} */ (name)] = String(value);
     return true;
   },
   deleteProperty(_, name) {

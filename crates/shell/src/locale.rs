@@ -30,7 +30,7 @@ pub(crate) fn compare(call: &Call<'_, '_>) -> Option<Answer> {
     static ENGLISH: LazyLock<Option<CollatorBorrowed<'static>>> =
         LazyLock::new(|| Collator::try_new(Default::default(), Default::default()).ok());
     let mut arguments = call.arguments();
-    let other = arguments.next().filter(|_| arguments.len() == 0)?;
+    let other = arguments.next().filter(|_| arguments.len() == 0)?.text()?;
     let order = call.this.text()?.read_bytes(|left| {
         other.read_bytes(|right| {
             Some(

@@ -67,7 +67,7 @@ const SCRIPTS: [&str; 6] = [
     "&\u{fe8d} << \u{fe81} << \u{fe83} << \u{fe87} &\u{fee9} << \u{fe93} &\u{feed} << \u{fe85}",
     "&\u{64a} << \u{626} << \u{649} &\u{fef3} << \u{fe8b} << \u{fbe8} &\u{fef4} << \u{fe8c} << \u{fbe9}",
     "&\u{fef2} << \u{fe8a} << \u{fef0} &\u{fef1} << \u{fe89} << \u{feef}",
-    // These vowels are no longer swapped with the consonant that follows them.
+    // A rule for each of these vowels prevents its contraction with the next consonant.
     "&เ = เ &แ = แ &โ = โ &ใ = ใ &ไ = ไ &ເ = ເ &ແ = ແ &ໂ = ໂ &ໃ = ໃ &ໄ = ໄ",
 ];
 /// Hebrew, Arabic and Thai signs that count only as accents.

@@ -129,6 +129,13 @@ fn the_legacy_dialect_writes_a_function_as_code_in_extended_json() {
 }
 
 #[test]
+fn locale_methods_and_the_environment_convert_any_value() {
+    let script = "process.env.D = Symbol(); [(0).toLocaleString.call('1234'), 'a'.localeCompare(Symbol())].join(' ')";
+    let outcome = run(shell("mongosh", "--nodb").args(["--eval", script]), b"");
+    assert_eq!(outcome, (0, "1,234 -1\n".to_owned()));
+}
+
+#[test]
 fn after_a_script_selects_another_time_zone_only_local_time_fails() {
     let evaluate = |zone: &str, expression: &str| {
         let script = format!("process.env.TZ = '{zone}'; {expression}");

@@ -229,7 +229,7 @@ mod tests {
     fn a_collation_is_restored_with_its_supplement_only_if_it_had_mongodbs_order() {
         for (listed, restored) in [
             ("icu4x-2.4", "icu4x-2.4"),
-            ("icu4x-2.4+1", "57.1"),
+            ("icu4x-2.4+2", "57.1"),
             ("57.1", "57.1"),
         ] {
             let described = |version| doc! { "collation": { "locale": "lv", "version": version } };

@@ -3,7 +3,7 @@
 //! A collation maps a string to its sort key. Keys compare bytewise in the collation's order, and
 //! are equal for strings that the collation considers equal. [`Collation::of`] replaces all strings
 //! in a value, including nested ones, with their keys, so comparison, bounds, encoding and hashing
-//! need not know about collations. Each byte of a key becomes the character with that code point,
+//! need not know about collations. Each byte of ICU4X's key becomes the character with that code point,
 //! so keys are valid strings and keep their order.
 //!
 //! The collation rules (CLDR, through ICU4X) are compiled in, so all members of one release agree.
@@ -11,8 +11,8 @@
 //! therefore pinned in the workspace's `Cargo.toml`, and is part of [`Collation::document`].
 
 mod options;
-mod substitution;
 mod supplement;
+mod tailoring;
 #[cfg(test)]
 mod tests;
 
@@ -20,10 +20,10 @@ use std::sync::Arc;
 
 use bson::raw::{CString, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, cstr};
 use icu_collator::CollatorBorrowed;
-use icu_normalizer::DecomposingNormalizerBorrowed;
 
 use self::options::Options;
 use self::supplement::Supplement;
+use self::tailoring::{KeyOptions, Table};
 use crate::{DocumentError, raw};
 
 /// The version of the collation rules, as reported in a collation's `version` field.
@@ -45,9 +45,6 @@ const UPPER_FIRST: [&str; 2] = ["da", "mt"];
 /// A suffix of the locale that does turn `caseFirst` off, in every release.
 const CASE_FIRST_OFF: &str = "@collation=standard-kf-false";
 
-/// The byte between the levels of a sort key, which is lower than every weight.
-const LEVEL_SEPARATOR: u8 = 1;
-
 /// A collation other than the simple one. Cheap to clone.
 #[derive(Clone)]
 pub struct Collation {
@@ -56,10 +53,12 @@ pub struct Collation {
 
 struct Inner {
     document: RawDocumentBuf,
-    collator: CollatorBorrowed<'static>,
-    supplement: Option<Supplement>,
-    /// Whether keys end with the text. At strength 5, the collator would append the substituted one.
-    appends_text: bool,
+    collator: Collator,
+}
+
+enum Collator {
+    Icu(Box<CollatorBorrowed<'static>>),
+    Supplemented(&'static Table, KeyOptions),
 }
 
 impl std::fmt::Debug for Collation {
@@ -89,8 +88,6 @@ impl Collation {
             inner: Arc::new(Inner {
                 collator: options.collator(specification)?,
                 document: options.document(),
-                appends_text: options.appends_text(),
-                supplement: options.supplement,
             }),
         }))
     }
@@ -130,22 +127,13 @@ impl Collation {
         collated
     }
 
-    /// The sort key of a string, with each byte of the key stored as one character.
     fn key(&self, text: &str) -> String {
+        let collator = match &self.inner.collator {
+            Collator::Icu(collator) => collator,
+            Collator::Supplemented(table, options) => return table.key(text, options),
+        };
         let mut key: Vec<u8> = Vec::with_capacity(text.len() * 3 + 8);
-        let inner = &*self.inner;
-        let substituted = inner.supplement.as_ref().map(|it| it.substituted(text));
-        let Ok(()) = inner
-            .collator
-            .write_sort_key_to(substituted.as_deref().unwrap_or(text), &mut key);
-        if inner.appends_text {
-            key.push(LEVEL_SEPARATOR);
-            key.extend(
-                DecomposingNormalizerBorrowed::new_nfd()
-                    .normalize(text)
-                    .bytes(),
-            );
-        }
+        let Ok(()) = collator.write_sort_key_to(text, &mut key);
         let mut characters =
             String::with_capacity(key.len() + key.iter().filter(|it| !it.is_ascii()).count());
         characters.extend(key.into_iter().map(char::from));

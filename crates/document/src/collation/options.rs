@@ -6,7 +6,8 @@ use icu_collator::options::{AlternateHandling, CaseLevel, CollatorOptions, MaxVa
 use icu_locale_core::Locale;
 
 use super::supplement::{self, Supplement};
-use super::{POSIX, VERSION};
+use super::tailoring::{CaseFirst, KeyOptions};
+use super::{Collator, POSIX, VERSION};
 use crate::order::Number;
 use crate::{DocumentError, ErrorKind, raw};
 
@@ -31,7 +32,7 @@ pub(super) struct Options<'d> {
     max_variable: &'d str,
     normalization: bool,
     backwards: Option<bool>,
-    pub supplement: Option<Supplement>,
+    supplement: Option<Supplement>,
 }
 
 impl<'d> Options<'d> {
@@ -91,10 +92,6 @@ impl<'d> Options<'d> {
         Ok(options)
     }
 
-    pub fn appends_text(&self) -> bool {
-        self.strength == 5 && self.supplement.is_some()
-    }
-
     fn check(&self) -> Result<(), DocumentError> {
         if self.locale.is_empty() {
             return Err(DocumentError::location(
@@ -121,10 +118,7 @@ impl<'d> Options<'d> {
             && (self.supplement.is_none() || self.backwards == Some(true))
     }
 
-    pub fn collator(
-        &self,
-        specification: &RawDocument,
-    ) -> Result<CollatorBorrowed<'static>, DocumentError> {
+    pub fn collator(&self, specification: &RawDocument) -> Result<Collator, DocumentError> {
         let invalid = || {
             DocumentError::bad_value(format!(
                 "Field 'locale' is invalid in: {}",
@@ -142,22 +136,17 @@ impl<'d> Options<'d> {
                 ),
             ));
         }
-        let parse = |name| self.language_tag(name)?.parse::<Locale>().ok();
-        let mut locale = parse(self.locale).ok_or_else(invalid)?;
+        let locale = self.language_tag().and_then(|it| it.parse::<Locale>().ok());
+        let locale = locale.ok_or_else(invalid)?;
         if let Some(supplement) = &self.supplement {
-            let base = if self.is_backwards() {
-                "fr_CA"
-            } else {
-                supplement.base
-            };
-            locale = parse(base).ok_or_else(invalid)?;
+            let table = supplement.table().ok_or_else(invalid)?;
+            return Ok(Collator::Supplemented(table, self.key_options()));
         }
         let mut options = CollatorOptions::default();
         options.strength = Some(match self.strength {
             1 => Strength::Primary,
             2 => Strength::Secondary,
             4 => Strength::Quaternary,
-            5 if self.appends_text() => Strength::Quaternary,
             5 => Strength::Identical,
             _ => Strength::Tertiary,
         });
@@ -173,15 +162,33 @@ impl<'d> Options<'d> {
             true => CaseLevel::On,
             false => CaseLevel::Off,
         });
-        CollatorBorrowed::try_new((&locale).into(), options).map_err(|_| invalid())
+        let collator = CollatorBorrowed::try_new((&locale).into(), options);
+        Ok(Collator::Icu(Box::new(collator.map_err(|_| invalid())?)))
+    }
+
+    pub fn key_options(&self) -> KeyOptions {
+        let is_shifted = self.alternate == "shifted";
+        KeyOptions {
+            strength: self.strength,
+            case_level: self.case_level,
+            case_first: match self.case_first {
+                "upper" => CaseFirst::Upper,
+                "lower" => CaseFirst::Lower,
+                _ => CaseFirst::Off,
+            },
+            is_numeric: self.numeric_ordering,
+            ignores_spaces: is_shifted,
+            ignores_punctuation: is_shifted && self.max_variable != "space",
+            is_backwards: self.is_backwards() && self.strength > 1,
+        }
     }
 
     /// Converts a MongoDB locale such as `de_AT@collation=phonebook` to a BCP 47 language tag,
     /// which also carries the `caseFirst` and `numericOrdering` options.
-    fn language_tag(&self, locale: &str) -> Option<String> {
-        let (name, keywords) = match locale.split_once('@') {
+    fn language_tag(&self) -> Option<String> {
+        let (name, keywords) = match self.locale.split_once('@') {
             Some((name, keywords)) => (name, Some(keywords)),
-            None => (locale, None),
+            None => (self.locale, None),
         };
         let language = name.split('_').next()?;
         if !LANGUAGES.contains(&language) {
@@ -204,8 +211,6 @@ impl<'d> Options<'d> {
         }
         if self.case_first != "off" {
             tag.push_str(&format!("-kf-{}", self.case_first));
-        } else if self.supplement.is_some() {
-            tag.push_str("-kf-false");
         }
         tag.push_str(if self.numeric_ordering {
             "-kn"

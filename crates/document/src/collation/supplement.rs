@@ -1,40 +1,47 @@
 //! The collations that ICU4X's data lacks, or orders much differently than MongoDB. Each is a base
-//! collation with [`Substitutions`]. The orders were determined by sorting with MongoDB 8.0.
+//! collation with [`Rules`]. The orders were determined by sorting with MongoDB 8.0.
 //!
 //! Indexes store the resulting sort keys, so a change needs a new [`VERSION`].
 
-use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use encoding_rs::{BIG5, Encoding, GBK};
 
-use super::substitution::{Substitutions, substituted};
+use super::tailoring::{Base, Rules, Table};
 
 /// The `version` of a collation that has a supplement. Without it, the same locale has the order of
 /// earlier releases.
-pub(super) const VERSION: &str = "icu4x-2.4+1";
+pub(super) const VERSION: &str = "icu4x-2.4+2";
 
-type Table = LazyLock<Substitutions>;
+/// Changes of a base collation.
+struct Changes {
+    name: &'static str,
+    add_to: fn(&mut Rules),
+}
 
-macro_rules! tables {
+macro_rules! changes {
     ($($name:ident = $($rules:expr),+;)*) => {
-        $(static $name: Table = LazyLock::new(|| Substitutions::of_rules(&[$(&$rules[..]),+].concat()));)*
+        $(const $name: Changes = Changes {
+            name: stringify!($name),
+            add_to: |rules| rules.add(&[$(&$rules[..]),+].concat().join(" ")),
+        };)*
     };
 }
 
-// An anchor such as `ɕ` is the last letter before the next basic one, here `d`. A full-width
-// anchor differs from the plain letter as a case does.
-tables! {
+// `ʖ` is the last letter after `z` and before the clicks. A full-width anchor differs from the plain
+// letter as a case does.
+changes! {
     HAWAIIAN = ["&a < e < i < o < u &w < ʻ"];
     GREENLANDIC = ["&d << đ << ð &q << ĸ &Q << K' &ｔh = þ &y << ü << ű &ʖ < æ << ä << ę < ø << ö << ő << œ < å"];
     LAKOTA = ["&c < č &g < ǧ &h < ȟ &s < š &z < ž"];
-    LATVIAN = ["&ɕ < č &ƣ < ģ &i << y &ʞ < ķ &ʎ < ļ &ŋ < ņ &ʁ < ŗ &ʆ < š &ʑ < ž"];
+    LATVIAN = ["&^d < č &^h < ģ &i << y &^l < ķ &^m < ļ &^o < ņ &^s < ŗ &^t < š &ʑ < ž"];
     LINGALA = LINGALA_VOWELS;
     LINGALA_PHONETIC = LINGALA_VOWELS, [
         "&g < gb &k < kp &m < mb < mf < mp < mv &n < nd < ng < ngb < nk < ns < nt < ny < nz &s < sh &t < ts"
     ];
     NORTHERN_SAMI = [
-        "&ɒ < á &ɕ < č < ʒ < ǯ &ƌ < đ << ð &ƣ < ǧ < ǥ &ʞ < ǩ &ŋ << ń << ñ &ʆ < š &ʇ < ŧ << þ &y << ü << ű",
+        "&^b < á &^d < č < ʒ < ǯ &^e < đ << ð &^h < ǧ < ǥ &^l < ǩ &ŋ << ń << ñ &^t < š &^u < ŧ << þ &y << ü << ű",
         "&ʖ < ž < ø << œ < æ < å << ȧ < ä << ã < ö << ő << õ << ô << ǫ"
     ];
     INARI_SAMI = ["&a < â << à &c < č &d < đ &n < ŋ << ñ << ń &s < š &z < ž < æ < ø < å < ã < ä < á < ö"];
@@ -115,29 +122,35 @@ const DOUBLE_INITIALS: &str = "\
     &ᄉ\u{20e1} = ᄊ = ᄉᄉ &ᄌ\u{20e1} = ᄍ = ᄌᄌ \
     &ㄱ\u{20e1} = ㄲ &ㄷ\u{20e1} = ㄸ &ㅂ\u{20e1} = ㅃ &ㅅ\u{20e1} = ㅆ &ㅈ\u{20e1} = ㅉ";
 
-static BIG5_ORDER: Table = LazyLock::new(|| {
-    ideographs(
-        BIG5,
-        (0xa259..=0xa261)
-            .chain(0xa440..=0xc67e)
-            .chain(0xc940..=0xf9d5),
-    )
-});
-static GB2312_ORDER: Table =
-    LazyLock::new(|| ideographs(GBK, (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0)));
+const BIG5_ORDER: Changes = Changes {
+    name: "BIG5_ORDER",
+    add_to: |rules| {
+        let codes = [0xa259..=0xa261, 0xa440..=0xc67e, 0xc940..=0xf9d5];
+        add_ideographs(rules, BIG5, codes.into_iter().flatten());
+    },
+};
+const GB2312_ORDER: Changes = Changes {
+    name: "GB2312_ORDER",
+    add_to: |rules| {
+        let codes = (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0);
+        add_ideographs(rules, GBK, codes);
+    },
+};
 
 /// Puts the ideographs after the Latin letters: first those with these `codes`, then the other ones
 /// of the Basic Multilingual Plane.
-fn ideographs(encoding: &'static Encoding, codes: impl Iterator<Item = u16>) -> Substitutions {
+fn add_ideographs(
+    rules: &mut Rules,
+    encoding: &'static Encoding,
+    codes: impl Iterator<Item = u16>,
+) {
     const UNIFIED: std::ops::RangeInclusive<char> = '\u{4e00}'..='\u{9fff}';
     let decoded = codes.filter_map(|code| {
         let bytes = code.to_be_bytes();
         let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
         text.chars().next().filter(|it| UNIFIED.contains(it))
     });
-    let mut substitutions = Substitutions::default();
-    substitutions.add_alphabet('ʭ', decoded.chain(UNIFIED).chain('\u{3400}'..='\u{4dbf}'));
-    substitutions
+    rules.add_alphabet('ʭ', decoded.chain(UNIFIED).chain('\u{3400}'..='\u{4dbf}'));
 }
 
 /// Languages whose `search` variant keeps their usual alphabet. Most others get the English one.
@@ -145,9 +158,10 @@ const SEARCH_EXTENDS: [&str; 10] = ["az", "bs", "es", "fo", "gl", "hr", "is", "n
 
 /// How to build the order of one locale.
 pub(super) struct Supplement {
-    /// The locale of the base collation, as MongoDB spells it.
+    /// The BCP 47 tag of the base collation.
     pub base: &'static str,
-    tables: [Option<&'static Table>; 2],
+    own: Option<&'static Changes>,
+    is_search: bool,
 }
 
 impl Supplement {
@@ -160,14 +174,14 @@ impl Supplement {
             ("ca", "search") => ("ca", Some(&CATALAN_SEARCH)),
             ("cs", "search") => ("en", Some(&CZECH_SEARCH)),
             ("da", "search") => ("da", Some(&DANISH_SEARCH)),
-            ("de", "search") => ("de@collation=phonebook", None),
-            ("fi", "search") => ("fi@collation=traditional", None),
+            ("de", "search") => ("de-u-co-phonebk", None),
+            ("fi", "search") => ("fi-u-co-trad", None),
             ("he" | "yi", "search") => ("en", Some(&HEBREW_SEARCH)),
             ("ko", "search") => ("en", Some(&KOREAN_SEARCH)),
             ("ko", "searchjl") => ("en", Some(&KOREAN_INITIALS)),
             ("sk", "search") => ("en", Some(&SLOVAK_SEARCH)),
             ("sr", "search") if name.starts_with("sr_Latn") => ("hr", None),
-            ("sv", "search" | "standard") => ("sv@collation=traditional", None),
+            ("sv", "search" | "standard") => ("sv-u-co-trad", None),
             ("kl", _) if is_usual => ("en", Some(&GREENLANDIC)),
             ("se", _) if is_usual => ("en", Some(&NORTHERN_SAMI)),
             ("smn", _) if is_usual => ("en", Some(&INARI_SAMI)),
@@ -186,12 +200,35 @@ impl Supplement {
             ("zh", "gb2312han") => ("zh", Some(&GB2312_ORDER)),
             _ => return None,
         };
-        let tables = [own, (variant == "search").then_some(&SEARCH)];
-        Some(Supplement { base, tables })
+        Some(Supplement {
+            base,
+            own,
+            is_search: variant == "search",
+        })
     }
 
-    /// The text to which the base collation gives the place of `text`.
-    pub fn substituted<'t>(&self, text: &'t str) -> Cow<'t, str> {
-        substituted(self.tables.map(|table| table.map(LazyLock::force)), text)
+    /// Returns `None` if ICU4X's data lacks the base. A table lives as long as the process.
+    pub fn table(&self) -> Option<&'static Table> {
+        type Name = (&'static str, Option<&'static str>, bool);
+        static TABLES: Mutex<BTreeMap<Name, &Table>> = Mutex::new(BTreeMap::new());
+        static ROOT: LazyLock<Option<Table>> =
+            LazyLock::new(|| Some(Table::new(Rules::new(Base::load("en")?), None)));
+
+        let name = (self.base, self.own.map(|it| it.name), self.is_search);
+        let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(table) = tables.get(&name) {
+            return Some(table);
+        }
+        let mut rules = Rules::new(Base::load(self.base)?);
+        for changes in self
+            .is_search
+            .then_some(&SEARCH)
+            .into_iter()
+            .chain(self.own)
+        {
+            (changes.add_to)(&mut rules);
+        }
+        let table = Box::leak(Box::new(Table::new(rules, ROOT.as_ref())));
+        Some(tables.entry(name).or_insert(table))
     }
 }

@@ -233,26 +233,36 @@ fn a_stored_collation_keeps_its_order_with_and_without_the_supplement() {
     let listed = Document::try_from(supplemented("se", 3).document()).unwrap();
     assert_eq!(listed.get_str("locale").unwrap(), "se");
     assert!(order_of(&collation(listed), "ä", "z").is_gt());
-    let english = raw(doc! { "locale": "en", "version": "icu4x-2.4+1" });
+    let english = raw(doc! { "locale": "en", "version": "icu4x-2.4+2" });
     assert_eq!(Collation::parse(&english).unwrap_err().kind.code(), 2);
 }
 
 #[test]
-fn latin_text_has_the_same_key_when_it_is_substituted_in_full() {
-    let others = ["ca@collation=search", "sk@collation=search"];
-    for locale in SUPPLEMENTED_ORDERS.iter().map(|it| it.0).chain(others) {
+fn text_has_the_same_key_when_it_is_decomposed() {
+    let others = ["ca", "hr", "sk", "th"].map(|it| format!("{it}@collation=search"));
+    let locales = SUPPLEMENTED_ORDERS.iter().map(|it| it.0);
+    let nfd = icu_normalizer::DecomposingNormalizerBorrowed::new_nfd();
+    for locale in locales.chain(others.iter().map(String::as_str)) {
         let collation = supplemented(locale, 3);
-        for character in ' '..'\u{300}' {
-            let text = format!("{character}h{character}{character}");
-            // This character has no weight, and is not Latin.
-            let in_full = collation.key(&format!("{text}\u{34f}"));
-            assert_eq!(collation.key(&text), in_full, "{locale}: {text}");
+        let characters = (' '..'\u{700}').chain('\u{1e00}'..'\u{1f00}');
+        for character in characters.chain(('가'..'힣').step_by(41)) {
+            let text = format!("d{character}h{character}{character}\u{323}");
+            let decomposed = collation.key(&nfd.normalize(&text));
+            assert_eq!(collation.key(&text), decomposed, "{locale}: {text}");
         }
     }
 }
 
 #[test]
-fn a_long_run_of_accents_is_substituted() {
+fn a_new_letter_takes_a_few_bytes_of_a_key() {
+    for (locale, letter) in [("lv", "č"), ("kl", "å"), ("zh@collation=big5han", "丂")] {
+        let key = supplemented(locale, 3).key(&letter.repeat(1000));
+        assert!(key.len() < 6100, "{locale}: {}", key.len());
+    }
+}
+
+#[test]
+fn a_contraction_is_found_behind_a_long_run_of_accents() {
     let collation = supplemented("se@collation=search", 1);
     let text = format!("a{}\u{30a}", "\u{e3a}\u{323}".repeat(50_000));
     assert!(order_of(&collation, &text, "å").is_eq());
@@ -274,5 +284,8 @@ fn supplemented_sort_keys_fingerprint() {
         let text: String = (' '..=last).chain('\u{fb00}'..='\u{feff}').collect();
         digest.update(supplemented(locale, 3).key(&text));
     }
-    assert_eq!(digest.finalize()[..8], [16, 252, 166, 229, 75, 147, 8, 108]);
+    assert_eq!(
+        digest.finalize()[..8],
+        [152, 106, 99, 241, 147, 145, 14, 87]
+    );
 }

@@ -387,7 +387,7 @@ fn a_text_index_has_no_word_count_limit_from_the_second_edition_on() {
 
 #[test]
 fn a_supplemented_collation_needs_catalog_record_9() {
-    for (version, record) in [("icu4x-2.4", 2), ("icu4x-2.4+1", 9)] {
+    for (version, record) in [("icu4x-2.4", 2), ("icu4x-2.4+2", 9)] {
         let mut host = Host::new().clustered();
         let options = doc! { "collation": { "locale": "se", "version": version } };
         host.apply_in(

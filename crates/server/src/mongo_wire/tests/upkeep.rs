@@ -374,7 +374,7 @@ async fn at_level_9_no_command_uses_a_supplemented_collation() {
     run(&mut client, create).await;
     let listed = run(&mut client, doc! {"listIndexes": "c", "$db": "test"}).await;
     assert!(listed.to_string().contains(r#""icu4x-2.4""#), "{listed}");
-    let new = doc! {"locale": "se", "version": "icu4x-2.4+1"};
+    let new = doc! {"locale": "se", "version": "icu4x-2.4+2"};
     for mut command in [
         doc! {"createIndexes": "d", "indexes": [index(new.clone())]},
         doc! {"create": "d", "collation": &new},

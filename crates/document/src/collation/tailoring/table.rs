@@ -1,0 +1,281 @@
+//! Finds the collation elements of a text.
+//!
+//! The elements of each character are computed on first use. They serve as they are unless the next
+//! character is an accent or may continue a contraction. Only such a *cluster* is decomposed.
+
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
+use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed as CombiningClasses;
+
+use super::element::{Contraction, Element, Mapping};
+use super::rules::Rules;
+
+const PAGE_LENGTH: usize = 128;
+/// Higher characters are not kept. They neither decompose nor combine, except for
+/// [`COMPATIBILITY_IDEOGRAPHS`].
+const KEPT_BELOW: char = '\u{20000}';
+const COMPATIBILITY_IDEOGRAPHS: Range<char> = '\u{2f800}'..'\u{2fa80}';
+const PAGES: usize = COMPATIBILITY_IDEOGRAPHS.end as usize / PAGE_LENGTH;
+
+/// The bit that stands for every accent in a [`Filter`].
+const ACCENT: Filter = 1 << 63;
+/// No contraction has more characters after its first.
+pub(super) const SUFFIX_LENGTH_MAX: usize = 3;
+/// A cluster of this many characters is processed in parts.
+const CLUSTER_LENGTH_MAX: usize = 64;
+
+/// A set of characters, in which others may appear to be.
+type Filter = u64;
+type Page = [Entry; PAGE_LENGTH];
+
+pub(in crate::collation) struct Table {
+    rules: Rules,
+    pages: Box<[OnceLock<Arc<Page>>]>,
+    /// A table whose equal pages this one shares, to bound the memory of many tables.
+    root: Option<&'static Table>,
+    not_kept: Entry,
+}
+
+/// What a character is when nothing combines with it.
+#[derive(Default, PartialEq)]
+struct Entry {
+    elements: Box<[Element]>,
+    /// This character, as a member of a set.
+    itself: Filter,
+    /// The characters that may form a cluster with this one.
+    followers: Filter,
+    form: Form,
+}
+
+#[derive(PartialEq)]
+enum Form {
+    Simple(Letter, Box<[Contraction]>),
+    Composed(Box<[Letter]>),
+}
+
+impl Default for Form {
+    fn default() -> Form {
+        Form::Composed(Box::default())
+    }
+}
+
+/// A character of decomposed text.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Letter {
+    pub character: char,
+    /// The canonical combining class, which is zero unless this is an accent.
+    class: u8,
+}
+
+impl Letter {
+    fn of(character: char) -> Letter {
+        let class = CombiningClasses::new().get_u8(character);
+        Letter { character, class }
+    }
+
+    fn filter(self) -> Filter {
+        match self.class {
+            0 => 1 << (self.character as u32 % 63),
+            _ => ACCENT,
+        }
+    }
+}
+
+impl Table {
+    pub fn new(rules: Rules, root: Option<&'static Table>) -> Table {
+        Table {
+            rules,
+            pages: (0..PAGES).map(|_| OnceLock::new()).collect(),
+            root,
+            not_kept: Entry::default(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn each_element(&self, text: &str, emit: &mut impl FnMut(&Element)) {
+        let mut entries = text.chars().map(|it| (it, self.entry(it)));
+        let (mut next, mut cluster) = (entries.next(), Vec::new());
+        while let Some((character, entry)) = next {
+            next = entries.next();
+            let mut followers = entry.followers;
+            if next.is_none_or(|it| it.1.itself & followers == 0) {
+                match &*entry.elements {
+                    [] => self.rules.base.alone(character, emit),
+                    elements => elements.iter().for_each(&mut *emit),
+                }
+                continue;
+            }
+            cluster.extend_from_slice(entry.letters());
+            while let Some((_, entry)) = next.filter(|it| it.1.itself & followers != 0) {
+                if cluster.len() >= CLUSTER_LENGTH_MAX && entry.itself != ACCENT {
+                    self.take_cluster(&mut cluster, SUFFIX_LENGTH_MAX, emit);
+                }
+                cluster.extend_from_slice(entry.letters());
+                followers |= entry.followers;
+                next = entries.next();
+            }
+            self.take_cluster(&mut cluster, 0, emit);
+        }
+    }
+
+    /// Removes the letters of `cluster`, except for at most `left` at its end.
+    fn take_cluster(
+        &self,
+        cluster: &mut Vec<Letter>,
+        left: usize,
+        emit: &mut impl FnMut(&Element),
+    ) {
+        for accents in cluster.split_mut(|it| it.class == 0) {
+            accents.sort_by_key(|it| it.class);
+        }
+        let mut at = 0;
+        while at + left < cluster.len() {
+            let entry = self.entry(cluster[at].character);
+            let found = match &entry.form {
+                Form::Simple(_, contractions) => contract(contractions, &mut cluster[at..]),
+                Form::Composed(_) => None,
+            };
+            at += found.map_or(1, |it| 1 + it.suffix.len());
+            let elements = found.map_or(&*entry.elements, |it| &it.elements);
+            elements.iter().for_each(&mut *emit);
+        }
+        cluster.drain(..at);
+    }
+
+    #[inline]
+    fn entry(&self, character: char) -> &Entry {
+        if character >= KEPT_BELOW && !COMPATIBILITY_IDEOGRAPHS.contains(&character) {
+            return &self.not_kept;
+        }
+        &self.page(character as usize / PAGE_LENGTH)[character as usize % PAGE_LENGTH]
+    }
+
+    #[inline]
+    fn page(&self, number: usize) -> &Arc<Page> {
+        self.pages[number].get_or_init(|| {
+            let page: Page = std::array::from_fn(|at| {
+                let character = char::from_u32((number * PAGE_LENGTH + at) as u32);
+                character.map_or_else(Entry::default, |it| self.new_entry(it))
+            });
+            match self.root.map(|root| root.page(number)) {
+                Some(shared) if **shared == page => shared.clone(),
+                _ => Arc::new(page),
+            }
+        })
+    }
+
+    fn new_entry(&self, character: char) -> Entry {
+        let mut buffer = [0; 4];
+        let text = &*character.encode_utf8(&mut buffer);
+        let letters: Box<[Letter]> = decomposed(text).collect();
+        let mut followers = ACCENT;
+        let mut mapping = Mapping::default();
+        for (at, letter) in letters.iter().enumerate() {
+            mapping = self.rules.mapping(letter.character);
+            let suffixes = mapping.contractions.iter().map(|it| &it.suffix);
+            let continued = suffixes.filter(|it| {
+                let mut pairs = it.iter().zip(&letters[at + 1..]);
+                pairs.all(|(wanted, found)| *wanted == found.character)
+            });
+            followers |= continued
+                .flatten()
+                .fold(0, |all, it| all | Letter::of(*it).filter());
+        }
+        let itself = letters[0].filter();
+        let (elements, form) = match *letters {
+            [letter] if letter.character == character => (
+                mapping.alone,
+                Form::Simple(letter, mapping.contractions.into()),
+            ),
+            _ => (
+                elements_of(text, |it| self.rules.mapping(it)),
+                Form::Composed(letters),
+            ),
+        };
+        Entry {
+            elements: elements.into(),
+            itself,
+            followers,
+            form,
+        }
+    }
+}
+
+impl Entry {
+    fn letters(&self) -> &[Letter] {
+        match &self.form {
+            Form::Simple(letter, _) => std::slice::from_ref(letter),
+            Form::Composed(letters) => letters,
+        }
+    }
+}
+
+pub(super) fn decomposed(text: &str) -> impl Iterator<Item = Letter> {
+    const NFD: Normalizer<'static> = Normalizer::new_nfd();
+    NFD.normalize_iter(text.chars()).map(Letter::of)
+}
+
+/// Finds the elements of a short text without a table.
+pub(super) fn elements_of(text: &str, mapping_of: impl Fn(char) -> Mapping) -> Vec<Element> {
+    let (mut letters, mut elements) = (Vec::from_iter(decomposed(text)), Vec::new());
+    while let Some(first) = letters.first() {
+        let mapping = mapping_of(first.character);
+        let found = contract(&mapping.contractions, &mut letters);
+        elements.extend(found.map_or(&mapping.alone, |it| &it.elements));
+        letters.drain(..found.map_or(1, |it| 1 + it.suffix.len()));
+    }
+    elements
+}
+
+/// Finds the longest of the `contractions` of the first letter, and moves its accents forward, so
+/// that `letters` starts with it.
+#[inline]
+fn contract<'c>(
+    contractions: &'c [Contraction],
+    letters: &mut [Letter],
+) -> Option<&'c Contraction> {
+    let (first, rest) = letters
+        .split_first_mut()
+        .filter(|_| !contractions.is_empty())?;
+    let spells =
+        |letters: &[Letter], text: &[char]| letters.iter().map(|it| &it.character).eq(text);
+    let mut found = contractions.iter().find(|it| {
+        let start = rest.get(..it.suffix.len());
+        start.is_some_and(|start| spells(start, &it.suffix))
+    });
+    // An accent also counts behind others, unless one of those has the same class. A search from each
+    // accent of a long run would take quadratic time.
+    let reach = if first.class == 0 {
+        rest.len()
+    } else {
+        rest.len().min(32)
+    };
+    let (mut length, mut blocked) = (found.map_or(0, |it| it.suffix.len()), 0);
+    let unmatched = length..reach;
+    for at in unmatched {
+        let accent = rest[at];
+        if accent.class == 0 {
+            break;
+        }
+        let extends = |it: &&Contraction| {
+            it.suffix.split_last().is_some_and(|(last, start)| {
+                *last == accent.character && spells(&rest[..length], start)
+            })
+        };
+        // The search above has tried the first accent.
+        let may_extend = accent.class > blocked && at > length;
+        match may_extend
+            .then(|| contractions.iter().find(extends))
+            .flatten()
+        {
+            Some(longer) => {
+                rest[length..=at].rotate_right(1);
+                (found, length) = (Some(longer), length + 1);
+            }
+            None => blocked = accent.class,
+        }
+    }
+    found
+}

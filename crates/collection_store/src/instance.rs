@@ -91,6 +91,7 @@ impl Instance {
             memory: options.memory,
             strict_transactions: false,
             ttl_period: options.ttl_interval,
+            commit_entry_bytes_max: database::limits::COMMIT_ENTRY_BYTES_MAX,
         };
         let layer = database::Database::new(node.clone(), settings, runtime, config.notices);
         let lifetime = options.transaction_lifetime;

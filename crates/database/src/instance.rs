@@ -49,6 +49,8 @@ pub struct Config {
     pub strict_transactions: bool,
     /// The time between two passes over the TTL indexes.
     pub ttl_period: Duration,
+    /// A larger commit is replicated in parts, if every member can read those.
+    pub commit_entry_bytes_max: usize,
 }
 
 /// The database on one member.

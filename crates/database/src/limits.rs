@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use state_machine::limits::TRANSACTION_BYTES_MAX;
+use state_machine::limits::{
+    TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX, TRANSACTION_TOTAL_BYTES_MAX,
+};
 
 /// Largest stored document; a driver reads it from `hello`.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -32,7 +34,10 @@ pub const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
 /// A client with fewer open transactions than this may use the `RESERVED_TRANSACTIONS`.
 pub const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
 /// The memory limit of one transaction.
-pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;
+pub const TRANSACTION_MEMORY_BYTES_MAX: usize = TRANSACTION_TOTAL_BYTES_MAX;
+/// The default of [`crate::Config::commit_entry_bytes_max`]: every commit fits that does below feature
+/// level 10.
+pub const COMMIT_ENTRY_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + TRANSACTION_EVENT_BYTES_MAX;
 /// How long this member keeps a transaction's outcome in memory. The replicated session record
 /// lasts longer.
 pub const ENDED_TRANSACTION_KEPT: Duration = Duration::from_secs(60);

@@ -252,6 +252,7 @@ fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize, level:
         memory: MemoryBudget::default(),
         strict_transactions: false,
         ttl_period: Duration::from_secs(60),
+        commit_entry_bytes_max: crate::limits::COMMIT_ENTRY_BYTES_MAX,
     };
     Member {
         database: Database::new((*node).clone(), settings, runtime.clone(), config.notices),

@@ -67,6 +67,7 @@ impl Settings {
     /// The subset of the settings that configures the database layer.
     pub(crate) fn database(&self) -> database::Config {
         database::Config {
+            commit_entry_bytes_max: database::limits::COMMIT_ENTRY_BYTES_MAX,
             spill_dir: self.data_dir.join(node::SPILL_DIRECTORY),
             search_dir: self.data_dir.join(node::SEARCH_DIRECTORY),
             search_memory_bytes: self.search_memory_bytes,

@@ -12,8 +12,9 @@
 //! | `0x06` session details | lsid length u8 · lsid · u32 BE | results that outgrew the record |
 //! | `0x07` dropped | kind · id, u32 BE | last key reclaimed, or empty |
 //! | `0x08` counters | collection id, u32 BE | documents and bytes |
-//! | `0x09` meta | name | next ids, applied position, cluster time, differing documents |
+//! | `0x09` meta | name | next ids, applied position, cluster time, differing documents, commit parts |
 //! | `0x0a` write journals | collection id, u32 BE [· slot, u16 BE] | see `write_journal` |
+//! | `0x0b` commit parts | series, u32 BE · position, u32 BE | a part of an encoded commit |
 //!
 //! The *id part* of a document is the key encoding of its `_id` or its record id, u64 BE, depending
 //! on the collection's [`crate::Layout`].
@@ -75,6 +76,7 @@ key_bytes! {
         Counters = 0x08,
         Meta = 0x09,
         WriteJournals = 0x0a,
+        CommitParts = 0x0b,
     }
 }
 
@@ -85,6 +87,7 @@ key_bytes! {
         Clock = b'c',
         Differences = b'd',
         NextIds = b'n',
+        CommitParts = b'p',
     }
 }
 
@@ -334,6 +337,8 @@ pub(crate) enum DroppedSpace {
     Index(u32),
     /// The write journal of a collection.
     WriteJournal(u32),
+    /// One series of commit parts.
+    CommitParts(u32),
 }
 
 impl DroppedSpace {
@@ -343,6 +348,7 @@ impl DroppedSpace {
             DroppedSpace::Collection(id) => documents_prefix(id),
             DroppedSpace::Index(id) => index_prefix(id),
             DroppedSpace::WriteJournal(id) => write_journal_prefix(id),
+            DroppedSpace::CommitParts(series) => prefix(KeySpace::CommitParts, series),
         }
     }
 }
@@ -352,6 +358,7 @@ pub(crate) fn dropped_key(dropped: DroppedSpace) -> Vec<u8> {
         DroppedSpace::Collection(id) => (0u8, id),
         DroppedSpace::Index(id) => (1u8, id),
         DroppedSpace::WriteJournal(id) => (2u8, id),
+        DroppedSpace::CommitParts(series) => (3u8, series),
     };
     let mut key = vec![DROPPED, kind];
     key.extend_from_slice(&id.to_be_bytes());
@@ -367,8 +374,17 @@ pub(crate) fn dropped_of_key(key: &[u8]) -> Option<DroppedSpace> {
         0 => Some(DroppedSpace::Collection(id)),
         1 => Some(DroppedSpace::Index(id)),
         2 => Some(DroppedSpace::WriteJournal(id)),
+        3 => Some(DroppedSpace::CommitParts(id)),
         _ => None,
     }
+}
+
+pub(crate) fn commit_part_key(series: u32, position: u32) -> Vec<u8> {
+    [
+        &prefix(KeySpace::CommitParts, series)[..],
+        &position.to_be_bytes(),
+    ]
+    .concat()
 }
 
 pub(crate) fn next_ids_key() -> Vec<u8> {

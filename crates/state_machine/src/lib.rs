@@ -70,7 +70,10 @@ pub use command::{
     NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
     TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
-pub use command::{EmptyTimestamps, FEATURE_LEVEL_TIMING, Timing};
+pub use command::{
+    DocumentUpdate, EmptyTimestamps, FEATURE_LEVEL_LARGE_COMMITS, FEATURE_LEVEL_TIMING,
+    JoinedCommit, Timing,
+};
 pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{

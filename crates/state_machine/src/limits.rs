@@ -46,7 +46,10 @@ pub const WATCHED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const INDEX_BYTES_PER_DOCUMENT_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of index entries and change history at which a log entry that cannot be split fails.
 pub const ENTRY_OUTPUT_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Bytes of documents that one transaction may write, all of which must fit in one log entry.
+/// Bytes of memory and pre-images of one transaction. Its commit stays below
+/// `ENTRY_OUTPUT_BYTES_MAX` even with the framing of each event.
+pub const TRANSACTION_TOTAL_BYTES_MAX: usize = 224 * 1024 * 1024;
+/// Bytes of documents that one transaction may write if its commit must fit in one log entry.
 pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of pre-images that one transaction may record, all of which must fit in one change record.
 pub const TRANSACTION_PRE_IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -96,5 +99,6 @@ const _: () =
     assert!(SEARCH_INDEXES_PER_COLLECTION_MAX * SEARCH_DEFINITION_BYTES_MAX < DOCUMENT_BYTES_MAX);
 const _: () = assert!(DOCUMENT_BYTES_MAX < TRANSACTION_BYTES_MAX);
 const _: () = assert!(TRANSACTION_BYTES_MAX < COMMAND_DOCUMENT_BYTES_MAX);
+const _: () = assert!(TRANSACTION_TOTAL_BYTES_MAX < ENTRY_OUTPUT_BYTES_MAX);
 const _: () = assert!(DATABASE_NAME_BYTES_MAX < NAMESPACE_BYTES_MAX);
 const _: () = assert!(SESSION_INLINE_BYTES_MAX < SESSION_CACHE_BYTES);

@@ -128,7 +128,7 @@ impl StateMachine {
         let (timing, _) = Timing::split(command);
         let planned_ms = Command::time_ms(command);
         self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
-        let command = match Command::decode(command) {
+        let mut command = match Command::decode(command) {
             Ok(command) => command,
             // Releases logged requests for features that they lacked, such as a geospatial index,
             // and rejected them in apply.
@@ -138,6 +138,17 @@ impl StateMachine {
             }
             Err(error) => return Err(ApplyError::Undecodable(error)),
         };
+        let base = apply::AppliedEntries {
+            engine: &*self.engine,
+            ceilings: &self.ceilings,
+            differences: &self.differences,
+            as_of: index - 1,
+        };
+        if let Command::CommitParts(joined) = &command
+            && let Some(commit) = apply::join_commit_parts(&base, joined)?
+        {
+            command = commit;
+        }
         let planned = planned_ms.map(|ms| PlannedTime {
             ms,
             may_start: edition >= Edition::Third,
@@ -149,12 +160,7 @@ impl StateMachine {
         let is_build_step = matches!(command, Command::IndexBuildChunk { .. });
         let position = (index, term);
         let effect = apply::run(
-            &apply::AppliedEntries {
-                engine: &*self.engine,
-                ceilings: &self.ceilings,
-                differences: &self.differences,
-                as_of: index - 1,
-            },
+            &base,
             &self.applied.catalog,
             &mut self.sessions,
             position,

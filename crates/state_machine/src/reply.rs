@@ -37,6 +37,8 @@ pub enum Reply {
         /// The position to resume from; `None` at the end of the collection.
         next: Option<Vec<u8>>,
     },
+    /// The reply to [`crate::Command::CommitPart`].
+    PartStored,
     /// The reply to [`crate::Command::CommitTransaction`]: all of its writes were applied.
     Committed,
     /// The reply to [`crate::Command::DrawNumbers`], which reserves auto-increment values.

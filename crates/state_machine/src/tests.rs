@@ -18,6 +18,7 @@ mod host;
 mod identities;
 mod index_build;
 mod kinds;
+mod large_commits;
 mod layouts;
 mod long_keys;
 mod long_words;

@@ -9,12 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use node::{ProposalKind, ProposeOutcome};
-use state_machine::{Command, CommitWrites, Reply, SessionStamp, Timing};
+use state_machine::{
+    Command, CommitWrites, FEATURE_LEVEL_LARGE_COMMITS, Reply, SessionStamp, Timing,
+};
 
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
-    Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, too_old, write_conflict,
+    Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, parts, too_old,
+    write_conflict,
 };
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
@@ -192,31 +195,52 @@ async fn write(
         lsid: transaction.session.clone(),
         txn_number: transaction.number,
     };
+    let feature_level = database.feature_level();
+    let entry_bytes_max = database.config.commit_entry_bytes_max;
+    let may_need_parts = feature_level >= FEATURE_LEVEL_LARGE_COMMITS
+        && work.transaction.bytes() + work.transaction.event_bytes() > entry_bytes_max;
+    let mut part_storage = match may_need_parts {
+        true => Some(database.transactions.part_storage.lock().await),
+        false => None,
+    };
     // Building the entry reads every document that the transaction wrote.
-    let is_long = work.transaction.documents() > super::statement::SHORT_DOCUMENTS_MAX;
+    let is_long =
+        may_need_parts || work.transaction.documents() > super::statement::SHORT_DOCUMENTS_MAX;
     let now_ms = database.runtime.wall_ms();
-    let build = || work.transaction.commit(stamp, work.term, now_ms);
-    let written = database.runtime.blocking(is_long, build)?;
-    let Some(written) = written else {
+    let timing = Some(Timing {
+        appended_ms: now_ms,
+        last_timestamp: work.transaction.last_timestamp(),
+    });
+    let build = || {
+        let Some(written) =
+            (work.transaction).commit_for(feature_level, stamp, work.term, now_ms)?
+        else {
+            return Ok(None);
+        };
+        let collections = written.collections.iter();
+        let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
+        namespaces.sort();
+        let command = Command::CommitTransaction(written);
+        let encoded = command.encode_timed(feature_level, timing)?;
+        let Command::CommitTransaction(written) = command else {
+            unreachable!("it was built as a commit");
+        };
+        Ok::<_, Error>(Some((encoded, namespaces, CommitWrites::of(written))))
+    };
+    let end = |_: &Error| database.node.end_transaction(transaction.id);
+    let built = database.runtime.blocking(is_long, build).inspect_err(end)?;
+    let Some((mut encoded, namespaces, mut writes)) = built else {
         database.node.end_transaction(transaction.id);
         return Ok(());
     };
-    let feature_level = database.feature_level();
-    let collections = written.collections.iter();
-    let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
-    namespaces.sort();
-    let command = Command::CommitTransaction(written);
-    let timing = Timing {
-        appended_ms: now_ms,
-        last_timestamp: work.transaction.last_timestamp(),
-    };
-    let encoded = command.encode_timed(feature_level, Some(timing));
-    let encoded = encoded.inspect_err(|_| database.node.end_transaction(transaction.id))?;
+    part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
+    if part_storage.is_some() {
+        writes = writes.without_documents();
+        let last = parts::store(database, transaction.number, encoded).await;
+        encoded =
+            (last.and_then(|it| Ok(it.encode_timed(feature_level, timing)?))).inspect_err(end)?;
+    }
     let mut encoded = Arc::<[u8]>::from(encoded);
-    let Command::CommitTransaction(written) = command else {
-        unreachable!("it was built as a commit");
-    };
-    let writes = CommitWrites::of(written);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();
     loop {

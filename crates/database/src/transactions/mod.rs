@@ -8,6 +8,7 @@
 //! - `statement`: its reads and writes.
 //! - `savepoint`: partial rollback.
 //! - `ending`: commit and abort.
+//! - `parts`: commits that take several log entries.
 //! - `strict`: read validation for strict serializability.
 //! - `collection_lock`: an exclusive lock on a whole collection.
 //! - `report`: monitoring data.
@@ -15,6 +16,7 @@
 mod collection_lock;
 mod ending;
 mod numbers;
+mod parts;
 mod report;
 mod savepoint;
 mod session_transaction;
@@ -53,6 +55,8 @@ pub struct Transactions {
     runtime: Runtime,
     table: Mutex<Table>,
     on_end: OnceLock<EndObserver>,
+    /// Held by the commit whose parts the state machine stores.
+    part_storage: Arc<tokio::sync::Mutex<()>>,
     issued: AtomicU64,
     lifetime_s: AtomicU64,
     lock_timeout_ms: AtomicI32,
@@ -95,6 +99,7 @@ impl Transactions {
             runtime,
             on_end: OnceLock::new(),
             table: Mutex::default(),
+            part_storage: Arc::default(),
             issued: AtomicU64::new(0),
             lifetime_s: AtomicU64::new(TRANSACTION_LIFETIME.as_secs()),
             lock_timeout_ms: AtomicI32::new(DOCUMENT_LOCK_TIMEOUT.as_millis() as i32),
@@ -248,7 +253,8 @@ impl Transactions {
 
 /// Aborts the transactions that exceed their lifetime, and removes those that ended a while ago.
 /// Called periodically.
-pub fn sweep(database: &Database) {
+pub fn sweep(database: &Arc<Database>) {
+    parts::discard_unused(database);
     let transactions = &database.transactions;
     let lifetime = transactions.lifetime();
     for transaction in transactions.open() {

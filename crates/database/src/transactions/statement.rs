@@ -15,8 +15,8 @@ use state_machine::limits::{
     TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
 };
 use state_machine::{
-    CatalogReply, Command, CommandError, Operation, ReadableState, Reply, Transaction, WriteReply,
-    WriteSet,
+    CatalogReply, Command, CommandError, FEATURE_LEVEL_LARGE_COMMITS, Operation, ReadableState,
+    Reply, Transaction, WriteReply, WriteSet,
 };
 
 use super::session_transaction::{Restart, SessionTransaction, Work};
@@ -309,7 +309,9 @@ fn check_size(
     work: &mut Work,
 ) -> Result<(), Error> {
     let too_large = |what: String| Err(ErrorKind::TransactionTooLarge(what).into());
-    if work.transaction.bytes() > TRANSACTION_BYTES_MAX {
+    if work.transaction.bytes() > TRANSACTION_BYTES_MAX
+        && database.feature_level() < FEATURE_LEVEL_LARGE_COMMITS
+    {
         return too_large(format!(
             "Total size of all transaction operations must be less than {TRANSACTION_BYTES_MAX} \
              bytes: split the transaction"
@@ -327,7 +329,8 @@ fn check_size(
         ));
     }
     let bytes = work.transaction.memory_bytes();
-    let bytes_max = client_quota(database).min(TRANSACTION_MEMORY_BYTES_MAX);
+    let bytes_max = client_quota(database)
+        .min(TRANSACTION_MEMORY_BYTES_MAX - work.transaction.pre_image_bytes());
     // A transaction over this limit would fail on every retry, so its error is not retryable,
     // unlike that of a full pool.
     if bytes > bytes_max {

@@ -15,14 +15,15 @@ use document::DocumentError;
 use storage_engine::Slice;
 
 use super::commit_events::EventRecorder;
+use super::differences::LeaderRead;
 use super::overlay::Overlay;
 use super::sessions::{Session, SessionCache};
 use super::{OrFault, Stop, ddl, documents, sequences, shadow_entries};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, StoredDocument};
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::command::{
-    CollectionChanges, DocumentChange, DocumentVersion, EventOrder, KnownCollection,
-    StatementEvent, TransactionCommit,
+    CollectionChanges, Digest, DocumentChange, DocumentUpdate, DocumentVersion, EventOrder,
+    KnownCollection, StatementEvent, TransactionCommit,
 };
 use crate::error::CommandError;
 use crate::reply::Reply;
@@ -44,7 +45,7 @@ pub(super) fn run(
             return Err(CommandError::TransactionLost(number).into());
         }
         overlay.added_by_commit = Some(Vec::new());
-        write(overlay, commit.collections, &commit.order)?;
+        write(overlay, commit.collections, &commit.order, commit.now_ms)?;
         if let Some(namespace) = shadow_entries::new_duplicate(overlay)? {
             return Err(conflict(&namespace));
         }
@@ -89,6 +90,7 @@ struct Loader {
     loaded: Vec<Option<Loaded>>,
     documents: Vec<Written>,
     old_bytes: usize,
+    now_ms: i64,
 }
 
 impl Loader {
@@ -105,13 +107,88 @@ impl Loader {
             let first = self.documents.len();
             let mut deleted = BTreeSet::new();
             for change in changes.documents {
-                let old_bytes = &mut self.old_bytes;
-                let written = look_up(overlay, &collection, change, &mut deleted, old_bytes)?;
+                let written = self.look_up(overlay, &collection, change, &mut deleted)?;
                 self.documents.push(written);
             }
             self.loaded[position] = Some((collection, first..self.documents.len()));
         }
         Ok(self.loaded.get(position).cloned().flatten())
+    }
+
+    /// Looks up the current document; it is a conflict if its existence differs from what the
+    /// transaction saw. `deleted` collects the `_id`s that a later change of the commit may insert
+    /// again.
+    fn look_up(
+        &mut self,
+        overlay: &mut Overlay<'_>,
+        collection: &Arc<CollectionEntry>,
+        change: DocumentChange,
+        deleted: &mut BTreeSet<IdKey>,
+    ) -> Result<Written, Stop> {
+        let mut update = None;
+        let (id, mut new, was_there) = match change {
+            DocumentChange::Insert(new) => (id_key(overlay, collection, &new)?, Some(new), false),
+            DocumentChange::Replace(new) => (id_key(overlay, collection, &new)?, Some(new), true),
+            DocumentChange::Delete(id) => (IdKey::from_bytes(id), None, true),
+            DocumentChange::Update(it) => {
+                (IdKey::from_bytes(update.insert(it).id.clone()), None, true)
+            }
+        };
+        let old = if deleted.contains(&id) {
+            None
+        } else {
+            overlay.find_by_id(collection, &id).or_fault()?
+        };
+        if old.is_some() != was_there {
+            return Err(conflict(&collection.namespace));
+        }
+        if let Some((update, old)) = update.zip(old.as_ref()) {
+            new = Some(self.updated(overlay, collection, &id, &old.bytes, &update)?);
+        }
+        if new.is_none() {
+            deleted.insert(id);
+        }
+        let old = old.map(|StoredDocument { key, bytes }| {
+            self.old_bytes += bytes.len();
+            // Copy the bytes, because the original slice keeps its whole storage block in memory.
+            let cached = (self.old_bytes <= CACHED_BYTES_MAX).then(|| Slice::from(&bytes[..]));
+            Old { key, cached }
+        });
+        Ok(Written {
+            collection: collection.clone(),
+            old,
+            new: match new {
+                Some(new) => Some(advance_sequence(overlay, collection, new)?),
+                None => None,
+            },
+        })
+    }
+
+    /// The new version of a document that the commit holds as a delta. A member whose own version has
+    /// diverged keeps that, because the leader acknowledges the commit's other writes.
+    fn updated(
+        &self,
+        overlay: &mut Overlay<'_>,
+        collection: &CollectionEntry,
+        id: &IdKey,
+        old: &[u8],
+        update: &DocumentUpdate,
+    ) -> Result<RawDocumentBuf, Stop> {
+        let read = LeaderRead {
+            collection,
+            id,
+            digest: Some(update.digest),
+            read_at: Some(update.read_at),
+            now_ms: self.now_ms,
+        };
+        let new = if Digest::of_document(old, self.now_ms) == update.digest {
+            update.delta.apply(old, &[])?
+        } else if overlay.shows_difference(&read).or_fault()? {
+            old.to_vec()
+        } else {
+            return Err(conflict(&collection.namespace));
+        };
+        Ok(RawDocumentBuf::from_bytes(new).map_err(DocumentError::from)?)
     }
 }
 
@@ -119,12 +196,14 @@ fn write(
     overlay: &mut Overlay<'_>,
     collections: Vec<CollectionChanges>,
     order: &EventOrder,
+    now_ms: i64,
 ) -> Result<(), Stop> {
     let mut loader = Loader {
         documents: Vec::with_capacity(collections.iter().map(|it| it.documents.len()).sum()),
         loaded: vec![None; collections.len()],
         collections: collections.into_iter().map(Some).collect(),
         old_bytes: 0,
+        now_ms,
     };
     if let EventOrder::Statements(events) = order {
         record_statements(overlay, &mut loader, events)?;
@@ -170,48 +249,6 @@ fn write(
         as_write_conflict(&collection, done)?;
     }
     Ok(())
-}
-
-/// Looks up the current document; it is a conflict if its existence differs from what the
-/// transaction saw. `deleted` collects the `_id`s that a later change of the commit may insert
-/// again.
-fn look_up(
-    overlay: &mut Overlay<'_>,
-    collection: &Arc<CollectionEntry>,
-    change: DocumentChange,
-    deleted: &mut BTreeSet<IdKey>,
-    old_bytes: &mut usize,
-) -> Result<Written, Stop> {
-    let (id, new, was_there) = match change {
-        DocumentChange::Insert(new) => (id_key(overlay, collection, &new)?, Some(new), false),
-        DocumentChange::Replace(new) => (id_key(overlay, collection, &new)?, Some(new), true),
-        DocumentChange::Delete(id) => (IdKey::from_bytes(id), None, true),
-    };
-    let old = if deleted.contains(&id) {
-        None
-    } else {
-        overlay.find_by_id(collection, &id).or_fault()?
-    };
-    if old.is_some() != was_there {
-        return Err(conflict(&collection.namespace));
-    }
-    if new.is_none() {
-        deleted.insert(id);
-    }
-    let old = old.map(|StoredDocument { key, bytes }| {
-        *old_bytes += bytes.len();
-        // Copy the bytes, because the original slice keeps its whole storage block in memory.
-        let cached = (*old_bytes <= CACHED_BYTES_MAX).then(|| Slice::from(&bytes[..]));
-        Old { key, cached }
-    });
-    Ok(Written {
-        collection: collection.clone(),
-        old,
-        new: match new {
-            Some(new) => Some(advance_sequence(overlay, collection, new)?),
-            None => None,
-        },
-    })
 }
 
 fn record_statements(

@@ -13,6 +13,7 @@ mod capped;
 mod ceilings;
 mod commit;
 mod commit_events;
+mod commit_parts;
 mod compare_data;
 mod ddl;
 mod differences;
@@ -48,6 +49,7 @@ use crate::keyspace::DroppedSpace;
 use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
+pub(crate) use commit_parts::join as join_commit_parts;
 pub use compare_data::plan_comparison;
 pub(crate) use differences::{Differences, KnownDifferences};
 pub(crate) use documents::{check_size, id_of};
@@ -222,6 +224,13 @@ fn evaluate(
             entries,
         } => return expire::run(overlay, index_id, now_ms, &entries),
         Command::CommitTransaction(commit) => return commit::run(overlay, sessions, commit),
+        Command::CommitPart { position, bytes } => {
+            return commit_parts::store(overlay, position, bytes);
+        }
+        // The state machine has replaced this command with its commit, unless parts are missing.
+        Command::CommitParts(joined) => {
+            return Err(CommandError::TransactionLost(joined.txn_number).into());
+        }
         Command::DrawNumbers {
             namespace,
             least,

@@ -12,10 +12,11 @@
 use std::sync::Arc;
 
 use super::format::{NEWEST, VERSION_OF_COMPARISONS, VERSION_OF_IDENTITIES};
+use super::transaction::VERSION_OF_LARGE_COMMITS;
 use super::{
-    CollectionDefinition, Command, IndexChange, IndexSelection, NO_INDEX, SearchIndexChange,
-    SessionStamp, Statement, Timing, WriteCommand, WriteTerms, claims, operations, results,
-    transaction,
+    CollectionDefinition, Command, Digest, IndexChange, IndexSelection, JoinedCommit, NO_INDEX,
+    SearchIndexChange, SessionStamp, Statement, Timing, WriteCommand, WriteTerms, claims,
+    operations, results, transaction,
 };
 use crate::fields::{DecodeError, Input, Output};
 
@@ -60,6 +61,8 @@ mod kind {
     /// From version 8 on.
     pub(super) const COMPARE_DATA: u8 = 39;
     // 41 is the `Timing` envelope.
+    pub(super) const COMMIT_PART: u8 = 42;
+    pub(super) const COMMIT_PARTS: u8 = 43;
 }
 
 impl Command {
@@ -249,6 +252,16 @@ impl Command {
             Command::CommitTransaction(commit) => {
                 output.u8(kind::COMMIT_TRANSACTION);
                 transaction::encode(&mut output, commit, version);
+            }
+            Command::CommitPart { position, bytes } => {
+                output.u8(kind::COMMIT_PART);
+                output.u32(*position);
+                output.bytes(bytes);
+            }
+            Command::CommitParts(joined) => {
+                output.u8(kind::COMMIT_PARTS);
+                output.i64(joined.txn_number);
+                output.u64(joined.digest.0);
             }
             Command::DrawNumbers {
                 namespace,
@@ -476,6 +489,16 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         },
         kind::COMMIT_TRANSACTION => {
             Command::CommitTransaction(transaction::decode(input, version)?)
+        }
+        kind::COMMIT_PART if version >= VERSION_OF_LARGE_COMMITS => Command::CommitPart {
+            position: input.u32("position")?,
+            bytes: input.bytes("part")?.to_vec(),
+        },
+        kind::COMMIT_PARTS if version >= VERSION_OF_LARGE_COMMITS => {
+            Command::CommitParts(JoinedCommit {
+                txn_number: input.i64("transaction number")?,
+                digest: Digest(input.u64("digest")?),
+            })
         }
         kind::DRAW_NUMBERS => Command::DrawNumbers {
             namespace: input.namespace()?,

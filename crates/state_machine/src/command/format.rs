@@ -77,7 +77,8 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: FEATURE_LEVEL_IDENTITIES,
         edition: Edition::Fourth,
     },
-    // The `Timing` envelope, `CompareData`, and results that name the log index of each read.
+    // The `Timing` envelope, `CompareData`, results that name the log index of each read, and commits
+    // with deltas or in parts.
     Format {
         version: VERSION_OF_TIMING,
         feature_level: FEATURE_LEVEL_TIMING,

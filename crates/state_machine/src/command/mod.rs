@@ -39,7 +39,10 @@ pub use results::{Digest, Ending, EvaluatedStatement, MatchChange, WriteResults,
 pub use search_indexes::{NewSearchIndex, SearchIndexChange};
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
 pub use timing::{FEATURE_LEVEL_TIMING, Timing};
-pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
+pub use transaction::{
+    CollectionChanges, DocumentChange, DocumentUpdate, FEATURE_LEVEL_LARGE_COMMITS, JoinedCommit,
+    KnownCollection, TransactionCommit,
+};
 
 /// Identifies a retryable write or a transaction of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -448,6 +451,15 @@ pub enum Command {
     },
     /// Commit all writes of a transaction. (Since version 5.)
     CommitTransaction(TransactionCommit),
+    /// Store a part of an encoded `CommitTransaction` that does not fit one entry. (Since version 8.)
+    CommitPart {
+        /// The part's position, from 0. A first part discards all stored ones.
+        position: u32,
+        /// The part.
+        bytes: Vec<u8>,
+    },
+    /// Apply the `CommitTransaction` whose parts are stored. (Since version 8.)
+    CommitParts(JoinedCommit),
     /// Reserve auto-increment values for a transaction's documents. They stay consumed even if the
     /// transaction aborts. (Since version 5.)
     DrawNumbers {
@@ -477,6 +489,14 @@ impl Command {
             index_id: NO_INDEX,
             now_ms,
             entries: Vec::new(),
+        }
+    }
+
+    /// Discards the stored commit parts.
+    pub fn no_commit_parts() -> Command {
+        Command::CommitPart {
+            position: 0,
+            bytes: Vec::new(),
         }
     }
 
@@ -540,6 +560,8 @@ impl Command {
             Command::CommitTransaction(commit) => {
                 format!("a transaction on {} collections", commit.collections.len())
             }
+            Command::CommitPart { position, .. } => format!("part {position} of a transaction"),
+            Command::CommitParts(_) => "a transaction in parts".to_owned(),
             Command::DrawNumbers { namespace, .. } => {
                 format!("sequence reservation for {namespace}")
             }
@@ -597,6 +619,12 @@ impl Command {
             | Command::ExpireMeasurements { .. }
             | Command::ScanForArrays { .. } => format::VERSION_OF_IDENTITIES,
             Command::CompareData { .. } => format::VERSION_OF_COMPARISONS,
+            Command::CommitPart { .. } | Command::CommitParts(_) => {
+                transaction::VERSION_OF_LARGE_COMMITS
+            }
+            Command::CommitTransaction(commit) if commit.has_deltas() => {
+                transaction::VERSION_OF_LARGE_COMMITS
+            }
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {
                 order: EventOrder::Statements(_),

@@ -124,7 +124,7 @@ pub enum MatchChange {
 /// A hash of a document or collection definition that the leader read during evaluation. The hash
 /// function is part of the log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Digest(u64);
+pub struct Digest(pub(super) u64);
 
 impl Digest {
     /// The digest of a document. It is seeded with the entry's time, so that two documents that

@@ -8,10 +8,10 @@ use proptest::prelude::*;
 use super::format::{FORMATS, NEWEST};
 use super::{
     COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, Delta, Digest,
-    DocumentChange, DocumentVersion, Ending, EvaluatedStatement, EventOrder, FormatTooNew, Image,
-    IndexChange, IndexSelection, KnownCollection, MatchChange, NewSearchIndex, Operation,
-    SearchIndexChange, SessionStamp, Statement, StatementEvent, TransactionCommit, UpdateEvent,
-    Upsert, WriteCommand, WriteResults, WriteStep, WriteTerms,
+    DocumentChange, DocumentUpdate, DocumentVersion, Ending, EvaluatedStatement, EventOrder,
+    FormatTooNew, Image, IndexChange, IndexSelection, JoinedCommit, KnownCollection, MatchChange,
+    NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
+    TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteResults, WriteStep, WriteTerms,
 };
 use crate::catalog::{IdKey, Namespace, SearchIndexKind};
 use crate::fields::DecodeError;
@@ -193,6 +193,15 @@ fn collection_changes() -> impl Strategy<Value = CollectionChanges> {
         document().prop_map(DocumentChange::Insert),
         document().prop_map(DocumentChange::Replace),
         prop::collection::vec(any::<u8>(), 0..9).prop_map(DocumentChange::Delete),
+        any::<(Vec<u8>, u64, u64, Vec<u8>)>().prop_map(|(id, digest, read_at, delta)| {
+            DocumentChange::Update(Box::new(DocumentUpdate {
+                id,
+                digest: Digest(digest),
+                read_at,
+                delta: Delta(delta),
+                document: None,
+            }))
+        }),
     ];
     (namespace(), known, prop::collection::vec(change, 0..4)).prop_map(
         |(namespace, collection, documents)| CollectionChanges {
@@ -565,6 +574,14 @@ fn one_of_each_format() -> Vec<(u8, Command)> {
                 last: Some(vec![4]),
             },
         ),
+        (
+            8,
+            Command::CommitPart {
+                position: 1,
+                bytes: vec![2],
+            },
+        ),
+        (8, Command::CommitParts(JoinedCommit::of(1, &[2]))),
     ]
 }
 

@@ -1,11 +1,16 @@
 //! The log entry of a transaction's commit: its results, not the statements that produced them.
 
 use bson::RawDocumentBuf;
+use storage_engine::Slice;
 
-use super::SessionStamp;
 use super::statements::{self, EventOrder};
+use super::{Delta, Digest, SessionStamp};
 use crate::catalog::Namespace;
 use crate::fields::{DecodeError, Input, Output};
+
+/// From this level on, a commit may hold deltas, and may take several log entries.
+pub const FEATURE_LEVEL_LARGE_COMMITS: u32 = 10;
+pub(super) const VERSION_OF_LARGE_COMMITS: u8 = 8;
 
 /// All writes of one transaction, which are applied atomically or rejected as a whole.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,12 +65,54 @@ pub enum DocumentChange {
     Replace(RawDocumentBuf),
     /// Deletes the document with this [`crate::IdKey`].
     Delete(Vec<u8>),
+    /// Replaces a document with one that differs little from it. (Since version 8.)
+    Update(Box<DocumentUpdate>),
+}
+
+/// The content of [`DocumentChange::Update`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct DocumentUpdate {
+    /// The document's [`crate::IdKey`].
+    pub id: Vec<u8>,
+    /// The digest of the version in the transaction's snapshot.
+    pub digest: Digest,
+    /// The log index of that snapshot.
+    pub read_at: u64,
+    /// The new version, relative to that one.
+    pub delta: Delta,
+    /// The new version itself, for the leader's pending writes. It is not in the log.
+    pub document: Option<Slice>,
+}
+
+/// Identifies a commit whose parts were sent ahead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JoinedCommit {
+    /// The transaction's number in its session.
+    pub txn_number: i64,
+    /// The digest of all parts together.
+    pub digest: Digest,
+}
+
+impl JoinedCommit {
+    /// `encoded` is the whole `CommitTransaction`.
+    pub fn of(txn_number: i64, encoded: &[u8]) -> JoinedCommit {
+        let digest = Digest::of_document(encoded, txn_number);
+        JoinedCommit { txn_number, digest }
+    }
+}
+
+impl TransactionCommit {
+    pub(super) fn has_deltas(&self) -> bool {
+        let mut changes = self.collections.iter().flat_map(|it| &it.documents);
+        changes.any(|it| matches!(it, DocumentChange::Update(_)))
+    }
 }
 
 mod change {
     pub(super) const INSERT: u8 = 1;
     pub(super) const REPLACE: u8 = 2;
     pub(super) const DELETE: u8 = 3;
+    pub(super) const UPDATE: u8 = 4;
 }
 
 pub(super) fn encode(output: &mut Output, commit: &TransactionCommit, version: u8) {
@@ -102,6 +149,13 @@ pub(super) fn encode(output: &mut Output, commit: &TransactionCommit, version: u
                     output.u8(change::DELETE);
                     output.bytes(id);
                 }
+                DocumentChange::Update(update) => {
+                    output.u8(change::UPDATE);
+                    output.bytes(&update.id);
+                    output.u64(update.digest.0);
+                    output.u64(update.read_at);
+                    output.bytes(&update.delta.0);
+                }
             }
         }
     }
@@ -119,7 +173,7 @@ pub(super) fn decode(input: &mut Input<'_>, version: u8) -> Result<TransactionCo
         collections: {
             let count = input.count(13, "collections")?;
             (0..count)
-                .map(|_| decode_changes(input))
+                .map(|_| decode_changes(input, version))
                 .collect::<Result<_, DecodeError>>()?
         },
         order: statements::decode(input, version)?,
@@ -134,7 +188,7 @@ pub(super) fn decode_time(input: &mut Input<'_>) -> Result<i64, DecodeError> {
     input.i64("time")
 }
 
-fn decode_changes(input: &mut Input<'_>) -> Result<CollectionChanges, DecodeError> {
+fn decode_changes(input: &mut Input<'_>, version: u8) -> Result<CollectionChanges, DecodeError> {
     const KNOWN: &str = "collection";
     Ok(CollectionChanges {
         namespace: input.namespace()?,
@@ -154,17 +208,26 @@ fn decode_changes(input: &mut Input<'_>) -> Result<CollectionChanges, DecodeErro
         documents: {
             let count = input.count(5, "documents")?;
             (0..count)
-                .map(|_| decode_document(input))
+                .map(|_| decode_document(input, version))
                 .collect::<Result<_, DecodeError>>()?
         },
     })
 }
 
-fn decode_document(input: &mut Input<'_>) -> Result<DocumentChange, DecodeError> {
+fn decode_document(input: &mut Input<'_>, version: u8) -> Result<DocumentChange, DecodeError> {
     Ok(match input.u8("change")? {
         change::INSERT => DocumentChange::Insert(input.document("document")?.to_owned()),
         change::REPLACE => DocumentChange::Replace(input.document("document")?.to_owned()),
         change::DELETE => DocumentChange::Delete(input.bytes("id")?.to_vec()),
+        change::UPDATE if version >= VERSION_OF_LARGE_COMMITS => {
+            DocumentChange::Update(Box::new(DocumentUpdate {
+                id: input.bytes("id")?.to_vec(),
+                digest: Digest(input.u64("digest")?),
+                read_at: input.u64("read index")?,
+                delta: Delta(input.bytes("delta")?.to_vec()),
+                document: None,
+            }))
+        }
         value => {
             return Err(DecodeError::UnknownValue {
                 field: "change",

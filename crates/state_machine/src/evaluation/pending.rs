@@ -277,6 +277,10 @@ impl CommitWrites {
                         (IdKey::of_document(&bytes), Some(Contents::from(bytes)))
                     }
                     DocumentChange::Delete(id) => (Some(IdKey::from_bytes(id)), None),
+                    DocumentChange::Update(update) => {
+                        let document = update.document.expect("the leader has built the commit");
+                        (Some(IdKey::from_bytes(update.id)), Some(document.into()))
+                    }
                 };
                 writes.versions.extend(id.map(|id| NewVersion {
                     id,
@@ -287,6 +291,16 @@ impl CommitWrites {
             writes
         });
         CommitWrites(collections.collect())
+    }
+
+    /// Keeps only the collections, to save the memory of a large commit. Concurrent sorted writes
+    /// then become stale.
+    pub fn without_documents(self) -> CommitWrites {
+        let opaque = |writes: &CollectionWrites| CollectionWrites {
+            is_opaque: true,
+            ..CollectionWrites::new(writes.target)
+        };
+        CommitWrites(self.0.iter().map(opaque).collect())
     }
 }
 

@@ -171,7 +171,7 @@ impl Snapshot {
             match keyspace::dropped_of_key(&entry?.0) {
                 Some(DroppedSpace::Collection(id)) => drop(collections.insert(id)),
                 Some(DroppedSpace::Index(id)) => drop(indexes.insert(id)),
-                Some(DroppedSpace::WriteJournal(_)) | None => {}
+                Some(DroppedSpace::WriteJournal(_) | DroppedSpace::CommitParts(_)) | None => {}
             }
         }
         let mut strays = Vec::new();

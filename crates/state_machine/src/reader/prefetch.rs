@@ -86,6 +86,7 @@ fn changed_id(change: DocumentChange) -> Option<IdKey> {
             IdKey::of_document(document.as_bytes())
         }
         DocumentChange::Delete(id) => Some(IdKey::from_bytes(id)),
+        DocumentChange::Update(update) => Some(IdKey::from_bytes(update.id)),
     }
 }
 

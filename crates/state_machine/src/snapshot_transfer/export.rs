@@ -120,7 +120,8 @@ impl Export {
             | KeySpace::Sessions
             | KeySpace::SessionDetails
             | KeySpace::Dropped
-            | KeySpace::WriteJournals => return Ok(self.stored(space)),
+            | KeySpace::WriteJournals
+            | KeySpace::CommitParts => return Ok(self.stored(space)),
             KeySpace::Counters => self.counters(),
             KeySpace::Meta => self.meta()?,
         };
@@ -158,7 +159,7 @@ impl Export {
             let key = meta.key();
             let value = match meta {
                 MetaKey::Applied => Some(encode_applied(&self.applied)),
-                MetaKey::Clock | MetaKey::Differences | MetaKey::NextIds => {
+                MetaKey::Clock | MetaKey::Differences | MetaKey::NextIds | MetaKey::CommitParts => {
                     self.snapshot.get_key(&key)?.map(|it| it.to_vec())
                 }
             };

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use storage_engine::Slice;
 
-use super::{Transaction, document};
+use super::{LARGE_DOCUMENT_BYTES, Transaction, document};
 use crate::changes::{PendingEvent, PendingEvents};
 use crate::command::{DocumentVersion, EventOrder, StatementEvent};
 
@@ -22,6 +22,13 @@ impl Transaction {
         for PendingEvent { key, event, .. } in pending.events.iter_mut().rev() {
             let is_last = written_later.insert(&**key);
             let Some(document) = event.document_mut() else {
+                let stored = || self.view.writes().get(&**key)?.as_ref();
+                if is_last
+                    && !self.has_savepoint()
+                    && stored().is_some_and(|it| it.len() >= LARGE_DOCUMENT_BYTES)
+                {
+                    self.unshared.insert(key.clone());
+                }
                 continue;
             };
             match self.view.writes().get(&**key) {

@@ -21,6 +21,7 @@ mod savepoint;
 mod view;
 mod write_set;
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bson::{RawDocumentBuf, Timestamp};
@@ -29,9 +30,10 @@ use storage_engine::{Slice, StorageFault};
 
 use crate::apply::{self, Effect, SessionCache};
 use crate::catalog::{CollectionEntry, IdKey, Layout, Namespace, StoredDocument};
-use crate::changes::{ChangeRecord, PendingEvent};
+use crate::changes::{ChangeRecord, PendingEvent, PendingEvents};
 use crate::command::{
-    CollectionChanges, Command, DocumentChange, KnownCollection, SessionStamp, TransactionCommit,
+    COMMAND_FEATURE_LEVEL, CollectionChanges, Command, Delta, Digest, DocumentChange,
+    DocumentUpdate, FEATURE_LEVEL_LARGE_COMMITS, KnownCollection, SessionStamp, TransactionCommit,
 };
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
@@ -48,11 +50,17 @@ pub use write_set::WriteSet;
 /// event list and the leader's lock table.
 const OVERHEAD_BYTES_PER_WRITE: usize = 192;
 
+/// From this size on, a document is worth a delta, and its superseded versions are accounted for.
+const LARGE_DOCUMENT_BYTES: usize = 1024;
+
 /// One client's transaction.
 #[derive(Debug)]
 pub struct Transaction {
     view: TransactionView,
     bytes: usize,
+    /// The keys of the large documents whose current version only the view holds, so that the next
+    /// write frees it.
+    unshared: BTreeSet<Box<[u8]>>,
     documents: usize,
     pre_image_bytes: usize,
     events: Vec<PendingEvent>,
@@ -94,6 +102,7 @@ impl Transaction {
         Transaction {
             view,
             bytes: 0,
+            unshared: BTreeSet::new(),
             documents: 0,
             pre_image_bytes: 0,
             events: Vec::new(),
@@ -129,7 +138,8 @@ impl Transaction {
         &self.view
     }
 
-    /// Bytes of the documents and index entries written; a key that is written twice counts twice.
+    /// Bytes of the documents and index entries written. A key that is written twice counts twice,
+    /// unless it is a large document whose earlier version no event or savepoint holds.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -263,23 +273,48 @@ impl Transaction {
             .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
             .sum::<usize>();
         self.documents += executed.written.documents.len();
+        self.release_versions(&events);
         self.view.absorb(executed.effect);
         self.keep_events(events);
     }
 
-    /// Builds the commit entry; `None` if no statement changed anything. Writes that cancel each
-    /// other still get an entry: clients use them to lock a document, and the entry's index decides
-    /// which other transactions conflict with them.
+    /// Subtracts the versions that a command frees. Call before the view absorbs its writes.
+    fn release_versions(&mut self, pending: &PendingEvents) {
+        for PendingEvent { key, .. } in &pending.events {
+            if self.unshared.remove(key)
+                && !self.has_savepoint()
+                && let Some(Some(version)) = self.view.writes().get(&**key)
+            {
+                self.bytes -= key.len() + version.len();
+            }
+        }
+    }
+
+    /// [`Transaction::commit_for`] at the newest feature level.
     pub fn commit(
         &self,
         session: SessionStamp,
         term: u64,
         now_ms: i64,
     ) -> Result<Option<TransactionCommit>, StorageFault> {
+        self.commit_for(COMMAND_FEATURE_LEVEL, session, term, now_ms)
+    }
+
+    /// Builds the commit entry; `None` if no statement changed anything. Writes that cancel each
+    /// other still get an entry: clients use them to lock a document, and the entry's index decides
+    /// which other transactions conflict with them.
+    pub fn commit_for(
+        &self,
+        feature_level: u32,
+        session: SessionStamp,
+        term: u64,
+        now_ms: i64,
+    ) -> Result<Option<TransactionCommit>, StorageFault> {
+        let delta_seed = (feature_level >= FEATURE_LEVEL_LARGE_COMMITS).then_some(now_ms);
         let mut collections = Vec::new();
         let mut committed = Vec::new();
         for collection in self.view.catalog().collections() {
-            let (keys, documents) = self.changes_of(collection)?;
+            let (keys, documents) = self.changes_of(collection, delta_seed)?;
             let is_present = self.view.is_of_snapshot(collection);
             if is_present && self.writes_to(collection).next().is_none() {
                 continue;
@@ -315,10 +350,12 @@ impl Transaction {
             .range((Bound::Included(prefix.to_vec()), end))
     }
 
-    /// The keys and changes that the commit lists for a collection.
+    /// The keys and changes that the commit lists for a collection. Deltas are used only with a
+    /// `delta_seed` for their digests.
     fn changes_of(
         &self,
         collection: &CollectionEntry,
+        delta_seed: Option<i64>,
     ) -> Result<(Vec<&[u8]>, Vec<DocumentChange>), StorageFault> {
         let mut writes: Vec<_> = self.writes_to(collection).collect();
         // A new clustered collection may be created with record ids at commit, if the feature level
@@ -336,7 +373,8 @@ impl Transaction {
                 // List even an unchanged document if events refer to it, so that apply checks that
                 // it still exists.
                 (Some(old), Some(new)) if self.reports_statements || *old != **new => {
-                    document(new).map(DocumentChange::Replace)
+                    let update = delta_seed.and_then(|seed| self.as_delta(&old, new, seed));
+                    update.or_else(|| document(new).map(DocumentChange::Replace))
                 }
                 (Some(_), None) if collection.time_series().is_some() => {
                     Some(DocumentChange::Delete(keyspace::id_part(key).to_vec()))
@@ -352,6 +390,24 @@ impl Transaction {
             }
         }
         Ok((keys, changes))
+    }
+
+    /// `None` unless a delta saves at least half of a document that is worth the effort.
+    fn as_delta(&self, old: &[u8], new: &Slice, seed: i64) -> Option<DocumentChange> {
+        if new.len() < LARGE_DOCUMENT_BYTES {
+            return None;
+        }
+        let (id, delta) = (IdKey::of_document(old)?, Delta::between(old, &[], new));
+        let is_short = id.as_bytes().len() + delta.bytes() <= new.len() / 2;
+        is_short.then(|| {
+            DocumentChange::Update(Box::new(DocumentUpdate {
+                id: id.into_bytes(),
+                digest: Digest::of_document(old, seed),
+                read_at: self.view.read_index(),
+                delta,
+                document: Some(new.clone()),
+            }))
+        })
     }
 }
 

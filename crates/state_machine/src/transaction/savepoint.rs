@@ -92,9 +92,13 @@ impl Transaction {
         self.view = self.view.restarted(snapshot);
     }
 
+    pub(super) fn has_savepoint(&self) -> bool {
+        Arc::strong_count(&self.undo.owner) > 1
+    }
+
     /// Saves the undo record for a change that writes `keys`. Must be called before the change.
     pub(super) fn record_undo<'k>(&mut self, keys: impl Iterator<Item = &'k Vec<u8>>) {
-        if Arc::strong_count(&self.undo.owner) == 1 {
+        if !self.has_savepoint() {
             self.undo.records.clear();
         } else {
             self.undo.records.push(UndoRecord {

@@ -217,6 +217,7 @@ fn changed(changes: &CollectionChanges) -> impl Iterator<Item = u64> {
                 Some(hashes.document(&keyspace::id_part_of(id)))
             }
             DocumentChange::Delete(id) => Some(hashes.document(id)),
+            DocumentChange::Update(update) => Some(hashes.document(&update.id)),
         })
 }
 

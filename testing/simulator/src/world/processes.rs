@@ -209,6 +209,11 @@ impl World {
             memory: MemoryBudget::default(),
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
+            // Under the small limit, most commits take several entries.
+            commit_entry_bytes_max: match (at + machine.incarnation as usize) % 4 {
+                1 => 200,
+                _ => database::limits::COMMIT_ENTRY_BYTES_MAX,
+            },
         };
         let log = config.notices.clone();
         let notices = Notices::new(move |notice| {

@@ -1,0 +1,62 @@
+//! Replicates a commit that does not fit one log entry.
+//!
+//! Its parts go first, while the transaction keeps its locks and other writes continue. The state
+//! machine stores the parts of one commit, so such commits take turns. That also bounds their memory.
+
+use std::sync::Arc;
+
+use state_machine::{Command, JoinedCommit, Reply};
+
+use crate::proposals::{propose, unexpected};
+use crate::{Database, Error, ErrorKind, Retry};
+
+/// Other writes wait for at most one part.
+const PART_BYTES_MAX: usize = 4 << 20;
+
+/// Stores the parts of an encoded commit, and returns the command that applies them. The caller must
+/// hold [`super::Transactions::part_storage`] until that is decided.
+pub(super) async fn store(
+    database: &Database,
+    txn_number: i64,
+    encoded: Vec<u8>,
+) -> Result<Command, Error> {
+    let part_bytes = PART_BYTES_MAX.min(database.config.commit_entry_bytes_max);
+    for (position, bytes) in (0..).zip(encoded.chunks(part_bytes)) {
+        let bytes = bytes.to_vec();
+        match propose(database, &Command::CommitPart { position, bytes }).await {
+            Ok(Reply::PartStored) => {}
+            Ok(other) => return Err(unexpected(&other)),
+            Err(mut failure) => {
+                if matches!(failure.kind(), ErrorKind::Overloaded(_)) {
+                    failure.retry = Some(Retry::Transaction);
+                }
+                return Err(failure);
+            }
+        }
+    }
+    let joined = || JoinedCommit::of(txn_number, &encoded);
+    Ok(Command::CommitParts(
+        database.runtime.blocking(true, joined),
+    ))
+}
+
+/// On the leader, discards the parts that no commit in progress needs, including an earlier leader's.
+pub(super) fn discard_unused(database: &Arc<Database>) {
+    let has_parts = || {
+        database
+            .local_snapshot()
+            .has_commit_parts()
+            .unwrap_or(false)
+    };
+    if database.topology.view().is_primary()
+        && has_parts()
+        && let Ok(turn) = database.transactions.part_storage.clone().try_lock_owned()
+    {
+        let discarding = database.clone();
+        database.runtime.spawn(Box::pin(async move {
+            // After a failure, the next sweep tries again.
+            propose(&discarding, &Command::no_commit_parts()).await.ok();
+            drop(turn);
+        }));
+    }
+}

@@ -4,7 +4,7 @@
 //! Indexes store the resulting sort keys, so a change needs a new [`VERSION`].
 
 use std::collections::BTreeMap;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use encoding_rs::{BIG5, Encoding, GBK};
 
@@ -209,26 +209,31 @@ impl Supplement {
 
     /// Returns `None` if ICU4X's data lacks the base. A table lives as long as the process.
     pub fn table(&self) -> Option<&'static Table> {
-        type Name = (&'static str, Option<&'static str>, bool);
-        static TABLES: Mutex<BTreeMap<Name, &Table>> = Mutex::new(BTreeMap::new());
-        static ROOT: LazyLock<Option<Table>> =
-            LazyLock::new(|| Some(Table::new(Rules::new(Base::load("en")?), None)));
+        static TABLES: Mutex<Tables> = Mutex::new(BTreeMap::new());
+        self.table_in(&mut TABLES.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 
+    fn table_in(&self, tables: &mut Tables) -> Option<&'static Table> {
         let name = (self.base, self.own.map(|it| it.name), self.is_search);
-        let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(table) = tables.get(&name) {
             return Some(table);
         }
         let mut rules = Rules::new(Base::load(self.base)?);
-        for changes in self
-            .is_search
-            .then_some(&SEARCH)
-            .into_iter()
-            .chain(self.own)
-        {
+        let search = self.is_search.then_some(&SEARCH);
+        for changes in search.into_iter().chain(self.own) {
             (changes.add_to)(&mut rules);
         }
-        let table = Box::leak(Box::new(Table::new(rules, ROOT.as_ref())));
+        let english = Supplement {
+            base: "en",
+            own: None,
+            ..*self
+        };
+        let has_parent = self.base != english.base || self.own.is_some();
+        let parent = has_parent.then(|| english.table_in(tables)).flatten();
+        let table = Box::leak(Box::new(Table::new(rules, parent)));
         Some(tables.entry(name).or_insert(table))
     }
 }
+
+/// By base, name of the changes, and whether the variant is `search`.
+type Tables = BTreeMap<(&'static str, Option<&'static str>, bool), &'static Table>;

@@ -245,7 +245,8 @@ fn text_has_the_same_key_when_it_is_decomposed() {
     for locale in locales.chain(others.iter().map(String::as_str)) {
         let collation = supplemented(locale, 3);
         let characters = (' '..'\u{700}').chain('\u{1e00}'..'\u{1f00}');
-        for character in characters.chain(('가'..'힣').step_by(41)) {
+        let ideographs = ('\u{f900}'..'\u{fb50}').chain('\u{2f800}'..'\u{2fa20}');
+        for character in characters.chain(ideographs).chain(('가'..'힣').step_by(41)) {
             let text = format!("d{character}h{character}{character}\u{323}");
             let decomposed = collation.key(&nfd.normalize(&text));
             assert_eq!(collation.key(&text), decomposed, "{locale}: {text}");
@@ -284,8 +285,23 @@ fn supplemented_sort_keys_fingerprint() {
         let text: String = (' '..=last).chain('\u{fb00}'..='\u{feff}').collect();
         digest.update(supplemented(locale, 3).key(&text));
     }
+    let text =
+        "Čaka-0012 9 Ärzte, côté\u{fffe}Ярд 각 😀\u{20000}\u{f0000}\0".repeat(9) + &"7".repeat(300);
+    for mut options in [
+        doc! { "locale": "lv", "numericOrdering": true, "strength": 2 },
+        doc! { "locale": "lv", "alternate": "shifted", "strength": 4 },
+        doc! { "locale": "kl", "alternate": "shifted", "maxVariable": "space", "strength": 5 },
+        doc! { "locale": "se", "caseLevel": true, "strength": 1 },
+        doc! { "locale": "se", "caseLevel": true, "caseFirst": "upper" },
+        doc! { "locale": "hr@collation=search", "caseFirst": "upper" },
+        doc! { "locale": "ko@collation=searchjl", "caseFirst": "lower" },
+        doc! { "locale": "fr_CA@collation=search", "backwards": true },
+    ] {
+        options.insert("version", super::supplement::VERSION);
+        digest.update(collation(options).key(&text));
+    }
     assert_eq!(
         digest.finalize()[..8],
-        [152, 106, 99, 241, 147, 145, 14, 87]
+        [223, 229, 162, 97, 55, 142, 32, 213]
     );
 }

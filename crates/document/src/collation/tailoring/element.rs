@@ -25,7 +25,7 @@ const ADDED: u8 = 0x7e;
 pub(super) struct Element {
     /// Without `lead`, if that is not zero.
     pub primary: Weight,
-    /// The first byte of the primary weight, in a script whose words write that byte only once.
+    /// The first byte of the primary weight, if it is compressible: written once per run.
     pub lead: u8,
     pub class: Class,
     pub secondary: u16,

@@ -116,8 +116,8 @@ struct Writer<'o> {
     cases: Level,
     variants: Level,
     punctuation: Level,
-    /// Whether an option needs [`Writer::withholds`].
-    is_selective: bool,
+    /// Whether an option needs [`Writer::apply_options`].
+    has_element_options: bool,
     /// Whether the last element with a primary weight is ignored, and with it its accents.
     is_after_ignored: bool,
     /// The digits of the current number, without leading zeros.
@@ -138,7 +138,9 @@ impl<'o> Writer<'o> {
             cases: Level::default(),
             variants: Level::default(),
             punctuation: Level::default(),
-            is_selective: options.is_numeric || options.ignores_spaces || options.is_backwards,
+            has_element_options: options.is_numeric
+                || options.ignores_spaces
+                || options.is_backwards,
             is_after_ignored: false,
             number: None,
             backwards: Vec::new(),
@@ -147,7 +149,7 @@ impl<'o> Writer<'o> {
 
     #[inline(always)]
     fn push(&mut self, element: &Element) {
-        if self.is_selective && self.withholds(element) {
+        if self.has_element_options && self.apply_options(element) {
             return;
         }
         if !element.primary.is_zero() {
@@ -223,9 +225,9 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// Applies the options that keep an element from the usual levels.
+    /// Applies `numericOrdering`, `alternate` and `backwards`. Returns true if that consumes the element.
     #[inline]
-    fn withholds(&mut self, element: &Element) -> bool {
+    fn apply_options(&mut self, element: &Element) -> bool {
         let options = self.options;
         if let (Class::Digit(digit), true) = (element.class, options.is_numeric) {
             self.push_digit(digit);

@@ -148,6 +148,11 @@ impl Rules {
         self.alphabet.1 = ranks;
     }
 
+    pub(super) fn suffix_length_max(&self) -> usize {
+        let contractions = self.changes.values().flat_map(|it| &it.contractions);
+        contractions.map(|it| it.suffix.len()).max().unwrap_or(0)
+    }
+
     /// A rule for a single character also removes the base's contractions that start with it.
     pub(super) fn mapping(&self, character: char) -> Mapping {
         let (anchor, ranks) = &self.alphabet;

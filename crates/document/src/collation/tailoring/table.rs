@@ -1,6 +1,6 @@
 //! Finds the collation elements of a text.
 //!
-//! The elements of each character are computed on first use. They serve as they are unless the next
+//! The elements of each character are computed on first use. They are used unchanged unless the next
 //! character is an accent or may continue a contraction. Only such a *cluster* is decomposed.
 
 use std::ops::Range;
@@ -13,9 +13,9 @@ use super::element::{Contraction, Element, Mapping};
 use super::rules::Rules;
 
 const PAGE_LENGTH: usize = 128;
-/// Higher characters are not kept. They neither decompose nor combine, except for
+/// Higher characters are not cached. They neither decompose nor combine, except for
 /// [`COMPATIBILITY_IDEOGRAPHS`].
-const KEPT_BELOW: char = '\u{20000}';
+const CACHED_BELOW: char = '\u{20000}';
 const COMPATIBILITY_IDEOGRAPHS: Range<char> = '\u{2f800}'..'\u{2fa80}';
 const PAGES: usize = COMPATIBILITY_IDEOGRAPHS.end as usize / PAGE_LENGTH;
 
@@ -23,26 +23,30 @@ const PAGES: usize = COMPATIBILITY_IDEOGRAPHS.end as usize / PAGE_LENGTH;
 const ACCENT: Filter = 1 << 63;
 /// No contraction has more characters after its first.
 pub(super) const SUFFIX_LENGTH_MAX: usize = 3;
+/// The reach of a contraction that starts with an accent. Without it, a long run would take quadratic
+/// time.
+const SKIPPED_ACCENTS_MAX: usize = 32;
 /// A cluster of this many characters is processed in parts.
 const CLUSTER_LENGTH_MAX: usize = 64;
 
-/// A set of characters, in which others may appear to be.
+/// A Bloom filter of characters; false positives are possible.
 type Filter = u64;
-type Page = [Entry; PAGE_LENGTH];
+type Page = [OnceLock<Arc<Entry>>; PAGE_LENGTH];
 
 pub(in crate::collation) struct Table {
     rules: Rules,
-    pages: Box<[OnceLock<Arc<Page>>]>,
-    /// A table whose equal pages this one shares, to bound the memory of many tables.
-    root: Option<&'static Table>,
-    not_kept: Entry,
+    pages: Box<[OnceLock<Box<Page>>]>,
+    /// A table whose equal entries this one shares, to bound the memory of many tables.
+    parent: Option<&'static Table>,
+    uncached: Entry,
 }
 
-/// What a character is when nothing combines with it.
+/// The cached collation elements of one character.
 #[derive(Default, PartialEq)]
 struct Entry {
+    /// Empty if the character is not cached.
     elements: Box<[Element]>,
-    /// This character, as a member of a set.
+    /// The filter that holds only this character.
     itself: Filter,
     /// The characters that may form a cluster with this one.
     followers: Filter,
@@ -84,12 +88,16 @@ impl Letter {
 }
 
 impl Table {
-    pub fn new(rules: Rules, root: Option<&'static Table>) -> Table {
+    pub fn new(rules: Rules, parent: Option<&'static Table>) -> Table {
+        assert!(
+            rules.suffix_length_max() <= SUFFIX_LENGTH_MAX,
+            "a split cluster must keep each contraction"
+        );
         Table {
             rules,
             pages: (0..PAGES).map(|_| OnceLock::new()).collect(),
-            root,
-            not_kept: Entry::default(),
+            parent,
+            uncached: Entry::default(),
         }
     }
 
@@ -101,10 +109,7 @@ impl Table {
             next = entries.next();
             let mut followers = entry.followers;
             if next.is_none_or(|it| it.1.itself & followers == 0) {
-                match &*entry.elements {
-                    [] => self.rules.base.alone(character, emit),
-                    elements => elements.iter().for_each(&mut *emit),
-                }
+                self.emit_alone(character, entry, emit);
                 continue;
             }
             cluster.extend_from_slice(entry.letters());
@@ -127,41 +132,55 @@ impl Table {
         left: usize,
         emit: &mut impl FnMut(&Element),
     ) {
-        for accents in cluster.split_mut(|it| it.class == 0) {
-            accents.sort_by_key(|it| it.class);
+        let is_misordered =
+            |[left, right]: &[Letter; 2]| right.class != 0 && left.class > right.class;
+        if cluster.array_windows().any(is_misordered) {
+            for accents in cluster.split_mut(|it| it.class == 0) {
+                accents.sort_by_key(|it| it.class);
+            }
         }
         let mut at = 0;
         while at + left < cluster.len() {
-            let entry = self.entry(cluster[at].character);
+            let character = cluster[at].character;
+            let entry = self.entry(character);
             let found = match &entry.form {
                 Form::Simple(_, contractions) => contract(contractions, &mut cluster[at..]),
                 Form::Composed(_) => None,
             };
             at += found.map_or(1, |it| 1 + it.suffix.len());
-            let elements = found.map_or(&*entry.elements, |it| &it.elements);
-            elements.iter().for_each(&mut *emit);
+            match found {
+                Some(contraction) => contraction.elements.iter().for_each(&mut *emit),
+                None => self.emit_alone(character, entry, emit),
+            }
         }
         cluster.drain(..at);
     }
 
     #[inline]
-    fn entry(&self, character: char) -> &Entry {
-        if character >= KEPT_BELOW && !COMPATIBILITY_IDEOGRAPHS.contains(&character) {
-            return &self.not_kept;
+    fn emit_alone(&self, character: char, entry: &Entry, emit: &mut impl FnMut(&Element)) {
+        match &*entry.elements {
+            [] => self.rules.base.alone(character, emit),
+            elements => elements.iter().for_each(emit),
         }
-        &self.page(character as usize / PAGE_LENGTH)[character as usize % PAGE_LENGTH]
     }
 
     #[inline]
-    fn page(&self, number: usize) -> &Arc<Page> {
-        self.pages[number].get_or_init(|| {
-            let page: Page = std::array::from_fn(|at| {
-                let character = char::from_u32((number * PAGE_LENGTH + at) as u32);
-                character.map_or_else(Entry::default, |it| self.new_entry(it))
-            });
-            match self.root.map(|root| root.page(number)) {
-                Some(shared) if **shared == page => shared.clone(),
-                _ => Arc::new(page),
+    fn entry(&self, character: char) -> &Entry {
+        if character >= CACHED_BELOW && !COMPATIBILITY_IDEOGRAPHS.contains(&character) {
+            return &self.uncached;
+        }
+        self.cached(character)
+    }
+
+    #[inline]
+    fn cached(&self, character: char) -> &Arc<Entry> {
+        let page = &self.pages[character as usize / PAGE_LENGTH];
+        let page = page.get_or_init(|| Box::new([const { OnceLock::new() }; PAGE_LENGTH]));
+        page[character as usize % PAGE_LENGTH].get_or_init(|| {
+            let entry = self.new_entry(character);
+            match self.parent.map(|parent| parent.cached(character)) {
+                Some(shared) if **shared == entry => shared.clone(),
+                _ => Arc::new(entry),
             }
         })
     }
@@ -245,12 +264,11 @@ fn contract<'c>(
         let start = rest.get(..it.suffix.len());
         start.is_some_and(|start| spells(start, &it.suffix))
     });
-    // An accent also counts behind others, unless one of those has the same class. A search from each
-    // accent of a long run would take quadratic time.
+    // A contraction may skip accents of other classes (UTS #10, S2.1).
     let reach = if first.class == 0 {
         rest.len()
     } else {
-        rest.len().min(32)
+        rest.len().min(SKIPPED_ACCENTS_MAX)
     };
     let (mut length, mut blocked) = (found.map_or(0, |it| it.suffix.len()), 0);
     let unmatched = length..reach;

@@ -11,7 +11,7 @@ use crate::collation::{Collation, Collator};
 use crate::testing::raw;
 
 /// Each base of a supplement, and a locale for which ICU4X's collator uses it.
-const BASES: [(&str, &str); 18] = [
+const BASES: [(&str, &str); 19] = [
     ("az", "az"),
     ("bs", "bs"),
     ("ca", "ca"),
@@ -27,6 +27,7 @@ const BASES: [(&str, &str); 18] = [
     ("hr", "hr"),
     ("is", "is"),
     ("nb", "nb"),
+    ("nn", "nn"),
     ("sv-u-co-trad", "sv@collation=traditional"),
     ("tr", "tr"),
     ("zh", "zh"),
@@ -41,7 +42,7 @@ const ALPHABETS: [&str; 9] = [
     "иИйая\u{306}\u{323}αΆאaz ",
     "เแกข\u{e48}\u{e38}a",
     "\u{cc6}\u{cc2}\u{cd5}\u{cca}\u{ccb}ಕ\u{dd9}\u{dcf}\u{dca}\u{ddc}",
-    "가각\u{1100}\u{1161}\u{11a8}ㄱ一重庆\u{2f800}\u{20000}\u{f0000}😀a",
+    "가각\u{1100}\u{1161}\u{11a8}ㄱ一重庆\u{2f800}\u{2f803}\u{301}\u{20000}\u{f0000}😀a",
     "\u{627}\u{653}\u{654}\u{655}\u{622}\u{64e}\u{640}\u{fe8e}\u{628}",
 ];
 

@@ -181,6 +181,35 @@ async fn a_transaction_over_the_pre_image_limit_is_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_may_exceed_a_log_entry_but_not_its_memory() {
+    const DOCUMENT_BYTES: usize = 11 << 20;
+    let fitting = (database::limits::COMMIT_ENTRY_BYTES_MAX / DOCUMENT_BYTES + 1) as i32;
+    let insert = |id: i32| doc! {"insert": "c", "documents": [{"_id": id, "text": "x".repeat(DOCUMENT_BYTES)}]};
+    let server = TestServer::start().await;
+    let mut outside = Actor::new(&server, "-", "test").await;
+    let mut transaction = Actor::new(&server, "A", "test").await;
+    for id in 0..fitting {
+        transaction.succeed(insert(id)).await;
+    }
+    assert_eq!(outside.run(doc! {"count": "c"}).await, "ok n=0");
+    transaction.succeed(commit()).await;
+    transaction.succeed(commit()).await;
+    let committed = format!("ok n={fitting}");
+    assert_eq!(outside.run(doc! {"count": "c"}).await, committed);
+
+    let mut excessive = Actor::new(&server, "B", "test").await;
+    for id in fitting.. {
+        match excessive.run(insert(id)).await.as_str() {
+            "error 257" => break,
+            result => assert_eq!(result, "ok n=1"),
+        }
+    }
+    assert_eq!(excessive.run(commit()).await, "error 251");
+    assert_eq!(outside.run(doc! {"count": "c"}).await, committed);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interleavings_have_the_results_of_mongodb() {
     play(include_str!("interleavings.txt")).await;
 }

@@ -78,10 +78,16 @@ impl LocalZone {
         let slots = self
             .periods
             .get_or_init(|| vec![Cell::new(None); SLOTS].into());
-        let slot = &slots[number as usize % SLOTS];
-        let known = slot.get().filter(|it| it.number == number);
-        let period = known.unwrap_or_else(|| Period::read(number));
-        slot.set(Some(period));
+        let slot = |number: i32| &slots[number as usize % SLOTS];
+        let known = |number| slot(number).get().filter(|it| it.number == number);
+        let period = known(number).unwrap_or_else(|| {
+            // A neighbour without a change covers one end of this period, margin included.
+            let steady = |number| known(number).filter(|it| it.before == it.after);
+            let [before, after] = [number - 1, number + 1].map(|it| Some(steady(it)?.before));
+            let period = Period::read(number, before, after);
+            slot(number).set(Some(period));
+            period
+        });
         let change = Period::start(number) + i64::from(period.change);
         let [change, before, after] =
             [change, period.before.into(), period.after.into()].map(|it| it as f64 * 1000.0);
@@ -98,12 +104,14 @@ impl Period {
         (i64::from(number) << PERIOD_BITS) / 1000
     }
 
-    fn read(number: i32) -> Period {
+    /// Asks the C library for the offsets that are not given.
+    fn read(number: i32, before: Option<i32>, after: Option<i32>) -> Period {
         // In whole minutes, like the offset that the engine's accessors use.
         let offset_at = |second| (local_offset_seconds(second) / 60 * 60) as i32;
         let (start, margin) = (Period::start(number), MARGIN as i64 / 1000);
         let (mut low, mut high) = (start - margin, Period::start(number + 1) + margin);
-        let (before, after) = (offset_at(low), offset_at(high));
+        let before = before.unwrap_or_else(|| offset_at(low));
+        let after = after.unwrap_or_else(|| offset_at(high));
         while before != after && high - low > 1 {
             let middle = low.midpoint(high);
             *(if offset_at(middle) == before {

@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::ffi::c_int;
 use std::{ptr, slice};
 
+use rquickjs::function::Constructor;
 use rquickjs::qjs::{self, JSContext, JSValue};
 use rquickjs::{Error, Function, Object, Result, Value};
 
@@ -16,8 +17,14 @@ use rquickjs::{Error, Function, Object, Result, Value};
 pub enum Answer {
     /// Returns a number.
     Number(f64),
+    /// Returns a boolean.
+    Boolean(bool),
+    /// Returns `this`.
+    This,
     /// Returns a string.
     Text(String),
+    /// Returns the result of [`Call::new_text`].
+    Created(Created),
     /// Returns a new `Date` with this time, of the class that is being constructed, if any.
     Date(f64),
     /// Assigns this time to `this`, as `setTime` does.
@@ -26,13 +33,19 @@ pub enum Answer {
     Original,
 }
 
+/// A value that a shortcut owns. It leaks unless the shortcut returns it.
+pub struct Created {
+    ctx: *mut JSContext,
+    value: JSValue,
+}
+
 /// Creates functions with shortcuts. They are never freed, so their runtime must not be dropped.
 #[derive(Clone)]
 pub struct Shortcuts<'js> {
     date: Function<'js>,
     get_time: Function<'js>,
     set_time: Function<'js>,
-    primitive_of: Function<'js>,
+    date_class: qjs::JSClassID,
 }
 
 struct Target<'js, F> {
@@ -46,13 +59,12 @@ impl<'js> Shortcuts<'js> {
     /// `date` is the engine's own `Date`, with its original methods.
     pub fn new(date: Function<'js>) -> Result<Self> {
         let prototype: Object<'js> = date.get("prototype")?;
+        let instance: Value<'js> = date.as_value().get::<Constructor<'js>>()?.construct(())?;
         Ok(Shortcuts {
             get_time: prototype.get("getTime")?,
             set_time: prototype.get("setTime")?,
-            // The engine does not export this conversion, but an addition begins with it.
-            primitive_of: date
-                .ctx()
-                .eval("it => (typeof (it += 0) === 'string' ? it.slice(0, -1) : it)")?,
+            // SAFETY: the value is live.
+            date_class: unsafe { qjs::JS_GetClassID(instance.as_raw()) },
             date,
         })
     }
@@ -138,12 +150,17 @@ unsafe extern "C" fn enter<F: Fn(&Call<'_, '_>) -> Option<Answer>>(
         let number = qjs::JS_NewFloat64;
         match (target.shortcut)(&call) {
             Some(Answer::Number(value)) => number(value),
+            Some(Answer::Boolean(true)) => qjs::JS_TRUE,
+            Some(Answer::Boolean(false)) => qjs::JS_FALSE,
+            Some(Answer::This) => qjs::JS_DupValue(ctx, this),
             Some(Answer::Text(text)) => {
                 qjs::JS_NewStringLen(ctx, text.as_ptr().cast(), text.len() as _)
             }
-            Some(Answer::Date(time)) if is_derived() => {
-                qjs::JS_CallConstructor2(ctx, engine.date.as_raw(), this, 1, &mut number(time))
+            Some(Answer::Created(created)) => {
+                assert!(created.ctx == ctx, "the value belongs to another context");
+                created.value
             }
+            Some(Answer::Date(time)) if is_derived() => call.this.new_derived_date(time),
             Some(Answer::Date(time)) => qjs::JS_NewDate(ctx, time),
             Some(Answer::SetTime(time)) => {
                 qjs::JS_Call(ctx, engine.set_time.as_raw(), this, 1, &mut number(time))
@@ -176,6 +193,15 @@ impl<'c, 'js> Call<'c, 'js> {
         let this = self.this;
         let values = self.arguments.iter();
         values.map(move |&value| Operand { value, ..this })
+    }
+
+    /// The string that these bytes encode in UTF-8. Unlike [`Answer::Text`], it needs no `String`.
+    #[inline]
+    pub fn new_text(&self, text: &[u8]) -> Answer {
+        let ctx = self.this.ctx;
+        // SAFETY: the engine copies the slice.
+        let value = unsafe { qjs::JS_NewStringLen(ctx, text.as_ptr().cast(), text.len() as _) };
+        Answer::Created(Created { ctx, value })
     }
 }
 
@@ -220,6 +246,25 @@ impl<'js> Operand<'_, 'js> {
         matches!(self.tag(), qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT).then_some(self)
     }
 
+    /// The value of a primitive bigint, if it fits.
+    #[inline]
+    pub fn small_bigint(self) -> Option<i64> {
+        let (ctx, value, mut low) = (self.ctx, self.bigint()?.value, 0);
+        // SAFETY: the value is live, and the copy is freed once.
+        unsafe {
+            self.check(qjs::JS_ToBigInt64(ctx, &mut low, value) == 0)?;
+            if self.tag() == qjs::JS_TAG_SHORT_BIG_INT {
+                return Some(low);
+            }
+            // The conversion wraps around.
+            let copy = qjs::JS_NewBigInt64(ctx, low);
+            self.check(!qjs::JS_IsException(copy))?;
+            let fits = qjs::JS_IsStrictEqual(ctx, copy, value);
+            qjs::JS_FreeValue(ctx, copy);
+            fits.then_some(low)
+        }
+    }
+
     /// The value of a primitive number.
     #[inline]
     pub fn number(self) -> Option<f64> {
@@ -257,24 +302,122 @@ impl<'js> Operand<'_, 'js> {
         self.check(time.is_some()).and(time)
     }
 
-    /// Converts an object to a string or a number, and passes that to `read`. Passes a primitive as
-    /// it is.
+    /// A new `Date` of this class.
+    fn new_derived_date(self, time: f64) -> JSValue {
+        let (ctx, class) = (self.ctx, self.engine.date_class);
+        // SAFETY: the value is live. `JS_SetClassProto` consumes a prototype. No script runs while
+        // the class has another one.
+        unsafe {
+            let prototype = qjs::JS_GetProperty(ctx, self.value, qjs::JS_ATOM_prototype as _);
+            if qjs::JS_IsException(prototype) {
+                return prototype;
+            }
+            if !qjs::JS_IsObject(prototype) {
+                qjs::JS_FreeValue(ctx, prototype);
+                return qjs::JS_NewDate(ctx, time);
+            }
+            // This is faster than calling the constructor, or changing the prototype afterwards.
+            let usual = qjs::JS_GetClassProto(ctx, class);
+            qjs::JS_SetClassProto(ctx, class, prototype);
+            let date = qjs::JS_NewDate(ctx, time);
+            qjs::JS_SetClassProto(ctx, class, usual);
+            date
+        }
+    }
+
+    /// Converts an object to a primitive, and passes that to `read`. Passes a primitive as it is.
     #[inline]
-    pub fn read_primitive<T>(
-        mut self,
-        read: impl FnOnce(Operand<'_, 'js>) -> Option<T>,
-    ) -> Option<T> {
+    pub fn read_primitive<T>(self, read: impl FnOnce(Operand<'_, 'js>) -> Option<T>) -> Option<T> {
         if self.tag() != qjs::JS_TAG_OBJECT {
             return read(self);
         }
-        // SAFETY: both values are live, and the result is freed only after `read` has returned.
+        let value = self.to_primitive();
+        // SAFETY: the result is owned, and freed only after `read` has returned.
         unsafe {
-            let convert = self.engine.primitive_of.as_raw();
-            let value = qjs::JS_Call(self.ctx, convert, qjs::JS_UNDEFINED, 1, &mut self.value);
             self.check(!qjs::JS_IsException(value))?;
             let result = read(Operand { value, ..self });
             qjs::JS_FreeValue(self.ctx, value);
             result
+        }
+    }
+
+    /// ECMAScript's ToPrimitive of an object, without a hint, which the engine does not export.
+    /// Returns an owned value, or an exception.
+    #[inline]
+    fn to_primitive(self) -> JSValue {
+        let (ctx, object) = (self.ctx, self.value);
+        // SAFETY: the object is live. Each other value is freed once, or returned.
+        unsafe {
+            for name in [
+                qjs::JS_ATOM_Symbol_toPrimitive,
+                qjs::JS_ATOM_valueOf,
+                qjs::JS_ATOM_toString,
+            ] {
+                let is_exotic = name == qjs::JS_ATOM_Symbol_toPrimitive;
+                let method = qjs::JS_GetProperty(ctx, object, name as _);
+                let result = if qjs::JS_IsException(method) {
+                    return method;
+                } else if qjs::JS_IsUndefined(method) || qjs::JS_IsNull(method) {
+                    continue;
+                } else if is_exotic {
+                    let mut hint = qjs::JS_AtomToString(ctx, qjs::JS_ATOM_default as _);
+                    let result = qjs::JS_Call(ctx, method, object, 1, &mut hint);
+                    qjs::JS_FreeValue(ctx, hint);
+                    result
+                } else if qjs::JS_IsFunction(ctx, method) {
+                    qjs::JS_Call(ctx, method, object, 0, ptr::null_mut())
+                } else {
+                    qjs::JS_FreeValue(ctx, method);
+                    continue;
+                };
+                qjs::JS_FreeValue(ctx, method);
+                if !qjs::JS_IsObject(result) {
+                    return result;
+                }
+                qjs::JS_FreeValue(ctx, result);
+                if is_exotic {
+                    break;
+                }
+            }
+            qjs::JS_ThrowTypeError(ctx, c"Cannot convert object to primitive value".as_ptr())
+        }
+    }
+
+    /// The elements of a `Uint8Array`. They stay in place until a script runs.
+    #[inline]
+    fn elements(self) -> Option<*mut [u8]> {
+        const UINT8: c_int = qjs::JSTypedArrayEnum_JS_TYPED_ARRAY_UINT8 as _;
+        let mut length = 0;
+        // SAFETY: the value is live.
+        let start = unsafe {
+            (qjs::JS_GetTypedArrayType(self.value) == UINT8)
+                .then(|| qjs::JS_GetUint8Array(self.ctx, &mut length, self.value))?
+        };
+        if start.is_null() {
+            // SAFETY: the context is live.
+            self.check(!unsafe { qjs::JS_HasException(self.ctx) })?;
+            return None;
+        }
+        Some(ptr::slice_from_raw_parts_mut(start, length as usize))
+    }
+
+    /// Passes the elements of a `Uint8Array` to `read`.
+    #[inline]
+    pub fn read_elements<T>(self, read: impl FnOnce(&[u8]) -> T + 'static) -> Option<T> {
+        // SAFETY: being `'static`, `read` holds no operand with which to run a script.
+        Some(read(unsafe { &*self.elements()? }))
+    }
+
+    /// Passes the elements of a `Uint8Array` to `edit`, unless they are shared or immutable.
+    #[inline]
+    pub fn edit_elements<T>(self, edit: impl FnOnce(&mut [u8]) -> T + 'static) -> Option<T> {
+        let (elements, none) = (self.elements()?, ptr::null_mut());
+        // SAFETY: as in `read_elements`. The array is live, and its buffer is freed once.
+        unsafe {
+            let buffer = qjs::JS_GetTypedArrayBuffer(self.ctx, self.value, none, none, none);
+            let is_mutable = qjs::JS_IsImmutableArrayBuffer(buffer) == 0;
+            qjs::JS_FreeValue(self.ctx, buffer);
+            is_mutable.then(|| edit(&mut *elements))
         }
     }
 
@@ -302,6 +445,17 @@ impl<'js> Operand<'_, 'js> {
             false => read(&String::from_utf8_lossy(bytes)),
         })
     }
+}
+
+/// The index of the first `byte`. On long input, the C library is much faster than a loop.
+#[inline]
+pub fn find_byte(bytes: &[u8], byte: u8) -> Option<usize> {
+    if bytes.is_empty() {
+        return None;
+    }
+    // SAFETY: `memchr` reads only the slice.
+    let found = unsafe { libc::memchr(bytes.as_ptr().cast(), byte.into(), bytes.len()) };
+    (!found.is_null()).then(|| found.addr() - bytes.as_ptr().addr())
 }
 
 /// How many seconds the local clock is ahead of UTC at a Unix time. This asks the C library, as

@@ -137,6 +137,8 @@ for (const name of /** @type {const} */ (['toHex', 'toBase64']))
   Object.defineProperty(Bytes.prototype, name, { value: Uint8Array.prototype[name], writable: true, configurable: true });
 for (const name of /** @type {const} */ (['fill', 'indexOf', 'lastIndexOf', 'includes']))
   Bytes.prototype[name] = shortcuts.before(`Buffer.${name}`, Bytes.prototype[name], Uint8Array.prototype[name]);
+// `subarray` reads this, and the inherited property is a getter.
+Object.defineProperty(Bytes, Symbol.species, { value: Bytes });
 noteUnknownNames(Bytes.prototype);
 
 /** @type {(bytes: Uint8Array) => Bytes} Turns an array that nothing else refers to into a `Buffer`, without a copy. */

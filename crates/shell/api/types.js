@@ -541,7 +541,10 @@ export class DBRef {
  */
 function callable(type) {
   Object.defineProperty(type.prototype, '_bsontype', { value: type === UUID ? 'Binary' : type.name });
-  return new Proxy(type, { apply: (_, __, values) => Reflect.construct(type, values) });
+  // The general way takes longer than most of the constructors.
+  return new Proxy(type, {
+    apply: (_, __, values) => (values.length === 1 ? new type(values[0]) : Reflect.construct(type, values)),
+  });
 }
 
 const TYPES = Object.fromEntries(

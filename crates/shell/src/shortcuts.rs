@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use platform::shortcut::{Answer, Call, Shortcuts};
+use platform::shortcut::{Answer, Call, Shortcuts, find_byte};
 use rquickjs::function::Opt;
 use rquickjs::{Function, Object, Result};
 
@@ -43,10 +43,13 @@ pub(crate) fn create<'js>(date: Function<'js>) -> Result<Object<'js>> {
             ("Date", "parse") => with!(move |call| dates.parse(call)),
             ("BigInt", _) => with!(bigint_text),
             ("Number", _) => with!(number_text),
-            ("Buffer", _) => with!(one_byte),
+            ("Buffer", "fill") => with!(fill),
+            ("Buffer", "includes") => with!(includes),
+            ("Buffer", "indexOf") => with!(index_of),
+            ("Buffer", "lastIndexOf") => with!(last_index_of),
             ("String", "localeCompare") => with!(compare),
-            ("String", "toLocaleLowerCase") => with!(case(str::to_lowercase)),
-            ("String", "toLocaleUpperCase") => with!(case(str::to_uppercase)),
+            ("String", "toLocaleLowerCase") => with!(case::<false>),
+            ("String", "toLocaleUpperCase") => with!(case::<true>),
             _ => match (Dates::setter(method), Dates::formatter(method)) {
                 (Some(set), _) => with!(move |call| set(&dates, call)),
                 (None, format) => with!(move |call| format(&dates, call)),
@@ -58,11 +61,51 @@ pub(crate) fn create<'js>(date: Function<'js>) -> Result<Object<'js>> {
     Ok(object)
 }
 
-/// With a byte and at most a start that is not negative, a method of `Buffer` is that of `Uint8Array`.
-fn one_byte(call: &Call<'_, '_>) -> Option<Answer> {
+fn fill(call: &Call<'_, '_>) -> Option<Answer> {
+    let (byte, start) = byte_and_start(call, 0)?;
+    call.this.edit_elements(move |bytes| {
+        bytes.get_mut(start..).unwrap_or_default().fill(byte);
+        Answer::This
+    })
+}
+
+fn includes(call: &Call<'_, '_>) -> Option<Answer> {
+    Some(Answer::Boolean(first_position(call)?.is_some()))
+}
+
+fn index_of(call: &Call<'_, '_>) -> Option<Answer> {
+    first_position(call).map(index)
+}
+
+fn last_index_of(call: &Call<'_, '_>) -> Option<Answer> {
+    let (byte, last) = byte_and_start(call, usize::MAX)?;
+    call.this.read_elements(move |bytes| {
+        let searched = bytes.get(..=last).unwrap_or(bytes);
+        index(searched.iter().rposition(|&it| it == byte))
+    })
+}
+
+/// The arguments of a `Buffer` method, if they are a byte and at most a start that is not negative.
+#[inline]
+fn byte_and_start(call: &Call<'_, '_>, default_start: usize) -> Option<(u8, usize)> {
     let mut arguments = call.arguments();
     let number = arguments.next()?.number()?;
-    let start = arguments.next().map_or(Some(0.0), |it| it.number())?;
-    (arguments.len() == 0 && start >= 0.0 && f64::from(number as u8) == number)
-        .then_some(Answer::Original)
+    let start = match arguments.next() {
+        Some(it) => it.number().filter(|&it| it >= 0.0)? as u32 as usize,
+        None => default_start,
+    };
+    (arguments.len() == 0 && f64::from(number as u8) == number).then_some((number as u8, start))
+}
+
+#[inline]
+fn first_position(call: &Call<'_, '_>) -> Option<Option<usize>> {
+    let (byte, start) = byte_and_start(call, 0)?;
+    call.this
+        .read_elements(move |bytes| Some(start + find_byte(bytes.get(start..)?, byte)?))
+}
+
+#[inline]
+fn index(position: Option<usize>) -> Answer {
+    // The engine limits a length to 31 bits.
+    Answer::Number(position.map_or(-1, |it| it as i32).into())
 }

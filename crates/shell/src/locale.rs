@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use icu_collator::{Collator, CollatorBorrowed};
 use platform::shortcut::{Answer, Call};
@@ -21,81 +21,103 @@ pub(crate) fn case<const TO_UPPER: bool>(call: &Call<'_, '_>) -> Option<Answer> 
             (!SPECIAL_CASES.contains(&&language)).then_some(())
         })?;
     }
-    let convert = |it: &u8| {
-        if TO_UPPER {
-            it.to_ascii_uppercase()
-        } else {
-            it.to_ascii_lowercase()
-        }
-    };
     call.this.text()?.read_bytes(|bytes| {
-        let mut short = [0; SHORT_TEXT_BYTES];
-        let mut long: Vec<u8>;
-        let text = match short.get_mut(..bytes.len()) {
-            Some(text) => {
-                text.iter_mut()
-                    .zip(bytes)
-                    .for_each(|(to, from)| *to = convert(from));
-                text
-            }
-            None => {
-                long = bytes.iter().map(convert).collect();
-                &mut long
-            }
+        // A letter's other case takes at most three times its bytes.
+        let (mut short, mut long) = ([0; 3 * SHORT_TEXT_BYTES + 4], Vec::new());
+        let is_ascii = bytes.is_ascii();
+        let length_max = bytes.len() * if is_ascii { 1 } else { 3 } + 4;
+        let buffer = short.get_mut(..length_max).unwrap_or_else(|| {
+            long = vec![0; length_max];
+            &mut long
+        });
+        let length = if is_ascii {
+            (buffer.iter_mut().zip(bytes)).for_each(|(to, from)| *to = ascii_case(*from, TO_UPPER));
+            Some(bytes.len())
+        } else {
+            convert_case(bytes, buffer, TO_UPPER)
         };
-        Some(
-            match bytes.is_ascii() || convert_beyond_ascii(text, TO_UPPER) {
-                true => call.new_text(text),
-                false => Answer::Original,
-            },
-        )
+        Some(length.map_or(Answer::Original, |it| call.new_text(&buffer[..it])))
     })
 }
 
-/// Converts the letters outside of ASCII in place. Returns `false` if that is not possible.
-fn convert_beyond_ascii(text: &mut [u8], to_upper: bool) -> bool {
-    let mut at = 0;
-    while let Some(first) = text.get(at) {
-        let length = match first {
-            ..0x80 => Some(1),
-            0xc2..0xe0 => convert_character::<2>(&mut text[at..], to_upper),
-            0xe1 | 0xe2 => convert_character::<3>(&mut text[at..], to_upper),
-            // The scripts of South and East Asia have no case.
-            0xe0 | 0xe3..=0xe9 | 0xeb..=0xed => Some(3),
-            _ => None,
-        };
-        let Some(length) = length else { return false };
-        at += length;
+#[inline]
+fn ascii_case(byte: u8, to_upper: bool) -> u8 {
+    if to_upper {
+        byte.to_ascii_uppercase()
+    } else {
+        byte.to_ascii_lowercase()
     }
-    true
 }
 
-/// Converts the first character, which has `N` bytes and is below U+3000, if the result is as long.
-/// Returns `N`.
+/// Returns the length of the result, or `None` for an unpaired surrogate, which the engine must keep.
 #[inline]
-fn convert_character<const N: usize>(text: &mut [u8], to_upper: bool) -> Option<usize> {
-    // Searching the tables of Unicode takes many times as long as this cache. 0 is an empty entry.
-    static KNOWN: [[AtomicU32; 0x3000]; 2] = [const { [const { AtomicU32::new(0) }; 0x3000] }; 2];
-    let bytes: &mut [u8; N] = text.first_chunk_mut()?;
-    let code = bytes[1..]
-        .iter()
-        .fold(usize::from(bytes[0] & 0x1f), |code, it| {
-            code << 6 | usize::from(it & 0x3f)
-        });
-    let entry = &KNOWN[usize::from(to_upper)][code];
-    if entry.load(Ordering::Relaxed) == 0 {
-        let converted = match str::from_utf8(bytes).ok()? {
-            letter if to_upper => letter.to_uppercase(),
-            // Its lower case depends on the position in the word.
-            "Σ" => return None,
-            letter => letter.to_lowercase(),
+fn convert_case(text: &[u8], result: &mut [u8], to_upper: bool) -> Option<usize> {
+    // By code point, the bytes of the other case, or 0. Unicode's tables take many times as long.
+    static KNOWN: [[AtomicU32; 0x20000]; 2] = [const { [const { AtomicU32::new(0) }; 0x20000] }; 2];
+    let (mut at, mut length) = (0, 0);
+    while let Some(&first) = text.get(at) {
+        if first.is_ascii() {
+            result[length] = ascii_case(first, to_upper);
+            (at, length) = (at + 1, length + 1);
+            continue;
+        }
+        let bytes = text.get(at..at + first.leading_ones() as usize)?;
+        let lead = usize::from(first) & (0xff >> bytes.len());
+        let code = bytes[1..]
+            .iter()
+            .fold(lead, |code, it| code << 6 | usize::from(it & 0x3f));
+        let known = KNOWN[usize::from(to_upper)].get(code);
+        let converted = match known.map(|it| it.load(Ordering::Relaxed)) {
+            None => u32::from_le_bytes(*bytes.first_chunk()?),
+            Some(_) if code == 'Σ' as usize && !to_upper => {
+                let is_final = is_final_sigma(&text[..at], &text[at + bytes.len()..])?;
+                u16::from_le_bytes(if is_final { [0xcf, 0x82] } else { [0xcf, 0x83] }).into()
+            }
+            Some(0) => {
+                let letter = str::from_utf8(bytes).ok()?;
+                let other = if to_upper {
+                    letter.to_uppercase()
+                } else {
+                    letter.to_lowercase()
+                };
+                let end = length + other.len();
+                result[length..end].copy_from_slice(other.as_bytes());
+                if other.len() <= 4 {
+                    let packed = other.bytes().rfold(0, |all, it| all << 8 | u32::from(it));
+                    known?.store(packed, Ordering::Relaxed);
+                }
+                (at, length) = (at + bytes.len(), end);
+                continue;
+            }
+            Some(converted) => converted,
         };
-        let mut padded = [0; 4];
-        padded[..N].copy_from_slice((converted.len() == N).then_some(converted.as_bytes())?);
-        entry.store(u32::from_ne_bytes(padded), Ordering::Relaxed);
+        result[length..length + 4].copy_from_slice(&converted.to_le_bytes());
+        length += 4 - converted.leading_zeros() as usize / 8;
+        at += bytes.len();
     }
-    bytes.copy_from_slice(&entry.load(Ordering::Relaxed).to_ne_bytes()[..N]);
-    Some(N)
+    Some(length)
+}
+
+/// Whether a sigma between these texts ends a word. `None` if only the engine can tell.
+fn is_final_sigma(before: &[u8], after: &[u8]) -> Option<bool> {
+    let counts = |it: &u8| !matches!(it, b'\'' | b'.' | b':' | b'^' | b'`');
+    let is_letter = |nearest: Option<&u8>, pair: Option<&[u8; 2]>| match (nearest, pair) {
+        (None, _) => Some(false),
+        (Some(byte @ ..0x80), _) => Some(byte.is_ascii_alphabetic()),
+        (
+            _,
+            Some(
+                [0xce, 0x86 | 0x88..=0x8a | 0x8c | 0x8e..=0xa1 | 0xa3..=0xbf] | [0xcf, 0x80..=0x8e],
+            ),
+        ) => Some(true),
+        _ => None,
+    };
+    let before = &before[..before.iter().rposition(counts).map_or(0, |it| it + 1)];
+    let after = &after[after.iter().position(counts).unwrap_or(after.len())..];
+    Some(
+        is_letter(before.last(), before.last_chunk())?
+            && !is_letter(after.first(), after.first_chunk())?,
+    )
 }
 
 /// `localeCompare` without a locale.
@@ -131,8 +153,24 @@ fn well_formed(text: &[u8]) -> Cow<'_, [u8]> {
 /// `toLocaleString` of a bigint, without a locale.
 pub(crate) fn bigint_text(call: &Call<'_, '_>) -> Option<Answer> {
     let number = call.this.bigint().filter(|_| call.arguments().len() == 0)?;
-    let Some(number) = number.small_bigint() else {
-        return number.read_text(|digits| Some(Answer::Text(grouped(digits))));
+    // A failed attempt takes a sixth of the time, so the previous number predicts the size.
+    static WAS_LARGE: AtomicBool = AtomicBool::new(false);
+    let is_tried = !WAS_LARGE.load(Ordering::Relaxed);
+    let Some(number) = is_tried.then(|| number.small_bigint()).flatten() else {
+        return number.read_bytes(|digits| {
+            WAS_LARGE.store(digits.len() > i64::MAX.ilog10() as usize, Ordering::Relaxed);
+            let mut buffer = [b','; 4 * SHORT_TEXT_BYTES];
+            let count = digits.len() - usize::from(digits[0] == b'-');
+            let Some(text) = buffer.get_mut(..digits.len() + (count - 1) / 3) else {
+                return Some(Answer::Text(grouped(str::from_utf8(digits).ok()?)));
+            };
+            for (to, from) in text.rchunks_exact_mut(4).zip(digits.rchunks_exact(3)) {
+                to[1..].copy_from_slice(from);
+            }
+            let first = digits.len() - (count - 1) / 3 * 3;
+            text[..first].copy_from_slice(&digits[..first]);
+            Some(call.new_text(text))
+        });
     };
     // The digits are written from the right, and skip every fourth place.
     let (mut text, mut start) = ([b','; SHORT_TEXT_BYTES], SHORT_TEXT_BYTES);
@@ -202,14 +240,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_conversion_in_place_agrees_with_unicode() {
-        for letter in '\u{80}'..='\u{1ffff}' {
-            let text = format!("é{letter}");
-            for (to_upper, expected) in [(false, text.to_lowercase()), (true, text.to_uppercase())]
-            {
-                let mut bytes = text.clone().into_bytes();
-                if convert_beyond_ascii(&mut bytes, to_upper) {
-                    assert_eq!(bytes, expected.as_bytes(), "{text}");
+    fn conversions_agree_with_unicode() {
+        for letter in '\0'..='\u{1ffff}' {
+            for text in [
+                format!("é{letter}é"),
+                format!("α{letter}Σ"),
+                format!("αΣ{letter}α"),
+                format!("Σ{letter}"),
+            ] {
+                for (to_upper, expected) in
+                    [(false, text.to_lowercase()), (true, text.to_uppercase())]
+                {
+                    let mut result = vec![0; 3 * text.len() + 4];
+                    if let Some(length) = convert_case(text.as_bytes(), &mut result, to_upper) {
+                        assert_eq!(&result[..length], expected.as_bytes(), "{text}");
+                    }
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use icu_collator::{Collator, CollatorBorrowed};
 use platform::shortcut::{Answer, Call};
@@ -9,20 +10,114 @@ use platform::shortcut::{Answer, Call};
 /// The languages that convert the case of some letters in their own way.
 const SPECIAL_CASES: [&[u8; 2]; 4] = [b"az", b"el", b"lt", b"tr"];
 const DECIMAL_PLACES: usize = 3;
+/// The size of a result that is built on the stack. An `i64` with its separators needs 26 bytes.
+const SHORT_TEXT_BYTES: usize = 32;
 
 /// `toLocaleLowerCase` or `toLocaleUpperCase`.
-pub(crate) fn case(convert: impl Fn(&str) -> String) -> impl Fn(&Call<'_, '_>) -> Option<Answer> {
-    move |call| {
-        if let Some(locale) = call.arguments().next().filter(|it| !it.is_undefined()) {
-            locale.text()?.read_bytes(|name| {
-                let language = name.first_chunk()?.map(|it| it.to_ascii_lowercase());
-                (!SPECIAL_CASES.contains(&&language)).then_some(())
-            })?;
-        }
-        // The result must keep an unpaired surrogate.
-        let converted = |bytes: &[u8]| Some(Answer::Text(convert(str::from_utf8(bytes).ok()?)));
-        call.this.text()?.read_bytes(converted)
+pub(crate) fn case<const TO_UPPER: bool>(call: &Call<'_, '_>) -> Option<Answer> {
+    if let Some(locale) = call.arguments().next().filter(|it| !it.is_undefined()) {
+        locale.text()?.read_bytes(|name| {
+            let language = name.first_chunk()?.map(|it| it.to_ascii_lowercase());
+            (!SPECIAL_CASES.contains(&&language)).then_some(())
+        })?;
     }
+    call.this.text()?.read_bytes(|bytes| {
+        // A letter's other case takes at most three times its bytes.
+        let (mut short, mut long) = ([0; 3 * SHORT_TEXT_BYTES + 4], Vec::new());
+        let is_ascii = bytes.is_ascii();
+        let length_max = bytes.len() * if is_ascii { 1 } else { 3 } + 4;
+        let buffer = short.get_mut(..length_max).unwrap_or_else(|| {
+            long = vec![0; length_max];
+            &mut long
+        });
+        let length = if is_ascii {
+            (buffer.iter_mut().zip(bytes)).for_each(|(to, from)| *to = ascii_case(*from, TO_UPPER));
+            Some(bytes.len())
+        } else {
+            convert_case(bytes, buffer, TO_UPPER)
+        };
+        Some(length.map_or(Answer::Original, |it| call.new_text(&buffer[..it])))
+    })
+}
+
+#[inline]
+fn ascii_case(byte: u8, to_upper: bool) -> u8 {
+    if to_upper {
+        byte.to_ascii_uppercase()
+    } else {
+        byte.to_ascii_lowercase()
+    }
+}
+
+/// Returns the length of the result, or `None` for an unpaired surrogate, which the engine must keep.
+#[inline]
+fn convert_case(text: &[u8], result: &mut [u8], to_upper: bool) -> Option<usize> {
+    // By code point, the bytes of the other case, or 0. Unicode's tables take many times as long.
+    static KNOWN: [[AtomicU32; 0x20000]; 2] = [const { [const { AtomicU32::new(0) }; 0x20000] }; 2];
+    let (mut at, mut length) = (0, 0);
+    while let Some(&first) = text.get(at) {
+        if first.is_ascii() {
+            result[length] = ascii_case(first, to_upper);
+            (at, length) = (at + 1, length + 1);
+            continue;
+        }
+        let bytes = text.get(at..at + first.leading_ones() as usize)?;
+        let lead = usize::from(first) & (0xff >> bytes.len());
+        let code = bytes[1..]
+            .iter()
+            .fold(lead, |code, it| code << 6 | usize::from(it & 0x3f));
+        let known = KNOWN[usize::from(to_upper)].get(code);
+        let converted = match known.map(|it| it.load(Ordering::Relaxed)) {
+            None => u32::from_le_bytes(*bytes.first_chunk()?),
+            Some(_) if code == 'Σ' as usize && !to_upper => {
+                let is_final = is_final_sigma(&text[..at], &text[at + bytes.len()..])?;
+                u16::from_le_bytes(if is_final { [0xcf, 0x82] } else { [0xcf, 0x83] }).into()
+            }
+            Some(0) => {
+                let letter = str::from_utf8(bytes).ok()?;
+                let other = if to_upper {
+                    letter.to_uppercase()
+                } else {
+                    letter.to_lowercase()
+                };
+                let end = length + other.len();
+                result[length..end].copy_from_slice(other.as_bytes());
+                if other.len() <= 4 {
+                    let packed = other.bytes().rfold(0, |all, it| all << 8 | u32::from(it));
+                    known?.store(packed, Ordering::Relaxed);
+                }
+                (at, length) = (at + bytes.len(), end);
+                continue;
+            }
+            Some(converted) => converted,
+        };
+        result[length..length + 4].copy_from_slice(&converted.to_le_bytes());
+        length += 4 - converted.leading_zeros() as usize / 8;
+        at += bytes.len();
+    }
+    Some(length)
+}
+
+/// Whether a sigma between these texts ends a word. `None` if only the engine can tell.
+fn is_final_sigma(before: &[u8], after: &[u8]) -> Option<bool> {
+    let counts = |it: &u8| !matches!(it, b'\'' | b'.' | b':' | b'^' | b'`');
+    let is_letter = |nearest: Option<&u8>, pair: Option<&[u8; 2]>| match (nearest, pair) {
+        (None, _) => Some(false),
+        (Some(byte @ ..0x80), _) => Some(byte.is_ascii_alphabetic()),
+        (
+            _,
+            Some(
+                [0xce, 0x86 | 0x88..=0x8a | 0x8c | 0x8e..=0xa1 | 0xa3..=0xbf] | [0xcf, 0x80..=0x8e],
+            ),
+        ) => Some(true),
+        _ => None,
+    };
+    let before = &before[..before.iter().rposition(counts).map_or(0, |it| it + 1)];
+    let after = &after[after.iter().position(counts).unwrap_or(after.len())..];
+    Some(
+        is_letter(before.last(), before.last_chunk())?
+            && !is_letter(after.first(), after.first_chunk())?,
+    )
 }
 
 /// `localeCompare` without a locale.
@@ -58,7 +153,38 @@ fn well_formed(text: &[u8]) -> Cow<'_, [u8]> {
 /// `toLocaleString` of a bigint, without a locale.
 pub(crate) fn bigint_text(call: &Call<'_, '_>) -> Option<Answer> {
     let number = call.this.bigint().filter(|_| call.arguments().len() == 0)?;
-    number.read_text(|digits| Some(Answer::Text(grouped(digits))))
+    // A failed attempt takes a sixth of the time, so the previous number predicts the size.
+    static WAS_LARGE: AtomicBool = AtomicBool::new(false);
+    let is_tried = !WAS_LARGE.load(Ordering::Relaxed);
+    let Some(number) = is_tried.then(|| number.small_bigint()).flatten() else {
+        return number.read_bytes(|digits| {
+            WAS_LARGE.store(digits.len() > i64::MAX.ilog10() as usize, Ordering::Relaxed);
+            let mut buffer = [b','; 4 * SHORT_TEXT_BYTES];
+            let count = digits.len() - usize::from(digits[0] == b'-');
+            let Some(text) = buffer.get_mut(..digits.len() + (count - 1) / 3) else {
+                return Some(Answer::Text(grouped(str::from_utf8(digits).ok()?)));
+            };
+            for (to, from) in text.rchunks_exact_mut(4).zip(digits.rchunks_exact(3)) {
+                to[1..].copy_from_slice(from);
+            }
+            let first = digits.len() - (count - 1) / 3 * 3;
+            text[..first].copy_from_slice(&digits[..first]);
+            Some(call.new_text(text))
+        });
+    };
+    // The digits are written from the right, and skip every fourth place.
+    let (mut text, mut start) = ([b','; SHORT_TEXT_BYTES], SHORT_TEXT_BYTES);
+    let mut rest = number.unsigned_abs();
+    loop {
+        start -= if start % 4 == 1 { 2 } else { 1 };
+        text[start] = b'0' + (rest % 10) as u8;
+        rest /= 10;
+        if rest == 0 {
+            break;
+        }
+    }
+    text[start - 1] = b'-';
+    Some(call.new_text(&text[start - usize::from(number < 0)..]))
 }
 
 /// `toLocaleString` of a number, without a locale. Like ICU, it rounds the shortest decimal form,
@@ -102,8 +228,35 @@ fn grouped(number: &str) -> String {
     let mut text = String::with_capacity(number.len() * 2);
     text.push_str(first);
     while let Some((group, others)) = rest.split_at_checked(3) {
-        text.extend([",", group]);
+        text.push(',');
+        text.push_str(group);
         rest = others;
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conversions_agree_with_unicode() {
+        for letter in '\0'..='\u{1ffff}' {
+            for text in [
+                format!("é{letter}é"),
+                format!("α{letter}Σ"),
+                format!("αΣ{letter}α"),
+                format!("Σ{letter}"),
+            ] {
+                for (to_upper, expected) in
+                    [(false, text.to_lowercase()), (true, text.to_uppercase())]
+                {
+                    let mut result = vec![0; 3 * text.len() + 4];
+                    if let Some(length) = convert_case(text.as_bytes(), &mut result, to_upper) {
+                        assert_eq!(&result[..length], expected.as_bytes(), "{text}");
+                    }
+                }
+            }
+        }
+    }
 }

@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use node::{HoldOutcome, ReadCondition};
+use node::{HistoryPart, HistoryPosition, HoldOutcome, ReadCondition};
 use state_machine::{
-    Change, ChangeKind, ChangedEntry, IdKey, Namespace, StoredDocument, Transaction,
+    Change, ChangeDecoder, ChangeKind, DecodeError, IdKey, Namespace, StoredDocument, Transaction,
     TransactionReads, WriteSet,
 };
 
@@ -77,24 +77,69 @@ impl Reads {
             }
         }
         wait_applied_as_leader(database, log_end).await?;
-        while self.checked < log_end && !self.reads.places.is_empty() {
-            let batch = database
-                .node
-                .changes_after(self.checked, VALIDATION_BATCH_BYTES);
+        let (mut at, mut record) = (HistoryPosition::after(self.checked), Record::default());
+        while at.after < log_end && !self.reads.places.is_empty() {
+            let part = database.node.change_part(at, VALIDATION_BATCH_BYTES);
             // If the history no longer reaches back that far, the reads cannot be validated, so
             // report a conflict.
-            let batch = batch.map_err(|_| write_conflict())?;
-            for (index, record) in &batch.records {
-                let changed = ChangedEntry::decode(record).map_err(|error| {
-                    let text = format!("the changes of log entry {index} cannot be read: {error}");
-                    Error::internal(text)
-                })?;
-                for change in &changed.changes {
-                    check(database, transaction, *index, change)?;
-                }
+            let part = part.map_err(|_| write_conflict())?;
+            let end = part.end(at);
+            let pieces = match part {
+                HistoryPart::Records(batch) => batch.records,
+                HistoryPart::Fragment { bytes, .. } => vec![(at.after + 1, bytes)],
+            };
+            for (index, bytes) in pieces {
+                let check = |change| check(database, transaction, index, &change);
+                record.read(index, &bytes, end.offset == 0, check)?;
             }
-            self.checked = batch.until.max(self.checked + 1);
+            at = if end > at {
+                end
+            } else {
+                HistoryPosition::after(at.after + 1)
+            };
+            self.checked = at.after;
         }
+        Ok(())
+    }
+}
+
+/// Decodes change records in pieces, because many transactions may validate against a large one.
+#[derive(Default)]
+struct Record {
+    decoder: Option<ChangeDecoder>,
+    /// The start of a change that continues in the next piece.
+    unread: Vec<u8>,
+}
+
+impl Record {
+    /// Passes on each change that `piece` completes. A first piece must hold the record's header.
+    fn read(
+        &mut self,
+        index: u64,
+        piece: &[u8],
+        is_last: bool,
+        mut take: impl FnMut(Change) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let unreadable = |error: DecodeError| {
+            Error::internal(format!(
+                "the changes of log entry {index} cannot be read: {error}"
+            ))
+        };
+        self.unread.extend_from_slice(piece);
+        let mut rest = &self.unread[..];
+        let mut decoder = match self.decoder.take() {
+            Some(decoder) => decoder,
+            None => ChangeDecoder::new(&mut rest).map_err(unreadable)?,
+        };
+        while !rest.is_empty() {
+            match decoder.next_change(&mut rest) {
+                Ok(change) => take(change)?,
+                Err(error) if is_last => return Err(unreadable(error)),
+                Err(_) => break,
+            }
+        }
+        self.unread.drain(..self.unread.len() - rest.len());
+        self.decoder = (!is_last).then_some(decoder);
         Ok(())
     }
 }

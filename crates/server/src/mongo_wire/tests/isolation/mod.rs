@@ -210,6 +210,26 @@ async fn a_transaction_may_exceed_a_log_entry_but_not_its_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_strict_transaction_is_validated_against_the_end_of_a_large_entry() {
+    let server = TestServer::start().await;
+    for (last, expected) in [(99, "ok"), (-1, "error 112")] {
+        let database = format!("last{last}");
+        let mut outside = Actor::seeding(&server, &database, 1).await;
+        let mut strict = Actor::new(&server, "S", &database).await;
+        strict
+            .succeed(doc! {"find": "c", "filter": {"_id": {"$lt": 0}}})
+            .await;
+        let documents = [2, 3, 4, last].map(|id| doc! {"_id": id, "text": "x".repeat(1_300_000)});
+        outside
+            .succeed(doc! {"insert": "c", "documents": documents.to_vec()})
+            .await;
+        strict.succeed(increment(1)).await;
+        assert_eq!(strict.run(commit()).await, expected);
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interleavings_have_the_results_of_mongodb() {
     play(include_str!("interleavings.txt")).await;
 }

@@ -11,6 +11,7 @@
 mod blocked_writers;
 mod catalog_gate;
 mod claim_queue;
+mod compaction_wait;
 mod evaluation;
 mod gates;
 mod hinted;
@@ -268,6 +269,7 @@ pub(crate) async fn propose_noting(
             _ => encoded.len(),
         };
         apply_backpressure(database, bytes).await;
+        compaction_wait::await_compaction(database, command, context).await?;
         let passed = gates.pass().await?;
         cluster_time::catch_up(database).await;
         if changes_catalog(command) && feature_level < FEATURE_LEVEL_TIMING {

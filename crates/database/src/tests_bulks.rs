@@ -1,5 +1,7 @@
 //! Tests of writes with many statements or documents: their order, their times and their cost.
 
+mod costs;
+
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
@@ -379,7 +381,7 @@ fn counted(
 }
 
 #[test]
-fn mispredictions_keep_the_evaluations_of_a_bulk_linear() {
+fn duplicate_keys_and_evictions_cause_no_second_evaluation() {
     with_cluster(|members| {
         let users = Collection::create(members, "users", rawdoc! {});
         let context = OperationContext::new(&users.0, &Uninterrupted);
@@ -404,15 +406,14 @@ fn mispredictions_keep_the_evaluations_of_a_bulk_linear() {
         let planner = WritePlanner::bulk(unordered, statements.collect());
         let (outcome, evaluations) = counted(members, planner, |_| {});
         assert_eq!((outcome.n(), outcome.errors().count()), (900, 100));
-        assert!((1_000..6_000).contains(&evaluations), "{evaluations}");
+        assert!((1_000..1_100).contains(&evaluations), "{evaluations}");
 
         let capped = rawdoc! { "capped": true, "size": 1 << 20, "max": 5 };
         let recent = Collection::create(members, "recent", capped);
         let upserts = (0..1_000).map(|n| Kind::Upsert.increment(rawdoc! { "_id": n % 7 }));
         let (outcome, evaluations) = counted(members, recent.planner(upserts), |_| {});
         assert_eq!(outcome.upserted().count(), 1_000);
-        // Each entry applies only two statements, and evaluates the smallest window.
-        assert!((1_000..12_000).contains(&evaluations), "{evaluations}");
+        assert!((1_000..1_100).contains(&evaluations), "{evaluations}");
     });
 }
 

@@ -115,6 +115,7 @@ pub struct Members {
     /// The member that is partitioned from the others. Its clock is stopped.
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
+    memory: MemoryBudget,
     skipped_ms: Arc<AtomicU64>,
     readings: Arc<Mutex<Option<i64>>>,
     tasks: Arc<Mutex<Vec<BoxFuture>>>,
@@ -249,7 +250,7 @@ fn start(members: &Arc<Mutex<Members>>, runtime: &Runtime, number: usize, level:
         search_dir: directory.path().join(node::SEARCH_DIRECTORY),
         search_memory_bytes: node::search_memory_default(None),
         advertise: format!("member{number}:1"),
-        memory: MemoryBudget::default(),
+        memory: members.lock().memory,
         strict_transactions: false,
         ttl_period: Duration::from_secs(60),
     };
@@ -268,7 +269,13 @@ pub fn with_cluster(test: impl FnOnce(&mut Members)) {
 
 /// Like `with_cluster`, with all members at the feature level `level`.
 pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
+    with_cluster_of(level, MemoryBudget::default(), test);
+}
+
+/// Like `with_cluster_at`, with this budget for the database layer.
+pub fn with_cluster_of(level: u32, memory: MemoryBudget, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
+    members.lock().memory = memory;
     let skipped_ms = members.lock().skipped_ms.clone();
     let tasks = Arc::downgrade(&members.lock().tasks);
     let readings = members.lock().readings.clone();

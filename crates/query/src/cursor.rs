@@ -40,6 +40,13 @@ impl FindCursor {
             rows: Some(Rows::Pipeline(Box::new(rows))),
         }
     }
+
+    /// Suspends the scan of a find; see [`Suspend`].
+    pub(crate) fn suspend(&self) {
+        if let Some(Rows::Find(rows)) = &self.rows {
+            rows.0.suspend();
+        }
+    }
 }
 
 impl Iterator for FindCursor {

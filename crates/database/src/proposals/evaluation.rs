@@ -27,8 +27,8 @@ const CLAIM_EVALUATIONS_MAX: u32 = 8;
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
 /// is evaluated, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
-/// The minimum of the memory limit for pending writes: enough for two documents of the maximum
-/// size.
+/// Writers do not wait for memory until the pending writes hold at least this much: two documents
+/// of the maximum size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
@@ -100,7 +100,8 @@ impl<'a> Attempts<'a> {
         let mut writer = database.pending_writes.writer();
         let mut latched = LockedWork::default();
         loop {
-            while database.pending_writes.bytes() > self.pending_bytes_max() {
+            while database.pending_writes.bytes() > PENDING_BYTES_MIN.max(self.pending_bytes_max())
+            {
                 let _queued = database.queue.writer();
                 database.runtime.sleep(OVERLOAD_PERIOD).await;
                 self.check_not_ended()?;
@@ -206,9 +207,10 @@ impl<'a> Attempts<'a> {
         }))
     }
 
-    /// The memory limit for the results that are being evaluated or are pending.
+    /// The memory for the results that are being evaluated or are pending. Beyond it, entries are
+    /// kept small.
     fn pending_bytes_max(&self) -> usize {
-        PENDING_BYTES_MIN.max(self.gates.database.config.memory.query_bytes() / 2)
+        self.gates.database.config.memory.query_bytes() / 2
     }
 
     async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {

@@ -114,7 +114,8 @@ async fn run_steps(
                     view.map(|view| planner.snapshot(&*view))
                 }
             }
-            Ok(Step::Propose(command)) => {
+            Ok(Step::Propose(mut command)) => {
+                let _kept = database.kept_searches.admit(&mut planner, &mut command);
                 context.write.watch.limit_to(&command);
                 let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
                 let proposed = parts.propose(context, &mut planner, command).await;

@@ -21,11 +21,13 @@ mod candidates;
 mod claim;
 mod contents;
 mod early_searches;
+mod evictions;
 mod key_hashes;
 mod outcomes;
 mod pending;
 mod rules;
 mod statement;
+mod unique_keys;
 mod view;
 mod window;
 
@@ -35,7 +37,7 @@ use storage_engine::StorageFault;
 
 use crate::apply::RecordedStatements;
 use crate::command::{
-    Command, Digest, Ending, EvaluatedStatement, WriteCommand, WriteResults, WriteStep,
+    Command, Digest, Ending, EvaluatedStatement, Operation, WriteCommand, WriteResults, WriteStep,
 };
 use crate::error::CommandError;
 use crate::reader::{ReadableState, Reader};
@@ -66,7 +68,8 @@ pub struct EvaluationOptions<'a> {
     /// The limit on the statements and candidates to evaluate.
     pub window: Window,
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
-    /// more bytes than this.
+    /// more bytes than this, or once its own document versions take half as many. Apply copies those
+    /// into a batch and then into one memtable, which no other limit can split.
     pub bytes_max: Option<usize>,
     /// Whether a transaction has blocked the write. A retry of an applied write must not wait.
     pub is_blocked: bool,
@@ -281,6 +284,11 @@ fn evaluate<'a>(
         }
         _ => RecordedStatements::default(),
     };
+    let mut operations = write.statements.iter().map(|it| &it.operation);
+    if is_chained && operations.any(|it| !matches!(it, Operation::Delete { .. })) {
+        // An ordered write ends at a duplicate key, so no later statement depends on it.
+        evaluator.view.predict(!write.ordered)?;
+    }
     let mut outcomes = Outcomes::default();
     let mut statements = Vec::with_capacity(write.statements.len());
     for (position, statement) in write.statements.iter().enumerate() {
@@ -327,7 +335,11 @@ fn evaluate<'a>(
             steps: std::mem::take(&mut evaluator.steps),
             ending,
         });
-        if ending == Ending::Unfinished || (ending == Ending::Rejected && write.ordered) {
+        // Apply continues after an unfinished statement only if that fails.
+        let expects_failure = std::mem::take(&mut evaluator.view.expects_failure);
+        if (ending == Ending::Unfinished && !expects_failure)
+            || (ending == Ending::Rejected && write.ordered)
+        {
             break;
         }
     }

@@ -130,13 +130,14 @@ impl<'a> Evaluator<'a> {
     }
 
     fn is_out_of_memory(&mut self) -> bool {
-        let bytes = self.view.written_bytes + self.entry_bytes;
+        let held_bytes = self.view.held_bytes();
+        let bytes = held_bytes + self.entry_bytes;
         if bytes >= self.next_charge_bytes
             && let Some(bytes_max) = self.options.bytes_max
             && let Source::Leader { writer, .. } = &mut self.view.source
         {
             self.next_charge_bytes = bytes + CHARGE_STEP_BYTES;
-            return writer.charge(bytes) > Some(bytes_max);
+            return writer.charge(bytes) > Some(bytes_max) || held_bytes > bytes_max / 2;
         }
         false
     }
@@ -161,6 +162,7 @@ impl<'a> Evaluator<'a> {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let has_later_reads = self.last_read.is_some_and(|last| last > position);
+        self.view.unique_keys.take_if(|_| !has_later_reads);
         let operation = &write.statements[position].operation;
         let (filter, named, multi, upsert, ending) = match operation {
             Operation::Insert { document } => {
@@ -431,7 +433,7 @@ impl<'a> Evaluator<'a> {
             // An upsert cannot be split before its first match, because a single entry must decide
             // whether it inserts.
             let may_stop = change.multi && place > 0 && (matched > 0 || !change.is_upsert);
-            if may_stop && self.is_full() {
+            if may_stop && (self.view.expects_failure || self.is_full()) {
                 return Ok(None);
             }
             let assumed = searched
@@ -534,7 +536,7 @@ impl<'a> Evaluator<'a> {
             return Ok(None);
         }
         let Some(update) = &change.update else {
-            self.view.write(id.clone(), None);
+            self.view.write(id, before, None)?;
             return Ok(Some(MatchChange::Delete));
         };
         let positional = update
@@ -574,8 +576,7 @@ impl<'a> Evaluator<'a> {
             .map_or(&[][..], |it| it.as_document().as_bytes());
         let delta = Delta::between(before.as_bytes(), diff_bytes, after.as_bytes());
         self.entry_bytes += delta.bytes() + diff_bytes.len();
-        self.view
-            .write(id.clone(), (!is_moved).then(|| after.into_bytes()));
+        self.view.write(id, before, (!is_moved).then_some(after))?;
         Ok(Some(MatchChange::Update { delta, diff }))
     }
 
@@ -631,8 +632,7 @@ impl<'a> Evaluator<'a> {
         if is_read && self.series().is_none() {
             let id = IdKey::of(id_of(&document)?);
             if self.view.read(&id)?.is_none() {
-                self.view.insert(id, document.as_bytes());
-                is_recorded = true;
+                is_recorded = self.view.insert(id, &document)?;
             }
         }
         self.entry_bytes += STEP_BYTES + document.as_bytes().len();

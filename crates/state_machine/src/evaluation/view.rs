@@ -1,24 +1,30 @@
 //! The documents of one collection as a writer predicts them: the applied state, overlaid with the
-//! entries in flight, and then with the writer's own changes.
+//! entries in flight, and then with the writer's own changes. Those can include what apply will add:
+//! failures on a unique index, and evictions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bson::RawDocument;
+use bson::{RawDocument, RawDocumentBuf};
 use query_language::interruption;
-use storage_engine::Slice;
+use storage_engine::{Slice, StorageFault};
 
 use super::Halt;
 use super::contents::Contents;
+use super::evictions::Evictions;
 use super::pending::{CollectionWrites, Latched, NewVersion, Target, Watch, Writer};
+use super::unique_keys::UniqueKeys;
 use crate::apply::{encode_next, read_next};
 use crate::catalog::{CollectionEntry, IdKey, Namespace, Sequence};
 use crate::keyspace;
+use crate::limits::ENTRY_BYTES_MAX;
 use crate::reader::{ReadableState, Reader, Snapshot};
 
 /// The work that is counted towards the next interruption check for each document read, in addition
 /// to one step per 64 bytes.
 const STEPS_PER_DOCUMENT: usize = 64;
+/// What an eviction counts towards the size of the entry, besides its document.
+const EVICTION_BYTES: usize = 256;
 
 /// The state underneath a writer's own changes.
 pub(super) enum Source<'a> {
@@ -29,6 +35,15 @@ pub(super) enum Source<'a> {
         state: LatestState<'a>,
         watch: Option<&'a Watch>,
     },
+}
+
+impl Source<'_> {
+    fn applied(&mut self) -> &dyn ReadableState {
+        match self {
+            Source::Isolated(state) => *state,
+            Source::Leader { state, .. } => state.get(),
+        }
+    }
 }
 
 /// A cached snapshot of the applied state, which `get` renews if more entries have been applied.
@@ -63,7 +78,11 @@ pub(super) struct View<'a> {
     /// The size of the documents that were read and written.
     pub bytes: usize,
     /// The size of the versions in `writes`.
-    pub written_bytes: usize,
+    written_bytes: usize,
+    pub unique_keys: Option<UniqueKeys>,
+    evictions: Option<Evictions>,
+    /// Set by a write that is expected to fail with a duplicate key, which ends its statement.
+    pub expects_failure: bool,
 }
 
 /// The pseudo `_id` under which the auto-increment counter is latched and versioned. It is empty,
@@ -86,15 +105,31 @@ impl<'a> View<'a> {
             own: BTreeMap::new(),
             bytes: 0,
             written_bytes: 0,
+            unique_keys: None,
+            evictions: None,
+            expects_failure: false,
         }
     }
 
     /// The state without pending or own changes.
     pub(super) fn applied(&mut self) -> &dyn ReadableState {
-        match &mut self.source {
-            Source::Isolated(state) => *state,
-            Source::Leader { state, .. } => state.get(),
+        self.source.applied()
+    }
+
+    /// Starts to predict evictions and, if asked, duplicate keys. Call before the first write.
+    pub(super) fn predict(&mut self, duplicates: bool) -> Result<(), StorageFault> {
+        if let (Source::Leader { state, .. }, Some(collection)) =
+            (&mut self.source, &self.collection)
+        {
+            self.unique_keys = duplicates.then(|| UniqueKeys::of(collection)).flatten();
+            self.evictions = Evictions::of(collection, state.get())?;
         }
+        Ok(())
+    }
+
+    /// The memory of the writer's own changes.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.written_bytes + self.unique_keys.as_ref().map_or(0, |it| it.bytes)
     }
 
     /// Latches a document and reads it.
@@ -110,6 +145,7 @@ impl<'a> View<'a> {
         assumed: Option<(&Slice, Option<u64>)>,
     ) -> Result<(Option<Contents>, Option<u64>), Halt> {
         let (document, read_at) = match (self.latch(id)?, assumed) {
+            _ if self.evictions.as_ref().is_some_and(|it| it.is_gone(id)) => (None, None),
             (Some(predicted), _) => (predicted, None),
             (None, Some((assumed, read_at))) => (Some(assumed.clone().into()), read_at),
             (None, None) => self.read_applied(id)?,
@@ -153,13 +189,67 @@ impl<'a> View<'a> {
     }
 
     /// Records the update or deletion of a latched document.
-    pub(super) fn write(&mut self, id: IdKey, document: Option<Vec<u8>>) {
-        self.record(id, document.map(Contents::from), false);
+    pub(super) fn write(
+        &mut self,
+        id: &IdKey,
+        old: &RawDocument,
+        new: Option<RawDocumentBuf>,
+    ) -> Result<(), Halt> {
+        let succeeds = self.predict_write(id, Some(old), new.as_deref())?;
+        // Record even a version that is expected to fail: a watch must list all that apply may
+        // store.
+        self.record(id.clone(), new.map(|it| it.into_bytes().into()), false);
+        if !succeeds {
+            self.record(id.clone(), Some(Slice::from(old.as_bytes()).into()), false);
+        }
+        Ok(())
     }
 
-    /// Records the insert of a latched document.
-    pub(super) fn insert(&mut self, id: IdKey, document: &[u8]) {
-        self.record(id, Some(Slice::from(document).into()), true);
+    /// Records the insert of a latched document, unless it is expected to fail. Returns whether it
+    /// was recorded.
+    pub(super) fn insert(&mut self, id: IdKey, document: &RawDocument) -> Result<bool, Halt> {
+        let succeeds = self.predict_write(&id, None, Some(document))?;
+        if succeeds {
+            self.record(id, Some(Slice::from(document.as_bytes()).into()), true);
+            self.evict()?;
+        }
+        Ok(succeeds)
+    }
+
+    /// Adds a write to the predictions. Returns false if it is expected to fail.
+    fn predict_write(
+        &mut self,
+        id: &IdKey,
+        old: Option<&RawDocument>,
+        new: Option<&RawDocument>,
+    ) -> Result<bool, Halt> {
+        if let Some(keys) = &mut self.unique_keys
+            && !(keys.try_write(self.source.applied(), old, new)).map_err(Halt::Fault)?
+        {
+            self.expects_failure = true;
+            return Ok(false);
+        }
+        if let Some(evictions) = &mut self.evictions {
+            let size = |it: &RawDocument| it.as_bytes().len();
+            evictions.write(id, old.map(size), new.map(size));
+        }
+        Ok(true)
+    }
+
+    /// Predicts the evictions after an insert. Like apply, it leaves a large excess to later
+    /// entries.
+    fn evict(&mut self) -> Result<(), Halt> {
+        while self.bytes < ENTRY_BYTES_MAX
+            && let Some(evictions) = &mut self.evictions
+            && let Some((id, applied)) =
+                (evictions.next(self.source.applied())).map_err(Halt::Fault)?
+        {
+            let document = self.own(&id).flatten().or(applied.map(Contents::from));
+            let document = document.expect("the document is applied, or the entry has inserted it");
+            self.bytes += EVICTION_BYTES + document.len();
+            self.predict_write(&id, RawDocument::from_bytes(&document[..]).ok(), None)?;
+        }
+        Ok(())
     }
 
     fn record(&mut self, id: IdKey, document: Option<Contents>, is_insert: bool) {
@@ -205,6 +295,6 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn advance_sequence(&mut self, next: i64) {
-        self.write(sequence_id(), Some(encode_next(next)));
+        self.record(sequence_id(), Some(encode_next(next).into()), false);
     }
 }

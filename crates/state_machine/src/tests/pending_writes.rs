@@ -33,7 +33,15 @@ struct Proposed {
 
 impl Leader {
     fn with(documents: impl IntoIterator<Item = Document>) -> Leader {
+        Leader::with_options(doc! {}, documents)
+    }
+
+    fn with_options(options: Document, documents: impl IntoIterator<Item = Document>) -> Leader {
         let mut host = Host::new();
+        if !options.is_empty() {
+            let (namespace, options) = (places(), raw(options));
+            host.apply(&Command::CreateCollection { namespace, options });
+        }
         host.apply(&create_index(
             doc! {"u": 1},
             "u",
@@ -175,7 +183,7 @@ fn parallel_evaluations_share_one_memory_limit() {
         }
     };
     let counts = writers.iter_mut().zip((0..).step_by(20)).map(evaluate);
-    assert_eq!(Vec::from_iter(counts), [20, 12, 3, 3]);
+    assert_eq!(Vec::from_iter(counts), [15, 15, 3, 3]);
     drop(writers);
     assert!(leader.pending.is_idle());
 }
@@ -532,9 +540,12 @@ proptest! {
     #[test]
     fn replies_and_state_are_those_of_serial_execution(
         actions in vec((0..10, 0..4usize, vec((0..9, 0..IDS, 0..4), 1..4)), 0..150),
+        is_capped in any::<bool>(),
     ) {
         let documents = || (0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id});
-        let (mut leader, mut model) = (Leader::with(documents()), Leader::with(documents()).host);
+        let options = if is_capped { doc! {"capped": true, "size": 4096, "max": 4} } else { doc! {} };
+        let start = || Leader::with_options(options.clone(), documents());
+        let (mut leader, mut model) = (start(), start().host);
         let mut clients: [Option<Client>; 4] = Default::default();
         let mut log: VecDeque<(Vec<Request>, Proposed)> = VecDeque::new();
         for (action, at, requests) in actions {

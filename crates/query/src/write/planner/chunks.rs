@@ -32,6 +32,21 @@ struct Chunk {
 }
 
 impl WritePlanner {
+    /// Whether the proposed command is a chunk of a statement on many documents. Its search then
+    /// holds memory until [`WritePlanner::release_search`].
+    pub fn holds_search(&self) -> bool {
+        self.in_flight == InFlight::Chunk
+    }
+
+    /// Frees the memory that only saves reads: the documents that the proposed `command` carries,
+    /// and the scan's buffers and iterators, which keep flushed memtables alive.
+    pub fn release_search(&mut self, command: &mut WriteCommand) {
+        command.terms.searched = Vec::new();
+        if let Some(rows) = self.search.as_ref().and_then(|it| it.rows.as_ref()) {
+            rows.suspend();
+        }
+    }
+
     /// The next chunk of the first open statement. `None` if it finished without a command, or
     /// needs a new search.
     pub(super) fn plan_chunk(

@@ -1,0 +1,111 @@
+//! Predicts which writes of an entry will fail with a duplicate key, so that its later statements
+//! are evaluated on the documents that those writes leave unchanged.
+//!
+//! The prediction uses the applied indexes and the entry's own writes, not other entries in flight.
+//! A write that is expected to fail is proposed like any other, and apply reports the error. So a
+//! wrong prediction only ends the entry at the next digest that depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bson::RawDocument;
+use document::Edition;
+use document::path::LongKeyBudget;
+use storage_engine::StorageFault;
+
+use crate::catalog::{ChangedFields, CollectionEntry, IndexEntry, IndexKind};
+use crate::keyspace;
+use crate::reader::ReadableState;
+
+/// The keys that one document has in one index are ignored if they are larger than this.
+const KEYS_BYTES_MAX: usize = 1 << 20;
+/// Roughly the memory of an element of `UniqueKeys::is_taken`, besides its key.
+const KEY_OVERHEAD_BYTES: usize = 64;
+
+/// The unique keys of a collection after the entry's writes so far.
+pub(super) struct UniqueKeys {
+    indexes: Vec<Arc<IndexEntry>>,
+    /// The index entries that the writes have added (true) or removed (false).
+    is_taken: BTreeMap<Vec<u8>, bool>,
+    /// The memory of `is_taken`.
+    pub bytes: usize,
+}
+
+impl UniqueKeys {
+    /// `None` if only `_id`s can collide, which the view finds by itself.
+    pub(super) fn of(collection: &CollectionEntry) -> Option<UniqueKeys> {
+        let indexes = collection.indexes.iter().filter(|index| {
+            (index.unique || index.enforcing_shadow().is_some())
+                && matches!(index.kind, IndexKind::Ordered)
+                && !index.is_id()
+                && Some(index.id) != collection.id_map()
+        });
+        let indexes: Vec<_> = indexes.cloned().collect();
+        (!indexes.is_empty()).then_some(UniqueKeys {
+            indexes,
+            is_taken: BTreeMap::new(),
+            bytes: 0,
+        })
+    }
+
+    /// Records the write of a document, unless another document has one of its new keys. Returns
+    /// whether it was recorded.
+    pub(super) fn try_write(
+        &mut self,
+        applied: &dyn ReadableState,
+        old: Option<&RawDocument>,
+        new: Option<&RawDocument>,
+    ) -> Result<bool, StorageFault> {
+        let changed = old.zip(new);
+        let changed = changed.map(|(old, new)| ChangedFields::between(old, new));
+        let mut edits = Vec::new();
+        for index in &self.indexes {
+            if changed.as_ref().is_some_and(|it| !it.affect(index)) {
+                continue;
+            }
+            let Some((old, new)) = entries(index, old).zip(entries(index, new)) else {
+                continue;
+            };
+            for entry in new.difference(&old) {
+                let is_taken = match self.is_taken.get(entry) {
+                    Some(is_taken) => *is_taken,
+                    None => applied.get_key(entry)?.is_some(),
+                };
+                if is_taken {
+                    return Ok(false);
+                }
+                edits.push((entry.clone(), true));
+            }
+            edits.extend(old.difference(&new).map(|entry| (entry.clone(), false)));
+        }
+        for (entry, is_taken) in edits {
+            self.bytes += KEY_OVERHEAD_BYTES + entry.len();
+            self.is_taken.insert(entry, is_taken);
+        }
+        Ok(true)
+    }
+}
+
+/// The storage keys by which `index` reserves the document's keys; `None` if they are invalid or
+/// too large.
+fn entries(index: &IndexEntry, document: Option<&RawDocument>) -> Option<BTreeSet<Vec<u8>>> {
+    let Some(document) = document else {
+        return Some(BTreeSet::new());
+    };
+    let (edition, stemming) = (Edition::LAST_FROZEN, index.stemming(document));
+    let long_keys = LongKeyBudget::new(KEYS_BYTES_MAX);
+    let keys = index.keys_within(
+        document,
+        edition,
+        stemming,
+        KEYS_BYTES_MAX,
+        Some(&long_keys),
+    );
+    let (keys, _) = keys.ok()?;
+    let entry = |fields: &Vec<u8>| match index.enforcing_shadow() {
+        Some(shadow) if !index.unique => shadow.key(&keyspace::shortened(fields)),
+        _ => keyspace::index_entry_key(index.id, true, fields, &[]),
+    };
+    let is_complete = keys.iter().map(Vec::len).sum::<usize>() <= KEYS_BYTES_MAX;
+    is_complete.then(|| keys.iter().map(entry).collect())
+}

@@ -158,7 +158,8 @@ proptest! {
             // Hint the index for the reference run only if it has no options. If a sparse or
             // partial index were used wrongly, both runs would otherwise miss the same documents.
             if work.plans[0].starts_with("DISTINCT_SCAN") && options.is_empty() {
-                plain.hint = Some(Hint::Name("index".to_owned()));
+                let name = if work.plans[0].contains("_id") { "_id_" } else { "index" };
+                plain.hint = Some(Hint::Name(name.to_owned()));
             }
             let (expected, plain_work) = measure(&database, plain);
             prop_assert!(!plain_work.plans[0].starts_with("DISTINCT_SCAN"));

@@ -285,7 +285,11 @@ fn evaluate<'a>(
         _ => RecordedStatements::default(),
     };
     let mut operations = write.statements.iter().map(|it| &it.operation);
-    if is_chained && operations.any(|it| !matches!(it, Operation::Delete { .. })) {
+    // Predictions repeat work of apply, so a request makes them only after it has needed them.
+    if is_chained
+        && options.window.is_limited()
+        && operations.any(|it| !matches!(it, Operation::Delete { .. }))
+    {
         // An ordered write ends at a duplicate key, so no later statement depends on it.
         evaluator.view.predict(!write.ordered)?;
     }

@@ -15,6 +15,11 @@ const WORK_MIN: usize = 16;
 pub struct Window(Option<usize>);
 
 impl Window {
+    /// Whether mispredictions have wasted an evaluation of this request.
+    pub(super) fn is_limited(self) -> bool {
+        self.0.is_some()
+    }
+
     pub(super) fn is_filled_by(self, work: usize) -> bool {
         self.0.is_some_and(|limit| work >= limit)
     }

@@ -159,7 +159,7 @@ impl Base {
         let end_of = |group| u32::from(special.last_primaries.get(group).unwrap_or_default()) << 16;
         let class = match primary {
             0 => Class::Other,
-            ..=FIELD_SEPARATOR_PRIMARY => Class::FieldSeparator,
+            1..=FIELD_SEPARATOR_PRIMARY => Class::FieldSeparator,
             _ if primary < end_of(0) => Class::Space,
             _ if primary < end_of(1) => Class::Punctuation,
             _ => Class::Other,

@@ -27,7 +27,7 @@ use crate::spill::Spill;
 use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
-use crate::write_path::KeptSearches;
+use crate::write_path::LargeEntries;
 
 /// How often expired cursors, transactions and backups are closed, and the start time for
 /// `$indexStats` is recorded for new indexes.
@@ -80,7 +80,7 @@ pub struct Database {
     pub(crate) clock_check: ClockCheck,
     pub(crate) index_reservations: IndexReservations,
     pub(crate) pending_writes: PendingWrites,
-    pub(crate) kept_searches: KeptSearches,
+    pub(crate) large_entries: LargeEntries,
     pub(crate) random_seeds: RandomSeeds,
     pub(crate) search: Arc<SearchService>,
 }
@@ -125,7 +125,7 @@ impl Database {
             clock_check: ClockCheck::default(),
             index_reservations: IndexReservations::default(),
             pending_writes: PendingWrites::default(),
-            kept_searches: KeptSearches::new(config.memory.query_bytes()),
+            large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices)),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),

@@ -11,7 +11,6 @@
 mod blocked_writers;
 mod catalog_gate;
 mod claim_queue;
-mod compaction_wait;
 mod evaluation;
 mod gates;
 mod hinted;
@@ -21,7 +20,7 @@ mod request_watch;
 pub(crate) use blocked_writers::BlockedWriters;
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
-pub(crate) use evaluation::{RandomSeeds, check_not_cut_short};
+pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
 pub(crate) use proposal::Proposal;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,6 +60,14 @@ pub(crate) const LOCK_RECHECK_PERIOD: Duration = Duration::from_millis(100);
 /// How long a write is retried while the node rejects it but the topology still shows a primary.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// One request's part in the turns of large writes (`write_path::large_entries`).
+#[derive(Debug, Default)]
+pub(crate) struct EntryTurn {
+    /// Whether memory has ended one of its entries.
+    pub is_needed: AtomicBool,
+    pub is_held: AtomicBool,
+}
+
 /// The progress of one request's writes.
 #[derive(Debug, Default)]
 pub struct WriteProgress {
@@ -79,6 +86,7 @@ pub struct WriteProgress {
     /// Whether the request repeats a commit that had the write concern [`crate::VERIFIED`].
     pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
+    pub(crate) entry_turn: EntryTurn,
     pub(crate) watch: RequestWatch,
     window: Mutex<Window>,
 }
@@ -269,7 +277,6 @@ pub(crate) async fn propose_noting(
             _ => encoded.len(),
         };
         apply_backpressure(database, bytes).await;
-        compaction_wait::await_compaction(database, command, context).await?;
         let passed = gates.pass().await?;
         cluster_time::catch_up(database).await;
         if changes_catalog(command) && feature_level < FEATURE_LEVEL_TIMING {

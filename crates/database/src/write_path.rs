@@ -1,12 +1,12 @@
 //! The write path: drives a plan through the log, or through the request's transaction.
 
 mod capped;
-mod kept_searches;
+mod large_entries;
 mod parts;
 mod steps;
 mod unconfirmed;
 
-pub(crate) use kept_searches::KeptSearches;
+pub(crate) use large_entries::LargeEntries;
 pub use steps::{run, run_after};
 
 use bson::{RawBson, RawDocumentBuf, rawdoc};

@@ -408,7 +408,7 @@ impl<'js> Operand<'_, 'js> {
         Some(read(unsafe { &*self.elements()? }))
     }
 
-    /// Passes the elements of a `Uint8Array` to `edit`, unless they are shared or immutable.
+    /// Passes the elements of a `Uint8Array` to `edit`, unless they are immutable.
     #[inline]
     pub fn edit_elements<T>(self, edit: impl FnOnce(&mut [u8]) -> T + 'static) -> Option<T> {
         let (elements, none) = (self.elements()?, ptr::null_mut());

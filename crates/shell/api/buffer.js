@@ -152,7 +152,7 @@ export function bytesOf(data, second, length) {
   if (typeof data === 'string') return new Bytes(encoding(second)[0](data));
   if (Array.isArray(data) || data instanceof Uint8Array) return new Bytes(data);
   if (data instanceof String) return bytesOf(String(data), second);
-  if (data instanceof ArrayBuffer) return new Bytes(data, second, length);
+  if (data instanceof ArrayBuffer || data instanceof SharedArrayBuffer) return new Bytes(/** @type {ArrayBuffer} */ (data), second, length);
   const list = data?.type === 'Buffer' ? data.data : data;
   if (typeof list !== 'object' || typeof list?.length !== 'number')
     throw new TypeError('expected a string, an array, a Buffer or an ArrayBuffer; the bytes of a Binary are in its field buffer');

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use node::{ProposalKind, ProposeOutcome, Term};
+use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
@@ -27,8 +27,8 @@ const CLAIM_EVALUATIONS_MAX: u32 = 8;
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
 /// is evaluated, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
-/// Writers do not wait for memory until the pending writes hold at least this much: two documents
-/// of the maximum size.
+/// The minimum of the memory limit for pending writes: enough for two documents of the maximum
+/// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
@@ -100,8 +100,7 @@ impl<'a> Attempts<'a> {
         let mut writer = database.pending_writes.writer();
         let mut latched = LockedWork::default();
         loop {
-            while database.pending_writes.bytes() > PENDING_BYTES_MIN.max(self.pending_bytes_max())
-            {
+            while database.pending_writes.bytes() > pending_bytes_max(database.config.memory) {
                 let _queued = database.queue.writer();
                 database.runtime.sleep(OVERLOAD_PERIOD).await;
                 self.check_not_ended()?;
@@ -163,13 +162,15 @@ impl<'a> Attempts<'a> {
             term == Some(*watched_in) && self.invalidated < CLAIM_EVALUATIONS_MAX
         });
         let watch = watch.map(|(_, watch)| &**watch);
+        let has_turn =
+            context.is_some_and(|it| it.write.entry_turn.is_held.load(Ordering::Relaxed));
         let options = EvaluationOptions {
             watch,
             wall_ms: Some(&|| database.runtime.wall_ms()),
             window: context
                 .map(|it| *it.write.window.lock())
                 .unwrap_or_default(),
-            bytes_max: Some(self.pending_bytes_max()),
+            bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
             is_blocked: matches!(on_lock, OnLock::Wait),
         };
         let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
@@ -207,12 +208,6 @@ impl<'a> Attempts<'a> {
         }))
     }
 
-    /// The memory for the results that are being evaluated or are pending. Beyond it, entries are
-    /// kept small.
-    fn pending_bytes_max(&self) -> usize {
-        self.gates.database.config.memory.query_bytes() / 2
-    }
-
     async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {
         let _queued = self.gates.database.queue.writer();
         let (sender, mut granted) = oneshot::channel();
@@ -245,6 +240,9 @@ impl<'a> Attempts<'a> {
         if let Some(context) = self.gates.context {
             let mut window = context.write.window.lock();
             *window = outcomes.next_window(*window, &reply);
+            if outcomes.has_met_memory_limit() {
+                (context.write.entry_turn.is_needed).store(true, Ordering::Relaxed);
+            }
         }
         let warning = outcomes.take_warning();
         let reply = outcomes.resolve(reply);
@@ -273,6 +271,11 @@ impl<'a> Attempts<'a> {
             .and_then(ended_before)
             .map_or(Ok(()), Err)
     }
+}
+
+/// The memory limit for the results that are being evaluated or are pending.
+pub(crate) fn pending_bytes_max(memory: MemoryBudget) -> usize {
+    PENDING_BYTES_MIN.max(memory.query_bytes() / 2)
 }
 
 /// Fails if an evaluation was interrupted, because an interrupted filter reports no match.

@@ -1,8 +1,10 @@
 //! The log entries, evaluations and memory that large writes cost.
 
+use std::time::Duration;
+
 use node::MemoryBudget;
-use query::write::{Environment, Step};
 use splitmix::Random;
+use state_machine::limits::ENTRY_BYTES_MAX;
 
 use super::*;
 use crate::tests_cluster::with_cluster_of;
@@ -132,64 +134,30 @@ fn with_small_budget(test: impl FnOnce(&mut Members)) {
 }
 
 #[test]
-fn the_versions_of_parallel_update_manys_fit_a_small_budget() {
+fn parallel_update_manys_fit_a_small_budget_in_few_entries() {
     with_small_budget(|members| {
-        let text = "x".repeat(16_000);
-        let all = ["a", "b", "c", "d"].map(|name| {
+        let text = "x".repeat(100_000);
+        let all = ["a", "b", "c", "d", "e"].map(|name| {
             let things = Collection::create(members, name, rawdoc! {});
-            things.fill(members, (0..400).map(|_| rawdoc! { "text": text.as_str() }));
+            for _ in 0..2 {
+                things.fill(members, (0..60).map(|_| rawdoc! { "text": text.as_str() }));
+            }
             things
         });
         let database = &all[0].0;
         let update = || [Kind::UpdateMany.increment(rawdoc! {})];
         let mut writes = Vec::from_iter(all.iter().map(|it| Box::pin(it.write(update()))));
-        let limit = database.config.memory.query_bytes() / 2;
-        // Beyond the limit, each write may add one step of 256 KiB and a document.
-        let step = 300 << 10;
+        let limit = proposals::pending_bytes_max(database.config.memory) + ENTRY_BYTES_MAX / 2;
+        let before = database.applied_index();
         while !writes.is_empty() {
-            writes.retain_mut(|write| {
-                let before = database.pending_writes.bytes();
-                let is_pending = poll(write.as_mut()).is_pending();
-                let after = database.pending_writes.bytes();
-                assert!(after <= limit + all.len() * step, "{after}");
-                assert!(after <= before + limit / 2 + step, "{before}, {after}");
-                is_pending
-            });
+            writes.retain_mut(|write| poll(write.as_mut()).is_pending());
+            assert!(database.pending_writes.bytes() <= limit);
             members.settle();
+            members.skip(Duration::from_millis(10));
         }
+        assert!(database.applied_index() - before <= 2 * all.len() as u64);
         for things in &all {
-            assert_eq!(things.values("n"), vec![RawBson::Int32(1); 400]);
+            assert_eq!(things.values("n"), vec![RawBson::Int32(1); 120]);
         }
-    });
-}
-
-#[test]
-fn few_of_many_parallel_writes_keep_their_searched_documents() {
-    with_small_budget(|members| {
-        let things = Collection::create(members, "t", rawdoc! {});
-        things.fill(members, (0..DOCUMENTS).map(|id| rawdoc! { "_id": id }));
-        let update = || [Kind::UpdateMany.increment(rawdoc! {})];
-        let first_chunk = |_| {
-            let mut planner = things.planner(update());
-            planner.snapshot(&things.0.local_snapshot());
-            let mut environment = Environment {
-                now_ms: 0,
-                generate_id: &mut bson::oid::ObjectId::new,
-            };
-            let Ok(Step::Propose(mut command)) = planner.next(&mut environment) else {
-                panic!("it has matches");
-            };
-            let permit = things.0.kept_searches.admit(&mut planner, &mut command);
-            (command.terms.searched.len(), permit)
-        };
-        let chunks = Vec::from_iter((0..10).map(first_chunk));
-        assert_eq!(chunks.iter().map(|it| it.0).sum::<usize>(), 2 * 1_000);
-        // A released search continues where it has stopped.
-        let outcome = complete(members, things.write(update()));
-        assert_eq!(outcome.modified(), DOCUMENTS as u64);
-        assert_eq!(
-            things.values("n"),
-            [1; DOCUMENTS as usize].map(RawBson::from)
-        );
     });
 }

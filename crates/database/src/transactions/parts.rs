@@ -10,7 +10,7 @@ use state_machine::{Command, JoinedCommit, Reply};
 use crate::proposals::{propose, unexpected};
 use crate::{Database, Error, ErrorKind, Retry};
 
-/// Other writes wait for at most one part.
+/// Small enough for other writes to pass between the parts.
 const PART_BYTES_MAX: usize = 4 << 20;
 
 /// Stores the parts of an encoded commit, and returns the command that applies them. The caller must

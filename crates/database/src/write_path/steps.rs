@@ -115,7 +115,9 @@ async fn run_steps(
                 }
             }
             Ok(Step::Propose(mut command)) => {
-                let _kept = database.kept_searches.admit(&mut planner, &mut command);
+                let _turn = (database.large_entries)
+                    .admit(context, &mut planner, &mut command)
+                    .await;
                 context.write.watch.limit_to(&command);
                 let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
                 let proposed = parts.propose(context, &mut planner, command).await;

@@ -68,8 +68,7 @@ pub struct EvaluationOptions<'a> {
     /// The limit on the statements and candidates to evaluate.
     pub window: Window,
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
-    /// more bytes than this, or once its own document versions take half as many. Apply copies those
-    /// into a batch and then into one memtable, which no other limit can split.
+    /// more bytes than this.
     pub bytes_max: Option<usize>,
     /// Whether a transaction has blocked the write. A retry of an applied write must not wait.
     pub is_blocked: bool,
@@ -348,6 +347,7 @@ fn evaluate<'a>(
         }
     }
     outcomes.work = evaluator.work;
+    outcomes.has_met_memory_limit = evaluator.has_met_memory_limit;
     outcomes.warning = evaluator.warning;
     outcomes.last_number = evaluator.last_number;
     let collection = evaluator.view.collection.as_deref();

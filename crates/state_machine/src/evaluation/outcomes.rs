@@ -21,6 +21,7 @@ pub struct Outcomes {
     pub(super) continuations: BTreeMap<usize, (i32, Continuation)>,
     /// The work that was evaluated, in the units of a [`Window`].
     pub(super) work: usize,
+    pub(super) has_met_memory_limit: bool,
     pub(super) warning: Option<ValidationWarning>,
     /// The last auto-increment value that was assigned.
     pub(crate) last_number: Option<i64>,
@@ -44,6 +45,11 @@ impl Outcomes {
     /// The documents that failed a validator in `warn` mode.
     pub fn take_warning(&mut self) -> Option<ValidationWarning> {
         self.warning.take()
+    }
+
+    /// Whether the entry has ended early because of [`super::EvaluationOptions::bytes_max`].
+    pub fn has_met_memory_limit(&self) -> bool {
+        self.has_met_memory_limit
     }
 
     /// The window for the request's next evaluation, given apply's reply to this one.

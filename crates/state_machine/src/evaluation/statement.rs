@@ -67,6 +67,7 @@ pub(super) struct Evaluator<'a> {
     entry_bytes: usize,
     /// The size of the results at which it is reported next.
     next_charge_bytes: usize,
+    pub has_met_memory_limit: bool,
     /// The position of the last statement that reads documents.
     last_read: Option<usize>,
 }
@@ -108,6 +109,7 @@ impl<'a> Evaluator<'a> {
             early_searches: Vec::new(),
             filter_bytes: 0,
             next_charge_bytes: CHARGE_STEP_BYTES,
+            has_met_memory_limit: false,
             steps: Vec::new(),
             continuation: None,
             guards: Vec::new(),
@@ -130,14 +132,14 @@ impl<'a> Evaluator<'a> {
     }
 
     fn is_out_of_memory(&mut self) -> bool {
-        let held_bytes = self.view.held_bytes();
-        let bytes = held_bytes + self.entry_bytes;
+        let bytes = self.view.held_bytes() + self.entry_bytes;
         if bytes >= self.next_charge_bytes
             && let Some(bytes_max) = self.options.bytes_max
             && let Source::Leader { writer, .. } = &mut self.view.source
         {
             self.next_charge_bytes = bytes + CHARGE_STEP_BYTES;
-            return writer.charge(bytes) > Some(bytes_max) || held_bytes > bytes_max / 2;
+            self.has_met_memory_limit = writer.charge(bytes) > Some(bytes_max);
+            return self.has_met_memory_limit;
         }
         false
     }

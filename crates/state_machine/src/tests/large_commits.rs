@@ -77,6 +77,19 @@ fn versions_that_an_event_or_a_savepoint_holds_stay_counted() {
 }
 
 #[test]
+fn versions_that_a_cursor_holds_stay_counted() {
+    let host = with_documents(2, 100_000);
+    let mut transaction = begin(&host);
+    change(&mut transaction, places(), vec![increment(0), increment(1)]);
+    let _cursor = transaction.view().clone();
+    change(&mut transaction, places(), vec![increment(0)]);
+    change(&mut transaction, places(), vec![increment(1)]);
+    assert_eq!(transaction.bytes() / 100_000, 4);
+    change(&mut transaction, places(), vec![increment(1)]);
+    assert_eq!(transaction.bytes() / 100_000, 4);
+}
+
+#[test]
 fn a_delta_is_not_applied_to_a_later_version() {
     let mut host = with_documents(2, 4_000);
     let mut transaction = begin(&host);

@@ -183,7 +183,7 @@ fn parallel_evaluations_share_one_memory_limit() {
         }
     };
     let counts = writers.iter_mut().zip((0..).step_by(20)).map(evaluate);
-    assert_eq!(Vec::from_iter(counts), [15, 15, 3, 3]);
+    assert_eq!(Vec::from_iter(counts), [20, 12, 3, 3]);
     drop(writers);
     assert!(leader.pending.is_idle());
 }

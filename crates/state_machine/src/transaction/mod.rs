@@ -139,7 +139,7 @@ impl Transaction {
     }
 
     /// Bytes of the documents and index entries written. A key that is written twice counts twice,
-    /// unless it is a large document whose earlier version no event or savepoint holds.
+    /// unless it is a large document whose earlier version no event, cursor or savepoint holds.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -280,6 +280,9 @@ impl Transaction {
 
     /// Subtracts the versions that a command frees. Call before the view absorbs its writes.
     fn release_versions(&mut self, pending: &PendingEvents) {
+        if self.view.take_is_shared() {
+            self.unshared.clear();
+        }
         for PendingEvent { key, .. } in &pending.events {
             if self.unshared.remove(key)
                 && !self.has_savepoint()

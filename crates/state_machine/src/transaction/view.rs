@@ -23,6 +23,8 @@ pub struct TransactionView {
     pub(super) snapshot: Snapshot,
     catalog: Arc<Catalog>,
     writes: Arc<Writes>,
+    /// Whether `writes` was copied from those of a clone, which may still hold the same values.
+    is_copy: bool,
     counts: BTreeMap<u32, CountsChange>,
     /// The read set, if reads are recorded.
     log: Option<ReadLog>,
@@ -58,6 +60,7 @@ impl TransactionView {
             catalog: snapshot.catalog().clone(),
             snapshot,
             writes: Arc::default(),
+            is_copy: false,
             counts: BTreeMap::new(),
             log: None,
             _later_versions: None,
@@ -152,6 +155,16 @@ impl TransactionView {
         &self.writes
     }
 
+    fn writes_mut(&mut self) -> &mut Writes {
+        self.is_copy |= Arc::strong_count(&self.writes) > 1;
+        Arc::make_mut(&mut self.writes)
+    }
+
+    /// Whether a clone, such as a cursor's, may hold a value that was written since the last call.
+    pub(super) fn take_is_shared(&mut self) -> bool {
+        std::mem::take(&mut self.is_copy) || Arc::strong_count(&self.writes) > 1
+    }
+
     /// The value at a key without the transaction's writes.
     pub(super) fn before(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {
         self.snapshot.get_key(key)
@@ -179,7 +192,7 @@ impl TransactionView {
     }
 
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        Arc::make_mut(&mut self.writes).insert(key, Some(value.into()));
+        self.writes_mut().insert(key, Some(value.into()));
     }
 
     /// Saves the values that a write of `keys` would replace. Auto-increment counters of existing
@@ -205,7 +218,7 @@ impl TransactionView {
         self.catalog = undo.catalog;
         self.counts = undo.counts;
         for (key, previous) in undo.writes {
-            let writes = Arc::make_mut(&mut self.writes);
+            let writes = self.writes_mut();
             match previous {
                 Some(value) => writes.insert(key, value),
                 None => writes.remove(&key),
@@ -215,7 +228,7 @@ impl TransactionView {
 
     pub(super) fn absorb(&mut self, effect: Effect) {
         if !effect.batch.is_empty() {
-            let writes = Arc::make_mut(&mut self.writes);
+            let writes = self.writes_mut();
             let new = effect.batch.into_iter();
             writes.extend(new.map(|(key, value)| (key, value.map(Slice::from))));
         }

@@ -32,12 +32,6 @@ struct Chunk {
 }
 
 impl WritePlanner {
-    /// Whether the proposed command is a chunk of a statement on many documents. Its search then
-    /// holds memory until [`WritePlanner::release_search`].
-    pub fn holds_search(&self) -> bool {
-        self.in_flight == InFlight::Chunk
-    }
-
     /// Frees the memory that only saves reads: the documents that the proposed `command` carries,
     /// and the scan's buffers and iterators, which keep flushed memtables alive.
     pub fn release_search(&mut self, command: &mut WriteCommand) {

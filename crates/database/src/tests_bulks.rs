@@ -381,7 +381,7 @@ fn counted(
 }
 
 #[test]
-fn duplicate_keys_and_evictions_cause_no_second_evaluation() {
+fn duplicate_keys_and_evictions_waste_at_most_one_evaluation() {
     with_cluster(|members| {
         let users = Collection::create(members, "users", rawdoc! {});
         let context = OperationContext::new(&users.0, &Uninterrupted);
@@ -406,14 +406,14 @@ fn duplicate_keys_and_evictions_cause_no_second_evaluation() {
         let planner = WritePlanner::bulk(unordered, statements.collect());
         let (outcome, evaluations) = counted(members, planner, |_| {});
         assert_eq!((outcome.n(), outcome.errors().count()), (900, 100));
-        assert!((1_000..1_100).contains(&evaluations), "{evaluations}");
+        assert!((1_000..2_100).contains(&evaluations), "{evaluations}");
 
         let capped = rawdoc! { "capped": true, "size": 1 << 20, "max": 5 };
         let recent = Collection::create(members, "recent", capped);
         let upserts = (0..1_000).map(|n| Kind::Upsert.increment(rawdoc! { "_id": n % 7 }));
         let (outcome, evaluations) = counted(members, recent.planner(upserts), |_| {});
         assert_eq!(outcome.upserted().count(), 1_000);
-        assert!((1_000..1_100).contains(&evaluations), "{evaluations}");
+        assert!((1_000..2_100).contains(&evaluations), "{evaluations}");
     });
 }
 

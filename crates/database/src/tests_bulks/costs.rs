@@ -49,7 +49,7 @@ fn unordered(collection: &Collection, statements: Vec<BulkStatement>) -> WritePl
 }
 
 /// Runs generated bulks, and the same statements one by one. A bulk may waste its first
-/// evaluations, after which its entries must double in size.
+/// evaluation, after which the planner doubles the size of each command.
 fn check_bulks(options: RawDocumentBuf, index: Option<RawDocumentBuf>) {
     with_cluster(|members| {
         let mut run = |is_serial: bool| {
@@ -70,7 +70,10 @@ fn check_bulks(options: RawDocumentBuf, index: Option<RawDocumentBuf>) {
                     outcomes.extend(outcome.statements);
                 }
                 let entries = things.0.applied_index() - before;
-                assert!(is_serial || entries <= 6, "seed {seed}: {entries} entries");
+                assert!(
+                    is_serial || entries <= 2 + u64::from(STATEMENTS.ilog2()),
+                    "seed {seed}: {entries} entries"
+                );
                 let fields = ["_id", "u", "v", "n", "text"];
                 observed.push((outcomes, fields.map(|it| things.values(it))));
             }

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use storage_engine::StorageFault;
 
 use crate::apply::RecordedStatements;
+use crate::catalog::CollectionEntry;
 use crate::command::{
     Command, Digest, Ending, EvaluatedStatement, Operation, WriteCommand, WriteResults, WriteStep,
 };
@@ -49,6 +50,7 @@ pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer};
 use statement::Evaluator;
+use unique_keys::UniqueKeys;
 use view::{LatestState, Source, View};
 pub use window::Window;
 
@@ -284,15 +286,23 @@ fn evaluate<'a>(
         _ => RecordedStatements::default(),
     };
     let mut operations = write.statements.iter().map(|it| &it.operation);
-    // Predictions repeat work of apply, so a request makes them only after it has needed them.
-    if is_chained
-        && options.window.is_limited()
-        && operations.any(|it| !matches!(it, Operation::Delete { .. }))
-    {
-        // An ordered write ends at a duplicate key, so no later statement depends on it.
+    // An ordered write ends at a duplicate key, so no later statement depends on it.
+    let is_predictable = |it: &CollectionEntry| {
+        it.cap().is_some() || (!write.ordered && UniqueKeys::of(it).is_some())
+    };
+    let mut outcomes = Outcomes {
+        may_predict: is_chained
+            && evaluator
+                .view
+                .collection
+                .as_deref()
+                .is_some_and(is_predictable)
+            && operations.any(|it| !matches!(it, Operation::Delete { .. })),
+        ..Outcomes::default()
+    };
+    if outcomes.may_predict && options.window.predicts {
         evaluator.view.predict(!write.ordered)?;
     }
-    let mut outcomes = Outcomes::default();
     let mut statements = Vec::with_capacity(write.statements.len());
     for (position, statement) in write.statements.iter().enumerate() {
         if evaluator.is_full() {

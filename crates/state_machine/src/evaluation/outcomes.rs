@@ -22,6 +22,8 @@ pub struct Outcomes {
     /// The work that was evaluated, in the units of a [`Window`].
     pub(super) work: usize,
     pub(super) has_met_memory_limit: bool,
+    /// Whether a statement may depend on an earlier one's duplicate key or eviction.
+    pub(super) may_predict: bool,
     pub(super) warning: Option<ValidationWarning>,
     /// The last auto-increment value that was assigned.
     pub(crate) last_number: Option<i64>,
@@ -63,7 +65,11 @@ impl Outcomes {
             true => it.ends.len(),
             false => it.ends.partition_point(|end| *end <= steps),
         });
-        window.after(self.work, finished + candidates.sum::<usize>())
+        window.after(
+            self.work,
+            finished + candidates.sum::<usize>(),
+            self.may_predict,
+        )
     }
 
     /// Builds the planner's reply from apply's. `None` if no statement made progress, so that the

@@ -12,25 +12,30 @@ const WORK_MIN: usize = 16;
 /// The limit on the work of a request's next evaluation; by default, there is none. Each statement,
 /// and each candidate of a `multi` statement, is one unit of work.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Window(Option<usize>);
+pub struct Window {
+    limit: Option<usize>,
+    /// Whether evaluations predict duplicate keys and evictions. That repeats work of apply, so a
+    /// request starts to do it only after a misprediction.
+    pub(crate) predicts: bool,
+}
 
 impl Window {
-    /// Whether mispredictions have wasted an evaluation of this request.
-    pub(super) fn is_limited(self) -> bool {
-        self.0.is_some()
-    }
-
     pub(super) fn is_filled_by(self, work: usize) -> bool {
-        self.0.is_some_and(|limit| work >= limit)
+        self.limit.is_some_and(|limit| work >= limit)
     }
 
-    /// The window after an entry of which only the first `applied` units took effect.
-    pub(super) fn after(self, evaluated: usize, applied: usize) -> Window {
+    /// The window after an entry of which only the first `applied` units took effect. `may_predict`
+    /// means that a duplicate key or an eviction may have been the cause.
+    pub(super) fn after(mut self, evaluated: usize, applied: usize, may_predict: bool) -> Window {
         // A small request stays in one entry, so that readers do not see it half applied.
-        let may_split = self.0.is_some() || evaluated > ATOMIC_STEPS_MAX;
-        if may_split && 2 * applied < evaluated {
-            return Window(Some(WORK_MIN.max(2 * applied)));
+        let may_split = self.limit.is_some() || evaluated > ATOMIC_STEPS_MAX;
+        if may_predict && !self.predicts && applied < evaluated {
+            self.predicts = true;
+        } else if may_split && 2 * applied < evaluated {
+            self.limit = Some(WORK_MIN.max(2 * applied));
+        } else {
+            self.limit = self.limit.map(|limit| limit.max(2 * applied));
         }
-        Window(self.0.map(|limit| limit.max(2 * applied)))
+        self
     }
 }

@@ -59,12 +59,11 @@ impl Leader {
         watch: Option<&Watch>,
     ) -> Evaluation {
         let (command, reader) = (Command::Write(write.clone()), self.host.machine.reader());
+        let mut options = crate::EvaluationOptions::watching(watch);
+        // Some requests have met a duplicate key or an eviction before.
+        options.window.predicts = reader.applied_index() % 3 != 0;
         writer
-            .evaluate(
-                &command,
-                &reader,
-                &crate::EvaluationOptions::watching(watch),
-            )
+            .evaluate(&command, &reader, &options)
             .expect("no fault")
     }
 

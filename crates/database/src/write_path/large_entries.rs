@@ -2,19 +2,19 @@
 //!
 //! An entry ends early once the pending writes have reached their memory limit. Many large writes would
 //! all continue in small entries, which interleave in the memtables and double the cost. So a write
-//! that has met the limit waits for a *turn*, in which it may fill a whole entry.
+//! that has met the limit waits for a *turn*, in which it has a large part of the memory.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use node::MemoryBudget;
 use query::write::WritePlanner;
 use state_machine::WriteCommand;
-use state_machine::limits::ENTRY_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::OperationContext;
-use crate::proposals::{LOCK_RECHECK_PERIOD, ended_before};
+use crate::proposals::{LOCK_RECHECK_PERIOD, ended_before, pending_bytes_max, turn_bytes};
 
 /// If no turn begins for this long, their holders are slow or blocked, and others continue without.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,9 +28,8 @@ pub(crate) struct LargeEntries {
 }
 
 impl LargeEntries {
-    pub(crate) fn new(pending_bytes_max: usize) -> LargeEntries {
-        // Half of an entry's limit is for the versions that it reads.
-        let turns = pending_bytes_max / (ENTRY_BYTES_MAX / 2);
+    pub(crate) fn new(memory: MemoryBudget) -> LargeEntries {
+        let turns = pending_bytes_max(memory) / turn_bytes(memory);
         LargeEntries {
             turns: Semaphore::new(turns.min(Semaphore::MAX_PERMITS)),
             begun: AtomicU64::new(0),

@@ -151,12 +151,12 @@ fn parallel_update_manys_fit_a_small_budget_in_few_entries() {
         let mut writes = Vec::from_iter(all.iter().map(|it| Box::pin(it.write(update()))));
         let limit = proposals::pending_bytes_max(database.config.memory) + (3 << 20);
         let before = database.applied_index();
-        while !writes.is_empty() {
+        members.tick_until(|members| {
             writes.retain_mut(|write| poll(write.as_mut()).is_pending());
             assert!(database.pending_writes.bytes() <= limit);
-            members.settle();
             members.skip(Duration::from_millis(10));
-        }
+            writes.is_empty().then_some(())
+        });
         let entries = database.applied_index() - before;
         assert!(entries <= 4 * all.len() as u64, "{entries}");
         for things in &all {

@@ -125,7 +125,7 @@ impl Database {
             clock_check: ClockCheck::default(),
             index_reservations: IndexReservations::default(),
             pending_writes: PendingWrites::default(),
-            large_entries: LargeEntries::new(config.memory),
+            large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices)),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),

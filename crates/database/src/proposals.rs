@@ -20,7 +20,7 @@ mod request_watch;
 pub(crate) use blocked_writers::BlockedWriters;
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
-pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max, turn_bytes};
+pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
 pub(crate) use proposal::Proposal;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

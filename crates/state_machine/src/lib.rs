@@ -77,8 +77,8 @@ pub use command::{
 pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
-    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, MemoryLimit,
-    Outcomes, PendingWrites, Watch, Window, Writer,
+    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Outcomes,
+    PendingWrites, Watch, Window, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

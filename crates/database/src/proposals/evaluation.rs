@@ -7,10 +7,9 @@ use std::sync::{Arc, OnceLock};
 
 use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
-use state_machine::limits::{DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX};
+use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
-    Command, Evaluation, EvaluationOptions, LatchKey, MemoryLimit, Outcomes, Watch, WriteSet,
-    Writer,
+    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Watch, WriteSet, Writer,
 };
 use tokio::sync::oneshot;
 
@@ -28,8 +27,8 @@ const CLAIM_EVALUATIONS_MAX: u32 = 8;
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
 /// is evaluated, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
-/// Writers do not wait for memory until the pending writes hold at least this much: two documents
-/// of the maximum size.
+/// The minimum of the memory limit for pending writes: enough for two documents of the maximum
+/// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
@@ -101,9 +100,7 @@ impl<'a> Attempts<'a> {
         let mut writer = database.pending_writes.writer();
         let mut latched = LockedWork::default();
         loop {
-            while database.pending_writes.bytes()
-                > PENDING_BYTES_MIN.max(pending_bytes_max(database.config.memory))
-            {
+            while database.pending_writes.bytes() > pending_bytes_max(database.config.memory) {
                 let _queued = database.queue.writer();
                 database.runtime.sleep(OVERLOAD_PERIOD).await;
                 self.check_not_ended()?;
@@ -167,18 +164,13 @@ impl<'a> Attempts<'a> {
         let watch = watch.map(|(_, watch)| &**watch);
         let has_turn =
             context.is_some_and(|it| it.write.entry_turn.is_held.load(Ordering::Relaxed));
-        let memory = database.config.memory;
         let options = EvaluationOptions {
             watch,
             wall_ms: Some(&|| database.runtime.wall_ms()),
             window: context
                 .map(|it| *it.write.window.lock())
                 .unwrap_or_default(),
-            bytes_max: Some(if has_turn {
-                MemoryLimit::Own(turn_bytes(memory))
-            } else {
-                MemoryLimit::Shared(pending_bytes_max(memory))
-            }),
+            bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
             is_blocked: matches!(on_lock, OnLock::Wait),
         };
         let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
@@ -283,13 +275,7 @@ impl<'a> Attempts<'a> {
 
 /// The memory limit for the results that are being evaluated or are pending.
 pub(crate) fn pending_bytes_max(memory: MemoryBudget) -> usize {
-    memory.query_bytes() / 2
-}
-
-/// The part of that memory for one turn of a large write. With two turns, one entry is evaluated while
-/// the other is applied. Half of an entry's own limit is for the versions that it reads.
-pub(crate) fn turn_bytes(memory: MemoryBudget) -> usize {
-    (pending_bytes_max(memory) / 2).min(ENTRY_BYTES_MAX / 2)
+    PENDING_BYTES_MIN.max(memory.query_bytes() / 2)
 }
 
 /// Fails if an evaluation was interrupted, because an interrupted filter reports no match.

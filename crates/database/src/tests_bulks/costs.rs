@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use node::MemoryBudget;
 use splitmix::Random;
+use state_machine::limits::ENTRY_BYTES_MAX;
 
 use super::*;
 use crate::tests_cluster::with_cluster_of;
@@ -149,7 +150,7 @@ fn parallel_update_manys_fit_a_small_budget_in_few_entries() {
         let database = &all[0].0;
         let update = || [Kind::UpdateMany.increment(rawdoc! {})];
         let mut writes = Vec::from_iter(all.iter().map(|it| Box::pin(it.write(update()))));
-        let limit = proposals::pending_bytes_max(database.config.memory) + (3 << 20);
+        let limit = proposals::pending_bytes_max(database.config.memory) + ENTRY_BYTES_MAX / 2;
         let before = database.applied_index();
         members.tick_until(|members| {
             writes.retain_mut(|write| poll(write.as_mut()).is_pending());
@@ -158,7 +159,7 @@ fn parallel_update_manys_fit_a_small_budget_in_few_entries() {
             writes.is_empty().then_some(())
         });
         let entries = database.applied_index() - before;
-        assert!(entries <= 4 * all.len() as u64, "{entries}");
+        assert!(entries == all.len() as u64, "{entries}");
         for things in &all {
             assert_eq!(things.values("n"), vec![RawBson::Int32(1); 120]);
         }

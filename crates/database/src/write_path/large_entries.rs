@@ -2,22 +2,25 @@
 //!
 //! An entry ends early once the pending writes have reached their memory limit. Many large writes would
 //! all continue in small entries, which interleave in the memtables and double the cost. So a write
-//! that has met the limit waits for a *turn*, in which it has a large part of the memory.
+//! that has met the limit waits for a *turn*, in which it may fill a whole entry.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use node::MemoryBudget;
 use query::write::WritePlanner;
-use state_machine::WriteCommand;
+use state_machine::limits::ENTRY_BYTES_MAX;
+use state_machine::{Operation, WriteCommand};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::OperationContext;
-use crate::proposals::{LOCK_RECHECK_PERIOD, ended_before, pending_bytes_max, turn_bytes};
+use crate::proposals::{LOCK_RECHECK_PERIOD, ended_before};
 
 /// If no turn begins for this long, their holders are slow or blocked, and others continue without.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An update that rewrites this much takes a turn even before it has met the limit.
+const LARGE_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 pub(crate) struct LargeEntries {
     turns: Semaphore,
@@ -28,8 +31,9 @@ pub(crate) struct LargeEntries {
 }
 
 impl LargeEntries {
-    pub(crate) fn new(memory: MemoryBudget) -> LargeEntries {
-        let turns = pending_bytes_max(memory) / turn_bytes(memory);
+    pub(crate) fn new(pending_bytes_max: usize) -> LargeEntries {
+        // Half of an entry's limit is for the versions that it reads.
+        let turns = pending_bytes_max / (ENTRY_BYTES_MAX / 2);
         LargeEntries {
             turns: Semaphore::new(turns.min(Semaphore::MAX_PERMITS)),
             begun: AtomicU64::new(0),
@@ -45,7 +49,7 @@ impl LargeEntries {
         command: &mut WriteCommand,
     ) -> Option<SemaphorePermit<'_>> {
         let turn = &context.write.entry_turn;
-        if !turn.is_needed.load(Ordering::Relaxed) {
+        if !turn.is_needed.load(Ordering::Relaxed) && estimated_bytes(command) < LARGE_BYTES {
             return None;
         }
         let mut permit = self.turns.try_acquire().ok();
@@ -76,5 +80,16 @@ impl LargeEntries {
             }
         }
         None
+    }
+}
+
+/// The size of an update's candidates, judging by those that its search has kept.
+fn estimated_bytes(command: &WriteCommand) -> usize {
+    let kept = &command.terms.searched;
+    match command.statements.first().map(|it| &it.operation) {
+        Some(Operation::Update { candidates, .. }) if !kept.is_empty() => {
+            kept.iter().map(|it| it.len()).sum::<usize>() / kept.len() * candidates.len()
+        }
+        _ => 0,
     }
 }

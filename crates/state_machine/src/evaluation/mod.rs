@@ -69,19 +69,11 @@ pub struct EvaluationOptions<'a> {
     pub wall_ms: Option<&'a dyn Fn() -> i64>,
     /// The limit on the statements and candidates to evaluate.
     pub window: Window,
-    /// The entry ends early if it grows beyond this.
-    pub bytes_max: Option<MemoryLimit>,
+    /// The entry ends early if it grows while the pending writes and all evaluations together hold
+    /// more bytes than this.
+    pub bytes_max: Option<usize>,
     /// Whether a transaction has blocked the write. A retry of an applied write must not wait.
     pub is_blocked: bool,
-}
-
-/// A limit on the bytes of results.
-#[derive(Clone, Copy)]
-pub enum MemoryLimit {
-    /// For the pending writes and all evaluations together.
-    Shared(usize),
-    /// For this evaluation alone.
-    Own(usize),
 }
 
 impl<'a> EvaluationOptions<'a> {

@@ -19,7 +19,7 @@ use super::contents::Contents;
 use super::early_searches::EarlySearch;
 use super::outcomes::Continuation;
 use super::view::{Source, View};
-use super::{EvaluationOptions, Halt, MemoryLimit};
+use super::{EvaluationOptions, Halt};
 use crate::apply::{ValidationWarning, check_size, id_of};
 use crate::catalog::time_series::{MeasurementKey, TimeSeries};
 use crate::catalog::{IdKey, IndexEntry};
@@ -138,11 +138,7 @@ impl<'a> Evaluator<'a> {
             && let Source::Leader { writer, .. } = &mut self.view.source
         {
             self.next_charge_bytes = bytes + CHARGE_STEP_BYTES;
-            let total = writer.charge(bytes);
-            self.has_met_memory_limit = match bytes_max {
-                MemoryLimit::Shared(limit) => total > Some(limit),
-                MemoryLimit::Own(limit) => bytes > limit,
-            };
+            self.has_met_memory_limit = writer.charge(bytes) > Some(bytes_max);
             return self.has_met_memory_limit;
         }
         false

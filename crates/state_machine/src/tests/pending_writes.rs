@@ -169,7 +169,7 @@ fn parallel_evaluations_share_one_memory_limit() {
     let text = "x".repeat(100_000);
     let leader = Leader::with((0..80).map(|id| doc! {"_id": id, "text": &text}));
     let options = crate::EvaluationOptions {
-        bytes_max: Some(crate::MemoryLimit::Shared(3_000_000)),
+        bytes_max: Some(3_000_000),
         ..Default::default()
     };
     let mut writers = [(); 4].map(|()| leader.pending.writer());

@@ -49,6 +49,7 @@ impl LargeEntries {
         command: &mut WriteCommand,
     ) -> Option<SemaphorePermit<'_>> {
         let turn = &context.write.entry_turn;
+        turn.is_held.store(false, Ordering::Relaxed);
         if !turn.is_needed.load(Ordering::Relaxed) && estimated_bytes(command) < LARGE_BYTES {
             return None;
         }

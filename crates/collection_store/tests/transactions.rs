@@ -233,7 +233,7 @@ fn a_statement_that_exceeds_the_size_limit_is_undone() -> Result<()> {
     database.transaction(|transaction| {
         let items = items.within(transaction);
         let large = |id| doc! { "_id": id, "text": "x".repeat(12 << 20) };
-        let too_large = items.insert_many([1, 2, 3].map(large));
+        let too_large = items.insert_many([11, 12, 13, 14, 15, 16, 17, 18, 19, 20].map(large));
         assert!(matches!(too_large, Err(Error::Rejected(_))));
         items.insert_one(&large(4))
     })?;

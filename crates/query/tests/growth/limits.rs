@@ -509,7 +509,9 @@ fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
         lsid: vec![7; 16],
         txn_number: 1,
     };
-    let commit = transaction.commit(session, 1, 0).expect("readable");
+    let commit = transaction
+        .commit_for(database.feature_level, session, 1, 0)
+        .expect("readable");
     Command::CommitTransaction(commit.expect("the write succeeded"))
 }
 

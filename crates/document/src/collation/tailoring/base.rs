@@ -38,7 +38,7 @@ const ROOT: &CollationData<'static> = Baked::SINGLETON_COLLATION_ROOT_V1;
 type Data = &'static CollationData<'static>;
 
 #[derive(Clone, Copy)]
-pub(in crate::collation) struct Base {
+pub(crate) struct Base {
     tailoring: Data,
     reordering: Option<&'static CollationReordering<'static>>,
     accents: &'static CollationDiacritics<'static>,

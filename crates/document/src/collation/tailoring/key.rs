@@ -19,14 +19,14 @@ const VARIANT: u16 = 0x3f3f;
 const FIELD_END: u16 = 0x0200;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(in crate::collation) enum CaseFirst {
+pub(crate) enum CaseFirst {
     Off,
     Lower,
     Upper,
 }
 
 #[derive(Clone, Copy)]
-pub(in crate::collation) struct KeyOptions {
+pub(crate) struct KeyOptions {
     pub strength: i64,
     pub case_level: bool,
     pub case_first: CaseFirst,

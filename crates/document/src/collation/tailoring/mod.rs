@@ -6,6 +6,7 @@
 //! Collation Algorithm describes (UTS #10).
 
 mod base;
+mod contractions;
 mod element;
 mod key;
 mod rules;

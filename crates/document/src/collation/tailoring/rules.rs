@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::base::Base;
+use super::contractions::{decomposed, elements_of};
 use super::element::{
     ADDED_ACCENTS, COMMON, Contraction, Element, MIXED_CASE, Mapping, UPPER_CASE,
 };
-use super::table::{decomposed, elements_of};
 
 /// Variants of letters sort after the accents that rules add.
 const VARIANTS: u16 = ADDED_ACCENTS + 200;
 
 /// A base collation with changes.
-pub(in crate::collation) struct Rules {
+pub(crate) struct Rules {
     pub(super) base: Base,
     /// By first character. An empty `alone` leaves that to the base.
     changes: BTreeMap<char, Mapping>,

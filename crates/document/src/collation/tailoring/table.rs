@@ -6,9 +6,7 @@
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
-use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
-use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed as CombiningClasses;
-
+use super::contractions::{Letter, contract, decomposed, elements_of};
 use super::element::{Contraction, Element, Mapping};
 use super::rules::Rules;
 
@@ -23,9 +21,6 @@ const PAGES: usize = COMPATIBILITY_IDEOGRAPHS.end as usize / PAGE_LENGTH;
 const ACCENT: Filter = 1 << 63;
 /// No contraction has more characters after its first.
 pub(super) const SUFFIX_LENGTH_MAX: usize = 3;
-/// The reach of a contraction that starts with an accent. Without it, a long run would take quadratic
-/// time.
-const SKIPPED_ACCENTS_MAX: usize = 32;
 /// A cluster of this many characters is processed in parts.
 const CLUSTER_LENGTH_MAX: usize = 64;
 
@@ -33,7 +28,7 @@ const CLUSTER_LENGTH_MAX: usize = 64;
 type Filter = u64;
 type Page = [OnceLock<Arc<Entry>>; PAGE_LENGTH];
 
-pub(in crate::collation) struct Table {
+pub(crate) struct Table {
     rules: Rules,
     pages: Box<[OnceLock<Box<Page>>]>,
     /// A table whose equal entries this one shares, to bound the memory of many tables.
@@ -65,25 +60,10 @@ impl Default for Form {
     }
 }
 
-/// A character of decomposed text.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) struct Letter {
-    pub character: char,
-    /// The canonical combining class, which is zero unless this is an accent.
-    class: u8,
-}
-
-impl Letter {
-    fn of(character: char) -> Letter {
-        let class = CombiningClasses::new().get_u8(character);
-        Letter { character, class }
-    }
-
-    fn filter(self) -> Filter {
-        match self.class {
-            0 => 1 << (self.character as u32 % 63),
-            _ => ACCENT,
-        }
+fn filter_of(letter: Letter) -> Filter {
+    match letter.class {
+        0 => 1 << (letter.character as u32 % 63),
+        _ => ACCENT,
     }
 }
 
@@ -200,9 +180,9 @@ impl Table {
             });
             followers |= continued
                 .flatten()
-                .fold(0, |all, it| all | Letter::of(*it).filter());
+                .fold(0, |all, it| all | filter_of(Letter::of(*it)));
         }
-        let itself = letters[0].filter();
+        let itself = filter_of(letters[0]);
         let (elements, form) = match *letters {
             [letter] if letter.character == character => (
                 mapping.alone,
@@ -229,71 +209,4 @@ impl Entry {
             Form::Composed(letters) => letters,
         }
     }
-}
-
-pub(super) fn decomposed(text: &str) -> impl Iterator<Item = Letter> {
-    const NFD: Normalizer<'static> = Normalizer::new_nfd();
-    NFD.normalize_iter(text.chars()).map(Letter::of)
-}
-
-/// Finds the elements of a short text without a table.
-pub(super) fn elements_of(text: &str, mapping_of: impl Fn(char) -> Mapping) -> Vec<Element> {
-    let (mut letters, mut elements) = (Vec::from_iter(decomposed(text)), Vec::new());
-    while let Some(first) = letters.first() {
-        let mapping = mapping_of(first.character);
-        let found = contract(&mapping.contractions, &mut letters);
-        elements.extend(found.map_or(&mapping.alone, |it| &it.elements));
-        letters.drain(..found.map_or(1, |it| 1 + it.suffix.len()));
-    }
-    elements
-}
-
-/// Finds the longest of the `contractions` of the first letter, and moves its accents forward, so
-/// that `letters` starts with it.
-#[inline]
-fn contract<'c>(
-    contractions: &'c [Contraction],
-    letters: &mut [Letter],
-) -> Option<&'c Contraction> {
-    let (first, rest) = letters
-        .split_first_mut()
-        .filter(|_| !contractions.is_empty())?;
-    let spells =
-        |letters: &[Letter], text: &[char]| letters.iter().map(|it| &it.character).eq(text);
-    let mut found = contractions.iter().find(|it| {
-        let start = rest.get(..it.suffix.len());
-        start.is_some_and(|start| spells(start, &it.suffix))
-    });
-    // A contraction may skip accents of other classes (UTS #10, S2.1).
-    let reach = if first.class == 0 {
-        rest.len()
-    } else {
-        rest.len().min(SKIPPED_ACCENTS_MAX)
-    };
-    let (mut length, mut blocked) = (found.map_or(0, |it| it.suffix.len()), 0);
-    let unmatched = length..reach;
-    for at in unmatched {
-        let accent = rest[at];
-        if accent.class == 0 {
-            break;
-        }
-        let extends = |it: &&Contraction| {
-            it.suffix.split_last().is_some_and(|(last, start)| {
-                *last == accent.character && spells(&rest[..length], start)
-            })
-        };
-        // The search above has tried the first accent.
-        let may_extend = accent.class > blocked && at > length;
-        match may_extend
-            .then(|| contractions.iter().find(extends))
-            .flatten()
-        {
-            Some(longer) => {
-                rest[length..=at].rotate_right(1);
-                (found, length) = (Some(longer), length + 1);
-            }
-            None => blocked = accent.class,
-        }
-    }
-    found
 }

@@ -28,7 +28,7 @@ fn with_documents(count: i32, bytes: usize) -> Host {
 fn commit_at(feature_level: u32, transaction: &Transaction) -> Command {
     let session = written(transaction, 1).session;
     let commit = transaction.commit_for(feature_level, session, 1, 1_000_000);
-    Command::CommitTransaction(commit.unwrap().expect("it has written"))
+    Command::CommitTransaction(commit.expect("no fault").expect("it has written"))
 }
 
 /// The commands that replace `commit`.
@@ -58,7 +58,7 @@ fn repeated_updates_of_a_large_document_take_its_memory_once_and_little_of_the_l
         .expect("it has no deltas");
     assert!((500_000..transaction.bytes() + transaction.event_bytes()).contains(&older.len()));
     assert_eq!(host.apply(&commit_at(10, &transaction)), Reply::Committed);
-    assert_eq!(host.documents()[0].get_i32("n").unwrap(), 80);
+    assert_eq!(host.documents()[0].get_i32("n").expect("a number"), 80);
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn a_member_with_another_document_applies_the_rest_of_a_commit() {
         diverged.documents(),
         [large(0, 4_008), leader.documents()[1].clone()]
     );
-    assert_eq!(diverged.machine.diverged_term().unwrap(), Some(1));
+    assert_eq!(diverged.machine.diverged_term().expect("no fault"), Some(1));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_commit_with_a_missing_or_foreign_part_changes_nothing() {
         change(&mut transaction, places(), vec![insert(large(id, 1_000))]);
         in_parts(&commit_at(10, &transaction), 300)
     });
-    let (last, parts) = own.split_last().unwrap();
+    let (last, parts) = own.split_last().expect("a last command");
     let incomplete = (0..parts.len()).map(|at| [&parts[..at], &parts[at + 1..]].concat());
     let discarded = [parts, &[Command::no_commit_parts()]].concat();
     for sent in incomplete.chain([discarded, other[..parts.len()].to_vec()]) {
@@ -137,10 +137,10 @@ fn a_commit_with_a_missing_or_foreign_part_changes_nothing() {
         assert_eq!(host.refused(last), CommandError::TransactionLost(1));
         assert_eq!(host.documents().len(), 1);
     }
-    assert!(host.snapshot().has_commit_parts().unwrap());
+    assert!(host.snapshot().has_commit_parts().expect("no fault"));
     host.apply(&Command::no_commit_parts());
     host.apply(&Command::Reclaim { limit: 100 });
-    assert!(!host.snapshot().has_commit_parts().unwrap());
+    assert!(!host.snapshot().has_commit_parts().expect("no fault"));
     assert!(
         host.contents()
             .iter()
@@ -191,7 +191,7 @@ proptest! {
             prop_assert!(matches!(parted.apply(command), Reply::PartStored | Reply::Committed));
         }
         prop_assert_eq!(parted.documents(), whole.documents());
-        let events = |host: &Host| crate::ChangedEntry::decode(host.machine.changes()).unwrap().changes;
+        let events = |host: &Host| crate::ChangedEntry::decode(host.machine.changes()).expect("no fault").changes;
         prop_assert_eq!(events(&parted), events(&whole));
         parted.check();
     }

@@ -160,9 +160,15 @@ async fn the_bucket_alone_restores_every_write_after_kills_of_members_and_the_st
             minio.kill();
             let is_failing = || metric(&cluster, leader, "cstore_backup_failing") == Some(1);
             until("the outage is reported", is_failing).await;
-            load.progress(100).await;
-            let status = cluster.cstore(&["status"]).await;
-            assert!(status.contains(" failed: cannot "), "{status}");
+            // The metric may still show a backup that an election has interrupted.
+            for attempt in 0.. {
+                load.progress(100).await;
+                let status = cluster.cstore(&["status"]).await;
+                if status.contains(" failed: cannot ") {
+                    break;
+                }
+                assert!(attempt < 200, "{status}");
+            }
             minio.restart();
         } else {
             // Member 2 takes the backups unless it leads.

@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use encoding_rs::{BIG5, Encoding, GBK};
-
 use super::tailoring::{Base, Rules, Table};
 
 /// The `version` of a collation that has a supplement. Without it, the same locale has the order of
@@ -24,7 +22,7 @@ macro_rules! changes {
     ($($name:ident = $($rules:expr),+;)*) => {
         $(const $name: Changes = Changes {
             name: stringify!($name),
-            add_to: |rules| rules.add(&[$(&$rules[..]),+].concat().join(" ")),
+            add_to: |rules| rules.add([$(&$rules[..]),+].into_iter().flatten().copied()),
         };)*
     };
 }
@@ -122,36 +120,15 @@ const DOUBLE_INITIALS: &str = "\
     &ᄉ\u{20e1} = ᄊ = ᄉᄉ &ᄌ\u{20e1} = ᄍ = ᄌᄌ \
     &ㄱ\u{20e1} = ㄲ &ㄷ\u{20e1} = ㄸ &ㅂ\u{20e1} = ㅃ &ㅅ\u{20e1} = ㅆ &ㅈ\u{20e1} = ㅉ";
 
+/// These put the ideographs after the Latin letters, in the order that `build.rs` writes.
 const BIG5_ORDER: Changes = Changes {
     name: "BIG5_ORDER",
-    add_to: |rules| {
-        let codes = [0xa259..=0xa261, 0xa440..=0xc67e, 0xc940..=0xf9d5];
-        add_ideographs(rules, BIG5, codes.into_iter().flatten());
-    },
+    add_to: |rules| rules.add_ideographs('ʭ', include_bytes!(concat!(env!("OUT_DIR"), "/big5"))),
 };
 const GB2312_ORDER: Changes = Changes {
     name: "GB2312_ORDER",
-    add_to: |rules| {
-        let codes = (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0);
-        add_ideographs(rules, GBK, codes);
-    },
+    add_to: |rules| rules.add_ideographs('ʭ', include_bytes!(concat!(env!("OUT_DIR"), "/gb2312"))),
 };
-
-/// Puts the ideographs after the Latin letters: first those with these `codes`, then the other ones
-/// of the Basic Multilingual Plane.
-fn add_ideographs(
-    rules: &mut Rules,
-    encoding: &'static Encoding,
-    codes: impl Iterator<Item = u16>,
-) {
-    const UNIFIED: std::ops::RangeInclusive<char> = '\u{4e00}'..='\u{9fff}';
-    let decoded = codes.filter_map(|code| {
-        let bytes = code.to_be_bytes();
-        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
-        text.chars().next().filter(|it| UNIFIED.contains(it))
-    });
-    rules.add_alphabet('ʭ', decoded.chain(UNIFIED).chain('\u{3400}'..='\u{4dbf}'));
-}
 
 /// Languages whose `search` variant keeps their usual alphabet. Most others get the English one.
 const SEARCH_EXTENDS: [&str; 10] = ["az", "bs", "es", "fo", "gl", "hr", "is", "nb", "nn", "tr"];

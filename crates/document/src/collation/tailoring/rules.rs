@@ -1,6 +1,8 @@
-//! Compiles rules into changes of a base collation's weights.
+//! Compiles rules into changes of a base collation's weights. A rule is compiled when a text first needs
+//! it, so that a collation's first query is as fast as the others.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use super::base::Base;
 use super::contractions::{decomposed, elements_of};
@@ -10,21 +12,30 @@ use super::element::{
 
 /// Variants of letters sort after the accents that rules add.
 const VARIANTS: u16 = ADDED_ACCENTS + 200;
+/// The first code point that [`Rules::add_ideographs`] ranks.
+const FIRST_IDEOGRAPH: usize = 0x3400;
 
 /// A base collation with changes.
 pub(crate) struct Rules {
     pub(super) base: Base,
-    /// By first character. An empty `alone` leaves that to the base.
-    changes: BTreeMap<char, Mapping>,
-    /// The letter after which an alphabet was added, and by code point the ranks in it, from 1.
-    alphabet: (Element, Vec<u16>),
+    /// By first decomposed character.
+    changes: BTreeMap<char, Changes>,
+    /// The letter after which the ideographs were added, and their ranks.
+    ideographs: (Element, &'static [[u8; 2]]),
+}
+
+/// The rules for the texts that start with one character.
+#[derive(Default)]
+struct Changes {
+    rules: Vec<(&'static str, Position)>,
+    compiled: OnceLock<Mapping>,
 }
 
 /// A position in a collation's order.
 #[derive(Clone, Copy, Default)]
-struct Position<'r> {
+struct Position {
     /// Text that the base collation orders. Empty for a position among the accents.
-    anchor: &'r str,
+    anchor: &'static str,
     letter: u16,
     accent: u16,
 }
@@ -34,7 +45,7 @@ impl Rules {
         Rules {
             base,
             changes: BTreeMap::new(),
-            alphabet: Default::default(),
+            ideographs: Default::default(),
         }
     }
 
@@ -42,8 +53,8 @@ impl Rules {
     /// which selects a position, `<` adds a letter, `<<` a variant that differs as an accent does, and
     /// `=` another spelling. Each also adds the upper-case forms. `&^d` is the position just before the
     /// basic Latin letter `d`. The rules are constants, and are not validated.
-    pub fn add(&mut self, rules: &str) {
-        let mut words = rules.split(' ');
+    pub fn add(&mut self, lines: impl Iterator<Item = &'static str>) {
+        let mut words = lines.flat_map(str::split_ascii_whitespace);
         let mut position = Position::default();
         while let Some(word) = words.next() {
             match word {
@@ -56,12 +67,19 @@ impl Rules {
                     continue;
                 }
             }
-            self.add_cases(words.next().unwrap_or_default(), position);
+            let text = words.next().unwrap_or_default();
+            let lower = text.chars().next().unwrap_or_default();
+            let upper = lower.to_uppercase().next().filter(|it| *it != lower);
+            for first in [lower].into_iter().chain(upper).map(first_decomposed) {
+                let changes = self.changes.entry(first).or_default();
+                changes.rules.push((text, position));
+            }
         }
     }
 
-    /// Adds `text` with each of its letters in either case, unless it has no lower-case letter.
-    fn add_cases(&mut self, text: &str, position: Position<'_>) {
+    /// Adds to the `mapping` of `first` the forms of `text` that start with it. Each letter of a form
+    /// has either case.
+    fn add_cases(&self, mapping: &mut Mapping, first: char, text: &str, position: Position) {
         let mut forms = vec![String::new()];
         for character in text.chars() {
             let mut cases = vec![character.to_string(), character.to_uppercase().to_string()];
@@ -75,12 +93,23 @@ impl Rules {
                 last if last + 1 == forms.len() => UPPER_CASE,
                 _ => MIXED_CASE,
             };
-            self.set(form, self.elements_at(position, case | (number << 8)));
+            let mut characters = decomposed(form).map(|it| it.character);
+            if characters.next() != Some(first) {
+                continue;
+            }
+            let suffix = Vec::from_iter(characters);
+            let elements = self.elements_at(position, case | (number << 8));
+            if suffix.is_empty() {
+                mapping.alone = elements;
+            } else {
+                mapping.contractions.retain(|it| it.suffix != suffix);
+                mapping.contractions.push(Contraction { suffix, elements });
+            }
         }
     }
 
     /// `case` is what to add to the tertiary weight of the lower-case form.
-    fn elements_at(&self, position: Position<'_>, case: u16) -> Vec<Element> {
+    fn elements_at(&self, position: Position, case: u16) -> Vec<Element> {
         let (is_before, anchor) = match position.anchor.strip_prefix('^') {
             Some(anchor) => (true, anchor),
             None => (false, position.anchor),
@@ -117,55 +146,36 @@ impl Rules {
         elements_of(text, |character| self.base.mapping(character))
     }
 
-    fn set(&mut self, text: &str, elements: Vec<Element>) {
-        let mut characters = decomposed(text).map(|it| it.character);
-        let Some(first) = characters.next() else {
-            return;
-        };
-        let (suffix, mapping) = (
-            Vec::from_iter(characters),
-            self.changes.entry(first).or_default(),
-        );
-        if suffix.is_empty() {
-            mapping.alone = elements;
-        } else {
-            mapping.contractions.retain(|it| it.suffix != suffix);
-            mapping.contractions.push(Contraction { suffix, elements });
-        }
+    /// Makes the ideographs letters after the script that ends with `anchor`. `ranks` has two
+    /// little-endian bytes for each code point; 0 leaves it to the base.
+    pub fn add_ideographs(&mut self, anchor: char, ranks: &'static [u8]) {
+        self.base.alone(anchor, &mut |it| self.ideographs.0 = *it);
+        self.ideographs.1 = ranks.as_chunks().0;
     }
 
-    /// Makes each character a letter after the script that ends with `anchor`, in this order.
-    /// Repetitions are ignored.
-    pub fn add_alphabet(&mut self, anchor: char, letters: impl Iterator<Item = char>) {
-        let (mut ranks, mut count) = (vec![0; 1 << 16], 0);
-        for letter in letters {
-            if let Some(rank @ 0) = ranks.get_mut(letter as usize) {
-                count += 1;
-                *rank = count;
-            }
-        }
-        self.base.alone(anchor, &mut |it| self.alphabet.0 = *it);
-        self.alphabet.1 = ranks;
-    }
-
-    pub(super) fn suffix_length_max(&self) -> usize {
-        let contractions = self.changes.values().flat_map(|it| &it.contractions);
-        contractions.map(|it| it.suffix.len()).max().unwrap_or(0)
-    }
-
-    /// A rule for a single character also removes the base's contractions that start with it.
     pub(super) fn mapping(&self, character: char) -> Mapping {
-        let (anchor, ranks) = &self.alphabet;
-        if let Some(&rank @ 1..) = ranks.get(character as usize) {
+        let (anchor, ranks) = &self.ideographs;
+        let rank = ranks.get((character as usize).wrapping_sub(FIRST_IDEOGRAPH));
+        if let Some(rank @ 1..) = rank.map(|it| u16::from_le_bytes(*it)) {
             let primary = anchor.primary.lead().added_of_many(rank);
             return Mapping {
                 alone: vec![Element { primary, ..*anchor }],
                 contractions: Vec::new(),
             };
         }
-        let Some(mut mapping) = self.changes.get(&character).cloned() else {
+        let Some(Changes { rules, compiled }) = self.changes.get(&character) else {
             return self.base.mapping(character);
         };
+        let compile = || self.compile(character, rules);
+        compiled.get_or_init(compile).clone()
+    }
+
+    /// A rule for a single character also removes the base's contractions that start with it.
+    fn compile(&self, character: char, rules: &[(&str, Position)]) -> Mapping {
+        let mut mapping = Mapping::default();
+        for (text, position) in rules {
+            self.add_cases(&mut mapping, character, text, *position);
+        }
         if mapping.alone.is_empty() {
             let base = self.base.mapping(character);
             mapping.alone = base.alone;
@@ -175,4 +185,10 @@ impl Rules {
         mapping.contractions.sort_by_key(longest_first);
         mapping
     }
+}
+
+fn first_decomposed(character: char) -> char {
+    let mut buffer = [0; 4];
+    let first = decomposed(character.encode_utf8(&mut buffer)).next();
+    first.map_or(character, |it| it.character)
 }

@@ -69,10 +69,6 @@ fn filter_of(letter: Letter) -> Filter {
 
 impl Table {
     pub fn new(rules: Rules, parent: Option<&'static Table>) -> Table {
-        assert!(
-            rules.suffix_length_max() <= SUFFIX_LENGTH_MAX,
-            "a split cluster must keep each contraction"
-        );
         Table {
             rules,
             pages: (0..PAGES).map(|_| OnceLock::new()).collect(),
@@ -174,6 +170,10 @@ impl Table {
         for (at, letter) in letters.iter().enumerate() {
             mapping = self.rules.mapping(letter.character);
             let suffixes = mapping.contractions.iter().map(|it| &it.suffix);
+            assert!(
+                suffixes.clone().all(|it| it.len() <= SUFFIX_LENGTH_MAX),
+                "a split cluster must keep each contraction"
+            );
             let continued = suffixes.filter(|it| {
                 let mut pairs = it.iter().zip(&letters[at + 1..]);
                 pairs.all(|(wanted, found)| *wanted == found.character)

@@ -1,0 +1,39 @@
+//! Ranks the ideographs for the collations `big5han` and `gb2312han`, which would otherwise delay the
+//! first query that uses them.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::{env, fs, io};
+
+use encoding_rs::{BIG5, Encoding, GBK};
+
+const UNIFIED: RangeInclusive<char> = '\u{4e00}'..='\u{9fff}';
+const EXTENSION_A: RangeInclusive<char> = '\u{3400}'..='\u{4dbf}';
+
+/// For each code point from U+3400 on, its rank from 1 in two little-endian bytes, or 0. The
+/// ideographs with these `codes` come first, then the other ones of the Basic Multilingual Plane.
+fn ranks(encoding: &'static Encoding, codes: impl Iterator<Item = u16>) -> Vec<u8> {
+    let decoded = codes.filter_map(|code| {
+        let bytes = code.to_be_bytes();
+        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
+        text.chars().next().filter(|it| UNIFIED.contains(it))
+    });
+    let place = |ideograph: char| ideograph as usize - *EXTENSION_A.start() as usize;
+    let (mut ranks, mut count) = (vec![0_u16; place(*UNIFIED.end()) + 1], 0);
+    for ideograph in decoded.chain(UNIFIED).chain(EXTENSION_A) {
+        if let rank @ 0 = &mut ranks[place(ideograph)] {
+            count += 1;
+            *rank = count;
+        }
+    }
+    ranks.into_iter().flat_map(u16::to_le_bytes).collect()
+}
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=build.rs");
+    let output = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
+    let big5 = [0xa259..=0xa261, 0xa440..=0xc67e, 0xc940..=0xf9d5];
+    fs::write(output.join("big5"), ranks(BIG5, big5.into_iter().flatten()))?;
+    let gb2312 = (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0);
+    fs::write(output.join("gb2312"), ranks(GBK, gb2312))
+}

@@ -11,7 +11,7 @@ use std::{ptr, slice};
 
 use rquickjs::function::Constructor;
 use rquickjs::qjs::{self, JSContext, JSValue};
-use rquickjs::{Error, Function, Object, Result, Value};
+use rquickjs::{Ctx, Error, Function, Object, Result, Value};
 
 /// The result of a call that a shortcut accepts.
 pub enum Answer {
@@ -58,6 +58,7 @@ struct Target<'js, F> {
 impl<'js> Shortcuts<'js> {
     /// `date` is the engine's own `Date`, with its original methods.
     pub fn new(date: Function<'js>) -> Result<Self> {
+        check_bigint_layout(date.ctx())?;
         let prototype: Object<'js> = date.get("prototype")?;
         let instance: Value<'js> = date.as_value().get::<Constructor<'js>>()?.construct(())?;
         Ok(Shortcuts {
@@ -113,6 +114,19 @@ impl<'js> Shortcuts<'js> {
         };
         Ok(function.get::<Function>()?.with_constructor(is_constructor))
     }
+}
+
+/// The engine exports no access to the digits of a bigint, and its own conversion to text is slow. So
+/// [`Operand::read_bigint`] reads the engine's structure: a count, and that many limbs of 32 bits.
+fn check_bigint_layout(ctx: &Ctx<'_>) -> Result<()> {
+    let sample = Value::new_big_int(ctx.clone(), 7 << 32 | 5)?;
+    // SAFETY: the sample is live. In any layout, it has a length and eight bytes of limbs.
+    let is_known = unsafe {
+        qjs::JS_VALUE_GET_NORM_TAG(sample.as_raw()) == qjs::JS_TAG_BIG_INT
+            && *qjs::JS_VALUE_GET_PTR(sample.as_raw()).cast::<[u32; 3]>() == [2, 5, 7]
+    };
+    assert!(is_known, "QuickJS has changed the layout of a bigint");
+    Ok(())
 }
 
 /// The entry point of the functions that [`Shortcuts::before`] creates.
@@ -240,28 +254,22 @@ impl<'js> Operand<'_, 'js> {
         matches!(self.tag(), qjs::JS_TAG_STRING | qjs::JS_TAG_STRING_ROPE).then_some(self)
     }
 
-    /// This operand, if it is a primitive bigint.
+    /// Passes a primitive bigint to `read`, in two's complement, with its lowest 32 bits first.
     #[inline]
-    pub fn bigint(self) -> Option<Self> {
-        matches!(self.tag(), qjs::JS_TAG_BIG_INT | qjs::JS_TAG_SHORT_BIG_INT).then_some(self)
-    }
-
-    /// The value of a primitive bigint, if it fits.
-    #[inline]
-    pub fn small_bigint(self) -> Option<i64> {
-        let (ctx, value, mut low) = (self.ctx, self.bigint()?.value, 0);
-        // SAFETY: the value is live, and the copy is freed once.
+    pub fn read_bigint<T>(self, read: impl FnOnce(&[u32]) -> T) -> Option<T> {
+        // SAFETY: each accessor matches the tag. The value is live and immutable, and
+        // `Shortcuts::new` has checked its layout.
         unsafe {
-            self.check(qjs::JS_ToBigInt64(ctx, &mut low, value) == 0)?;
-            if self.tag() == qjs::JS_TAG_SHORT_BIG_INT {
-                return Some(low);
+            match self.tag() {
+                qjs::JS_TAG_SHORT_BIG_INT => {
+                    Some(read(&[qjs::JS_VALUE_GET_INT(self.value).cast_unsigned()]))
+                }
+                qjs::JS_TAG_BIG_INT => {
+                    let length = qjs::JS_VALUE_GET_PTR(self.value).cast::<u32>();
+                    Some(read(slice::from_raw_parts(length.add(1), *length as usize)))
+                }
+                _ => None,
             }
-            // The conversion wraps around.
-            let copy = qjs::JS_NewBigInt64(ctx, low);
-            self.check(!qjs::JS_IsException(copy))?;
-            let fits = qjs::JS_IsStrictEqual(ctx, copy, value);
-            qjs::JS_FreeValue(ctx, copy);
-            fits.then_some(low)
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use icu_collator::{Collator, CollatorBorrowed};
 use platform::shortcut::{Answer, Call};
@@ -10,7 +10,7 @@ use platform::shortcut::{Answer, Call};
 /// The languages that convert the case of some letters in their own way.
 const SPECIAL_CASES: [&[u8; 2]; 4] = [b"az", b"el", b"lt", b"tr"];
 const DECIMAL_PLACES: usize = 3;
-/// The size of a result that is built on the stack. An `i64` with its separators needs 26 bytes.
+/// The size of a text that is converted on the stack.
 const SHORT_TEXT_BYTES: usize = 32;
 
 /// `toLocaleLowerCase` or `toLocaleUpperCase`.
@@ -152,39 +152,55 @@ fn well_formed(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// `toLocaleString` of a bigint, without a locale.
 pub(crate) fn bigint_text(call: &Call<'_, '_>) -> Option<Answer> {
-    let number = call.this.bigint().filter(|_| call.arguments().len() == 0)?;
-    // A failed attempt takes a sixth of the time, so the previous number predicts the size.
-    static WAS_LARGE: AtomicBool = AtomicBool::new(false);
-    let is_tried = !WAS_LARGE.load(Ordering::Relaxed);
-    let Some(number) = is_tried.then(|| number.small_bigint()).flatten() else {
-        return number.read_bytes(|digits| {
-            WAS_LARGE.store(digits.len() > i64::MAX.ilog10() as usize, Ordering::Relaxed);
-            let mut buffer = [b','; 4 * SHORT_TEXT_BYTES];
-            let count = digits.len() - usize::from(digits[0] == b'-');
-            let Some(text) = buffer.get_mut(..digits.len() + (count - 1) / 3) else {
-                return Some(Answer::Text(grouped(str::from_utf8(digits).ok()?)));
-            };
-            for (to, from) in text.rchunks_exact_mut(4).zip(digits.rchunks_exact(3)) {
-                to[1..].copy_from_slice(from);
-            }
-            let first = digits.len() - (count - 1) / 3 * 3;
-            text[..first].copy_from_slice(&digits[..first]);
-            Some(call.new_text(text))
-        });
+    const SHORT_LIMBS: usize = 8;
+    /// A limb has less than 10 digits, or 13 bytes with separators. Groups are written in threes.
+    const fn text_bytes(limbs: usize) -> usize {
+        13 * limbs + 13
+    }
+    let convert = |limbs: &[u32]| {
+        let (mut copy, mut text) = ([0; SHORT_LIMBS], [0; text_bytes(SHORT_LIMBS)]);
+        let Some(copy) = copy.get_mut(..limbs.len()) else {
+            let mut text = vec![0; text_bytes(limbs.len())];
+            return call.new_text(write_bigint(&mut limbs.to_vec(), &mut text));
+        };
+        copy.copy_from_slice(limbs);
+        call.new_text(write_bigint(copy, &mut text))
     };
-    // The digits are written from the right, and skip every fourth place.
-    let (mut text, mut start) = ([b','; SHORT_TEXT_BYTES], SHORT_TEXT_BYTES);
-    let mut rest = number.unsigned_abs();
-    loop {
-        start -= if start % 4 == 1 { 2 } else { 1 };
-        text[start] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
+    (call.arguments().len() == 0).then(|| call.this.read_bigint(convert))?
+}
+
+/// Writes a number in two's complement, with separators, at the end of `text`. Overwrites `limbs`.
+#[inline]
+fn write_bigint<'t>(mut limbs: &mut [u32], text: &'t mut [u8]) -> &'t [u8] {
+    const BILLION: u64 = 1_000_000_000;
+    let is_negative = limbs.last().is_some_and(|it| it.cast_signed() < 0);
+    if is_negative {
+        let mut carry = true;
+        for limb in &mut *limbs {
+            (*limb, carry) = (!*limb).overflowing_add(carry.into());
         }
     }
+    let mut start = text.len();
+    while !limbs.is_empty() {
+        let mut rest = 0;
+        for limb in limbs.iter_mut().rev() {
+            let dividend = rest << 32 | u64::from(*limb);
+            (*limb, rest) = ((dividend / BILLION) as u32, dividend % BILLION);
+        }
+        while let [lower @ .., 0] = limbs {
+            limbs = lower;
+        }
+        for group in [rest % 1000, rest / 1000 % 1000, rest / 1_000_000] {
+            let [a, b, c] = [group / 100, group / 10 % 10, group % 10].map(|it| b'0' + it as u8);
+            start -= 4;
+            text[start..start + 4].copy_from_slice(&[b',', a, b, c]);
+        }
+    }
+    while start + 1 < text.len() && matches!(text[start], b',' | b'0') {
+        start += 1;
+    }
     text[start - 1] = b'-';
-    Some(call.new_text(&text[start - usize::from(number < 0)..]))
+    &text[start - usize::from(is_negative)..]
 }
 
 /// `toLocaleString` of a number, without a locale. Like ICU, it rounds the shortest decimal form,
@@ -238,6 +254,18 @@ fn grouped(number: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bigints_are_written_with_separators() {
+        let powers = (0..39).map(|it| 10_i128.pow(it));
+        let edges = powers.chain((0..127).map(|it| 1 << it));
+        let numbers = edges.flat_map(|it| [it - 1, it, -it, -it - 1]);
+        for number in numbers.chain([i128::MIN, i128::MAX]) {
+            let mut limbs = [0, 32, 64, 96].map(|shift| (number >> shift) as u32);
+            let text = write_bigint(&mut limbs, &mut [0; 65]).to_vec();
+            assert_eq!(text, grouped(&number.to_string()).as_bytes());
+        }
+    }
 
     #[test]
     fn conversions_agree_with_unicode() {

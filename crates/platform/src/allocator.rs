@@ -1,5 +1,7 @@
 //! The global allocator of the `cstore` program.
 
+mod recent_blocks;
+
 use std::alloc::{GlobalAlloc, Layout};
 
 use libmimalloc_sys::{
@@ -23,7 +25,10 @@ unsafe impl GlobalAlloc for Allocator {
         // SAFETY: any size is valid, and the alignment of a `Layout` is a power of two.
         unsafe {
             match layout.align() {
-                ..=BLOCK_ALIGNMENT => mi_malloc(layout.size()).cast(),
+                ..=BLOCK_ALIGNMENT => match recent_blocks::take(layout.size()) {
+                    Some(block) => block.as_ptr(),
+                    None => mi_malloc(layout.size()).cast(),
+                },
                 alignment => mi_malloc_aligned(layout.size(), alignment).cast(),
             }
         }
@@ -41,13 +46,28 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
-        // SAFETY: the caller passes a live block of this allocator.
-        unsafe { mi_free(block.cast()) }
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller passes a live block of this allocator. Only a stricter alignment can
+        // make it start inside a block of mimalloc.
+        unsafe {
+            if layout.align() > BLOCK_ALIGNMENT || !recent_blocks::keep(block, layout.size()) {
+                mi_free(block.cast());
+            }
+        }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        if layout.align() <= BLOCK_ALIGNMENT
+            && let Some(recent) = recent_blocks::take(size)
+        {
+            // SAFETY: the blocks are distinct, and both have the copied length.
+            unsafe {
+                block.copy_to_nonoverlapping(recent.as_ptr(), size.min(layout.size()));
+                self.dealloc(block, layout);
+            }
+            return recent.as_ptr();
+        }
         // SAFETY: as in `dealloc`. This function skips the slow path for small alignments itself.
         unsafe { mi_realloc_aligned(block.cast(), size, layout.align()).cast() }
     }

@@ -5,8 +5,8 @@
 //! coroutine on the same thread: the first [`checkpoint`] after `INLINE_TIME` suspends it, and it
 //! is resumed at once inside `block_in_place`.
 //!
-//! Work that blocks between checkpoints, such as a read from a slow disk, delays the worker's other
-//! tasks. After such a stall, the next few queries hand off before they start.
+//! A read from a slow disk between checkpoints delays the worker's other tasks. After such a stall, the
+//! next few queries hand off before they start.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,11 +18,9 @@ use state_machine::limits::STACK_BYTES;
 
 /// How long a query may run before it hands off: about ten times the cost of a hand-off.
 const INLINE_TIME: Duration = Duration::from_micros(500);
-/// Work that runs this long without a hand-off is assumed to have blocked between checkpoints (a
-/// stall).
+/// Work that runs this long without a hand-off has either stalled or been preempted.
 const STALL_TIME: Duration = Duration::from_millis(2);
-/// The number of queries that hand off before they start after a stall. It is small, because a
-/// preempted thread also looks like a stall.
+/// The number of queries that hand off before they start after a stall.
 const EAGER_RUNS_PER_STALL: u32 = 16;
 
 scoped_tls::scoped_thread_local!(static YIELDER: Yielder<(), ()>);
@@ -33,6 +31,7 @@ thread_local! {
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
     /// The coroutine stack that this thread reuses. Only the pages that are touched take memory.
     static STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
+    static BYTES_FROM_DISK: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Hands the worker thread off if the work in progress has run long enough. Does nothing on other
@@ -53,9 +52,25 @@ pub(crate) fn force() {
 
 /// The hand-off state of one runtime: the number of upcoming queries that hand off before they
 /// start.
-#[derive(Default)]
 pub(crate) struct HandOff {
     eager_runs: AtomicU32,
+    may_have_read: fn() -> bool,
+}
+
+impl Default for HandOff {
+    fn default() -> Self {
+        HandOff {
+            eager_runs: AtomicU32::new(0),
+            may_have_read,
+        }
+    }
+}
+
+/// Whether this thread may have read from disk since the last call. Otherwise it was preempted, and
+/// more threads would only add to the contention for the CPU.
+fn may_have_read() -> bool {
+    let bytes = platform::bytes_from_disk();
+    !cfg!(target_os = "linux") || BYTES_FROM_DISK.replace(bytes) < bytes
 }
 
 impl HandOff {
@@ -80,7 +95,7 @@ impl HandOff {
         });
         coroutine.scope(|mut coroutine| {
             let progress = coroutine.resume(());
-            if began.elapsed() >= STALL_TIME {
+            if began.elapsed() >= STALL_TIME && (self.may_have_read)() {
                 self.eager_runs
                     .store(EAGER_RUNS_PER_STALL, Ordering::Relaxed);
             }
@@ -159,11 +174,20 @@ mod tests {
 
     #[test]
     fn after_a_stall_a_few_runs_hand_off_first() {
-        let policy = HandOff::default();
-        trace(&policy, |_| {
-            let began = Instant::now();
-            while began.elapsed() < STALL_TIME {}
-        });
+        let after_delay = |may_have_read| {
+            let policy = HandOff {
+                may_have_read,
+                ..HandOff::default()
+            };
+            trace(&policy, |_| {
+                let began = Instant::now();
+                while began.elapsed() < STALL_TIME {}
+            });
+            policy
+        };
+        let preempted = after_delay(|| false);
+        assert_eq!(trace(&preempted, |note| note("all")), ["all"]);
+        let policy = after_delay(|| true);
         for _ in 0..EAGER_RUNS_PER_STALL {
             assert_eq!(
                 trace(&policy, |note| note("all")),

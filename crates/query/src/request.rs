@@ -5,7 +5,8 @@ use bson::raw::{CStr, cstr};
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
 use document::number::Numeric;
 use document::{DocumentError, ErrorKind};
-use query_language::Context;
+use query_language::filter::Filter;
+use query_language::{Context, Reusable};
 use state_machine::{CommandError, Namespace};
 
 use crate::error::QueryError;
@@ -63,6 +64,8 @@ pub struct FindRequest {
     pub namespace: Namespace,
     /// The query filter; empty matches all.
     pub filter: RawDocumentBuf,
+    /// Saves parsing `filter`, if it is that filter's.
+    pub parsed_filter: Reusable<Filter>,
     /// The sort order; `None` or empty means unordered.
     pub sort: Option<RawDocumentBuf>,
     /// The number of leading rows to skip.
@@ -98,6 +101,7 @@ impl FindRequest {
         FindRequest {
             namespace,
             filter,
+            parsed_filter: Reusable::default(),
             sort: None,
             skip: 0,
             limit: None,

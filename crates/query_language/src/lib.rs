@@ -42,6 +42,7 @@ pub mod near;
 mod pattern;
 pub mod projection;
 pub mod resources;
+mod reusable;
 pub mod search;
 pub mod sort;
 pub mod spill;
@@ -55,4 +56,5 @@ mod vocabulary;
 
 pub use crate::context::{Comparison, Context};
 pub use crate::field_path::check_path;
+pub use crate::reusable::Reusable;
 pub use crate::vocabulary::Vocabulary;

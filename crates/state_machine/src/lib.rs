@@ -67,8 +67,9 @@ pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
     DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS,
     FormatTooNew, Image, IndexChange, IndexSelection, JournalPosition, KnownCollection,
-    NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
-    TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
+    NewSearchIndex, Operation, ParsedChange, SearchIndexChange, SessionStamp, Statement,
+    StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
+    claim_sort_key,
 };
 pub use command::{
     DocumentUpdate, EmptyTimestamps, FEATURE_LEVEL_LARGE_COMMITS, FEATURE_LEVEL_TIMING,

@@ -29,6 +29,8 @@ use claims::PreviousSearch;
 
 /// Maximum statements per command.
 const COMMAND_STATEMENTS_MAX: usize = 10_000;
+/// Later statements of a write are parsed again when they run, to save memory.
+const PARSED_STATEMENTS_MAX: usize = 1_000;
 /// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
 /// If at least this many leading statements need no search, they are proposed without waiting for a
@@ -188,16 +190,19 @@ impl WritePlanner {
     pub fn bulk(options: WriteOptions, statements: Vec<BulkStatement>) -> WritePlanner {
         let retryable = options.session.is_some();
         let terms = options.terms.clone();
-        let work = statements.into_iter().map(|statement| {
-            let change = match statement {
-                BulkStatement::Insert(document) => return Work::Insert(document),
-                BulkStatement::Update(update, constants) => {
-                    Change::from_update_with(update, &terms, constants)
-                }
-                BulkStatement::Delete(delete) => Change::from_delete(delete, &terms),
-            };
-            work_of(change, retryable)
-        });
+        let work = statements
+            .into_iter()
+            .enumerate()
+            .map(|(place, statement)| {
+                let change = match statement {
+                    BulkStatement::Insert(document) => return Work::Insert(document),
+                    BulkStatement::Update(update, constants) => {
+                        Change::from_update_with(update, &terms, constants)
+                    }
+                    BulkStatement::Delete(delete) => Change::from_delete(delete, &terms),
+                };
+                work_of(place, change, retryable)
+            });
         let work = work.collect();
         Self::new(options, work)
     }
@@ -234,8 +239,9 @@ impl WritePlanner {
         changes: impl Iterator<Item = Result<Change, CommandError>>,
     ) -> WritePlanner {
         let retryable = options.session.is_some();
-        let work = changes.map(|change| work_of(change, retryable)).collect();
-        Self::new(options, work)
+        let work = changes.enumerate();
+        let work = work.map(|(place, change)| work_of(place, change, retryable));
+        Self::new(options, work.collect())
     }
 
     fn new(options: WriteOptions, work: Vec<Work>) -> WritePlanner {
@@ -627,10 +633,15 @@ impl WritePlanner {
     }
 }
 
-fn work_of(change: Result<Change, CommandError>, retryable: bool) -> Work {
+fn work_of(place: usize, change: Result<Change, CommandError>, retryable: bool) -> Work {
     match change {
         Ok(change) if change.multi && retryable => Work::Refused(refuse_retryable_multi()),
-        Ok(change) => Work::Change(Box::new(change)),
+        Ok(mut change) => {
+            if place >= PARSED_STATEMENTS_MAX {
+                change.parsed = Default::default();
+            }
+            Work::Change(Box::new(change))
+        }
         Err(error) => Work::Refused(error),
     }
 }

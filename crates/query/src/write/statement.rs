@@ -2,15 +2,17 @@
 //!
 //! All checks that need no data happen here, so that a malformed update never reaches the log.
 
+use std::sync::Arc;
+
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, oid::ObjectId};
 use document::raw::DocumentWriter;
 use document::{Collation, DocumentError, Edition, order, validate, work};
-use query_language::Context;
 use query_language::filter::{Filter, PathBounds, TextCondition};
 use query_language::sort::SortSpec;
 use query_language::update::{Update, UpdateContext, check_upsert_filter};
+use query_language::{Context, Reusable};
 use state_machine::catalog::time_series::TimeSeries;
-use state_machine::{CommandError, Image, Operation, Upsert, WriteTerms};
+use state_machine::{CommandError, Image, Operation, ParsedChange, Upsert, WriteTerms};
 
 use super::field_changes::{FieldChanges, may_write_on_insert};
 use super::request::{
@@ -69,6 +71,7 @@ impl Work {
 #[derive(Debug)]
 pub(super) struct Change {
     pub filter: RawDocumentBuf,
+    pub parsed: ParsedChange,
     /// Whether the statement is *direct*: its filter lists the `_id`s that can match, so it needs
     /// neither a search nor candidates.
     direct: bool,
@@ -136,71 +139,31 @@ impl Change {
             .into());
         }
         let (given, context) = collated(statement.collation, checking(terms))?;
-        let filter = Filter::parse_in(&statement.filter, &context)?;
-        if statement.upsert {
-            check_upsert_filter(&statement.filter)?;
-        }
-        check_update(
-            &statement.update,
-            &statement.array_filters,
-            statement.multi,
-            &context.with_constants(&constants),
-        )?;
-        if statement.multi && statement.sort.as_ref().is_some_and(|sort| !sort.is_empty()) {
+        let (multi, sort) = (statement.multi, statement.sort.filter(|it| !it.is_empty()));
+        let mut change = Change::parse(statement.filter, statement.hint, multi, sort, &context)?;
+        let context = context.with_constants(&constants);
+        let (update, array_filters) = (statement.update, statement.array_filters);
+        change.set_update(update, array_filters, statement.upsert, &context)?;
+        if multi && change.sort.is_some() {
             return Err(
                 DocumentError::failed_to_parse("Cannot specify sort with multi=true").into(),
             );
         }
-        check_sort(statement.sort.as_deref())?;
-        let sort = statement.sort.filter(|sort| !sort.is_empty());
-        Ok(Change {
-            direct: is_direct(&filter, &statement.hint, statement.multi, &sort),
-            listed_ids: listed_ids(&filter),
-            fixed_paths: fixed_paths(&filter),
-            random_seed: 0,
-            races: 0,
-            restriction: None,
-            filter: statement.filter,
-            multi: statement.multi,
-            upsert: statement.upsert,
-            sort,
-            hint: statement.hint,
-            constants,
-            collation: given,
-            image: Image::None,
-            action: Action::Update {
-                update: statement.update,
-                array_filters: statement.array_filters,
-            },
-            generated_id: None,
-            is_armed: false,
-        })
+        check_sort(change.sort.as_deref())?;
+        (change.constants, change.collation) = (constants, given);
+        Ok(change)
     }
 
     pub(super) fn from_delete(
         statement: DeleteStatement,
         terms: &WriteTerms,
     ) -> Result<Change, CommandError> {
-        let (given, context) = collated(statement.collation, checking(terms))?;
-        let filter = Filter::parse_in(&statement.filter, &context)?;
+        let (collation, context) = collated(statement.collation, checking(terms))?;
+        let (filter, multi) = (statement.filter, statement.multi);
+        let change = Change::parse(filter, statement.hint, multi, None, &context)?;
         Ok(Change {
-            direct: is_direct(&filter, &statement.hint, statement.multi, &None),
-            listed_ids: listed_ids(&filter),
-            fixed_paths: fixed_paths(&filter),
-            random_seed: 0,
-            races: 0,
-            restriction: None,
-            filter: statement.filter,
-            multi: statement.multi,
-            upsert: false,
-            sort: None,
-            hint: statement.hint,
-            constants: RawDocumentBuf::new(),
-            collation: given,
-            image: Image::None,
-            action: Action::Delete,
-            generated_id: None,
-            is_armed: false,
+            collation,
+            ..change
         })
     }
 
@@ -209,28 +172,10 @@ impl Change {
         terms: &WriteTerms,
     ) -> Result<Change, CommandError> {
         let (given, context) = collated(request.collation, checking(terms))?;
-        let filter = Filter::parse_in(&request.filter, &context)?;
-        check_sort(request.sort.as_deref())?;
         let sort = request.sort.filter(|sort| !sort.is_empty());
-        let mut change = Change {
-            direct: is_direct(&filter, &request.hint, false, &sort),
-            listed_ids: listed_ids(&filter),
-            fixed_paths: fixed_paths(&filter),
-            random_seed: 0,
-            races: 0,
-            restriction: None,
-            filter: request.filter,
-            multi: false,
-            upsert: false,
-            sort,
-            hint: request.hint,
-            constants: RawDocumentBuf::new(),
-            collation: given,
-            image: Image::Before,
-            action: Action::Delete,
-            generated_id: None,
-            is_armed: false,
-        };
+        let mut change = Change::parse(request.filter, request.hint, false, sort, &context)?;
+        check_sort(change.sort.as_deref())?;
+        (change.collation, change.image) = (given, Image::Before);
         if let FindAndModifyOperation::Update {
             update,
             array_filters,
@@ -238,22 +183,78 @@ impl Change {
             return_new,
         } = request.operation
         {
-            if upsert {
-                check_upsert_filter(&change.filter)?;
+            change.set_update(update, array_filters, upsert, &context)?;
+            if return_new {
+                change.image = Image::After;
             }
-            check_update(&update, &array_filters, false, &context)?;
-            change.upsert = upsert;
-            change.image = if return_new {
-                Image::After
-            } else {
-                Image::Before
-            };
-            change.action = Action::Update {
-                update,
-                array_filters,
-            };
         }
         Ok(change)
+    }
+
+    /// A delete of the matches of `query`.
+    fn parse(
+        query: RawDocumentBuf,
+        hint: Option<Hint>,
+        multi: bool,
+        sort: Option<RawDocumentBuf>,
+        context: &Context,
+    ) -> Result<Change, CommandError> {
+        let filter = Filter::parse_in(&query, context)?;
+        let listed = filter.exact_ids().map(|ids| ids.len());
+        let is_ordered = |ids| ids > 1 && !multi && sort.is_some();
+        // A sort, a hint or `$near` decides which of the listed `_id`s comes first.
+        let direct = listed.is_some_and(|ids| ids <= DIRECT_IDS_MAX && !is_ordered(ids))
+            && hint.is_none()
+            && filter.near().is_none();
+        let (fixed_paths, mut parsed) = (fixed_paths(&filter), ParsedChange::default());
+        // A hint can add conditions to the filter that is evaluated.
+        if hint.is_none() {
+            parsed.filter = Reusable::filter(filter, &query, context);
+        }
+        Ok(Change {
+            filter: query,
+            parsed,
+            direct,
+            listed_ids: listed.unwrap_or(0),
+            fixed_paths,
+            random_seed: 0,
+            races: 0,
+            restriction: None,
+            multi,
+            upsert: false,
+            sort,
+            hint,
+            constants: RawDocumentBuf::new(),
+            collation: RawDocumentBuf::new(),
+            image: Image::None,
+            action: Action::Delete,
+            generated_id: None,
+            is_armed: false,
+        })
+    }
+
+    fn set_update(
+        &mut self,
+        update: RawBson,
+        array_filters: Vec<RawDocumentBuf>,
+        upsert: bool,
+        context: &Context,
+    ) -> Result<(), CommandError> {
+        if upsert {
+            check_upsert_filter(&self.filter)?;
+        }
+        self.upsert = upsert;
+        self.parsed.update = check_update(&update, &array_filters, self.multi, context)?;
+        self.action = Action::Update {
+            update,
+            array_filters,
+        };
+        Ok(())
+    }
+
+    /// The filter, as parsed in `context`.
+    pub(super) fn filter_in(&self, context: &Context) -> Result<Filter, DocumentError> {
+        self.parsed.filter.or_parse(&self.filter, context)
     }
 
     /// Whether no search is needed.
@@ -365,7 +366,7 @@ impl Change {
         if !self.is_armed || self.direct {
             return false;
         }
-        let Ok(filter) = Filter::parse_in(&self.filter, &checking(terms)) else {
+        let Ok(filter) = self.filter_in(&checking(terms)) else {
             return false;
         };
         let equalities = filter.equality_fields();
@@ -455,7 +456,8 @@ impl Change {
             return Ok(new.to_owned());
         }
         let context = context.clone().with_constants(&self.constants);
-        let update = Update::parse_in(update.as_raw_bson_ref(), array_filters, &context)?;
+        let update =
+            (self.parsed.update).or_parse(update.as_raw_bson_ref(), array_filters, &context)?;
         update.upsert(filter, Some(id), &UpdateContext::default())
     }
 
@@ -539,6 +541,7 @@ impl Change {
             context,
             interrupt: options.interrupt.clone(),
             is_of_write: true,
+            parsed_filter: self.parsed.filter.clone(),
             ..FindRequest::new(options.namespace.clone(), self.filter.clone())
         }
     }
@@ -585,29 +588,6 @@ fn with_id_first(
     Ok(ordered)
 }
 
-/// Whether a statement can skip the search: its filter lists the few `_id`s that can match, and no
-/// sort, hint or `$near` affects which of them comes first.
-fn is_direct(
-    filter: &Filter,
-    hint: &Option<Hint>,
-    multi: bool,
-    sort: &Option<RawDocumentBuf>,
-) -> bool {
-    let Some(ids) = filter.exact_ids() else {
-        return false;
-    };
-    let one_of_several_sorted = ids.len() > 1 && !multi && sort.is_some();
-    // `$near` requires a geospatial index, and orders the matches by distance.
-    hint.is_none()
-        && filter.near().is_none()
-        && ids.len() <= DIRECT_IDS_MAX
-        && !one_of_several_sorted
-}
-
-fn listed_ids(filter: &Filter) -> usize {
-    filter.exact_ids().map_or(0, |ids| ids.len())
-}
-
 fn fixed_paths(filter: &Filter) -> Vec<String> {
     let equal = filter.equality_fields().into_iter();
     let paths: Vec<String> = equal.map(|(path, _)| path.to_owned()).collect();
@@ -627,15 +607,16 @@ fn check_update(
     array_filters: &[RawDocumentBuf],
     multi: bool,
     context: &Context,
-) -> Result<(), CommandError> {
-    let parsed = Update::parse_in(update.as_raw_bson_ref(), array_filters, context)?;
+) -> Result<Reusable<Arc<Update>>, CommandError> {
+    let source = update.as_raw_bson_ref();
+    let parsed = Update::parse_in(source, array_filters, context)?;
     if multi && parsed.is_replacement() {
         return Err(DocumentError::failed_to_parse(
             "multi update is not supported for replacement-style update",
         )
         .into());
     }
-    Ok(())
+    Ok(Reusable::update(parsed, source, array_filters, context))
 }
 
 fn check_sort(sort: Option<&RawDocument>) -> Result<(), CommandError> {

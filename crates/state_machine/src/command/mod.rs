@@ -21,9 +21,13 @@ mod tests;
 mod timing;
 mod transaction;
 
+use std::sync::Arc;
+
 use bson::{Bson, RawBson, RawDocumentBuf};
 use document::work::value_bytes;
-use query_language::Context;
+use query_language::filter::Filter;
+use query_language::update::Update;
+use query_language::{Context, Reusable};
 use storage_engine::Slice;
 
 use crate::catalog::{Namespace, format_of};
@@ -145,6 +149,17 @@ pub struct WriteTerms {
     pub request_ms: Option<i64>,
     /// Where the leader replaces `Timestamp(0, 0)`. Not in the log.
     pub empty_timestamps: EmptyTimestamps,
+    /// By statement position, what the planner has already parsed; may be shorter. Not in the log.
+    pub parsed: Vec<ParsedChange>,
+}
+
+/// The parsed forms of an update or a delete.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ParsedChange {
+    /// Its filter.
+    pub filter: Reusable<Filter>,
+    /// Its update.
+    pub update: Reusable<Arc<Update>>,
 }
 
 /// The documents in which a top-level `Timestamp(0, 0)` stands for the current time.
@@ -183,6 +198,7 @@ impl WriteTerms {
             searched_early_from: _,
             request_ms: _,
             empty_timestamps: _,
+            parsed: _,
         } = self;
         !bypass_validation
             && !supplied

@@ -169,6 +169,7 @@ fn write() -> impl Strategy<Value = Command> {
                     searched_at: None,
                     searched: Vec::new(),
                     restricting_indexes: Vec::new(),
+                    parsed: Vec::new(),
                     empty_timestamps: super::EmptyTimestamps::Fill,
                     bypass_validation: terms.0,
                     variables: terms.1,

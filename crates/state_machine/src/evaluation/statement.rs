@@ -24,8 +24,8 @@ use crate::apply::{ValidationWarning, check_size, id_of};
 use crate::catalog::time_series::{MeasurementKey, TimeSeries};
 use crate::catalog::{IdKey, IndexEntry};
 use crate::command::{
-    Delta, Digest, EmptyTimestamps, Ending, MatchChange, Operation, Statement, Upsert,
-    WriteCommand, WriteStep,
+    Delta, Digest, EmptyTimestamps, Ending, MatchChange, Operation, ParsedChange, Statement,
+    Upsert, WriteCommand, WriteStep,
 };
 use crate::error::CommandError;
 use crate::limits::{ENTRY_BYTES_MAX, RESULTS_BYTES_MAX};
@@ -78,7 +78,7 @@ struct Change {
     /// A hinted index outside which no document matches.
     index: Option<Arc<IndexEntry>>,
     /// `None` for a delete.
-    update: Option<Update>,
+    update: Option<Arc<Update>>,
     multi: bool,
     is_upsert: bool,
 }
@@ -205,12 +205,14 @@ impl<'a> Evaluator<'a> {
             // The index was dropped since the search, so the listed `_id`s cannot be tested.
             return Ok(Ending::Rejected);
         }
+        let none = ParsedChange::default();
+        let known = write.terms.parsed.get(position).unwrap_or(&none);
         let (parsed, filter_bytes) =
-            MemoryPool::measure(|| Filter::parse_in(filter, &filter_context));
+            MemoryPool::measure(|| known.filter.or_parse(filter, &filter_context));
         let change = Change {
             index,
             filter: parsed?,
-            update: self.parse_update(position, context)?,
+            update: self.parse_update(position, known, context)?,
             multi,
             is_upsert: upsert.is_some(),
         };
@@ -288,8 +290,9 @@ impl<'a> Evaluator<'a> {
     fn parse_update(
         &self,
         position: usize,
+        known: &ParsedChange,
         mut context: Context,
-    ) -> Result<Option<Update>, DocumentError> {
+    ) -> Result<Option<Arc<Update>>, DocumentError> {
         let Operation::Update {
             filter,
             update,
@@ -308,7 +311,7 @@ impl<'a> Evaluator<'a> {
         if let Some(constants) = self.write.terms.constants.get(position) {
             context = context.with_constants(constants);
         }
-        Update::parse_in(update, array_filters, &context).map(Some)
+        (known.update.or_parse(update, array_filters, &context)).map(Some)
     }
 
     fn series(&self) -> Option<&TimeSeries> {

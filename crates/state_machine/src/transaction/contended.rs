@@ -113,6 +113,7 @@ impl WriteCommand {
                 constants: tail(&mut terms.constants, at),
                 collations: tail(&mut terms.collations, at),
                 restricting_indexes: tail(&mut terms.restricting_indexes, at),
+                parsed: tail(&mut terms.parsed, at),
                 supplied: terms.supplied,
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
                 collection_id: terms.collection_id,

@@ -6,11 +6,10 @@ use std::sync::atomic::Ordering;
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, Edition, validate};
-use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
-    ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
-    is_statement_recorded, keyspace,
+    ClaimOrder, Claims, CommandError, IdKey, Operation, ParsedChange, ReadableState, Statement,
+    WriteCommand, is_statement_recorded, keyspace,
 };
 
 use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
@@ -405,7 +404,7 @@ impl WritePlanner {
             }
             draft.is_closed = true;
         }
-        let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
+        let filter = change.filter_in(&context).map_err(CommandError::from)?;
         let has_several = found.keys.len() > 1 || found.is_cut;
         let has_choice = !change.multi && has_several;
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
@@ -498,6 +497,9 @@ impl WritePlanner {
         if works().any(|work| work.restricting_index().is_some()) {
             terms.restricting_indexes = works().map(Work::restricting_index).collect();
         }
+        if works().any(|work| matches!(work, Work::Change(_))) {
+            terms.parsed = works().map(Work::parsed).collect();
+        }
         if self.has_constants {
             terms.constants = works().map(Work::constants).collect();
         }
@@ -532,8 +534,7 @@ fn note_direct(
     options: &WriteOptions,
     environment: &mut Environment<'_>,
 ) -> Result<(), QueryError> {
-    let filter =
-        Filter::parse_in(&change.filter, &checking(&options.terms)).map_err(CommandError::from)?;
+    let filter = (change.filter_in(&checking(&options.terms))).map_err(CommandError::from)?;
     let Some(ids) = filter.exact_ids().filter(|_| change.collation.is_empty()) else {
         draft.is_closed = true;
         return Ok(());
@@ -574,6 +575,13 @@ fn note_direct(
 }
 
 impl Work {
+    fn parsed(&self) -> ParsedChange {
+        match self {
+            Work::Change(change) => change.parsed.clone(),
+            Work::Insert(_) | Work::Refused(_) => ParsedChange::default(),
+        }
+    }
+
     fn restricting_index(&self) -> Option<u32> {
         match self {
             Work::Change(change) => change.restriction.as_ref()?.index_to_test(),

@@ -108,6 +108,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         show_record_id: request.boolean("showRecordId")?,
         is_in_batches: request.field("batchSize")?.is_some(),
         is_of_write: false,
+        parsed_filter: Default::default(),
         context: context(request)?,
         interrupt: Interrupt::never(),
         namespace,

@@ -16,6 +16,7 @@ use platform::Clock;
 use tokio::sync::oneshot;
 
 use crate::clock::SimulatedClock;
+use crate::preemption;
 
 /// A request to another member. Dropping it fails the request.
 #[derive(Debug)]
@@ -153,6 +154,7 @@ impl Executor for SimulatedExecutor {
     }
 
     fn wall_ms(&self) -> i64 {
+        preemption::note_clock_reading();
         self.clock.wall_ms()
     }
 
@@ -184,6 +186,10 @@ impl Executor for SimulatedExecutor {
 
     fn block_in_place(&self, work: &mut dyn FnMut()) {
         work();
+    }
+
+    fn block_if_long(&self, work: &mut dyn FnMut()) {
+        preemption::query(work);
     }
 
     fn ask_peer(

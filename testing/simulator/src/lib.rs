@@ -18,6 +18,7 @@ pub mod linearizability;
 pub mod machine;
 pub mod network;
 pub mod planted;
+mod preemption;
 pub mod prove;
 mod random;
 pub mod replay;

@@ -1,5 +1,6 @@
 //! One run: a cluster forms, is used while things go wrong, heals, must make progress, comes to rest, and is judged.
 
+mod costs;
 mod divergence;
 
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ pub enum Workload {
     Search,
     /// Increments, while one document differs on one member.
     Divergence,
+    /// Large and small writes of the same documents, whose costs are counted.
+    Cost,
 }
 
 /// What to run.
@@ -90,6 +93,7 @@ pub fn run_planned(
         Workload::Replay => random = random.split("replay"),
         Workload::Search => random = random.split("search"),
         Workload::Divergence => random = random.split("divergence"),
+        Workload::Cost => random = random.split("cost"),
     }
     let mut planning = random.split("plan");
     let mut plan = Plan::draw(&mut planning, settings.members);
@@ -115,6 +119,9 @@ pub fn run_planned(
         divergence::adapt(&mut plan);
         checkers.retain(|checker| !checker.needs_equal_states());
     }
+    if settings.workload == Workload::Cost {
+        costs::adapt(&mut plan, seed);
+    }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
     let mut draw = random.split("clients");
@@ -130,6 +137,8 @@ pub fn run_planned(
             Mixed::increments(operations.max(divergence::OPERATIONS_MIN)),
             2..12,
         ),
+        // It has clients of its own.
+        Workload::Cost => (Mixed::increments(0), 0..1),
     };
     let clients = Clients::new(draw.within(clients) as usize, workload, draw);
     if settings.prints {
@@ -139,6 +148,7 @@ pub fn run_planned(
     let mut faults = random.split("faults");
     let finding = match settings.workload {
         Workload::Divergence => divergence::stages(&mut world, &plan, &mut faults).err(),
+        Workload::Cost => costs::stages(&mut world, &plan, seed, &mut faults).err(),
         _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
     };
     Report {

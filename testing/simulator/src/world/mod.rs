@@ -92,7 +92,9 @@ pub struct World {
     /// The streams that consumers have finished with.
     consumed: Vec<Consumed>,
     queue: Queue,
-    checkers: Vec<Box<dyn Checker>>,
+    pub(crate) checkers: Vec<Box<dyn Checker>>,
+    /// The budget of the processes that start from now on.
+    pub(crate) memory: node::MemoryBudget,
     streams: BTreeMap<u64, Stream>,
     next_stream: u64,
     /// Where members are or were last.
@@ -131,6 +133,7 @@ impl World {
             consumed: Vec::new(),
             queue: Queue::default(),
             checkers,
+            memory: node::MemoryBudget::default(),
             streams: BTreeMap::new(),
             next_stream: 0,
             places: BTreeMap::new(),
@@ -392,7 +395,7 @@ impl World {
 
 impl World {
     /// Runs a task on a machine's database; `None` if its process is down.
-    fn spawn<F: Future<Output: Send> + Send + 'static>(
+    pub(crate) fn spawn<F: Future<Output: Send> + Send + 'static>(
         &mut self,
         at: usize,
         task: impl FnOnce(Arc<Database>) -> F,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use consensus::NodeId;
 use database::Database;
-use node::{Addresses, MemoryBudget, NodeConfig, Notices, Severity, SteppedNode, SteppedPlatform};
+use node::{Addresses, NodeConfig, Notices, Severity, SteppedNode, SteppedPlatform};
 use parking_lot::Mutex;
 use peer_transport::{JoinReply, JoinRequest, TransportError};
 use platform::{Entropy, SimulatedDisk};
@@ -206,7 +206,7 @@ impl World {
             search_memory_bytes: SEARCH_MEMORY_BYTES
                 [(at + machine.incarnation as usize) % SEARCH_MEMORY_BYTES.len()],
             advertise: config.advertise.client.clone(),
-            memory: MemoryBudget::default(),
+            memory: self.memory,
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
             // Under the small limit, most commits take several entries.

@@ -138,16 +138,18 @@ pub(crate) async fn run<T: Send + 'static>(
         thread: Some(thread.expect("a thread can be started")),
     };
     let mut preemption: Option<database::BoxFuture> = None;
-    let handle = &mut handle;
+    let (handle, mut was_preempted) = (&mut handle, false);
     poll_fn(move |context| {
         loop {
             if let Some(sleep) = &mut preemption {
                 std::task::ready!(sleep.as_mut().poll(context));
-                preemption = None;
+                (preemption, was_preempted) = (None, true);
             }
             let resume = handle.resume.as_ref().expect("it is not cancelled");
             resume.send(context.waker().clone()).expect("it waits");
             match handle.paused.recv().expect("it reports its end") {
+                // A wake-up during the preemption has reached only the sleep.
+                Pause::Waiting if std::mem::take(&mut was_preempted) => {}
                 Pause::Waiting => return Poll::Pending,
                 Pause::Preempted(time) => preemption = Some(runtime.sleep(time)),
                 Pause::Finished => break,

@@ -201,11 +201,14 @@ impl<'a> Attempts<'a> {
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
+        let smaller = evaluated.outcomes().window_after_rejection(options.window);
         // A filter that is denied memory here counts as a match, which makes its statement stale.
         let (outcomes, _) = latched.run(|| evaluated.submit(writer, &reader, watch, enqueue));
-        Ok(outcomes?.map_or(Step::Outdated, |outcomes| {
-            Step::Queued(proposed, outcomes, passed)
-        }))
+        let Some(outcomes) = outcomes? else {
+            context.inspect(|it| *it.write.window.lock() = smaller);
+            return Ok(Step::Outdated);
+        };
+        Ok(Step::Queued(proposed, outcomes, passed))
     }
 
     async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {
@@ -235,6 +238,10 @@ impl<'a> Attempts<'a> {
         outcome: ProposeOutcome,
     ) -> Option<ProposeOutcome> {
         let ProposeOutcome::Applied { index, reply } = outcome else {
+            if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.gates.context) {
+                let mut window = context.write.window.lock();
+                *window = outcomes.window_after_rejection(*window);
+            }
             return Some(outcome);
         };
         if let Some(context) = self.gates.context {

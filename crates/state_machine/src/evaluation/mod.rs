@@ -185,6 +185,11 @@ impl Evaluated {
         &self.command
     }
 
+    /// What [`Evaluated::submit`] returns if it succeeds.
+    pub fn outcomes(&self) -> &Outcomes {
+        &self.outcomes
+    }
+
     /// Set if timestamps were filled in. The entry must then carry it in a [`crate::Timing`], and
     /// be proposed only for its term.
     pub fn last_timestamp(&self) -> Option<LastTimestamp> {

@@ -72,6 +72,11 @@ impl Outcomes {
         )
     }
 
+    /// The window for the request's next evaluation, if this one does not reach the log.
+    pub fn window_after_rejection(&self, window: Window) -> Window {
+        window.after_rejection(self.work)
+    }
+
     /// Builds the planner's reply from apply's. `None` if no statement made progress, so that the
     /// command must be evaluated again.
     pub fn resolve(mut self, reply: Reply) -> Option<Reply> {

@@ -27,15 +27,27 @@ impl Window {
     /// The window after an entry of which only the first `applied` units took effect. `may_predict`
     /// means that a duplicate key or an eviction may have been the cause.
     pub(super) fn after(mut self, evaluated: usize, applied: usize, may_predict: bool) -> Window {
-        // A small request stays in one entry, so that readers do not see it half applied.
-        let may_split = self.limit.is_some() || evaluated > ATOMIC_STEPS_MAX;
         if may_predict && !self.predicts && applied < evaluated {
             self.predicts = true;
-        } else if may_split && 2 * applied < evaluated {
+        } else if self.may_split(evaluated) && 2 * applied < evaluated {
             self.limit = Some(WORK_MIN.max(2 * applied));
         } else {
             self.limit = self.limit.map(|limit| limit.max(2 * applied));
         }
         self
+    }
+
+    /// The window after an evaluation that has not reached the log: a transaction had locked one of its
+    /// documents, or another write had invalidated it.
+    pub(super) fn after_rejection(mut self, evaluated: usize) -> Window {
+        if self.may_split(evaluated) {
+            self.limit = Some(WORK_MIN.max(evaluated / 4));
+        }
+        self
+    }
+
+    /// A small request stays in one entry, so that readers do not see it half applied.
+    fn may_split(self, evaluated: usize) -> bool {
+        self.limit.is_some() || evaluated > ATOMIC_STEPS_MAX
     }
 }

@@ -118,14 +118,12 @@ impl Core {
             .proposed
             .remove(&id)
             .expect("consensus answers each proposal once");
-        if self.transactions.are_open() {
-            let end = self.replica.last().index;
-            let index = match &result {
-                ProposalResult::Accepted(position) => Some(position.index),
-                _ => None,
-            };
-            self.transactions.placed(id, index, end);
-        }
+        let end = self.replica.last().index;
+        let index = match &result {
+            ProposalResult::Accepted(position) => Some(position.index),
+            _ => None,
+        };
+        self.transactions.placed(id, index, end);
         match result {
             ProposalResult::Accepted(position) => self.entry_waiters.push(position, waiter),
             ProposalResult::NotLeader { leader } => {

@@ -52,7 +52,8 @@ pub(super) struct Transactions {
     /// waiting for pending writes. New writes to these documents are blocked until the commit,
     /// which could otherwise starve.
     validating: BTreeMap<TransactionId, BTreeSet<u64>>,
-    /// The write sets of commits that have no log index yet.
+    /// The write sets of commits that have no log index yet. They are kept even while no transaction is
+    /// open, because the last entry of a commit in parts does not name its documents.
     on_their_way: BTreeMap<ProposalId, Vec<u64>>,
 }
 
@@ -86,6 +87,12 @@ struct NotedWrites {
 impl NotedWrites {
     fn note(&mut self, hash: u64, index: LogIndex) {
         self.young.insert(hash, index);
+    }
+
+    fn note_unplaced(&mut self, hashes: &[u64]) {
+        for hash in hashes {
+            self.note(*hash, UNASSIGNED_INDEX);
+        }
     }
 
     /// Records an applied write. Commits are recorded when they are proposed, so a hash may already
@@ -209,17 +216,29 @@ impl Transactions {
     /// Records the write set of a commit that has no log index yet.
     fn commit_proposed(&mut self, id: ProposalId, written: WriteSet) {
         let all = written.into_hashes();
-        for hash in &all {
-            self.written.note(*hash, UNASSIGNED_INDEX);
+        if self.are_open() {
+            self.written.note_unplaced(&all);
         }
         self.on_their_way.insert(id, all);
+    }
+
+    /// Records a proposal that was accepted before the first transaction began, and has no log index yet.
+    fn found_waiting(&mut self, Proposal { id, payload }: &Proposal) {
+        match self.on_their_way.get(id) {
+            Some(commit) => self.written.note_unplaced(commit),
+            None => self.proposed(*id, WriteSet::of_encoded(payload)),
+        }
     }
 
     /// Records a proposal's log index, or its rejection if `index` is `None`. A rejected commit
     /// counts as written at the end of the log: that costs another transaction at most a retry.
     pub fn placed(&mut self, id: ProposalId, index: Option<LogIndex>, log_end: LogIndex) {
+        let commit = self.on_their_way.remove(&id);
+        if !self.are_open() {
+            return;
+        }
         self.pending.place(id, index);
-        for hash in self.on_their_way.remove(&id).unwrap_or_default() {
+        for hash in commit.unwrap_or_default() {
             self.written.note(hash, index.unwrap_or(log_end));
         }
         self.age(log_end);
@@ -259,7 +278,10 @@ impl Transactions {
             self.held.remove(document);
         }
         if self.open.is_empty() {
-            *self = Transactions::default();
+            *self = Transactions {
+                on_their_way: std::mem::take(&mut self.on_their_way),
+                ..Transactions::default()
+            };
         }
         Some(ended)
     }
@@ -297,9 +319,8 @@ impl Core {
             .open
             .insert(id, OpenTransaction::default());
         if is_first {
-            for Proposal { id, payload } in &self.waiting_proposals {
-                let written = WriteSet::of_encoded(payload);
-                self.transactions.proposed(*id, written);
+            for proposal in &self.waiting_proposals {
+                self.transactions.found_waiting(proposal);
             }
         }
         let since = self.transactions.written.since.0;
@@ -405,14 +426,12 @@ impl Core {
             }
             Some(ended) if !ended.is_overtaken => {
                 let id = self.wait_for_round(payload, done);
-                if self.transactions.are_open() {
-                    let written = WriteSet {
-                        documents: ended.documents,
-                        places: ended.places.into_iter().collect(),
-                        ..WriteSet::default()
-                    };
-                    self.transactions.commit_proposed(id, written);
-                }
+                let written = WriteSet {
+                    documents: ended.documents,
+                    places: ended.places.into_iter().collect(),
+                    ..WriteSet::default()
+                };
+                self.transactions.commit_proposed(id, written);
             }
             _ => out.answer(done, ProposeOutcome::TransactionOvertaken),
         }

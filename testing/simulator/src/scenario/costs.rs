@@ -70,7 +70,8 @@ impl Checker for LogSize {
     fn sent(&mut self, envelope: &Envelope) -> CheckResult {
         if let Message::AppendRequest { entries, .. } = &envelope.message {
             for entry in entries {
-                if let (true, EntryKind::Command(payload)) = (entry.index > self.last, &entry.kind) {
+                if let (true, EntryKind::Command(payload)) = (entry.index > self.last, &entry.kind)
+                {
                     self.last = entry.index;
                     (self.bytes).fetch_add(payload.len() as u64, Ordering::Relaxed);
                 }

@@ -321,6 +321,24 @@ fn writes_before_the_first_transaction_are_in_its_snapshot_or_pending() {
     assert!(is_held(hold(&mut core, ONE, last + 1, &second)));
 }
 
+/// The payload of this commit names no document, like the last entry of a commit in parts.
+#[test]
+fn the_first_transaction_conflicts_with_a_commit_that_waits_for_the_next_batch() {
+    let mut core = leader();
+    let read_index = begin(&mut core, ONE);
+    assert!(is_held(hold(&mut core, ONE, read_index, &[7])));
+    turn(&mut core, vec![proposal(documents(&[1])).1]);
+    turn(&mut core, vec![commit(ONE).1]);
+    assert!(!core.has_open_transactions() && core.waiting_proposals.len() == 1);
+
+    let done = Box::new(drop);
+    turn(&mut core, vec![Event::BeginTransaction { id: TWO, done }]);
+    assert_eq!(core.waiting_proposals.len(), 1);
+    let read_index = core.replica.last().index.0;
+    assert_eq!(hold(&mut core, TWO, read_index, &[7]), HoldOutcome::Changed);
+    assert!(is_held(hold(&mut core, TWO, read_index, &[8])));
+}
+
 #[test]
 fn a_commit_precedes_in_the_log_the_writes_that_its_locks_blocked() {
     let mut core = leader();

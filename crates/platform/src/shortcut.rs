@@ -11,7 +11,7 @@ use std::{ptr, slice};
 
 use rquickjs::function::Constructor;
 use rquickjs::qjs::{self, JSContext, JSValue};
-use rquickjs::{Ctx, Error, Function, Object, Result, Value};
+use rquickjs::{Ctx, Error, Function, Module, Object, Result, Value};
 
 /// The result of a call that a shortcut accepts.
 pub enum Answer {
@@ -453,6 +453,13 @@ impl<'js> Operand<'_, 'js> {
             false => read(&String::from_utf8_lossy(bytes)),
         })
     }
+}
+
+/// Declares a module whose bytecode is part of this program. Never pass it input: the engine detects
+/// another version and damage, but not bytecode that is crafted to corrupt memory.
+pub fn load_module<'js>(ctx: &Ctx<'js>, bytecode: &'static [u8]) -> Result<Module<'js>> {
+    // SAFETY: the engine's compiler has written the bytecode, which lives as long as the module.
+    unsafe { Module::load(ctx.clone(), bytecode) }
 }
 
 /// The index of the first `byte`. On long input, the C library is much faster than a loop.

@@ -1,4 +1,4 @@
-// The entry points of modules that few scripts use. Compiling those modules on first use shortens every start of the shell.
+// The entry points of modules that few scripts use. Loading those modules on first use shortens every start of the shell.
 
 import { shortcuts } from './date.js';
 

@@ -3,9 +3,7 @@
 use std::mem::ManuallyDrop;
 
 use rquickjs::function::IntoArgs;
-use rquickjs::{
-    CatchResultExt, Context, Ctx, FromJs, Function, Module, Object, Persistent, Runtime,
-};
+use rquickjs::{CatchResultExt, Context, Ctx, FromJs, Function, Object, Persistent, Runtime};
 
 use crate::ShellError;
 use crate::codec::throw;
@@ -14,35 +12,13 @@ use crate::interrupt::Interrupt;
 
 pub(crate) const STACK_BYTES_MAX: usize = 8 << 20;
 
-macro_rules! modules {
-    ($($name:literal),*) => { [$(($name, include_str!(concat!("../api/", $name)))),*] };
+/// A module of `api/`, as `build.rs` has compiled it.
+struct Compiled {
+    name: &'static str,
+    bytecode: &'static [u8],
 }
 
-/// The modules in dependency order: each imports only those before it.
-const MODULES: [(&str, &str); 19] = modules![
-    "errors.js",
-    "date.js",
-    "buffer.js",
-    "lazy.js",
-    "types.js",
-    "codec.js",
-    "inspect.js",
-    "tojson.js",
-    "output.js",
-    "runtime.js",
-    "cursor.js",
-    "writes.js",
-    "collection.js",
-    "users.js",
-    "database.js",
-    "mongo.js",
-    "replica_set.js",
-    "globals.js",
-    "main.js"
-];
-
-/// The modules that `__host.module` compiles on first use. They import only those of [`MODULES`].
-const LAZY_MODULES: [(&str, &str); 2] = modules!["ejson.js", "locale.js"];
+include!(concat!(env!("OUT_DIR"), "/modules.rs"));
 
 pub(crate) struct Engine {
     /// Never dropped: the process is about to exit, and freeing every object takes time.
@@ -63,8 +39,7 @@ impl Engine {
         runtime.set_host_promise_rejection_tracker(Some(Box::new(host::track_rejection)));
         let context = ManuallyDrop::new(Context::full(&runtime).map_err(failed)?);
         let main = context.with(|ctx| {
-            let main =
-                host::install(&ctx, settings, &interrupt).and_then(|()| load(&ctx, &MODULES));
+            let main = host::install(&ctx, settings, &interrupt).and_then(|()| load(&ctx, MODULES));
             let main = main.catch(&ctx);
             let main = main.map_err(|error| ShellError::Engine(error.to_string()))?;
             Ok::<_, ShellError>(Persistent::save(&ctx, main))
@@ -97,23 +72,19 @@ pub(crate) fn lazy_module<'js>(host: &Object<'js>, name: &str) -> rquickjs::Resu
     if let Some(exports) = host.get(name)? {
         return Ok(exports);
     }
-    let Some(module) = LAZY_MODULES.iter().find(|it| it.0 == name) else {
+    let Some(module) = LAZY_MODULES.iter().find(|it| it.name == name) else {
         return Err(throw(host.ctx(), "Error", format!("no module {name}")));
     };
-    let exports = load(host.ctx(), &[*module])?;
+    let exports = load(host.ctx(), std::slice::from_ref(module))?;
     host.set(name, exports.clone())?;
     Ok(exports)
 }
 
-/// Compiles the modules, runs the last one and its imports, and returns its exports.
-fn load<'js>(ctx: &Ctx<'js>, modules: &[(&str, &str)]) -> rquickjs::Result<Object<'js>> {
+/// Loads the modules, runs the last one and its imports, and returns its exports.
+fn load<'js>(ctx: &Ctx<'js>, modules: &[Compiled]) -> rquickjs::Result<Object<'js>> {
     let mut last = None;
-    for &(name, source) in modules {
-        last = Some(Module::declare(
-            ctx.clone(),
-            format!("<shell>/{name}"),
-            source,
-        )?);
+    for module in modules {
+        last = Some(platform::shortcut::load_module(ctx, module.bytecode)?);
     }
     let (main, done) = last.expect("there are modules").eval()?;
     done.finish::<()>()?;

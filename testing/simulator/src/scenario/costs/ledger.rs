@@ -18,14 +18,14 @@ const EVALUATIONS: Limit = Limit {
 /// Allocations stand for all the work of an operation: parsing, searching, evaluating and waiting.
 const ALLOCATIONS: Limit = Limit {
     name: "allocations",
-    per_unit: 2_000,
-    fixed: 30_000,
+    per_unit: 1_000,
+    fixed: 15_000,
 };
 /// The operations that each other client may finish during one operation.
 const OVERTAKES: Limit = Limit {
     name: "operations of each other client",
-    per_unit: 5,
-    fixed: 200,
+    per_unit: 2,
+    fixed: 100,
 };
 /// The whole log, where a unit changes about 30 bytes of a document of any size.
 const LOG_BYTES: Limit = Limit {

@@ -2,6 +2,7 @@
 
 mod busy_machine;
 mod clusters;
+mod costs;
 mod divergence;
 mod far_members;
 mod rolling_upgrade;

@@ -1,0 +1,16 @@
+//! The costs of concurrent writes. `.ci/run` has further seeds.
+
+use simulator::scenario::{Settings, Workload, run};
+
+#[test]
+fn costs_stay_within_their_limits_and_preemption_is_deterministic() {
+    let settings = Settings {
+        workload: Workload::Cost,
+        ..Settings::default()
+    };
+    for seed in [9, 10, 40] {
+        let report = run(seed, &settings, Vec::new());
+        assert_eq!(report.finding, None, "seed {seed}");
+        assert_eq!(run(seed, &settings, Vec::new()), report, "seed {seed}");
+    }
+}

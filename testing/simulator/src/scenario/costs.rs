@@ -186,7 +186,7 @@ async fn run_client(
         let execution = Execution {
             database: database.clone(),
             session: SessionStamp { lsid, txn_number },
-            is_capped: shape.is_capped,
+            shape: shape.clone(),
         };
         match preemption::run(database.runtime(), shape.pace, execution.run(operation)).await {
             (Ok(work), usage) => ledger.lock().end(client, work, usage),

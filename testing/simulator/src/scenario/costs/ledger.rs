@@ -9,17 +9,18 @@ use std::time::{Duration, Instant};
 use super::operations::Work;
 use crate::preemption::Usage;
 
-/// Evaluations, wasted ones included.
+/// Evaluations, wasted ones included. Beside transactions, a write finds each locked document by
+/// halving its entry.
 const EVALUATIONS: Limit = Limit {
     name: "evaluations",
-    per_unit: 6,
-    fixed: 100,
+    per_unit: 12,
+    fixed: 200,
 };
 /// Allocations stand for all the work of an operation: parsing, searching, evaluating and waiting.
 const ALLOCATIONS: Limit = Limit {
     name: "allocations",
-    per_unit: 1_000,
-    fixed: 15_000,
+    per_unit: 1_500,
+    fixed: 20_000,
 };
 /// The operations that each other client may finish during one operation.
 const OVERTAKES: Limit = Limit {

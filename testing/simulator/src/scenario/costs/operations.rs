@@ -17,6 +17,7 @@ use query_language::Context;
 use state_machine::{CommandError, Namespace, SessionStamp, Snapshot};
 
 use super::generator::{Operation, Statement, update};
+use super::shape::Shape;
 use crate::workload::{DATABASE, find};
 
 /// The useful work of an operation.
@@ -41,7 +42,7 @@ pub(super) struct Execution {
     pub database: Arc<Database>,
 
     pub session: SessionStamp,
-    pub is_capped: bool,
+    pub shape: Shape,
 }
 
 impl Work {
@@ -119,6 +120,10 @@ impl Execution {
                 work.units = 1 + before.len() as u64;
                 ttl::pass(&self.database).await?;
             }
+        }
+        if self.shape.is_capped {
+            // A document that is evicted after the search is not counted as a match.
+            work.units = work.units.max(operation.reach(&self.shape));
         }
         Ok(work)
     }
@@ -207,7 +212,7 @@ impl Execution {
         )? {
             times.insert(row?.get_datetime(field).ok());
         }
-        if times.contains(&None) || times.len() > 1 || (times.is_empty() && !self.is_capped) {
+        if times.contains(&None) || times.len() > 1 || (times.is_empty() && !self.shape.is_capped) {
             return Err(finding(format!("$$NOW has the values {times:?}")));
         }
         Ok(())
@@ -227,7 +232,7 @@ impl Execution {
 }
 
 /// Creates and fills the collection.
-pub(super) async fn create(database: Arc<Database>, shape: super::Shape) -> Result<(), Error> {
+pub(super) async fn create(database: Arc<Database>, shape: Shape) -> Result<(), Error> {
     let context = || OperationContext::new(&database, &Uninterrupted);
     let (namespace, options) = (namespace(), shape.options());
     let create = state_machine::Command::CreateCollection {

@@ -54,4 +54,6 @@ pub use resources::{
 };
 pub use simulated_disk::{DiskCosts, FlippedByte, SimulatedDisk, SimulatedFile, SimulatedLock};
 pub use splitmix::{Random, mix64, splitmix64};
-pub use thread::{avoid_huge_pages, bytes_from_disk, lower_thread_priority, prefer_short_turns};
+pub use thread::{
+    SmallPages, avoid_huge_pages, bytes_from_disk, lower_thread_priority, prefer_short_turns,
+};

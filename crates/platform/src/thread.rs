@@ -94,6 +94,33 @@ pub fn avoid_huge_pages() -> io::Result<()> {
     Ok(())
 }
 
+/// Avoids transparent huge pages until it is dropped, and then restores the setting.
+pub struct SmallPages {
+    #[cfg(target_os = "linux")]
+    were_huge: bool,
+}
+
+impl SmallPages {
+    /// Starts to [avoid](avoid_huge_pages) huge pages, if the system allows that.
+    pub fn prefer() -> SmallPages {
+        SmallPages {
+            #[cfg(target_os = "linux")]
+            were_huge: rustix::thread::transparent_huge_pages_are_disabled() == Ok(false)
+                && avoid_huge_pages().is_ok(),
+        }
+    }
+}
+
+impl Drop for SmallPages {
+    fn drop(&mut self) {
+        #[cfg(target_os = "linux")]
+        if self.were_huge {
+            // If this fails, the process only keeps using small pages.
+            let _ = rustix::thread::disable_transparent_huge_pages(false);
+        }
+    }
+}
+
 /// The bytes that the calling thread has read from disk (`getrusage(2)`), not counting page cache
 /// hits. Always 0 on systems and file systems without per-thread accounting.
 pub fn bytes_from_disk() -> u64 {

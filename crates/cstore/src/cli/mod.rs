@@ -177,6 +177,8 @@ pub(crate) enum CliError {
 
 /// Runs the command line and returns the process's exit code.
 pub fn main() -> ExitCode {
+    // Zeroing the first huge pages would take a fifth of a short command's time.
+    let small_pages = platform::SmallPages::prefer();
     platform::panics::end_process();
     if let Some(code) = crate::container::enter() {
         return code;
@@ -190,6 +192,7 @@ pub fn main() -> ExitCode {
         return code;
     }
     let command_line = CommandLine::try_parse().unwrap_or_else(|error| uri_parser::exit(&error));
+    drop(small_pages);
     if !matches!(
         command_line.command,
         Command::Export(_) | Command::Bench(_) | Command::Man(_)

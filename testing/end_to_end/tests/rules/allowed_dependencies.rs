@@ -258,7 +258,6 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
         "document",
         &[
             "bson",
-            "encoding_rs",
             "icu_collator",
             "icu_collections",
             "icu_locale_core",

@@ -180,6 +180,8 @@ pub fn main() -> ExitCode {
     // Zeroing the first huge pages would take a fifth of a short command's time.
     let small_pages = platform::SmallPages::prefer();
     platform::panics::end_process();
+    // The allocator sets up its memory on first use.
+    drop((std::hint::black_box(Box::new(0)), small_pages));
     if let Some(code) = crate::container::enter() {
         return code;
     }
@@ -191,6 +193,7 @@ pub fn main() -> ExitCode {
     if let Some(code) = shell::enter() {
         return code;
     }
+    let small_pages = platform::SmallPages::prefer();
     let command_line = CommandLine::try_parse().unwrap_or_else(|error| uri_parser::exit(&error));
     drop(small_pages);
     if !matches!(

@@ -67,7 +67,7 @@ impl Default for HandOff {
 }
 
 /// Whether this thread may have read from disk since the last call. Otherwise it was preempted, and
-/// more threads would only add to the contention for the CPU.
+/// more threads would only add to the contention for the CPU. Reads through FUSE are not counted.
 fn may_have_read() -> bool {
     let bytes = platform::bytes_from_disk();
     !cfg!(target_os = "linux") || BYTES_FROM_DISK.replace(bytes) < bytes

@@ -29,8 +29,9 @@ use claims::PreviousSearch;
 
 /// Maximum statements per command.
 const COMMAND_STATEMENTS_MAX: usize = 10_000;
-/// Later statements of a write are parsed again when they run, to save memory.
-const PARSED_STATEMENTS_MAX: usize = 1_000;
+/// The statements after this many bytes of a write are parsed again when they run. Parsed forms are up
+/// to 30 times as large, and no budget accounts for them.
+const PARSED_SOURCE_BYTES_MAX: usize = 2 << 10;
 /// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
 /// If at least this many leading statements need no search, they are proposed without waiting for a
@@ -188,23 +189,15 @@ impl WritePlanner {
 
     /// Plans statements of any kind, in their order.
     pub fn bulk(options: WriteOptions, statements: Vec<BulkStatement>) -> WritePlanner {
-        let retryable = options.session.is_some();
-        let terms = options.terms.clone();
-        let work = statements
-            .into_iter()
-            .enumerate()
-            .map(|(place, statement)| {
-                let change = match statement {
-                    BulkStatement::Insert(document) => return Work::Insert(document),
-                    BulkStatement::Update(update, constants) => {
-                        Change::from_update_with(update, &terms, constants)
-                    }
-                    BulkStatement::Delete(delete) => Change::from_delete(delete, &terms),
-                };
-                work_of(place, change, retryable)
-            });
-        let work = work.collect();
-        Self::new(options, work)
+        let (mut to_work, terms) = (work_of(&options), options.terms.clone());
+        let work = statements.into_iter().map(|statement| match statement {
+            BulkStatement::Insert(document) => Work::Insert(document),
+            BulkStatement::Update(update, constants) => {
+                to_work(Change::from_update_with(update, &terms, constants))
+            }
+            BulkStatement::Delete(delete) => to_work(Change::from_delete(delete, &terms)),
+        });
+        Self::new(options, work.collect())
     }
 
     /// Plans a `findAndModify`. The document to return is in [`WriteOutcome::value`].
@@ -238,10 +231,8 @@ impl WritePlanner {
         options: WriteOptions,
         changes: impl Iterator<Item = Result<Change, CommandError>>,
     ) -> WritePlanner {
-        let retryable = options.session.is_some();
-        let work = changes.enumerate();
-        let work = work.map(|(place, change)| work_of(place, change, retryable));
-        Self::new(options, work.collect())
+        let work = changes.map(work_of(&options)).collect();
+        Self::new(options, work)
     }
 
     fn new(options: WriteOptions, work: Vec<Work>) -> WritePlanner {
@@ -633,11 +624,14 @@ impl WritePlanner {
     }
 }
 
-fn work_of(place: usize, change: Result<Change, CommandError>, retryable: bool) -> Work {
-    match change {
+/// Converts the changes of one write, in their order.
+fn work_of(options: &WriteOptions) -> impl FnMut(Result<Change, CommandError>) -> Work + use<> {
+    let (retryable, mut bytes) = (options.session.is_some(), 0);
+    move |change| match change {
         Ok(change) if change.multi && retryable => Work::Refused(refuse_retryable_multi()),
         Ok(mut change) => {
-            if place >= PARSED_STATEMENTS_MAX {
+            bytes += change.bytes();
+            if bytes > PARSED_SOURCE_BYTES_MAX {
                 change.parsed = Default::default();
             }
             Work::Change(Box::new(change))

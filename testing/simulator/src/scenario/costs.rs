@@ -89,10 +89,10 @@ pub(super) fn stages(
 ) -> CheckResult {
     let log_bytes = Arc::new(AtomicU64::new(0));
     world.memory = MemoryBudget::new(MEMORY_BUDGET_BYTES);
-    world.checkers = vec![Box::new(LogSize {
+    world.checkers.push(Box::new(LogSize {
         last: LogIndex(0),
         bytes: log_bytes.clone(),
-    })];
+    }));
     form(world, plan.clone())?;
     world.run(world.now + REST_MAX, is_at_rest, nothing)?;
     let at = leader(world).ok_or("there is no leader")?;

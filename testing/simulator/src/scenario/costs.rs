@@ -18,7 +18,7 @@ use consensus::{EntryKind, Envelope, LogIndex, Message};
 use database::Database;
 use node::MemoryBudget;
 use parking_lot::Mutex;
-use state_machine::{SessionStamp, Snapshot};
+use state_machine::{FEATURE_LEVEL_LARGE_COMMITS, FEATURE_LEVEL_RESULTS, SessionStamp, Snapshot};
 
 use self::generator::{Generator, Operation};
 use self::ledger::Ledger;
@@ -40,11 +40,19 @@ const OVERSIZED_PERIOD: u64 = 64;
 const OVERSIZED_GROUPS: i64 = 12;
 const OVERSIZED_GROUP_BYTES: usize = 14 << 20;
 
+/// One run in this many has the oldest feature level at which the leader evaluates writes.
+const HELD_PERIOD: u64 = 4;
+
 /// Shrinks the cluster, because the cost of a write does not depend on it.
 pub(super) fn adapt(plan: &mut Plan, seed: u64) {
     plan.members = if is_oversized(seed) { 1 } else { 2 };
     plan.non_voters = 0;
-    plan.feature_levels.fill(node::FEATURE_LEVEL);
+    let is_held = seed % HELD_PERIOD == 1;
+    (plan.feature_levels).fill(if is_held {
+        FEATURE_LEVEL_RESULTS
+    } else {
+        node::FEATURE_LEVEL
+    });
     plan.priorities.fill(1);
     plan.settings.memtable_bytes = 64 << 20;
     plan.settings.log_segment_bytes = 4 << 20;
@@ -89,6 +97,7 @@ pub(super) fn stages(
 ) -> CheckResult {
     let log_bytes = Arc::new(AtomicU64::new(0));
     world.memory = MemoryBudget::new(MEMORY_BUDGET_BYTES);
+    world.commit_parts_shift = random.index(2);
     world.checkers.push(Box::new(LogSize {
         last: LogIndex(0),
         bytes: log_bytes.clone(),
@@ -111,7 +120,9 @@ pub(super) fn stages(
     let ledger = start_clients(world, at, &shape, is_oversized(seed), random);
     let snapshot = await_clients(world, at, &ledger)?;
     let mut ledger = ledger.lock();
-    ledger.check_log(log_bytes.load(Ordering::Relaxed));
+    if plan.feature_levels[0] >= FEATURE_LEVEL_LARGE_COMMITS {
+        ledger.check_log(log_bytes.load(Ordering::Relaxed));
+    }
     ledger.check_memory(HELD_BYTES_MAX);
     world.trace.note(ledger.total.increments);
     (world.trace).say(world.now, || {
@@ -174,6 +185,7 @@ async fn run_client(
 ) {
     let (client, is_small) = (generator.client, large.is_empty());
     let prefers_transactions = generator.random.chance(1, 2);
+    let is_strict = generator.random.chance(1, 4);
     for txn_number in 1.. {
         let goes_on = is_small && ledger.lock().unfinished > 0;
         let small = || goes_on.then(|| generator.small(prefers_transactions));
@@ -187,6 +199,7 @@ async fn run_client(
             database: database.clone(),
             session: SessionStamp { lsid, txn_number },
             shape: shape.clone(),
+            is_strict,
         };
         match preemption::run(database.runtime(), shape.pace, execution.run(operation)).await {
             (Ok(work), usage) => ledger.lock().end(client, work, usage),

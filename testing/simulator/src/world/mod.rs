@@ -95,6 +95,8 @@ pub struct World {
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     /// The budget of the processes that start from now on.
     pub(crate) memory: node::MemoryBudget,
+    /// Shifts the choice of the processes that split most commits into parts.
+    pub(crate) commit_parts_shift: usize,
     streams: BTreeMap<u64, Stream>,
     next_stream: u64,
     /// Where members are or were last.
@@ -134,6 +136,7 @@ impl World {
             queue: Queue::default(),
             checkers,
             memory: node::MemoryBudget::default(),
+            commit_parts_shift: 0,
             streams: BTreeMap::new(),
             next_stream: 0,
             places: BTreeMap::new(),

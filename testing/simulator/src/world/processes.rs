@@ -210,7 +210,11 @@ impl World {
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
             // Under the small limit, most commits take several entries.
-            commit_entry_bytes_max: match (at + machine.incarnation as usize) % 4 {
+            commit_entry_bytes_max: match (at
+                + machine.incarnation as usize
+                + self.commit_parts_shift)
+                % 4
+            {
                 1 => 200,
                 _ => database::limits::COMMIT_ENTRY_BYTES_MAX,
             },

@@ -36,6 +36,8 @@ pub(super) enum Operation {
     /// Increments the documents with these `_id`s through `$merge`.
     Merge(Vec<i64>),
     Expire,
+    /// Builds an index on this field, and drops it.
+    Index(String),
 }
 
 impl Operation {
@@ -49,6 +51,7 @@ impl Operation {
             Operation::Stamp(_) => "an update with $$NOW",
             Operation::Merge(_) => "a $merge",
             Operation::Expire => "a TTL pass",
+            Operation::Index(_) => "an index build",
         }
     }
 
@@ -61,7 +64,7 @@ impl Operation {
             | Operation::Retry(statements) => sum(statements),
             Operation::Handshake([one, other]) => sum(one) + sum(other),
             Operation::Merge(ids) => ids.len() as u64,
-            Operation::Stamp(_) | Operation::Expire => shape.documents as u64,
+            Operation::Stamp(_) | Operation::Expire | Operation::Index(_) => shape.documents as u64,
         }
     }
 }
@@ -149,6 +152,7 @@ impl Generator {
             }
             6 if !is_capped => self.handshake(),
             7 if self.random.chance(1, 2) => Operation::Expire,
+            7 => Operation::Index(format!("field{}", self.client)),
             _ => self.bulk(reach),
         }
     }

@@ -4,17 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bson::{RawDocumentBuf, rawbson, rawdoc};
+use bson::{RawBsonRef, RawDocumentBuf, rawbson, rawdoc};
 use database::pipeline_output::{self, Output};
 use database::{
-    Database, Error, ErrorKind, OperationContext, Uninterrupted, transactions, ttl, write_path,
+    Database, Error, ErrorKind, OperationContext, ReadLevel, Uninterrupted, catalog, index_build,
+    transactions, ttl, write_path,
 };
+use document::raw::DocumentWriter;
 use query::Row;
 use query::write::{
     BulkStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
 };
 use query_language::Context;
-use state_machine::{CommandError, Namespace, SessionStamp, Snapshot};
+use state_machine::{Command, CommandError, IndexSelection, Namespace, SessionStamp, Snapshot};
 
 use super::generator::{Operation, Statement, update};
 use super::shape::Shape;
@@ -43,6 +45,8 @@ pub(super) struct Execution {
 
     pub session: SessionStamp,
     pub shape: Shape,
+    /// Whether its transactions are strictly serializable.
+    pub is_strict: bool,
 }
 
 impl Work {
@@ -68,6 +72,12 @@ impl Work {
 fn is_expected(error: &CommandError) -> bool {
     use CommandError::{DocumentValidation, DuplicateKey};
     matches!(error, DuplicateKey { .. } | DocumentValidation { .. })
+}
+
+fn single<'v>(field: &str, value: impl Into<RawBsonRef<'v>>) -> RawDocumentBuf {
+    let mut document = DocumentWriter::new();
+    document.append(field, value.into());
+    document.finish()
 }
 
 fn planner(statements: &[Statement], options: WriteOptions) -> WritePlanner {
@@ -114,6 +124,10 @@ impl Execution {
                 self.merge(ids).await?;
                 (work.units, work.increments) = (ids.len() as u64, ids.len() as u64);
             }
+            Operation::Index(field) => {
+                self.index(field).await?;
+                work.units = operation.reach(&self.shape);
+            }
             Operation::Expire => {
                 let expired = rawdoc! { "k": -1 };
                 let before = find(&self.database.local_snapshot(), &namespace(), &expired)?;
@@ -152,7 +166,9 @@ impl Execution {
         let (database, number) = (&self.database, self.session.txn_number);
         // A retryable write in `meanwhile` would end a transaction of its own session.
         let session = Vec::from_iter(self.session.lsid.iter().map(|it| !it));
-        let transaction = transactions::begin(&self.context(), &session, number, None).await?;
+        let mut context = self.context();
+        context.read_concern.level = self.is_strict.then_some(ReadLevel::Linearizable);
+        let transaction = transactions::begin(&context, &session, number, None).await?;
         let attempt = async {
             for statement in statements.chunks(1) {
                 let mut context = self.context();
@@ -168,7 +184,12 @@ impl Execution {
             Ok::<T, Error>(result)
         };
         match attempt.await {
-            Err(error) if matches!(error.kind(), ErrorKind::WriteConflict) => {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::WriteConflict | ErrorKind::ReadConflict(_)
+                ) =>
+            {
                 transactions::abort_quietly(database, &transaction);
                 Ok(None)
             }
@@ -195,9 +216,7 @@ impl Execution {
     }
 
     async fn stamp(&self, field: &str, work: &mut Work) -> Result<(), Error> {
-        let mut assignment = RawDocumentBuf::new();
-        let name = bson::raw::CString::try_from(field).expect("it has no zero byte");
-        assignment.append(name, "$$NOW");
+        let assignment = single(field, "$$NOW");
         let counted = rawdoc! { "k": { "$gte": 0 } };
         let statement = [Statement::from(UpdateStatement {
             multi: true,
@@ -218,6 +237,16 @@ impl Execution {
         Ok(())
     }
 
+    async fn index(&self, field: &str) -> Result<(), Error> {
+        let index = rawdoc! { "name": field, "key": single(field, 1) };
+        index_build::create_indexes(&self.context(), namespace(), vec![index]).await?;
+        let dropping = Command::DropIndexes {
+            namespace: namespace(),
+            indexes: IndexSelection::Names(vec![field.to_owned()]),
+        };
+        catalog::change(&self.context(), &dropping).await.map(drop)
+    }
+
     async fn merge(&self, ids: &[i64]) -> Result<(), Error> {
         let increment = rawdoc! { "$set": { "n": { "$add": [{ "$ifNull": ["$n", 0] }, 1] } } };
         let stage = rawdoc! {
@@ -235,12 +264,12 @@ impl Execution {
 pub(super) async fn create(database: Arc<Database>, shape: Shape) -> Result<(), Error> {
     let context = || OperationContext::new(&database, &Uninterrupted);
     let (namespace, options) = (namespace(), shape.options());
-    let create = state_machine::Command::CreateCollection {
+    let create = Command::CreateCollection {
         namespace: namespace.clone(),
         options,
     };
-    database::catalog::change(&context(), &create).await?;
-    database::index_build::create_indexes(&context(), namespace.clone(), shape.indexes()).await?;
+    catalog::change(&context(), &create).await?;
+    index_build::create_indexes(&context(), namespace.clone(), shape.indexes()).await?;
     let inserts = (0..shape.documents).map(|id| BulkStatement::Insert(shape.counted(id)));
     let planner = WritePlanner::bulk(WriteOptions::new(namespace), inserts.collect());
     let outcome = write_path::run(&context(), planner).await?;

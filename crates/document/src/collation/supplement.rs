@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use super::tailoring::{Base, Rules, Table};
+use super::tailoring::{Base, Parent, Rules, Table};
 
 /// The `version` of a collation that has a supplement. Without it, the same locale has the order of
 /// earlier releases.
@@ -184,13 +184,18 @@ impl Supplement {
         })
     }
 
+    fn english(is_search: bool) -> Supplement {
+        Supplement {
+            base: "en",
+            own: None,
+            is_search,
+        }
+    }
+
     /// Returns `None` if ICU4X's data lacks the base. A table lives as long as the process.
     pub fn table(&self) -> Option<&'static Table> {
         static TABLES: Mutex<Tables> = Mutex::new(BTreeMap::new());
-        self.table_in(&mut TABLES.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn table_in(&self, tables: &mut Tables) -> Option<&'static Table> {
+        let mut tables = TABLES.lock().unwrap_or_else(PoisonError::into_inner);
         let name = (self.base, self.own.map(|it| it.name), self.is_search);
         if let Some(table) = tables.get(&name) {
             return Some(table);
@@ -200,13 +205,11 @@ impl Supplement {
         for changes in search.into_iter().chain(self.own) {
             (changes.add_to)(&mut rules);
         }
-        let english = Supplement {
-            base: "en",
-            own: None,
-            ..*self
+        let parent: Parent = match (self.base, self.own, self.is_search) {
+            ("en", None, _) => || None,
+            (_, _, true) => || Supplement::english(true).table(),
+            (_, _, false) => || Supplement::english(false).table(),
         };
-        let has_parent = self.base != english.base || self.own.is_some();
-        let parent = has_parent.then(|| english.table_in(tables)).flatten();
         let table = Box::leak(Box::new(Table::new(rules, parent)));
         Some(tables.entry(name).or_insert(table))
     }

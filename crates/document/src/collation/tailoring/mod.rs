@@ -17,4 +17,4 @@ mod tests;
 pub(super) use base::Base;
 pub(super) use key::{CaseFirst, KeyOptions};
 pub(super) use rules::Rules;
-pub(super) use table::Table;
+pub(super) use table::{Parent, Table};

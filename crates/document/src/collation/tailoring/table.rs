@@ -4,12 +4,15 @@
 //! character is an accent or may continue a contraction. Only such a *cluster* is decomposed.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::contractions::{Letter, contract, decomposed, elements_of};
 use super::element::{Contraction, Element, Mapping};
 use super::rules::Rules;
 
+/// A table this small does without its parent, whose creation would delay the first query.
+const UNSHARED_ENTRIES_MAX: usize = 512;
 const PAGE_LENGTH: usize = 128;
 /// Higher characters are not cached. They neither decompose nor combine, except for
 /// [`COMPATIBILITY_IDEOGRAPHS`].
@@ -28,11 +31,14 @@ const CLUSTER_LENGTH_MAX: usize = 64;
 type Filter = u64;
 type Page = [OnceLock<Arc<Entry>>; PAGE_LENGTH];
 
+/// Returns a table whose equal entries another one shares, to bound the memory of many tables.
+pub(crate) type Parent = fn() -> Option<&'static Table>;
+
 pub(crate) struct Table {
     rules: Rules,
     pages: Box<[OnceLock<Box<Page>>]>,
-    /// A table whose equal entries this one shares, to bound the memory of many tables.
-    parent: Option<&'static Table>,
+    parent: Parent,
+    entries: AtomicUsize,
     uncached: Entry,
 }
 
@@ -68,11 +74,12 @@ fn filter_of(letter: Letter) -> Filter {
 }
 
 impl Table {
-    pub fn new(rules: Rules, parent: Option<&'static Table>) -> Table {
+    pub fn new(rules: Rules, parent: Parent) -> Table {
         Table {
             rules,
             pages: (0..PAGES).map(|_| OnceLock::new()).collect(),
             parent,
+            entries: AtomicUsize::new(0),
             uncached: Entry::default(),
         }
     }
@@ -154,7 +161,9 @@ impl Table {
         let page = page.get_or_init(|| Box::new([const { OnceLock::new() }; PAGE_LENGTH]));
         page[character as usize % PAGE_LENGTH].get_or_init(|| {
             let entry = self.new_entry(character);
-            match self.parent.map(|parent| parent.cached(character)) {
+            let is_large = self.entries.fetch_add(1, Ordering::Relaxed) >= UNSHARED_ENTRIES_MAX;
+            let parent = is_large.then(self.parent).flatten();
+            match parent.map(|parent| parent.cached(character)) {
                 Some(shared) if **shared == entry => shared.clone(),
                 _ => Arc::new(entry),
             }

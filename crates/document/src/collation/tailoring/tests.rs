@@ -48,7 +48,7 @@ const ALPHABETS: [&str; 9] = [
 
 fn pair(base: usize, mut specification: bson::Document) -> (Table, KeyOptions, Collation) {
     let (tag, locale) = BASES[base];
-    let table = Table::new(Rules::new(Base::load(tag).expect(tag)), None);
+    let table = Table::new(Rules::new(Base::load(tag).expect(tag)), || None);
     // The suffix that turns `caseFirst` off would override the option.
     let has_case_first = specification
         .get_str("caseFirst")

@@ -43,6 +43,9 @@ const OVERSIZED_GROUP_BYTES: usize = 14 << 20;
 /// One run in this many has the oldest feature level at which the leader evaluates writes.
 const HELD_PERIOD: u64 = 4;
 
+/// Some clients pause between operations, so that there are moments without an open transaction.
+const REST_MICROS_MAX: u64 = 4_000;
+
 /// Shrinks the cluster, because the cost of a write does not depend on it.
 pub(super) fn adapt(plan: &mut Plan, seed: u64) {
     plan.members = if is_oversized(seed) { 1 } else { 2 };
@@ -185,8 +188,13 @@ async fn run_client(
 ) {
     let (client, is_small) = (generator.client, large.is_empty());
     let prefers_transactions = generator.random.chance(1, 2);
+    let rests = generator.random.chance(1, 2);
     let is_strict = generator.random.chance(1, 4);
     for txn_number in 1.. {
+        if rests {
+            let pause = Duration::from_micros(generator.random.below(REST_MICROS_MAX));
+            database.runtime().sleep(pause).await;
+        }
         let goes_on = is_small && ledger.lock().unfinished > 0;
         let small = || goes_on.then(|| generator.small(prefers_transactions));
         let Some(operation) = large.pop().or_else(small) else {
@@ -229,7 +237,7 @@ fn await_clients(world: &mut World, at: usize, ledger: &Mutex<Ledger>) -> Result
                     }
                 }
             }
-            ledger.finished > finished || ledger.finding.is_some()
+            ledger.finished > finished || ledger.ended == ledger.clients || ledger.finding.is_some()
         };
         if !world.run(world.now + PROGRESS_MAX, has_changed, nothing)? {
             return Err(ledger.lock().stalled(Duration::from_micros(PROGRESS_MAX)));

@@ -120,6 +120,10 @@ fn increment(filter: RawDocumentBuf, adjust: impl FnOnce(&mut UpdateStatement)) 
 impl Generator {
     /// An operation on a few documents.
     pub fn small(&mut self, prefers_transactions: bool) -> Operation {
+        if self.shape.is_focused {
+            let first = increment(rawdoc! { "_id": 0 }, |_| {});
+            return Operation::Transaction(vec![first], self.random.below(2_000));
+        }
         if !self.shape.is_capped
             && self
                 .random

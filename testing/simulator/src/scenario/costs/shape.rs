@@ -24,6 +24,8 @@ pub(super) struct Shape {
     /// The length of each counted document's text.
     pub padding: usize,
     pub pace: Pace,
+    /// Whether all small operations are transactions on the first document.
+    pub is_focused: bool,
     pub is_capped: bool,
     is_clustered: bool,
     is_unique: bool,
@@ -48,6 +50,7 @@ impl Shape {
                 evaluation: Duration::from_micros(micros),
                 slice: [1, 7, 50][random.index(3)].min(documents as u32 / 2),
             },
+            is_focused: !is_capped && random.chance(1, 4),
             is_capped,
             is_clustered: !is_capped && random.chance(1, 4),
             is_unique: random.chance(1, 2),

@@ -17,7 +17,7 @@ mod hinted;
 mod proposal;
 mod request_watch;
 
-pub(crate) use blocked_writers::BlockedWriters;
+pub(crate) use blocked_writers::{BlockedWriters, Waiter};
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
 pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
@@ -165,20 +165,23 @@ pub async fn finish_late<T>(
 pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
     match propose_noting(database, command, None, OnLock::Return { term: None }).await? {
         Attempt::Applied(reply) => Ok(reply),
-        Attempt::Blocked(_) => propose_blocked(database, command, None).await,
+        Attempt::Blocked(_) => {
+            let mut waiter = database.blocked_writers.waiter();
+            propose_blocked(database, command, None, &mut waiter).await
+        }
     }
 }
 
 /// Proposes a command that was blocked by a transaction's lock, and retries until the lock is
-/// released.
+/// released. `waiter` then keeps transactions from the documents until it is dropped.
 pub(crate) async fn propose_blocked(
     database: &Database,
     command: &Command,
     context: Option<&OperationContext<'_>>,
+    waiter: &mut Waiter<'_>,
 ) -> Result<Reply, Error> {
     let _queued = database.queue.writer();
     let mut command = command.clone();
-    let mut waiter = database.blocked_writers.waiter();
     loop {
         if let Command::Write(write) = &mut command {
             refresh_current_date(write, database.runtime.wall_ms());

@@ -27,7 +27,10 @@ pub async fn propose_for(
 ) -> Result<Reply, Error> {
     match try_propose_for(context, command, None).await? {
         Some(reply) => Ok(reply),
-        None => propose_blocked(context.database, command, Some(context)).await,
+        None => {
+            let mut waiter = context.database.blocked_writers.waiter();
+            propose_blocked(context.database, command, Some(context), &mut waiter).await
+        }
     }
 }
 

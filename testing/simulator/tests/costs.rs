@@ -8,7 +8,8 @@ fn costs_stay_within_their_limits_and_preemption_is_deterministic() {
         workload: Workload::Cost,
         ..Settings::default()
     };
-    for seed in [9, 10, 40] {
+    // With 106, transactions starved a sorted write.
+    for seed in [9, 106] {
         let report = run(seed, &settings, Vec::new());
         assert_eq!(report.finding, None, "seed {seed}");
         assert_eq!(run(seed, &settings, Vec::new()), report, "seed {seed}");

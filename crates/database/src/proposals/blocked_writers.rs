@@ -29,7 +29,7 @@ pub(crate) struct BlockedWriters {
 }
 
 /// One write's reservation of its documents against transactions; released when it is dropped.
-pub(super) struct Waiter<'a> {
+pub(crate) struct Waiter<'a> {
     writers: &'a BlockedWriters,
     id: u64,
     documents: Vec<u64>,
@@ -38,7 +38,7 @@ pub(super) struct Waiter<'a> {
 }
 
 impl BlockedWriters {
-    pub(super) fn waiter(&self) -> Waiter<'_> {
+    pub(crate) fn waiter(&self) -> Waiter<'_> {
         Waiter {
             writers: self,
             id: self.issued.fetch_add(1, Ordering::Relaxed),

@@ -15,11 +15,13 @@ use state_machine::{
 
 use super::try_propose_for;
 use super::unconfirmed::Unconfirmed;
-use crate::proposals::{propose_blocked, refresh_current_date, replicates_results, unexpected};
+use crate::proposals::{
+    Waiter, propose_blocked, refresh_current_date, replicates_results, unexpected,
+};
 use crate::{Error, OperationContext};
 
 /// The progress of one command.
-pub(super) struct Parts {
+pub(super) struct Parts<'p, 'a> {
     /// A stack of the parts that have not been proposed yet, with the next part on top.
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
@@ -28,15 +30,19 @@ pub(super) struct Parts {
     gone: Option<CommandError>,
     /// The leadership confirmation that the command's planning snapshot may still need.
     unconfirmed: Unconfirmed,
+    /// The reservation of a blocked statement. It outlasts a stale result, because the next transaction
+    /// would otherwise lock the document while the statement is searched again.
+    waiter: &'p mut Option<Waiter<'a>>,
 }
 
-impl Parts {
-    pub(super) fn new(unconfirmed: Unconfirmed) -> Self {
+impl<'p, 'a> Parts<'p, 'a> {
+    pub(super) fn new(unconfirmed: Unconfirmed, waiter: &'p mut Option<Waiter<'a>>) -> Self {
         Parts {
             remaining: Vec::new(),
             reply: None,
             gone: None,
             unconfirmed,
+            waiter,
         }
     }
 
@@ -44,7 +50,7 @@ impl Parts {
     /// been applied: see [`Parts::into_reply`].
     pub(super) async fn propose(
         &mut self,
-        context: &OperationContext<'_>,
+        context: &OperationContext<'a>,
         planner: &mut WritePlanner,
         mut part: WriteCommand,
     ) -> Result<(), Error> {
@@ -67,6 +73,9 @@ impl Parts {
                 }
                 return Ok(());
             };
+            if !matches!(results.first(), Some((_, StatementResult::Stale))) {
+                *self.waiter = None;
+            }
             if context.transaction.is_none() {
                 context.write.owes_answer.store(true, Ordering::Relaxed);
             }
@@ -138,7 +147,7 @@ impl Parts {
     /// the rest of the command again, or the collection is gone.
     async fn propose_prefix(
         &mut self,
-        context: &OperationContext<'_>,
+        context: &OperationContext<'a>,
         planner: &mut WritePlanner,
         part: WriteCommand,
     ) -> Result<Option<(WriteCommand, WriteReply)>, Error> {
@@ -167,7 +176,10 @@ impl Parts {
                     {
                         return Ok(None);
                     }
-                    break propose_blocked(context.database, &command, Some(context)).await?;
+                    let writers = &context.database.blocked_writers;
+                    let waiter = self.waiter.get_or_insert_with(|| writers.waiter());
+                    break propose_blocked(context.database, &command, Some(context), waiter)
+                        .await?;
                 }
                 Some(Split::Narrowed) => {}
                 Some(rest) => self.remaining.push(rest),

@@ -60,7 +60,7 @@ async fn run_steps(
     if anything_applied {
         context.write.owes_answer.store(true, Ordering::Relaxed);
     }
-    let mut unconfirmed = Unconfirmed::default();
+    let (mut unconfirmed, mut waiter) = (Unconfirmed::default(), None);
     loop {
         if lasts {
             planner.note_latest_catalog(|| database.catalog());
@@ -119,7 +119,7 @@ async fn run_steps(
                     .admit(context, &mut planner, &mut command)
                     .await;
                 context.write.watch.limit_to(&command);
-                let mut parts = Parts::new(std::mem::take(&mut unconfirmed));
+                let mut parts = Parts::new(std::mem::take(&mut unconfirmed), &mut waiter);
                 let proposed = parts.propose(context, &mut planner, command).await;
                 let reply = parts.into_reply();
                 anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));

@@ -17,10 +17,11 @@ const EVALUATIONS: Limit = Limit {
     fixed: 200,
 };
 /// Allocations stand for all the work of an operation: parsing, searching, evaluating and waiting.
+/// The fixed part allows for a sorted write, which also ranks thousands of documents that others write.
 const ALLOCATIONS: Limit = Limit {
     name: "allocations",
     per_unit: 1_500,
-    fixed: 20_000,
+    fixed: 150_000,
 };
 /// The operations that each other client may finish during one operation.
 const OVERTAKES: Limit = Limit {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use node::TransactionId;
 use parking_lot::Mutex;
@@ -18,12 +18,25 @@ use tokio::sync::Notify;
 use super::OVERLOAD_PERIOD;
 use crate::Database;
 
+/// How long a reservation lasts while its statement is searched again. The search may find another
+/// document or none, so this is shorter than a transaction waits before it reports a conflict.
+const SEARCH_GRACE: Duration = Duration::from_millis(20);
+
+/// Why a write has reserved a document.
+#[derive(Clone, Copy)]
+enum Reason {
+    /// This transaction has last blocked the write.
+    BlockedBy(TransactionId),
+    /// Commits have repeatedly invalidated its evaluation.
+    Invalidated,
+    /// It was stale after its wait.
+    SearchingUntil(Instant),
+}
+
 #[derive(Default)]
 pub(crate) struct BlockedWriters {
-    /// The transaction that last blocked each waiter, keyed by (document hash, waiter id). `None`
-    /// if the write is not waiting for a lock, but reserves the document because commits have
-    /// repeatedly invalidated its evaluation.
-    holders: Mutex<BTreeMap<(u64, u64), Option<TransactionId>>>,
+    /// By document hash and waiter id.
+    reservations: Mutex<BTreeMap<(u64, u64), Reason>>,
     changed: Notify,
     issued: AtomicU64,
 }
@@ -57,9 +70,11 @@ impl BlockedWriters {
         timeout: Duration,
     ) -> bool {
         let must_yield = || {
-            let is_in_the_way = |holder| holder == own || database.transactions.keeps_locks(holder);
-            let mut holders = self.holders_of(written).into_iter();
-            holders.any(|holder| !holder.is_some_and(is_in_the_way))
+            self.reasons_for(written).into_iter().any(|it| match it {
+                Reason::BlockedBy(id) => id != own && !database.transactions.keeps_locks(id),
+                Reason::Invalidated => true,
+                Reason::SearchingUntil(end) => database.runtime.now() < end,
+            })
         };
         if !must_yield() {
             return true;
@@ -71,17 +86,18 @@ impl BlockedWriters {
                 if !must_yield() {
                     return;
                 }
-                changed.await;
+                // The end of a grace period is not announced.
+                let _ = database.runtime.timeout(SEARCH_GRACE, changed).await;
             }
         };
         database.runtime.timeout(timeout, turns).await.is_ok()
     }
 
-    fn holders_of(&self, written: &WriteSet) -> Vec<Option<TransactionId>> {
-        let holders = self.holders.lock();
-        let waiters = |document: &u64| holders.range((*document, 0)..=(*document, u64::MAX));
+    fn reasons_for(&self, written: &WriteSet) -> Vec<Reason> {
+        let all = self.reservations.lock();
+        let waiters = |document: &u64| all.range((*document, 0)..=(*document, u64::MAX));
         let waiters = written.documents.iter().flat_map(waiters);
-        waiters.map(|(_, holder)| *holder).collect()
+        waiters.map(|(_, reason)| *reason).collect()
     }
 }
 
@@ -94,7 +110,7 @@ impl Waiter<'_> {
         documents: Vec<u64>,
         timeout: Duration,
     ) {
-        self.register(documents, Some(holder));
+        self.register(documents, Reason::BlockedBy(holder));
         if self.ended == Some(holder) {
             // The holder has ended, but the node's core has not released its locks yet.
             database.runtime.sleep(OVERLOAD_PERIOD).await;
@@ -105,22 +121,62 @@ impl Waiter<'_> {
 
     /// Keeps transactions from locking these documents.
     pub(super) fn reserve(&mut self, documents: Vec<u64>) {
-        self.register(documents, None);
+        self.register(documents, Reason::Invalidated);
     }
 
-    fn register(&mut self, documents: Vec<u64>, holder: Option<TransactionId>) {
-        let mut holders = self.writers.holders.lock();
+    /// Keeps the reservation briefly, so that the next transaction does not lock the documents while the
+    /// write is searched again.
+    pub(crate) fn keep_for_search(&mut self, now: Instant) {
+        self.register(
+            self.documents.clone(),
+            Reason::SearchingUntil(now + SEARCH_GRACE),
+        );
+    }
+
+    fn register(&mut self, documents: Vec<u64>, reason: Reason) {
+        let mut all = self.writers.reservations.lock();
         for document in std::mem::replace(&mut self.documents, documents) {
-            holders.remove(&(document, self.id));
+            all.remove(&(document, self.id));
         }
-        holders.extend(self.documents.iter().map(|it| ((*it, self.id), holder)));
-        drop(holders);
+        all.extend(self.documents.iter().map(|it| ((*it, self.id), reason)));
+        drop(all);
         self.writers.changed.notify_waiters();
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.register(Vec::new(), None);
+        self.register(Vec::new(), Reason::Invalidated);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+    use crate::tests_cluster::with_cluster;
+    use crate::tests_concurrent_ddl::poll;
+
+    #[test]
+    fn a_reservation_for_a_search_expires() {
+        with_cluster(|members| {
+            let database = &members.all[0].database;
+            let (writers, hour) = (&database.blocked_writers, Duration::from_secs(3_600));
+            let written = WriteSet {
+                documents: vec![7],
+                ..WriteSet::default()
+            };
+            let is_free = || {
+                let yielding = writers.yield_to(database, TransactionId(1), &written, hour);
+                poll(pin!(yielding)).is_ready()
+            };
+            let mut waiter = writers.waiter();
+            waiter.reserve(vec![7]);
+            waiter.keep_for_search(database.runtime.now() + hour);
+            assert!(!is_free());
+            members.skip(hour + SEARCH_GRACE);
+            assert!(is_free());
+        });
     }
 }

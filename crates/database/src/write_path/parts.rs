@@ -30,8 +30,7 @@ pub(super) struct Parts<'p, 'a> {
     gone: Option<CommandError>,
     /// The leadership confirmation that the command's planning snapshot may still need.
     unconfirmed: Unconfirmed,
-    /// The reservation of a blocked statement. It outlasts a stale result, because the next transaction
-    /// would otherwise lock the document while the statement is searched again.
+    /// The reservation of a blocked statement. It briefly outlasts a stale result.
     waiter: &'p mut Option<Waiter<'a>>,
 }
 
@@ -178,8 +177,10 @@ impl<'p, 'a> Parts<'p, 'a> {
                     }
                     let writers = &context.database.blocked_writers;
                     let waiter = self.waiter.get_or_insert_with(|| writers.waiter());
-                    break propose_blocked(context.database, &command, Some(context), waiter)
-                        .await?;
+                    let reply =
+                        propose_blocked(context.database, &command, Some(context), waiter).await?;
+                    waiter.keep_for_search(context.database.runtime.now());
+                    break reply;
                 }
                 Some(Split::Narrowed) => {}
                 Some(rest) => self.remaining.push(rest),

@@ -23,7 +23,7 @@ const ALLOCATIONS: Limit = Limit {
     per_unit: 1_500,
     fixed: 150_000,
 };
-/// The operations that each other client may finish during one operation.
+/// The operations that the clients may finish on average during one operation.
 const OVERTAKES: Limit = Limit {
     name: "operations of each other client",
     per_unit: 2,

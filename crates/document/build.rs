@@ -14,9 +14,10 @@ const EXTENSION_A: RangeInclusive<char> = '\u{3400}'..='\u{4dbf}';
 /// ideographs with these `codes` come first, then the other ones of the Basic Multilingual Plane.
 fn ranks(encoding: &'static Encoding, codes: impl Iterator<Item = u16>) -> Vec<u8> {
     let decoded = codes.filter_map(|code| {
-        let bytes = code.to_be_bytes();
-        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes)?;
-        text.chars().next().filter(|it| UNIFIED.contains(it))
+        let (mut decoder, mut text) = (encoding.new_decoder_without_bom_handling(), [0; 4]);
+        // An invalid code gives U+FFFD.
+        let _ = decoder.decode_to_utf16(&code.to_be_bytes(), &mut text, true);
+        char::from_u32(text[0].into()).filter(|it| UNIFIED.contains(it))
     });
     let place = |ideograph: char| ideograph as usize - *EXTENSION_A.start() as usize;
     let (mut ranks, mut count) = (vec![0_u16; place(*UNIFIED.end()) + 1], 0);

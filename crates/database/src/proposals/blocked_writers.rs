@@ -124,13 +124,10 @@ impl Waiter<'_> {
         self.register(documents, Reason::Invalidated);
     }
 
-    /// Keeps the reservation briefly, so that the next transaction does not lock the documents while the
-    /// write is searched again.
-    pub(crate) fn keep_for_search(&mut self, now: Instant) {
-        self.register(
-            self.documents.clone(),
-            Reason::SearchingUntil(now + SEARCH_GRACE),
-        );
+    /// Reserves the documents briefly, so that the next transaction does not lock them while the write
+    /// is searched again.
+    pub(crate) fn reserve_for_search(&mut self, documents: Vec<u64>, now: Instant) {
+        self.register(documents, Reason::SearchingUntil(now + SEARCH_GRACE));
     }
 
     fn register(&mut self, documents: Vec<u64>, reason: Reason) {
@@ -172,8 +169,7 @@ mod tests {
                 poll(pin!(yielding)).is_ready()
             };
             let mut waiter = writers.waiter();
-            waiter.reserve(vec![7]);
-            waiter.keep_for_search(database.runtime.now() + hour);
+            waiter.reserve_for_search(vec![7], database.runtime.now() + hour);
             assert!(!is_free());
             members.skip(hour + SEARCH_GRACE);
             assert!(is_free());

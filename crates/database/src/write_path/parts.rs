@@ -11,6 +11,7 @@ use bson::RawBson;
 use query::write::WritePlanner;
 use state_machine::{
     Command, CommandError, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply,
+    WriteSet,
 };
 
 use super::try_propose_for;
@@ -72,7 +73,7 @@ impl<'p, 'a> Parts<'p, 'a> {
                 }
                 return Ok(());
             };
-            if !matches!(results.first(), Some((_, StatementResult::Stale))) {
+            if !is_stale(&results) {
                 *self.waiter = None;
             }
             if context.transaction.is_none() {
@@ -179,7 +180,10 @@ impl<'p, 'a> Parts<'p, 'a> {
                     let waiter = self.waiter.get_or_insert_with(|| writers.waiter());
                     let reply =
                         propose_blocked(context.database, &command, Some(context), waiter).await?;
-                    waiter.keep_for_search(context.database.runtime.now());
+                    if matches!(&reply, Reply::Write(it) if is_stale(&it.results)) {
+                        let candidates = WriteSet::of(&command).documents;
+                        waiter.reserve_for_search(candidates, context.database.runtime.now());
+                    }
                     break reply;
                 }
                 Some(Split::Narrowed) => {}
@@ -199,6 +203,10 @@ impl<'p, 'a> Parts<'p, 'a> {
             other => Err(unexpected(&other)),
         }
     }
+}
+
+fn is_stale(results: &[(i32, StatementResult)]) -> bool {
+    matches!(results.first(), Some((_, StatementResult::Stale)))
 }
 
 fn has_candidates(operation: &Operation) -> bool {

@@ -115,6 +115,7 @@ pub(crate) async fn run<T: Send + 'static>(
     pace: Pace,
     operation: impl Future<Output = T> + Send + 'static,
 ) -> (T, Usage) {
+    // The two sides alternate, so each channel holds at most one message until a cancellation.
     let ((resume, resumed), (pausing, paused)) = (mpsc::channel(), mpsc::channel());
     let clock = runtime.clone();
     let body = move || {

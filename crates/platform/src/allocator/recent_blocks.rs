@@ -61,7 +61,7 @@ pub(super) fn take(size: usize) -> Option<NonNull<u8>> {
 /// # Safety
 ///
 /// `block` must be the start of a live block of mimalloc with at least `size` bytes, which the caller
-/// no longer uses.
+/// must not use afterwards.
 #[inline]
 pub(super) unsafe fn keep(block: *mut u8, size: usize) -> bool {
     let class = class_of(size);

@@ -1,5 +1,7 @@
 //! The `collation` option of collections and indexes.
 
+use std::cell::LazyCell;
+
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::{respelled, selects_supplement};
 use document::{Collation, DocumentError};
@@ -20,9 +22,13 @@ impl CollectionEntry {
     }
 
     pub(super) fn has_supplemented_collation(&self) -> bool {
+        self.collations()
+            .any(|it| selects_supplement(it.document()))
+    }
+
+    fn collations(&self) -> impl Iterator<Item = &Collation> {
         let indexes = self.indexes.iter().map(|index| &index.collation);
-        let mut collations = indexes.chain([&self.collation]).flatten();
-        collations.any(|it| selects_supplement(it.document()))
+        indexes.chain([&self.collation]).flatten()
     }
 }
 
@@ -95,25 +101,26 @@ impl Catalog {
         given: RawDocumentBuf,
         respelled: RawDocumentBuf,
     ) -> RawDocumentBuf {
-        let Ok(as_given) = Collation::parse(&given) else {
-            // Leave an invalid collation unchanged, so that the later error quotes what the client
-            // sent.
-            let is_valid = selects_supplement(&respelled) && Collation::parse(&respelled).is_ok();
-            return if is_valid { respelled } else { given };
+        // Parsed only if needed, because a supplemented collation does not use the same data.
+        let as_given = LazyCell::new(|| Collation::parse(&given));
+        // Leave an invalid collation unchanged, so that the later error quotes what the client sent.
+        let parsed = Collation::parse(&respelled).ok();
+        let Some(parsed) = parsed.filter(|_| selects_supplement(&respelled) || as_given.is_ok())
+        else {
+            return given;
         };
-        if let Some(target) = self.collection(namespace) {
-            if target.has_collation(&as_given) {
-                return given;
-            }
-            if Collation::parse(&respelled).is_ok_and(|it| target.has_collation(&it)) {
-                return respelled;
-            }
-        }
-        if self.collections().any(|it| it.has_collation(&as_given)) {
-            given
-        } else {
-            respelled
-        }
+        let locale = given.get_str("locale").ok();
+        let uses_given = |collection: &CollectionEntry| {
+            let mut used = collection.collations().map(Collation::document);
+            used.any(|it| it.get_str("locale").ok() == locale && !selects_supplement(it))
+                && (as_given.as_ref()).is_ok_and(|it| collection.has_collation(it))
+        };
+        let keeps_given = match self.collection(namespace) {
+            Some(target) if uses_given(target) => true,
+            Some(target) if target.has_collation(&parsed) => false,
+            _ => self.collections().any(|it| uses_given(it)),
+        };
+        if keeps_given { given } else { respelled }
     }
 
     /// Like `resolve_collation`, for the collation in an index specification.

@@ -105,7 +105,14 @@ impl Base {
         self.decode(data, value, character, emit);
     }
 
+    /// Whether the `contractions` of [`Base::mapping`] may not be empty.
+    #[inline]
+    pub(super) fn may_contract(&self, character: char) -> bool {
+        self.value(character).1 as u8 == CONTRACTION || character.eq_ignore_ascii_case(&'l')
+    }
+
     /// The most common accents and the Korean letters have tables of their own.
+    #[inline(always)]
     fn value(&self, character: char) -> (Data, u32) {
         let from = |first: usize| (character as usize).wrapping_sub(first);
         if let Some(secondary) = self.accents.secondaries.get(from(0x300)) {
@@ -154,23 +161,24 @@ impl Base {
         }
     }
 
+    #[inline(always)]
     fn element(&self, primary: u32, secondary: u16, tertiary: u16) -> Element {
         let special = Baked::SINGLETON_COLLATION_SPECIAL_PRIMARIES_V1;
         let end_of = |group| u32::from(special.last_primaries.get(group).unwrap_or_default()) << 16;
         let class = match primary {
+            _ if primary >= end_of(1) => Class::Other,
             0 => Class::Other,
             1..=FIELD_SEPARATOR_PRIMARY => Class::FieldSeparator,
             _ if primary < end_of(0) => Class::Space,
-            _ if primary < end_of(1) => Class::Punctuation,
-            _ => Class::Other,
+            _ => Class::Punctuation,
         };
         let lead = primary as usize >> 24;
         let shared_leads = special.compressible_bytes.get(lead / 16);
         let is_shared = shared_leads.is_some_and(|bits| bits >> (lead % 16) & 1 == 1);
-        let bytes = self.reordered(primary).to_be_bytes();
+        let primary = self.reordered(primary);
         Element {
-            primary: Weight::of(&bytes[usize::from(is_shared)..]),
-            lead: if is_shared { bytes[0] } else { 0 },
+            primary: Weight::of(&(primary << (8 * u8::from(is_shared))).to_be_bytes()),
+            lead: if is_shared { (primary >> 24) as u8 } else { 0 },
             class,
             secondary,
             tertiary,

@@ -1,9 +1,13 @@
-//! Finds contractions in decomposed text.
+//! Decomposes text, and finds contractions in it.
 
-use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
-use icu_normalizer::properties::CanonicalCombiningClassMapBorrowed as CombiningClasses;
+use std::str::Chars;
 
-use super::element::{Contraction, Element, Mapping};
+use icu_normalizer::properties::{
+    CanonicalCombiningClassMapBorrowed as CombiningClasses,
+    CanonicalDecompositionBorrowed as Decompositions, Decomposed,
+};
+
+use super::element::Contraction;
 
 /// The reach of a contraction that starts with an accent. Without it, a long run would take quadratic
 /// time.
@@ -24,21 +28,58 @@ impl Letter {
     }
 }
 
-pub(super) fn decomposed(text: &str) -> impl Iterator<Item = Letter> {
-    const NFD: Normalizer<'static> = Normalizer::new_nfd();
-    NFD.normalize_iter(text.chars()).map(Letter::of)
+/// Appends the canonical decomposition of a character, which may be the character itself.
+pub(super) fn decompose(character: char, letters: &mut Vec<Letter>) {
+    match Decompositions::new().decompose(character) {
+        Decomposed::Default => letters.push(Letter::of(character)),
+        Decomposed::Singleton(other) => decompose(other, letters),
+        Decomposed::Expansion(first, second) => {
+            decompose(first, letters);
+            decompose(second, letters);
+        }
+    }
 }
 
-/// Finds the elements of a short text without a table.
-pub(super) fn elements_of(text: &str, mapping_of: impl Fn(char) -> Mapping) -> Vec<Element> {
-    let (mut letters, mut elements) = (Vec::from_iter(decomposed(text)), Vec::new());
-    while let Some(first) = letters.first() {
-        let mapping = mapping_of(first.character);
-        let found = contract(&mapping.contractions, &mut letters);
-        elements.extend(found.map_or(&mapping.alone, |it| &it.elements));
-        letters.drain(..found.map_or(1, |it| 1 + it.suffix.len()));
+pub(super) fn is_composed(character: char) -> bool {
+    Decompositions::new().decompose(character) != Decomposed::Default
+}
+
+/// The characters of a text, with each Korean syllable replaced by its two or three letters.
+pub(super) struct Spelled<'t> {
+    characters: Chars<'t>,
+    vowel: Option<char>,
+    last_consonant: Option<char>,
+}
+
+impl Spelled<'_> {
+    pub fn of(text: &str) -> Spelled<'_> {
+        Spelled {
+            characters: text.chars(),
+            vowel: None,
+            last_consonant: None,
+        }
     }
-    elements
+}
+
+impl Iterator for Spelled<'_> {
+    type Item = char;
+
+    /// The arithmetic is that of the Unicode Standard, section 3.12.
+    #[inline]
+    fn next(&mut self) -> Option<char> {
+        if self.vowel.is_some() {
+            return std::mem::replace(&mut self.vowel, self.last_consonant.take());
+        }
+        let character = self.characters.next()?;
+        if !('\u{ac00}'..='\u{d7a3}').contains(&character) {
+            return Some(character);
+        }
+        let number = character as u32 - 0xac00;
+        let (start, end) = (number / 28, number % 28);
+        self.vowel = char::from_u32(0x1161 + start % 21);
+        self.last_consonant = char::from_u32(0x11a7 + end).filter(|_| end > 0);
+        char::from_u32(0x1100 + start / 21)
+    }
 }
 
 /// Finds the longest of the `contractions` of the first letter, and moves its accents forward, so

@@ -17,6 +17,21 @@ const DIGIT_MIN: u8 = SEPARATOR + 1;
 const RADIX: u8 = 0x80 - DIGIT_MIN;
 /// ICU's bytes take one byte of a key below this value, and two from here on.
 const TWO_BYTES_FROM: u8 = 0x7b;
+/// The one or two bytes of a key for each of ICU's bytes, from the most significant one on.
+const CODES: [u16; 256] = {
+    let (mut codes, mut byte) = ([0; 256], 0_u8);
+    while byte < u8::MAX {
+        byte += 1;
+        codes[byte as usize] = u16::from_be_bytes(match byte.checked_sub(TWO_BYTES_FROM) {
+            None => [byte + 1, 0],
+            Some(excess) => [
+                TWO_BYTES_FROM + 1 + excess / RADIX,
+                DIGIT_MIN + excess % RADIX,
+            ],
+        });
+    }
+    codes
+};
 /// This byte and the next start none of ICU's weights, and are higher than those that do.
 const ADDED: u8 = 0x7e;
 
@@ -52,15 +67,13 @@ impl Weight {
     /// Encodes ICU's bytes, which end at the first zero.
     #[inline]
     pub fn of(bytes: &[u8]) -> Weight {
-        let bytes = bytes.iter().take_while(|&&it| it != 0);
-        bytes.fold(Weight(0), |weight, &byte| {
-            match byte.checked_sub(TWO_BYTES_FROM) {
-                None => weight.then(byte + 1),
-                Some(excess) => weight
-                    .then(TWO_BYTES_FROM + 1 + excess / RADIX)
-                    .then(DIGIT_MIN + excess % RADIX),
-            }
-        })
+        let (mut weight, mut used_bits) = (0, 0);
+        for &byte in bytes.iter().take_while(|&&it| it != 0) {
+            let code = CODES[usize::from(byte)];
+            weight |= u64::from(code) << 48 >> used_bits;
+            used_bits += if byte < TWO_BYTES_FROM { 8 } else { 16 };
+        }
+        Weight(weight)
     }
 
     /// Encodes a secondary weight.

@@ -16,5 +16,5 @@ mod tests;
 
 pub(super) use base::Base;
 pub(super) use key::{CaseFirst, KeyOptions};
-pub(super) use rules::Rules;
-pub(super) use table::{Parent, Table};
+pub(super) use rules::{Changes, Rule, Rules};
+pub(super) use table::Table;

@@ -1,180 +1,117 @@
-//! Compiles rules into changes of a base collation's weights. A rule is compiled when a text first needs
-//! it, so that a collation's first query is as fast as the others.
-
-use std::collections::BTreeMap;
-use std::sync::OnceLock;
+//! Changes the weights of a base collation by rules, which the build script has compiled.
 
 use super::base::Base;
-use super::contractions::{decomposed, elements_of};
+use super::contractions::{Letter, contract, is_composed};
 use super::element::{
     ADDED_ACCENTS, COMMON, Contraction, Element, MIXED_CASE, Mapping, UPPER_CASE,
 };
 
 /// Variants of letters sort after the accents that rules add.
 const VARIANTS: u16 = ADDED_ACCENTS + 200;
-/// The first code point that [`Rules::add_ideographs`] ranks.
-const FIRST_IDEOGRAPH: usize = 0x3400;
+/// The code points of [`Changes::ideograph_ranks`]. None of them is composed or has a rule.
+const IDEOGRAPHS: std::ops::Range<char> = '\u{3400}'..'\u{a000}';
+/// Ranked ideographs follow the Latin script, which ends with this letter.
+const LAST_LATIN: char = 'ʭ';
+
+/// A set of changes of a base collation.
+pub(crate) struct Changes {
+    pub name: &'static str,
+    /// Sorted by `first`.
+    pub rules: &'static [Rule],
+    /// A bit for each `first`, at its code point modulo the number of bits.
+    pub firsts: [u64; 16],
+    /// Two little-endian bytes for each of the [`IDEOGRAPHS`], or none. 0 leaves one to the base.
+    pub ideograph_ranks: &'static [u8],
+}
+
+/// Gives one form of a text its position. Texts are decomposed, and padded with NUL.
+pub(crate) struct Rule {
+    pub first: char,
+    pub suffix: [char; 3],
+    /// Text that the base collation orders. Empty for a position among the accents.
+    pub anchor: [char; 3],
+    /// Whether new letters start just before the anchor, instead of after it.
+    pub is_before: bool,
+    /// The number of letters, and then of variants, by which the text follows that position.
+    pub letter: u16,
+    pub accent: u16,
+    /// The number of this combination of cases, from 0 for lower case to the last for upper case.
+    pub form: u16,
+    pub is_last_form: bool,
+}
 
 /// A base collation with changes.
 pub(crate) struct Rules {
-    pub(super) base: Base,
-    /// By first decomposed character.
-    changes: BTreeMap<char, Changes>,
-    /// The letter after which the ideographs were added, and their ranks.
-    ideographs: (Element, &'static [[u8; 2]]),
-}
-
-/// The rules for the texts that start with one character.
-#[derive(Default)]
-struct Changes {
-    rules: Vec<(&'static str, Position)>,
-    compiled: OnceLock<Mapping>,
-}
-
-/// A position in a collation's order.
-#[derive(Clone, Copy, Default)]
-struct Position {
-    /// Text that the base collation orders. Empty for a position among the accents.
-    anchor: &'static str,
-    letter: u16,
-    accent: u16,
+    base: Base,
+    /// A later rule replaces an earlier one for the same text.
+    rules: [&'static [Rule]; 2],
+    firsts: [u64; 16],
+    last_latin: Element,
+    ideograph_ranks: &'static [[u8; 2]],
 }
 
 impl Rules {
-    pub fn new(base: Base) -> Rules {
+    pub fn new(base: Base, changes: [Option<&'static Changes>; 2]) -> Rules {
+        let mut ranks = changes.iter().flatten().map(|it| it.ideograph_ranks);
+        let ranks = ranks.find(|it| !it.is_empty());
+        let mut last_latin = Element::default();
+        if ranks.is_some() {
+            base.alone(LAST_LATIN, &mut |it| last_latin = *it);
+        }
         Rules {
             base,
-            changes: BTreeMap::new(),
-            ideographs: Default::default(),
+            rules: changes.map(|it| it.map_or(&[][..], |it| it.rules)),
+            firsts: std::array::from_fn(|at| {
+                (changes.iter().flatten()).fold(0, |all, it| all | it.firsts[at])
+            }),
+            last_latin,
+            ideograph_ranks: ranks.unwrap_or_default().as_chunks().0,
         }
     }
 
-    /// Adds rules such as `&z < å << ȧ = aa`, in place of earlier ones for the same texts. After `&`,
-    /// which selects a position, `<` adds a letter, `<<` a variant that differs as an accent does, and
-    /// `=` another spelling. Each also adds the upper-case forms. `&^d` is the position just before the
-    /// basic Latin letter `d`. The rules are constants, and are not validated.
-    pub fn add(&mut self, lines: impl Iterator<Item = &'static str>) {
-        let mut words = lines.flat_map(str::split_ascii_whitespace);
-        let mut position = Position::default();
-        while let Some(word) = words.next() {
-            match word {
-                "<" => (position.letter, position.accent) = (position.letter + 1, 0),
-                "<<" => position.accent += 1,
-                "=" => {}
-                _ => {
-                    position = Position::default();
-                    position.anchor = word.trim_start_matches('&');
-                    continue;
-                }
-            }
-            let text = words.next().unwrap_or_default();
-            let lower = text.chars().next().unwrap_or_default();
-            let upper = lower.to_uppercase().next().filter(|it| *it != lower);
-            for first in [lower].into_iter().chain(upper).map(first_decomposed) {
-                let changes = self.changes.entry(first).or_default();
-                changes.rules.push((text, position));
-            }
+    /// Whether the character has the elements of [`Rules::plain`], whatever follows it, and is
+    /// neither an accent nor composed.
+    #[inline]
+    pub(super) fn is_plain(&self, character: char) -> bool {
+        let is_special = || {
+            is_composed(character)
+                || Letter::of(character).class != 0
+                || self.rules_for(character).iter().any(|it| !it.is_empty())
+        };
+        (IDEOGRAPHS.contains(&character) || !is_special()) && !self.base.may_contract(character)
+    }
+
+    /// Finds the elements of a plain character, without allocating.
+    #[inline]
+    pub(super) fn plain(&self, character: char, emit: &mut dyn FnMut(&Element)) {
+        match self.ranked(character) {
+            Some(element) => emit(&element),
+            None => self.base.alone(character, emit),
         }
     }
 
-    /// Adds to the `mapping` of `first` the forms of `text` that start with it. Each letter of a form
-    /// has either case.
-    fn add_cases(&self, mapping: &mut Mapping, first: char, text: &str, position: Position) {
-        let mut forms = vec![String::new()];
-        for character in text.chars() {
-            let mut cases = vec![character.to_string(), character.to_uppercase().to_string()];
-            cases.dedup();
-            let extended = |start| cases.iter().map(move |end| format!("{start}{end}"));
-            forms = forms.iter().flat_map(extended).collect();
-        }
-        for (number, form) in (0..).zip(&forms) {
-            let case = match usize::from(number) {
-                0 => 0,
-                last if last + 1 == forms.len() => UPPER_CASE,
-                _ => MIXED_CASE,
-            };
-            let mut characters = decomposed(form).map(|it| it.character);
-            if characters.next() != Some(first) {
-                continue;
-            }
-            let suffix = Vec::from_iter(characters);
-            let elements = self.elements_at(position, case | (number << 8));
+    #[inline]
+    fn ranked(&self, character: char) -> Option<Element> {
+        let place = (character as usize).wrapping_sub(IDEOGRAPHS.start as usize);
+        let rank = u16::from_le_bytes(*self.ideograph_ranks.get(place)?);
+        (rank > 0).then(|| Element {
+            primary: self.last_latin.primary.lead().added_of_many(rank),
+            ..self.last_latin
+        })
+    }
+
+    /// A rule for a single character also removes the base's contractions that start with it.
+    pub(super) fn mapping(&self, character: char) -> Mapping {
+        let mut mapping = Mapping::default();
+        mapping.alone.extend(self.ranked(character));
+        for rule in self.rules_for(character).into_iter().flatten() {
+            let (suffix, elements) = (Vec::from_iter(unpadded(rule.suffix)), self.elements(rule));
             if suffix.is_empty() {
                 mapping.alone = elements;
             } else {
                 mapping.contractions.retain(|it| it.suffix != suffix);
                 mapping.contractions.push(Contraction { suffix, elements });
             }
-        }
-    }
-
-    /// `case` is what to add to the tertiary weight of the lower-case form.
-    fn elements_at(&self, position: Position, case: u16) -> Vec<Element> {
-        let (is_before, anchor) = match position.anchor.strip_prefix('^') {
-            Some(anchor) => (true, anchor),
-            None => (false, position.anchor),
-        };
-        // A new letter has its own case, because its anchor may have none.
-        let mut elements = match case > 0 && position.letter == 0 {
-            true => self.in_base(&anchor.to_uppercase()),
-            false => self.in_base(anchor),
-        };
-        if let Some(last) = elements.last_mut().filter(|_| position.letter > 0) {
-            let start = if is_before {
-                last.primary.previous()
-            } else {
-                last.primary
-            };
-            (last.primary, last.tertiary) = (start.added(position.letter), COMMON + case);
-        }
-        if position.accent > 0 {
-            let first = if anchor.is_empty() {
-                ADDED_ACCENTS
-            } else {
-                VARIANTS
-            };
-            elements.push(Element {
-                secondary: first + position.accent,
-                tertiary: COMMON,
-                ..Element::default()
-            });
-        }
-        elements
-    }
-
-    fn in_base(&self, text: &str) -> Vec<Element> {
-        elements_of(text, |character| self.base.mapping(character))
-    }
-
-    /// Makes the ideographs letters after the script that ends with `anchor`. `ranks` has two
-    /// little-endian bytes for each code point; 0 leaves it to the base.
-    pub fn add_ideographs(&mut self, anchor: char, ranks: &'static [u8]) {
-        self.base.alone(anchor, &mut |it| self.ideographs.0 = *it);
-        self.ideographs.1 = ranks.as_chunks().0;
-    }
-
-    pub(super) fn mapping(&self, character: char) -> Mapping {
-        let (anchor, ranks) = &self.ideographs;
-        let rank = ranks.get((character as usize).wrapping_sub(FIRST_IDEOGRAPH));
-        if let Some(rank @ 1..) = rank.map(|it| u16::from_le_bytes(*it)) {
-            let primary = anchor.primary.lead().added_of_many(rank);
-            return Mapping {
-                alone: vec![Element { primary, ..*anchor }],
-                contractions: Vec::new(),
-            };
-        }
-        let Some(Changes { rules, compiled }) = self.changes.get(&character) else {
-            return self.base.mapping(character);
-        };
-        let compile = || self.compile(character, rules);
-        compiled.get_or_init(compile).clone()
-    }
-
-    /// A rule for a single character also removes the base's contractions that start with it.
-    fn compile(&self, character: char, rules: &[(&str, Position)]) -> Mapping {
-        let mut mapping = Mapping::default();
-        for (text, position) in rules {
-            self.add_cases(&mut mapping, character, text, *position);
         }
         if mapping.alone.is_empty() {
             let base = self.base.mapping(character);
@@ -185,10 +122,67 @@ impl Rules {
         mapping.contractions.sort_by_key(longest_first);
         mapping
     }
+
+    #[inline]
+    fn rules_for(&self, character: char) -> [&'static [Rule]; 2] {
+        let code = character as usize;
+        if self.firsts[code / 64 % self.firsts.len()] >> (code % 64) & 1 == 0 {
+            return [&[]; 2];
+        }
+        self.rules.map(|rules| {
+            let rest = &rules[rules.partition_point(|it| it.first < character)..];
+            &rest[..rest.iter().take_while(|it| it.first == character).count()]
+        })
+    }
+
+    fn elements(&self, rule: &Rule) -> Vec<Element> {
+        let mut elements = self.in_base(rule.anchor);
+        if let Some(last) = elements.last_mut().filter(|_| rule.letter > 0) {
+            let start = match rule.is_before {
+                true => last.primary.previous(),
+                false => last.primary,
+            };
+            let case = match (rule.form, rule.is_last_form) {
+                (0, _) => 0,
+                (_, true) => UPPER_CASE,
+                (_, false) => MIXED_CASE,
+            };
+            last.primary = start.added(rule.letter);
+            last.tertiary = COMMON + (case | (rule.form << 8));
+        }
+        if rule.accent > 0 {
+            let first = match elements.is_empty() {
+                true => ADDED_ACCENTS,
+                false => VARIANTS,
+            };
+            elements.push(Element {
+                secondary: first + rule.accent,
+                tertiary: COMMON,
+                ..Element::default()
+            });
+        }
+        elements
+    }
+
+    fn in_base(&self, text: [char; 3]) -> Vec<Element> {
+        let (mut letters, mut elements) = (text.map(Letter::of), Vec::new());
+        let mut rest = &mut letters[..unpadded(text).count()];
+        while let Some(first) = rest.first().map(|it| it.character) {
+            let mapping =
+                (rest.len() > 1 && self.base.may_contract(first)).then(|| self.base.mapping(first));
+            let found = mapping
+                .as_ref()
+                .and_then(|it| contract(&it.contractions, rest));
+            match found {
+                Some(contraction) => elements.extend(&contraction.elements),
+                None => self.base.alone(first, &mut |it| elements.push(*it)),
+            }
+            rest = &mut rest[found.map_or(1, |it| 1 + it.suffix.len())..];
+        }
+        elements
+    }
 }
 
-fn first_decomposed(character: char) -> char {
-    let mut buffer = [0; 4];
-    let first = decomposed(character.encode_utf8(&mut buffer)).next();
-    first.map_or(character, |it| it.character)
+fn unpadded(text: [char; 3]) -> impl Iterator<Item = char> {
+    text.into_iter().take_while(|it| *it != '\0')
 }

@@ -1,24 +1,23 @@
 //! Finds the collation elements of a text.
 //!
-//! The elements of each character are computed on first use. They are used unchanged unless the next
-//! character is an accent or may continue a contraction. Only such a *cluster* is decomposed.
+//! The elements of a character are used unchanged unless the next character is an accent or may
+//! continue a contraction. Only such a *cluster* is decomposed.
+//!
+//! Alphabets have few characters, so their elements are cached on first use. Ideographs and Korean
+//! syllables are too many for that to pay off in a short query.
 
-use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
-use super::contractions::{Letter, contract, decomposed, elements_of};
-use super::element::{Contraction, Element, Mapping};
+use super::contractions::{Letter, Spelled, contract, decompose, is_composed};
+use super::element::{Contraction, Element};
 use super::rules::Rules;
 
-/// A table this small does without its parent, whose creation would delay the first query.
-const UNSHARED_ENTRIES_MAX: usize = 512;
-const PAGE_LENGTH: usize = 128;
-/// Higher characters are not cached. They neither decompose nor combine, except for
-/// [`COMPATIBILITY_IDEOGRAPHS`].
-const CACHED_BELOW: char = '\u{20000}';
-const COMPATIBILITY_IDEOGRAPHS: Range<char> = '\u{2f800}'..'\u{2fa80}';
-const PAGES: usize = COMPATIBILITY_IDEOGRAPHS.end as usize / PAGE_LENGTH;
+/// From here on, [plain](Rules::is_plain) characters are not cached.
+const LARGE_SCRIPTS: char = '\u{3400}';
+const PAGE_LENGTH: usize = 32;
+const VOLUME_PAGES: usize = 64;
+/// All characters from U+30000 on are plain.
+const VOLUMES: usize = 0x30000 / PAGE_LENGTH / VOLUME_PAGES;
 
 /// The bit that stands for every accent in a [`Filter`].
 const ACCENT: Filter = 1 << 63;
@@ -29,24 +28,24 @@ const CLUSTER_LENGTH_MAX: usize = 64;
 
 /// A Bloom filter of characters; false positives are possible.
 type Filter = u64;
-type Page = [OnceLock<Arc<Entry>>; PAGE_LENGTH];
-
-/// Returns a table whose equal entries another one shares, to bound the memory of many tables.
-pub(crate) type Parent = fn() -> Option<&'static Table>;
+type Lazy<T, const LENGTH: usize> = Box<[OnceLock<T>; LENGTH]>;
 
 pub(crate) struct Table {
     rules: Rules,
-    pages: Box<[OnceLock<Box<Page>>]>,
-    parent: Parent,
-    entries: AtomicUsize,
-    uncached: Entry,
+    volumes: Lazy<Lazy<Lazy<Entry, PAGE_LENGTH>, VOLUME_PAGES>, VOLUMES>,
 }
 
-/// The cached collation elements of one character.
-#[derive(Default, PartialEq)]
-struct Entry {
-    /// Empty if the character is not cached.
-    elements: Box<[Element]>,
+/// What is known about one character.
+enum Entry {
+    /// It is plain, and [`Rules::plain`] has its elements.
+    Uncached,
+    /// It has this one element, whatever follows it, and is neither an accent nor composed.
+    Single(Element),
+    Special(Box<Special>),
+}
+
+struct Special {
+    elements: Vec<Element>,
     /// The filter that holds only this character.
     itself: Filter,
     /// The characters that may form a cluster with this one.
@@ -54,16 +53,9 @@ struct Entry {
     form: Form,
 }
 
-#[derive(PartialEq)]
 enum Form {
-    Simple(Letter, Box<[Contraction]>),
-    Composed(Box<[Letter]>),
-}
-
-impl Default for Form {
-    fn default() -> Form {
-        Form::Composed(Box::default())
-    }
+    Simple(Letter, Vec<Contraction>),
+    Composed(Vec<Letter>),
 }
 
 fn filter_of(letter: Letter) -> Filter {
@@ -73,35 +65,38 @@ fn filter_of(letter: Letter) -> Filter {
     }
 }
 
+fn lazy<T, const LENGTH: usize>() -> Lazy<T, LENGTH> {
+    Box::new([const { OnceLock::new() }; LENGTH])
+}
+
 impl Table {
-    pub fn new(rules: Rules, parent: Parent) -> Table {
+    pub fn new(rules: Rules) -> Table {
         Table {
             rules,
-            pages: (0..PAGES).map(|_| OnceLock::new()).collect(),
-            parent,
-            entries: AtomicUsize::new(0),
-            uncached: Entry::default(),
+            volumes: lazy(),
         }
     }
 
     #[inline]
     pub(super) fn each_element(&self, text: &str, emit: &mut impl FnMut(&Element)) {
-        let mut entries = text.chars().map(|it| (it, self.entry(it)));
+        let mut entries = Spelled::of(text).map(|it| (it, self.entry(it)));
         let (mut next, mut cluster) = (entries.next(), Vec::new());
         while let Some((character, entry)) = next {
             next = entries.next();
-            let mut followers = entry.followers;
-            if next.is_none_or(|it| it.1.itself & followers == 0) {
+            let mut followers = entry.followers();
+            if followers == 0 || next.is_none_or(|it| it.1.itself(it.0) & followers == 0) {
                 self.emit_alone(character, entry, emit);
                 continue;
             }
-            cluster.extend_from_slice(entry.letters());
-            while let Some((_, entry)) = next.filter(|it| it.1.itself & followers != 0) {
-                if cluster.len() >= CLUSTER_LENGTH_MAX && entry.itself != ACCENT {
+            entry.spell(character, &mut cluster);
+            while let Some((character, entry)) =
+                next.filter(|it| it.1.itself(it.0) & followers != 0)
+            {
+                if cluster.len() >= CLUSTER_LENGTH_MAX && entry.itself(character) != ACCENT {
                     self.take_cluster(&mut cluster, SUFFIX_LENGTH_MAX, emit);
                 }
-                cluster.extend_from_slice(entry.letters());
-                followers |= entry.followers;
+                entry.spell(character, &mut cluster);
+                followers |= entry.followers();
                 next = entries.next();
             }
             self.take_cluster(&mut cluster, 0, emit);
@@ -126,10 +121,7 @@ impl Table {
         while at + left < cluster.len() {
             let character = cluster[at].character;
             let entry = self.entry(character);
-            let found = match &entry.form {
-                Form::Simple(_, contractions) => contract(contractions, &mut cluster[at..]),
-                Form::Composed(_) => None,
-            };
+            let found = contract(entry.contractions(), &mut cluster[at..]);
             at += found.map_or(1, |it| 1 + it.suffix.len());
             match found {
                 Some(contraction) => contraction.elements.iter().for_each(&mut *emit),
@@ -139,83 +131,135 @@ impl Table {
         cluster.drain(..at);
     }
 
-    #[inline]
+    #[inline(always)]
     fn emit_alone(&self, character: char, entry: &Entry, emit: &mut impl FnMut(&Element)) {
-        match &*entry.elements {
-            [] => self.rules.base.alone(character, emit),
-            elements => elements.iter().for_each(emit),
+        match entry {
+            Entry::Uncached => self.rules.plain(character, emit),
+            Entry::Single(element) => emit(element),
+            Entry::Special(special) => special.elements.iter().for_each(emit),
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn entry(&self, character: char) -> &Entry {
-        if character >= CACHED_BELOW && !COMPATIBILITY_IDEOGRAPHS.contains(&character) {
-            return &self.uncached;
+        let page = character as usize / PAGE_LENGTH;
+        let volume = self.volumes.get(page / VOLUME_PAGES);
+        let cached = volume.and_then(|it| it.get()?[page % VOLUME_PAGES].get());
+        match cached.and_then(|it| it[character as usize % PAGE_LENGTH].get()) {
+            Some(entry) => entry,
+            None => self.missing_entry(character),
         }
-        self.cached(character)
     }
 
-    #[inline]
-    fn cached(&self, character: char) -> &Arc<Entry> {
-        let page = &self.pages[character as usize / PAGE_LENGTH];
-        let page = page.get_or_init(|| Box::new([const { OnceLock::new() }; PAGE_LENGTH]));
+    #[inline(never)]
+    fn missing_entry(&self, character: char) -> &Entry {
+        let (page, is_plain) = (
+            character as usize / PAGE_LENGTH,
+            self.rules.is_plain(character),
+        );
+        let volume = self.volumes.get(page / VOLUME_PAGES);
+        let Some(volume) = volume.filter(|_| character < LARGE_SCRIPTS || !is_plain) else {
+            return &Entry::Uncached;
+        };
+        let page = volume.get_or_init(lazy)[page % VOLUME_PAGES].get_or_init(lazy);
         page[character as usize % PAGE_LENGTH].get_or_init(|| {
-            let entry = self.new_entry(character);
-            let is_large = self.entries.fetch_add(1, Ordering::Relaxed) >= UNSHARED_ENTRIES_MAX;
-            let parent = is_large.then(self.parent).flatten();
-            match parent.map(|parent| parent.cached(character)) {
-                Some(shared) if **shared == entry => shared.clone(),
-                _ => Arc::new(entry),
+            let (mut last, mut count) = (Element::default(), 0);
+            if is_plain {
+                (self.rules).plain(character, &mut |it| (last, count) = (*it, count + 1));
+            }
+            match count {
+                1 => Entry::Single(last),
+                _ if is_composed(character) => self.new_composed(character),
+                _ => self.new_simple(Letter::of(character)),
             }
         })
     }
 
-    fn new_entry(&self, character: char) -> Entry {
-        let mut buffer = [0; 4];
-        let text = &*character.encode_utf8(&mut buffer);
-        let letters: Box<[Letter]> = decomposed(text).collect();
-        let mut followers = ACCENT;
-        let mut mapping = Mapping::default();
-        for (at, letter) in letters.iter().enumerate() {
-            mapping = self.rules.mapping(letter.character);
-            let suffixes = mapping.contractions.iter().map(|it| &it.suffix);
-            assert!(
-                suffixes.clone().all(|it| it.len() <= SUFFIX_LENGTH_MAX),
-                "a split cluster must keep each contraction"
-            );
-            let continued = suffixes.filter(|it| {
-                let mut pairs = it.iter().zip(&letters[at + 1..]);
-                pairs.all(|(wanted, found)| *wanted == found.character)
-            });
-            followers |= continued
-                .flatten()
-                .fold(0, |all, it| all | filter_of(Letter::of(*it)));
-        }
-        let itself = filter_of(letters[0]);
-        let (elements, form) = match *letters {
-            [letter] if letter.character == character => (
-                mapping.alone,
-                Form::Simple(letter, mapping.contractions.into()),
-            ),
-            _ => (
-                elements_of(text, |it| self.rules.mapping(it)),
-                Form::Composed(letters),
-            ),
-        };
-        Entry {
-            elements: elements.into(),
-            itself,
+    fn new_simple(&self, letter: Letter) -> Entry {
+        let mapping = self.rules.mapping(letter.character);
+        let mut suffixes = mapping.contractions.iter().map(|it| &it.suffix);
+        assert!(
+            suffixes.all(|it| it.len() <= SUFFIX_LENGTH_MAX),
+            "a split cluster must keep each contraction"
+        );
+        Entry::Special(Box::new(Special {
+            elements: mapping.alone,
+            itself: filter_of(letter),
+            followers: followers(&mapping.contractions, &[]),
+            form: Form::Simple(letter, mapping.contractions),
+        }))
+    }
+
+    fn new_composed(&self, character: char) -> Entry {
+        let (mut letters, mut elements) = (Vec::new(), Vec::new());
+        decompose(character, &mut letters);
+        let each = letters.iter().enumerate().map(|(at, letter)| {
+            followers(
+                self.entry(letter.character).contractions(),
+                &letters[at + 1..],
+            )
+        });
+        let followers = each.fold(0, |all, it| all | it);
+        self.take_cluster(&mut letters.clone(), 0, &mut |it| elements.push(*it));
+        Entry::Special(Box::new(Special {
+            elements,
+            itself: filter_of(letters[0]),
             followers,
-            form,
-        }
+            form: Form::Composed(letters),
+        }))
     }
 }
 
+/// The accents, and the characters of those `contractions` that agree with the letters that follow.
+fn followers(contractions: &[Contraction], following: &[Letter]) -> Filter {
+    let continued = contractions.iter().map(|it| &it.suffix).filter(|it| {
+        let mut pairs = it.iter().zip(following);
+        pairs.all(|(wanted, found)| *wanted == found.character)
+    });
+    (continued.flatten()).fold(ACCENT, |all, it| all | filter_of(Letter::of(*it)))
+}
+
 impl Entry {
-    fn letters(&self) -> &[Letter] {
-        match &self.form {
-            Form::Simple(letter, _) => std::slice::from_ref(letter),
-            Form::Composed(letters) => letters,
+    #[inline]
+    fn special(&self) -> Option<&Special> {
+        match self {
+            Entry::Special(special) => Some(special),
+            Entry::Uncached | Entry::Single(_) => None,
+        }
+    }
+
+    #[inline]
+    fn followers(&self) -> Filter {
+        self.special().map_or(0, |it| it.followers)
+    }
+
+    #[inline]
+    fn itself(&self, character: char) -> Filter {
+        let plain = || {
+            filter_of(Letter {
+                character,
+                class: 0,
+            })
+        };
+        self.special().map_or_else(plain, |it| it.itself)
+    }
+
+    fn contractions(&self) -> &[Contraction] {
+        match self.special().map(|it| &it.form) {
+            Some(Form::Simple(_, contractions)) => contractions,
+            Some(Form::Composed(_)) | None => &[],
+        }
+    }
+
+    /// Appends the letters of the entry's `character`.
+    fn spell(&self, character: char, letters: &mut Vec<Letter>) {
+        match self.special().map(|it| &it.form) {
+            Some(Form::Simple(letter, _)) => letters.push(*letter),
+            Some(Form::Composed(composed)) => letters.extend_from_slice(composed),
+            None => letters.push(Letter {
+                character,
+                class: 0,
+            }),
         }
     }
 }

@@ -5,6 +5,7 @@ use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use super::contractions::{Spelled, decompose};
 use super::{Base, KeyOptions, Rules, Table};
 use crate::collation::options::Options;
 use crate::collation::{Collation, Collator};
@@ -48,7 +49,7 @@ const ALPHABETS: [&str; 9] = [
 
 fn pair(base: usize, mut specification: bson::Document) -> (Table, KeyOptions, Collation) {
     let (tag, locale) = BASES[base];
-    let table = Table::new(Rules::new(Base::load(tag).expect(tag)), || None);
+    let table = Table::new(Rules::new(Base::load(tag).expect(tag), [None; 2]));
     // The suffix that turns `caseFirst` off would override the option.
     let has_case_first = specification
         .get_str("caseFirst")
@@ -114,6 +115,22 @@ fn no_contraction_is_longer_than_the_part_of_a_cluster_that_is_kept() {
         for character in '\0'..'\u{20000}' {
             let longest = base.mapping(character).contractions.into_iter().next();
             assert!(longest.is_none_or(|it| it.suffix.len() <= super::table::SUFFIX_LENGTH_MAX));
+        }
+    }
+}
+
+#[test]
+fn a_character_decomposes_as_in_the_normal_form() {
+    let rules = Rules::new(Base::load("en").unwrap(), [None; 2]);
+    for character in '\0'..=char::MAX {
+        let (text, mut letters) = (character.to_string(), Vec::new());
+        Spelled::of(&text).for_each(|it| decompose(it, &mut letters));
+        let expected = Normalizer::new_nfd().normalize(&text);
+        assert!(expected.chars().eq(letters.iter().map(|it| it.character)));
+        if rules.is_plain(character) {
+            assert!(expected == text && letters[0].class == 0, "{text:?}");
+        } else {
+            assert!(character < '\u{30000}', "{text:?} is beyond the cache");
         }
     }
 }

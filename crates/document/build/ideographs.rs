@@ -1,9 +1,6 @@
-//! Ranks the ideographs for the collations `big5han` and `gb2312han`, which would otherwise delay the
-//! first query that uses them.
+//! Ranks the ideographs for the collations `big5han` and `gb2312han`.
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
-use std::{env, fs, io};
 
 use encoding_rs::{BIG5, Encoding, GBK};
 
@@ -30,11 +27,11 @@ fn ranks(encoding: &'static Encoding, codes: impl Iterator<Item = u16>) -> Vec<u
     ranks.into_iter().flat_map(u16::to_le_bytes).collect()
 }
 
-fn main() -> io::Result<()> {
-    println!("cargo::rerun-if-changed=build.rs");
-    let output = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
-    let big5 = [0xa259..=0xa261, 0xa440..=0xc67e, 0xc940..=0xf9d5];
-    fs::write(output.join("big5"), ranks(BIG5, big5.into_iter().flatten()))?;
-    let gb2312 = (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0);
-    fs::write(output.join("gb2312"), ranks(GBK, gb2312))
+pub fn in_big5() -> Vec<u8> {
+    let codes = [0xa259..=0xa261, 0xa440..=0xc67e, 0xc940..=0xf9d5];
+    ranks(BIG5, codes.into_iter().flatten())
+}
+
+pub fn in_gb2312() -> Vec<u8> {
+    ranks(GBK, (0xb0a1..=0xf7fe).filter(|code| code & 0xff > 0xa0))
 }

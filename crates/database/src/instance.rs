@@ -19,7 +19,7 @@ use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::index_build::IndexReservations;
 use crate::overdraft::OverdraftQueue;
-use crate::proposals::{BlockedWriters, CatalogGate, ClaimQueues, RandomSeeds};
+use crate::proposals::{CatalogGate, ClaimQueues, RandomSeeds};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
@@ -74,7 +74,6 @@ pub struct Database {
     pub(crate) throttled_micros: AtomicU64,
     overdraft: Arc<OverdraftQueue>,
     pub(crate) config: Config,
-    pub(crate) blocked_writers: BlockedWriters,
     pub(crate) catalog_gate: CatalogGate,
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
@@ -119,7 +118,6 @@ impl Database {
             spool: spill.for_spool(),
             spill: Arc::new(spill),
             throttled_micros: AtomicU64::new(0),
-            blocked_writers: BlockedWriters::default(),
             catalog_gate: CatalogGate::default(),
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),

@@ -196,3 +196,10 @@ pub(crate) async fn ask<T: Send + 'static>(
     request(Box::new(move |result| drop(sender.send(result))));
     receiver.await.ok()
 }
+
+/// A callback for the lock table, and a future that completes when it is called or dropped.
+pub(crate) fn wake_signal() -> (Box<dyn FnOnce() + Send>, oneshot::Receiver<()>) {
+    let (sender, receiver) = oneshot::channel();
+    // The caller may have stopped waiting.
+    (Box::new(move || sender.send(()).unwrap_or(())), receiver)
+}

@@ -1,8 +1,9 @@
 //! The write path: drives a plan through the log, or through the request's transaction.
 
 mod capped;
+mod entries;
 mod large_entries;
-mod parts;
+mod legacy_parts;
 mod steps;
 mod unconfirmed;
 
@@ -10,13 +11,12 @@ pub(crate) use large_entries::LargeEntries;
 pub use steps::{run, run_after};
 
 use bson::{RawBson, RawDocumentBuf, rawdoc};
-use node::Term;
 use state_machine::{
     Command, Image, Namespace, Operation, Reply, Statement, StatementResult, Upsert, WriteCommand,
     WriteTerms,
 };
 
-use crate::proposals::{OnLock, propose, propose_blocked, propose_noting, unexpected};
+use crate::proposals::{propose, propose_as, unexpected};
 use crate::{Error, ErrorKind, OperationContext, transactions};
 
 /// Proposes a client's command, and records whether its time limit passes meanwhile. In a
@@ -25,37 +25,26 @@ pub async fn propose_for(
     context: &OperationContext<'_>,
     command: &Command,
 ) -> Result<Reply, Error> {
-    match try_propose_for(context, command, None).await? {
-        Some(reply) => Ok(reply),
-        None => {
-            let mut waiter = context.database.blocked_writers.waiter();
-            propose_blocked(context.database, command, Some(context), &mut waiter).await
-        }
+    check_access(command)?;
+    let database = context.database;
+    let Some(transaction) = &context.transaction else {
+        let writer = &mut database.pending_writes.writer();
+        return propose_as(database, command, Some(context), None, writer).await;
+    };
+    let outcome = transactions::execute(context, transaction, command).await;
+    // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
+    // error would make the driver retry the transaction.
+    match context.caller.is_killed() {
+        true => Err(ErrorKind::Interrupted.into()),
+        false => outcome,
     }
 }
 
-/// [`propose_for`] without waiting for locks: `None` if a transaction blocks the command. With a
-/// `term`, the command takes effect only as an entry of that term.
-async fn try_propose_for(
-    context: &OperationContext<'_>,
-    command: &Command,
-    term: Option<Term>,
-) -> Result<Option<Reply>, Error> {
-    if command.is_about_access() {
-        return Err(ErrorKind::AccessCollection.into());
+fn check_access(command: &Command) -> Result<(), Error> {
+    match command.is_about_access() {
+        true => Err(ErrorKind::AccessCollection.into()),
+        false => Ok(()),
     }
-    if let Some(transaction) = &context.transaction {
-        let outcome = transactions::execute(context, transaction, command).await;
-        // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
-        // error would make the driver retry the transaction.
-        return match context.caller.is_killed() {
-            true => Err(ErrorKind::Interrupted.into()),
-            false => outcome.map(Some),
-        };
-    }
-    let on_lock = OnLock::Return { term };
-    let attempt = propose_noting(context.database, command, Some(context), on_lock).await?;
-    Ok(attempt.into_reply())
 }
 
 /// Writes one internal document on behalf of a request.

@@ -78,8 +78,8 @@ pub use command::{
 pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
-    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Outcomes,
-    PendingWrites, Watch, Window, Writer,
+    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Obstacle, Outcomes,
+    PendingWrites, TransactionLocks, Watch, Window, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

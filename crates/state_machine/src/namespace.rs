@@ -3,6 +3,8 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 /// The collections of users and roles. Created implicitly by the first write, never by `create`.
 const ACCESS_COLLECTIONS: [(&str, &str); 2] =
     [("admin", "system.users"), ("admin", "system.roles")];
@@ -53,31 +55,33 @@ impl fmt::Display for Namespace {
 }
 
 /// Computes the hashes that identify a collection and its documents in locks and latches.
-pub(crate) struct Hashes(DefaultHasher);
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Hashes {
+    collection: u64,
+    place: u64,
+}
 
 impl Hashes {
     pub(crate) fn of(namespace: &Namespace) -> Hashes {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
-        Hashes(hasher)
+        let collection = hasher.finish();
+        let place = xxh3_64_with_seed(b"*", collection);
+        Hashes { collection, place }
     }
 
     /// The hash that stands for the collection's definition (its name and options).
     pub(crate) fn collection(&self) -> u64 {
-        self.0.finish()
+        self.collection
     }
 
     /// The hash that stands for all documents of the collection.
     pub(crate) fn place(&self) -> u64 {
-        let mut hasher = self.0.clone();
-        hasher.write_u8(b'*');
-        hasher.finish()
+        self.place
     }
 
     /// The hash of the document with this [`crate::IdKey`].
     pub(crate) fn document(&self, id: &[u8]) -> u64 {
-        let mut hasher = self.0.clone();
-        hasher.write(id);
-        hasher.finish()
+        xxh3_64_with_seed(id, self.place)
     }
 }

@@ -1,7 +1,8 @@
-//! Evaluates a write on the leader and submits its results to the log. This file does the waiting:
-//! for document latches, and for memory among the pending (proposed but not yet applied) writes.
+//! Evaluates a write on the leader until its results are applied. This is the retry loop of writes, and
+//! does all of their waiting: for the gates, for memory, for latches and for transactions.
 //! [`state_machine::Writer`] does the evaluation itself.
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -9,56 +10,59 @@ use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
-    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Watch, WriteSet, Writer,
+    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, Watch, WriteSet, Writer,
 };
-use tokio::sync::oneshot;
 
-use super::blocked_writers::Waiter;
 use super::gates::{Gates, Passed};
-use super::proposal::{Outcome, Proposal, Proposed};
-use super::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OnLock, ended_before};
-use crate::topology::View;
-use crate::{Error, ErrorKind, OperationContext, Runtime, cluster_time, read_point};
+use super::proposal::{Proposal, Proposed};
+use super::refusals::{Refusals, Verdict};
+use super::{
+    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, apply_backpressure, ended_before, lock_recheck_period,
+    needs_current_date, propose_in_time, refresh_current_date,
+};
+use crate::runtime::wake_signal;
+use crate::{Database, Error, ErrorKind, OperationContext, Runtime, cluster_time, read_point};
 
 /// How often other writes may invalidate the evaluation of a claim (see `claim_queue`) before the
 /// claim is treated as stale. It is then planned again, which eventually pauses those writers.
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
-/// is evaluated, or reserves its documents against transactions.
+/// is evaluated, or waits for transactions even to read their documents.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
 /// The minimum of the memory limit for pending writes: enough for two documents of the maximum
 /// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
-pub(super) struct Attempts<'a> {
+struct Attempts<'a> {
+    database: &'a Database,
+    command: Cow<'a, Command>,
+    context: Option<&'a OperationContext<'a>>,
+    /// The term to which the entry is restricted, if any.
+    term: Option<Term>,
+    watch: Option<Arc<Watch>>,
+    writer: &'a mut Writer,
+    /// The query memory that is used while latches are held.
+    latched: LockedWork,
     gates: Gates<'a>,
-    feature_level: u32,
-    watch: Option<(Term, Arc<Watch>)>,
+    /// Whether the command has waited for the gates since it last released its latches.
+    is_admitted: bool,
+    /// The gates, if they are held during the evaluation.
+    passed: Option<Passed<'a>>,
+    refusals: Refusals<'a>,
     /// The number of evaluations that other writes have invalidated.
     invalidated: u32,
     /// The number of evaluations that were discarded because one of the `Gates` was closed
     /// afterwards.
     denied: u32,
-    /// The hashes of the documents that the last attempt read. Recorded only if the write waits for
-    /// locks or was invalidated before.
-    documents: Vec<u64>,
-    reservation: Option<Waiter<'a>>,
-}
-
-/// A submitted entry whose outcome is pending.
-pub(super) struct Submitted<'a> {
-    pub outcome: Outcome,
-    pub outcomes: Outcomes,
-    pub asked_in: Arc<View>,
-    _passed: Passed<'a>,
 }
 
 /// The result of one evaluation.
 enum Step<'a> {
     Queued(Proposed, Outcomes, Passed<'a>),
     Busy(LatchKey),
+    Held(LatchKey),
     OutOfMemory(Shortage),
     Outdated,
     Denied,
@@ -66,102 +70,130 @@ enum Step<'a> {
     Behind,
 }
 
+/// Returns the reply to the command, or to as much of a write as one entry has applied. `writer` then has
+/// no latches, but a reservation if the first statement is stale after a wait.
+pub(super) async fn propose(
+    database: &Database,
+    command: &Command,
+    context: Option<&OperationContext<'_>>,
+    term: Option<Term>,
+    writer: &mut Writer,
+) -> Result<Reply, Error> {
+    let needs_watch = matches!(command, Command::Write(it) if it.needs_watch());
+    let watch = (context.filter(|_| needs_watch)).and_then(|it| it.write.watch.get());
+    let term = term.or(watch.as_ref().map(|(watched_in, _)| *watched_in));
+    let watch = watch.filter(|(watched_in, _)| term == Some(*watched_in));
+    let mut attempts = Attempts {
+        database,
+        command: Cow::Borrowed(command),
+        context,
+        term,
+        watch: watch.map(|(_, watch)| watch),
+        writer,
+        latched: LockedWork::default(),
+        gates: Gates::of(database, command, context),
+        is_admitted: false,
+        passed: None,
+        refusals: Refusals::of_evaluated_write(database),
+        invalidated: 0,
+        denied: 0,
+    };
+    let reply = attempts.run().await;
+    attempts.release();
+    reply
+}
+
 impl<'a> Attempts<'a> {
-    pub(super) fn new(gates: Gates<'a>, feature_level: u32) -> Self {
-        let needs_watch = matches!(gates.command, Command::Write(it) if it.needs_watch());
-        let context = gates.context.filter(|_| needs_watch);
-        Attempts {
-            gates,
-            feature_level,
-            watch: context.and_then(|context| context.write.watch.get()),
-            invalidated: 0,
-            denied: 0,
-            documents: Vec::new(),
-            reservation: None,
-        }
-    }
-
-    /// The term to which the entry is restricted, if any.
-    pub(super) fn term(&self) -> Option<Term> {
-        self.watch.as_ref().map(|(term, _)| *term)
-    }
-
-    /// Evaluates the command until its results are queued for `term`. Returns `None` if the caller
-    /// must pass the `Gates` again.
-    pub(super) async fn submit(
-        &mut self,
-        term: Option<Term>,
-        passed: Passed<'a>,
-    ) -> Result<Option<Submitted<'a>>, Error> {
-        let database = self.gates.database;
-        // Normally release the gates during the evaluation. A slow evaluation that held them would
-        // delay a claim's pause, and with it every writer that queues behind that pause.
-        let mut passed = Some(passed).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
-        let mut writer = database.pending_writes.writer();
-        let mut latched = LockedWork::default();
+    async fn run(&mut self) -> Result<Reply, Error> {
+        let database = self.database;
         loop {
-            while database.pending_writes.bytes() > pending_bytes_max(database.config.memory) {
-                let _queued = database.queue.writer();
-                database.runtime.sleep(OVERLOAD_PERIOD).await;
-                self.check_not_ended()?;
-            }
+            self.admit().await?;
             let asked_in = database.topology.view();
-            let evaluate = || self.evaluate(&mut writer, &mut latched, term, &mut passed);
-            match database.runtime.query(evaluate)? {
+            match database.runtime.query(|| self.evaluate())? {
                 Step::Queued(proposed, outcomes, passed) => {
-                    drop((writer, latched));
-                    return Ok(Some(Submitted {
-                        outcome: proposed.start(database),
-                        outcomes,
-                        asked_in,
-                        _passed: passed,
-                    }));
+                    self.release();
+                    let outcome = proposed.start(database).wait();
+                    let outcome = propose_in_time(self.context, outcome).await;
+                    drop(passed);
+                    if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.context) {
+                        let mut window = context.write.window.lock();
+                        *window = outcomes.window_after_rejection(*window);
+                    }
+                    match self.refusals.judge(outcome, &asked_in, self.term).await? {
+                        Verdict::Applied(reply) => match self.resolve(outcomes, reply) {
+                            Some(reply) => return Ok(reply),
+                            None => self.invalidated += 1,
+                        },
+                        // A strict transaction is validating what it has read.
+                        Verdict::HeldBy(holder) => {
+                            let _queued = database.queue.writer();
+                            self.release_claim_turn();
+                            self.refusals.await_end(holder, self.context).await;
+                            self.note_wait_for_transaction();
+                        }
+                        Verdict::Again => {}
+                    }
                 }
-                Step::Busy(latch) => self.await_latch(&mut writer, latch).await?,
+                Step::Busy(latch) => self.await_latch(latch).await?,
+                Step::Held(key) => self.await_holder(key).await,
                 // The operation that holds the memory may need these latches, or wait at a gate.
                 Step::OutOfMemory(shortage) => {
-                    (writer, passed) = (database.pending_writes.writer(), None);
-                    if let Some(context) = self.gates.context {
-                        context.write.claim_turn.release();
-                    }
-                    if let Err(error) = latched.wait(shortage) {
+                    self.writer.release();
+                    self.passed = None;
+                    self.release_claim_turn();
+                    if let Err(error) = self.latched.wait(shortage) {
                         self.check_not_ended()?;
                         return Err(Error::from(error).before_any_write());
                     }
                 }
                 Step::Outdated => self.invalidated += 1,
-                Step::Behind => {
-                    drop((writer, latched, passed));
-                    read_point::leader_snapshot(database).await?;
-                    return Ok(None);
-                }
                 Step::Denied => {
+                    self.release();
                     self.denied += 1;
-                    return Ok(None);
+                }
+                Step::Behind => {
+                    self.release();
+                    read_point::leader_snapshot(database).await?;
                 }
             }
-            self.check_not_ended()?;
         }
     }
 
-    fn evaluate(
-        &mut self,
-        writer: &mut Writer,
-        latched: &mut LockedWork,
-        term: Option<Term>,
-        passed: &mut Option<Passed<'a>>,
-    ) -> Result<Step<'a>, Error> {
-        let Gates {
-            database,
-            command,
-            context,
-            on_lock,
-        } = self.gates;
+    /// Waits until an evaluation may begin.
+    async fn admit(&mut self) -> Result<(), Error> {
+        let database = self.database;
+        self.check_not_ended()?;
+        if !std::mem::replace(&mut self.is_admitted, true) {
+            let bytes = match &*self.command {
+                Command::Write(write) => write.approximate_bytes(),
+                _ => 0,
+            };
+            apply_backpressure(database, bytes).await;
+            let passed = self.gates.pass().await?;
+            cluster_time::catch_up(database).await;
+            // Normally release the gates during the evaluation. A slow evaluation that held them would
+            // delay a claim's pause, and with it every writer that queues behind that pause.
+            self.passed = Some(passed).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
+        }
+        while database.pending_writes.bytes() > pending_bytes_max(database.config.memory) {
+            let _queued = database.queue.writer();
+            database.runtime.sleep(OVERLOAD_PERIOD).await;
+            self.check_not_ended()?;
+        }
+        Ok(())
+    }
+
+    /// Releases everything that others may wait for, except for a reservation.
+    fn release(&mut self) {
+        self.writer.release();
+        (self.latched, self.passed, self.is_admitted) = (LockedWork::default(), None, false);
+    }
+
+    fn evaluate(&mut self) -> Result<Step<'a>, Error> {
+        let (database, context, command) = (self.database, self.context, &*self.command);
+        let (writer, latched) = (&mut *self.writer, &mut self.latched);
         let reader = database.node.reader();
-        let watch = self.watch.as_ref().filter(|(watched_in, _)| {
-            term == Some(*watched_in) && self.invalidated < CLAIM_EVALUATIONS_MAX
-        });
-        let watch = watch.map(|(_, watch)| &**watch);
+        let watch = (self.watch.as_deref()).filter(|_| self.invalidated < CLAIM_EVALUATIONS_MAX);
         let has_turn =
             context.is_some_and(|it| it.write.entry_turn.is_held.load(Ordering::Relaxed));
         let options = EvaluationOptions {
@@ -171,33 +203,29 @@ impl<'a> Attempts<'a> {
                 .map(|it| *it.write.window.lock())
                 .unwrap_or_default(),
             bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
-            is_blocked: matches!(on_lock, OnLock::Wait),
+            waits_to_read: self.invalidated >= WASTED_EVALUATIONS_MAX,
         };
         let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
             (Err(fault), _) => return Err(fault.into()),
             (Ok(_), Some(shortage)) => return Ok(Step::OutOfMemory(shortage)),
             (Ok(Evaluation::Busy(latch)), None) => return Ok(Step::Busy(latch)),
+            (Ok(Evaluation::Held(key)), None) => return Ok(Step::Held(key)),
             (Ok(Evaluation::Ready(evaluated)), None) => evaluated,
         };
         context.map_or(Ok(()), check_not_cut_short)?;
-        let last_timestamp = evaluated.last_timestamp();
+        let (status, last_timestamp) = (database.node.status(), evaluated.last_timestamp());
         let filled_in = last_timestamp.map(|it| Term(it.term));
-        if filled_in.is_some_and(|it| it < database.node.status().term) {
+        if filled_in.is_some_and(|it| it < status.term) {
             return Ok(Step::Behind);
         }
         let timing = cluster_time::timing(database, command, last_timestamp.map(|it| it.value));
-        let payload = evaluated
-            .command()
-            .encode_timed(self.feature_level, timing)?;
-        if self.invalidated > 0 || matches!(on_lock, OnLock::Wait) {
-            self.documents = WriteSet::documents_read_by(evaluated.command());
-        }
+        let payload = (evaluated.command()).encode_timed(status.feature_level, timing)?;
         let is_named = database.node.has_open_transactions();
         let written = is_named.then(|| WriteSet::of(evaluated.command()));
-        let Some(passed) = passed.take().or_else(|| self.gates.try_pass()) else {
+        let Some(passed) = self.passed.take().or_else(|| self.gates.try_pass()) else {
             return Ok(Step::Denied);
         };
-        let term = term.or(filled_in);
+        let term = self.term.or(filled_in);
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
@@ -211,40 +239,49 @@ impl<'a> Attempts<'a> {
         Ok(Step::Queued(proposed, outcomes, passed))
     }
 
-    async fn await_latch(&self, writer: &mut Writer, latch: LatchKey) -> Result<(), Error> {
-        let _queued = self.gates.database.queue.writer();
-        let (sender, mut granted) = oneshot::channel();
-        writer.await_latch(latch, Box::new(move || sender.send(()).unwrap_or(())));
-        let runtime = &self.gates.database.runtime;
-        while runtime
-            .timeout(LOCK_RECHECK_PERIOD, &mut granted)
-            .await
-            .is_err()
-        {
+    async fn await_latch(&mut self, latch: LatchKey) -> Result<(), Error> {
+        let (runtime, _queued) = (&self.database.runtime, self.database.queue.writer());
+        let (wake, mut granted) = wake_signal();
+        self.writer.await_latch(latch, wake);
+        while (runtime.timeout(LOCK_RECHECK_PERIOD, &mut granted).await).is_err() {
             self.check_not_ended()?;
             // A claim must not keep its collection paused behind a slow write.
-            if let Some(context) = self.gates.context {
-                context.write.claim_turn.release();
-            }
+            self.release_claim_turn();
         }
         Ok(())
     }
 
+    /// Waits briefly for a transaction. The write is then evaluated again even if the transaction is
+    /// still open, because it may have stopped needing the document.
+    async fn await_holder(&mut self, key: LatchKey) {
+        let (runtime, _queued) = (&self.database.runtime, self.database.queue.writer());
+        let (wake, released) = wake_signal();
+        self.writer.await_holder(key, wake);
+        self.release();
+        self.release_claim_turn();
+        let _ = (runtime.timeout(lock_recheck_period(self.context), released)).await;
+        self.note_wait_for_transaction();
+    }
+
+    fn note_wait_for_transaction(&mut self) {
+        self.invalidated = 0;
+        self.refusals.forget();
+        if matches!(&*self.command, Command::Write(it) if needs_current_date(it))
+            && let Command::Write(write) = self.command.to_mut()
+        {
+            refresh_current_date(write, self.database.runtime.wall_ms());
+        }
+    }
+
+    /// A claim's pause blocks commits and other writes, so the claim must not wait for those in it.
+    fn release_claim_turn(&self) {
+        self.context.inspect(|it| it.write.claim_turn.release());
+    }
+
     /// Converts apply's reply to the evaluated entry into the reply to the original statements.
     /// Returns `None` if the statements must be evaluated again.
-    pub(super) fn resolve(
-        &mut self,
-        mut outcomes: Outcomes,
-        outcome: ProposeOutcome,
-    ) -> Option<ProposeOutcome> {
-        let ProposeOutcome::Applied { index, reply } = outcome else {
-            if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.gates.context) {
-                let mut window = context.write.window.lock();
-                *window = outcomes.window_after_rejection(*window);
-            }
-            return Some(outcome);
-        };
-        if let Some(context) = self.gates.context {
+    fn resolve(&self, mut outcomes: Outcomes, reply: Reply) -> Option<Reply> {
+        if let Some(context) = self.context {
             let mut window = context.write.window.lock();
             *window = outcomes.next_window(*window, &reply);
             if outcomes.has_met_memory_limit() {
@@ -252,31 +289,15 @@ impl<'a> Attempts<'a> {
             }
         }
         let warning = outcomes.take_warning();
-        let reply = outcomes.resolve(reply);
-        self.invalidated += u32::from(reply.is_none());
-        if reply.is_none() && self.invalidated >= WASTED_EVALUATIONS_MAX {
-            // Transactions take no latches, so their commits could invalidate a slow write forever.
-            let writers = &self.gates.database.blocked_writers;
-            let reservation = self.reservation.get_or_insert_with(|| writers.waiter());
-            reservation.reserve(self.documents.clone());
+        let reply = outcomes.resolve(reply)?;
+        if let Some(warning) = warning {
+            (self.database.notices).warn(node::Part::Command, warning.to_string());
         }
-        if let Some(warning) = warning.filter(|_| reply.is_some()) {
-            let notices = &self.gates.database.notices;
-            notices.warn(node::Part::Command, warning.to_string());
-        }
-        reply.map(|reply| ProposeOutcome::Applied { index, reply })
-    }
-
-    /// The hashes of the documents that the last attempt has read.
-    pub(super) fn into_documents(self) -> Vec<u64> {
-        self.documents
+        Some(reply)
     }
 
     fn check_not_ended(&self) -> Result<(), Error> {
-        self.gates
-            .context
-            .and_then(ended_before)
-            .map_or(Ok(()), Err)
+        self.context.and_then(ended_before).map_or(Ok(()), Err)
     }
 }
 

@@ -5,16 +5,16 @@ use state_machine::{Command, Namespace};
 use tokio::sync::RwLockReadGuard;
 
 use super::claim_queue::{Admission, ClaimTurn};
-use super::{OnLock, ended_before};
+use super::ended_before;
 use crate::{Database, Error, OperationContext};
 
 /// The gates of one command.
 #[derive(Clone, Copy)]
 pub(super) struct Gates<'a> {
-    pub database: &'a Database,
-    pub command: &'a Command,
-    pub context: Option<&'a OperationContext<'a>>,
-    pub on_lock: OnLock,
+    database: &'a Database,
+    /// The collection of a write.
+    namespace: Option<&'a Namespace>,
+    context: Option<&'a OperationContext<'a>>,
 }
 
 /// The guards of both gates. They keep a pause or an `fsyncLock` from beginning until the outcome
@@ -25,13 +25,34 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Gates<'a> {
+    pub(super) fn of(
+        database: &'a Database,
+        command: &'a Command,
+        context: Option<&'a OperationContext<'a>>,
+    ) -> Self {
+        let namespace = match command {
+            Command::Write(write) => Some(&write.namespace),
+            _ => None,
+        };
+        Gates {
+            database,
+            namespace,
+            context,
+        }
+    }
+
+    /// A write that waits for a lock inside the gates must neither hold nor delay a pause, which would
+    /// block the commit that releases the lock.
+    pub(super) async fn pass_to_wait_for_a_lock(mut self) -> Result<Passed<'a>, Error> {
+        self.context.inspect(|it| it.write.claim_turn.release());
+        self.namespace = None;
+        self.pass().await
+    }
+
     pub(super) async fn pass(self) -> Result<Passed<'a>, Error> {
         let Gates {
             database, context, ..
         } = self;
-        if let (OnLock::Wait, Some(context)) = (self.on_lock, context) {
-            context.write.claim_turn.release();
-        }
         let unpaused = match self.paused_by_claims() {
             Some(namespace) => database.claims.admit(std::slice::from_ref(namespace)).await,
             None => Admission::new(),
@@ -54,17 +75,9 @@ impl<'a> Gates<'a> {
         })
     }
 
-    /// The collection whose pause the command must wait for. A write that waits for a lock must
-    /// neither hold nor delay a pause, which would block the commit that releases the lock.
+    /// The collection whose pause the command must wait for.
     fn paused_by_claims(self) -> Option<&'a Namespace> {
         let turn = self.context.map(|it| &it.write.claim_turn);
-        match (self.on_lock, self.command) {
-            (OnLock::Return { .. }, Command::Write(write))
-                if !turn.is_some_and(ClaimTurn::holds_pause) =>
-            {
-                Some(&write.namespace)
-            }
-            _ => None,
-        }
+        (self.namespace).filter(|_| !turn.is_some_and(ClaimTurn::holds_pause))
     }
 }

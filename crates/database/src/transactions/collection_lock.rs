@@ -8,8 +8,8 @@
 use node::{HoldOutcome, ProposeOutcome, ReadCondition, TransactionId};
 use state_machine::{Command, Namespace, Reply, Snapshot, TransactionReads, WriteSet};
 
+use super::locking::{Locks, Purpose};
 use super::session_transaction::start;
-use super::statement::hold;
 use crate::proposals::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, ended_before};
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
@@ -19,6 +19,7 @@ use crate::{Error, ErrorKind, OperationContext, cluster_time};
 pub(crate) struct CollectionLock<'a> {
     context: &'a OperationContext<'a>,
     id: TransactionId,
+    locks: Locks,
 }
 
 impl<'a> CollectionLock<'a> {
@@ -31,14 +32,15 @@ impl<'a> CollectionLock<'a> {
         let transactions = &database.transactions;
         let id = transactions.next_id();
         transactions.table.lock().collection_locks.insert(id);
-        let lock = CollectionLock { context, id };
+        let locks = Locks::new(database, id);
+        let lock = CollectionLock { context, id, locks };
         let read_index = start(database, id).await?.read_index;
         let place = WriteSet {
             documents: vec![WriteSet::place(namespace)],
             ..WriteSet::default()
         };
         loop {
-            match hold(database, id, None, &place).await {
+            match lock.locks.hold(database, Purpose::Exclude, &place).await {
                 HoldOutcome::Held { log_end } => {
                     wait_applied_as_leader(database, log_end.max(read_index)).await?;
                     return Ok(lock);

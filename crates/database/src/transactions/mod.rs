@@ -6,6 +6,7 @@
 //!
 //! - `session_transaction`: one transaction and its stages.
 //! - `statement`: its reads and writes.
+//! - `locking`: its locks.
 //! - `savepoint`: partial rollback.
 //! - `ending`: commit and abort.
 //! - `parts`: commits that take several log entries.
@@ -15,6 +16,7 @@
 
 mod collection_lock;
 mod ending;
+mod locking;
 mod numbers;
 mod parts;
 mod report;
@@ -238,7 +240,7 @@ impl Transactions {
 
     /// Whether the transaction `id` will keep its locks until its client acts again: it is open and
     /// not committing, or it is a collection lock.
-    pub(crate) fn keeps_locks(&self, id: TransactionId) -> bool {
+    fn keeps_locks(&self, id: TransactionId) -> bool {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
             Some(transaction) => matches!(transaction.stage(), Stage::Open),
@@ -317,6 +319,7 @@ pub fn abort_quietly(database: &Database, transaction: &SessionTransaction) {
             .transactions
             .note_end(transaction, Outcome::Aborted);
         database.node.end_transaction(transaction.id);
+        transaction.locks.release();
         database.transactions.close(transaction);
         let cursors = &database.cursors;
         cursors.close_transaction(&transaction.session, transaction.number);

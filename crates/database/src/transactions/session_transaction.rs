@@ -9,6 +9,7 @@ use query_language::resources::MemoryShare;
 use state_machine::{Snapshot, Transaction, TransactionView};
 use tokio::sync::{Mutex, watch};
 
+use super::locking::Locks;
 use super::{Progress, check_new, no_such};
 use crate::cluster_time::is_reached;
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
@@ -58,6 +59,7 @@ pub struct SessionTransaction {
     pub(super) commit_index: OnceLock<u64>,
     /// Whether a request to commit it had the write concern [`crate::VERIFIED`].
     pub(super) is_verified: AtomicBool,
+    pub(super) locks: Locks,
     /// The snapshot and buffered writes; `None` once the transaction has aborted or its commit has
     /// taken them. The running statement holds the lock.
     pub(super) work: Mutex<Option<Work>>,
@@ -144,6 +146,7 @@ impl SessionTransaction {
     }
 
     pub(super) fn finish_commit(&self, stage: Stage, now: Instant) {
+        self.locks.release();
         self.stage.send_replace((stage, Some(now)));
     }
 
@@ -235,6 +238,7 @@ pub(super) async fn begin(
         stage: watch::channel((Stage::Open, None)).0,
         commit_index: OnceLock::new(),
         is_verified: AtomicBool::new(false),
+        locks: Locks::new(database, id),
         work: Mutex::new(Some(work)),
     });
     database.transactions.add(&transaction)?;

@@ -19,11 +19,11 @@ use state_machine::{
     Reply, Transaction, WriteReply, WriteSet,
 };
 
+use super::locking::{HOLDERS_MAX, Purpose};
 use super::session_transaction::{Restart, SessionTransaction, Work};
 use super::{abort_quietly, no_such, numbers, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
 use crate::read_point::wait_applied_as_leader;
-use crate::runtime::ask;
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, cluster_time, definition_size,
     proposals,
@@ -32,11 +32,6 @@ use crate::{
 /// The longest time that a write conflict is withheld from the client while the winning transaction
 /// is still open. An immediate retry would only conflict again.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a first statement waits for a slow non-transactional write that has reserved its
-/// documents.
-const FIRST_YIELD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often a first statement retries to acquire its locks.
-const FIRST_TRIES_MAX: u32 = 100;
 /// A write of up to this many documents is evaluated without first moving the thread's other tasks
 /// to another thread.
 pub(super) const SHORT_DOCUMENTS_MAX: usize = 16;
@@ -127,7 +122,8 @@ async fn write(
     let outcome = if is_overtaken {
         HoldOutcome::Changed
     } else {
-        hold(database, transaction.id, Some(read_index), &written).await
+        let purpose = Purpose::Keep { read_index };
+        transaction.locks.hold(database, purpose, &written).await
     };
     match (outcome, restart) {
         (HoldOutcome::Held { .. }, _) => {
@@ -176,22 +172,15 @@ async fn lock_and_restart(
     written: &WriteSet,
     restart: Restart,
 ) -> Result<Written, Error> {
-    for _ in 0..FIRST_TRIES_MAX {
-        // Wait for the non-transactional writes that have reserved these documents. Otherwise the
-        // repeated statement would only conflict with them again.
-        let writers = &database.blocked_writers;
-        if !writers
-            .yield_to(database, transaction.id, written, FIRST_YIELD_TIMEOUT)
-            .await
-        {
-            break;
-        }
-        match hold_without_yielding(database, transaction.id, None, written).await {
+    for _ in 0..HOLDERS_MAX {
+        match (transaction.locks.hold(database, Purpose::Restart, written)).await {
             HoldOutcome::Held { log_end } => {
                 wait_applied_as_leader(database, log_end).await?;
                 work.restart(restart, database.local_snapshot());
                 return Ok(Written::Restarted);
             }
+            HoldOutcome::Changed => break,
+            // Below feature level 9, a write with a hint holds its documents in the node's core alone.
             HoldOutcome::HeldBy(holder) => {
                 let transactions = &database.transactions;
                 let timeout = transactions.lock_timeout(holder);
@@ -203,42 +192,6 @@ async fn lock_and_restart(
         }
     }
     Ok(Written::Lost(None))
-}
-
-/// Locks documents. Waits for pending writes to them, so it never returns [`HoldOutcome::Pending`].
-pub(super) async fn hold(
-    database: &Database,
-    id: TransactionId,
-    read_index: Option<u64>,
-    written: &WriteSet,
-) -> HoldOutcome {
-    // A transaction that must keep its snapshot (`read_index`) waits only briefly, because a write
-    // that is about to change one of its documents is a conflict anyway.
-    let timeout = read_index.map_or(FIRST_YIELD_TIMEOUT, |_| CONFLICT_PAUSE);
-    let writers = &database.blocked_writers;
-    if !writers.yield_to(database, id, written, timeout).await && read_index.is_some() {
-        return HoldOutcome::Changed;
-    }
-    hold_without_yielding(database, id, read_index, written).await
-}
-
-async fn hold_without_yielding(
-    database: &Database,
-    id: TransactionId,
-    read_index: Option<u64>,
-    written: &WriteSet,
-) -> HoldOutcome {
-    loop {
-        let outcome = ask(|done| {
-            database
-                .node
-                .hold_documents(id, read_index, written.clone(), done)
-        });
-        match outcome.await.unwrap_or(HoldOutcome::Ended) {
-            HoldOutcome::Pending { .. } => {}
-            outcome => return outcome,
-        }
-    }
 }
 
 /// Rejects the creation of an existing collection, which is an error only in a transaction.

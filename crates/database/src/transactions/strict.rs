@@ -14,7 +14,7 @@ use state_machine::{
     TransactionReads, WriteSet,
 };
 
-use super::statement::hold;
+use super::locking::Purpose;
 use super::{SessionTransaction, write_conflict};
 use crate::read_point::wait_applied_as_leader;
 use crate::{Database, Error, ErrorKind};
@@ -66,7 +66,7 @@ impl Reads {
                 documents: self.reads.places.clone(),
                 ..WriteSet::default()
             };
-            match hold(database, open.id, None, &places).await {
+            match open.locks.hold(database, Purpose::Exclude, &places).await {
                 HoldOutcome::Held { log_end: held_at } => log_end = held_at,
                 // Wait for the lock holder. The next validation attempt covers its writes.
                 HoldOutcome::HeldBy(holder) => {

@@ -6,9 +6,8 @@ use document::DocumentError;
 use query::write::{Environment, Step, WriteOutcome, WritePlanner};
 use state_machine::{Command, Reply, WriteReply};
 
-use super::capped;
-use super::parts::Parts;
 use super::unconfirmed::Unconfirmed;
+use super::{capped, entries};
 use crate::{Database, Error, ErrorKind, OperationContext, read_point};
 
 /// MongoDB's error code for a statement that did not run before the deadline.
@@ -60,7 +59,7 @@ async fn run_steps(
     if anything_applied {
         context.write.owes_answer.store(true, Ordering::Relaxed);
     }
-    let (mut unconfirmed, mut waiter) = (Unconfirmed::default(), None);
+    let (mut unconfirmed, mut writer) = (Unconfirmed::default(), database.pending_writes.writer());
     loop {
         if lasts {
             planner.note_latest_catalog(|| database.catalog());
@@ -119,9 +118,9 @@ async fn run_steps(
                     .admit(context, &mut planner, &mut command)
                     .await;
                 context.write.watch.limit_to(&command);
-                let mut parts = Parts::new(std::mem::take(&mut unconfirmed), &mut waiter);
-                let proposed = parts.propose(context, &mut planner, command).await;
-                let reply = parts.into_reply();
+                let unconfirmed = std::mem::take(&mut unconfirmed);
+                let (reply, proposed) =
+                    entries::apply(context, &mut planner, command, unconfirmed, &mut writer).await;
                 anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));
                 let reply = reply.unwrap_or_else(|| Reply::Write(WriteReply::default()));
                 planner.applied(reply).map_err(Error::from).and(proposed)

@@ -4,9 +4,10 @@
 //! let mut writer = pending.writer();
 //! match writer.evaluate(&command, &reader, &options)? {
 //!     Evaluation::Busy(latch) => writer.await_latch(latch, wake),         then evaluate again
+//!     Evaluation::Held(key) => writer.await_holder(key, wake),            then evaluate again
 //!     Evaluation::Ready(evaluated) => evaluated.submit(&mut writer, …)?,  None: evaluate again
 //! }
-//! drop(writer);                       the next writer of these documents may begin
+//! writer.release();                   the next writer of these documents may begin
 //! outcomes.resolve(apply's reply)     None: evaluate again
 //! ```
 //!
@@ -35,7 +36,7 @@ use std::sync::Arc;
 
 use storage_engine::StorageFault;
 
-use crate::apply::RecordedStatements;
+use crate::apply::{RecordedStatements, is_statement_recorded};
 use crate::catalog::CollectionEntry;
 use crate::command::{
     Command, Digest, Ending, EvaluatedStatement, Operation, WriteCommand, WriteResults, WriteStep,
@@ -48,7 +49,9 @@ use claim::Guard;
 use early_searches::{EarlySearch, SearchGuard};
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
-pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer};
+pub use pending::{
+    CommitWrites, InFlight, LatchKey, Obstacle, PendingWrites, TransactionLocks, Watch, Writer,
+};
 use statement::Evaluator;
 use unique_keys::UniqueKeys;
 use view::{LatestState, Source, View};
@@ -72,8 +75,9 @@ pub struct EvaluationOptions<'a> {
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
     /// more bytes than this.
     pub bytes_max: Option<usize>,
-    /// Whether a transaction has blocked the write. A retry of an applied write must not wait.
-    pub is_blocked: bool,
+    /// Whether to wait for a transaction even to read a document that it holds. Otherwise a series of
+    /// commits can invalidate a slow evaluation forever.
+    pub waits_to_read: bool,
 }
 
 impl<'a> EvaluationOptions<'a> {
@@ -97,6 +101,8 @@ pub enum Evaluation {
     /// The first statement must wait for this latch: another writer is evaluating the document, or
     /// its version is unknown until the entries in flight are applied.
     Busy(LatchKey),
+    /// The first statement must wait for the transaction that holds this key.
+    Held(LatchKey),
 }
 
 /// An entry that is ready to be proposed.
@@ -140,19 +146,36 @@ impl Writer {
         reader: &Reader,
         options: &EvaluationOptions<'_>,
     ) -> Result<Evaluation, StorageFault> {
-        self.begin();
+        let written = match command {
+            Command::Write(write) => Some(&write.namespace),
+            _ => None,
+        };
+        if let Err(place) = self.begin(written) {
+            return Ok(Evaluation::Held(place));
+        }
         let source = Source::Leader {
             writer: self,
             state: LatestState::new(reader),
             watch: options.watch,
         };
         match command {
-            Command::Write(write) => evaluate(
-                write,
-                source,
-                &WriteClock::new(&reader.shared, write.now_ms),
-                options,
-            ),
+            Command::Write(write) => {
+                let clock = WriteClock::new(&reader.shared, write.now_ms);
+                match evaluate(write, source, &clock, options)? {
+                    Evaluation::Busy(key) if self.has_found_held(key) => {
+                        // The retry of an applied write must not wait.
+                        let first = write.statements[0].statement_id;
+                        if !std::mem::replace(&mut self.was_blocked, true)
+                            && let Some(stamp) = &write.session
+                            && is_statement_recorded(&reader.snapshot(), stamp, first)?
+                        {
+                            return self.evaluate(command, reader, options);
+                        }
+                        Ok(Evaluation::Held(key))
+                    }
+                    evaluation => Ok(evaluation),
+                }
+            }
             Command::DrawNumbers {
                 namespace,
                 least,
@@ -206,9 +229,11 @@ impl Evaluated {
         watch: Option<&Watch>,
         enqueue: impl FnOnce(InFlight),
     ) -> Result<Option<Outcomes>, StorageFault> {
-        let mut statements = 0;
+        let (mut statements, mut is_stale) = (0, false);
         if let Command::Results(results) = self.command {
             statements = results.statements.len();
+            let first = results.statements.first().map(|it| it.ending);
+            is_stale = first == Some(Ending::Rejected) && !self.outcomes.errors.contains_key(&0);
             let steps = results.statements.into_iter().flat_map(|it| it.steps);
             let inserted = steps.filter_map(|step| match step {
                 WriteStep::Insert(document) => Some(document),
@@ -233,6 +258,9 @@ impl Evaluated {
             match writer.submit(&writes, &mut keys, watch.zip(considered), &mut enqueue) {
                 Ok(()) => {
                     watch.inspect(|it| it.note_entry(statements));
+                    if !is_stale {
+                        writer.reserve(&[]);
+                    }
                     return Ok(Some(self.outcomes));
                 }
                 Err(NotSubmitted::Outdated) => return Ok(None),
@@ -269,7 +297,7 @@ pub(crate) fn in_isolation(
         &EvaluationOptions::default(),
     )? {
         Evaluation::Ready(evaluated) => Ok((evaluated.command, evaluated.outcomes)),
-        Evaluation::Busy(_) => unreachable!("a transaction takes no latches"),
+        Evaluation::Busy(_) | Evaluation::Held(_) => unreachable!("a transaction takes no latches"),
     }
 }
 
@@ -280,11 +308,12 @@ fn evaluate<'a>(
     options: &'a EvaluationOptions<'a>,
 ) -> Result<Evaluation, StorageFault> {
     let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock, options);
+    evaluator.view.waits_to_read = options.waits_to_read;
     // Apply checks the record in any case. Reading it here costs a lookup, and is needed only if a
     // wrong prediction could spoil later statements, or would wait for a lock.
     let is_chained = write.statements.len() > 1 && evaluator.reads_documents();
     let recorded = match &write.session {
-        Some(stamp) if is_chained || options.is_blocked => {
+        Some(stamp) if is_chained || evaluator.view.was_blocked() => {
             let ids = write.statements.iter().map(|it| it.statement_id);
             RecordedStatements::read(evaluator.view.applied(), stamp, ids.min().unwrap_or(0))?
         }

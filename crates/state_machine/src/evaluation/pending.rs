@@ -1,27 +1,28 @@
-//! The leader's registry of the writes that are *in flight*: proposed and not yet applied.
-//!
-//! It serves three purposes:
+//! The leader's lock table, and its registry of the writes that are *in flight*: proposed and not
+//! yet applied.
 //!
 //! - *Latches* let one writer at a time evaluate a document. A latch is released when the entry is
 //!   enqueued as a proposal, not at commit, so a hot document stays pipelined.
+//! - [`TransactionLocks`] keep other writers from changing what a transaction has written.
 //! - The *latest version* of each document in flight lets the next writer continue from it.
 //! - A [`Watch`] lists the entries that a search must consider besides its snapshot.
 //!
-//! Apply checks the versions that a writer has read, so latches and latest versions affect only
-//! progress, not correctness. A watch, however, must be complete: every proposal that stores a
-//! document registers here, in log order, and stays until its outcome is known (it is *settled*).
-//! As a result, the registry also empties itself when leadership is lost.
+//! Apply checks the versions that a writer has read, and the node's core detects conflicts with
+//! transactions, so locks and latest versions affect only progress, not correctness. A watch,
+//! however, must be complete: every proposal that stores a document registers here, in log order,
+//! and stays until its outcome is known (it is *settled*). As a result, the registry also empties
+//! itself when leadership is lost.
 
+mod transaction_locks;
 mod watch;
 
 use std::collections::btree_map::Entry as Slot;
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bson::RawDocumentBuf;
 use parking_lot::Mutex;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::contents::Contents;
 use super::key_hashes::KeyHashes;
@@ -30,6 +31,8 @@ use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
+use transaction_locks::Holders;
+pub use transaction_locks::{Obstacle, TransactionLocks};
 pub use watch::Watch;
 use watch::Watched;
 
@@ -40,12 +43,12 @@ const WRITE_OVERHEAD_BYTES: usize = 64;
 #[derive(Clone, Default)]
 pub struct PendingWrites(Arc<Mutex<State>>);
 
-/// A hash that identifies a document or an auto-increment counter. A collision only causes a
-/// needless wait or a second attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The [`crate::WriteSet`] hash of a document, a whole collection or an auto-increment counter. A
+/// collision only causes a needless wait or a second attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LatchKey(u64);
 
-/// A unique id of an entry, a writer or a watch. The tickets of entries ascend in log order.
+/// A unique id of an entry or a watch, or of a writer. The tickets of entries ascend in log order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
 
@@ -53,6 +56,7 @@ pub(super) struct Ticket(u64);
 struct State {
     last_ticket: Ticket,
     latches: BTreeMap<LatchKey, Latch>,
+    holders: Holders,
     latest: BTreeMap<LatchKey, Latest>,
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
     /// The size of the versions in `in_flight`.
@@ -92,7 +96,7 @@ struct Latest {
 /// because a rename or a drop can change either while a proposal is in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Target {
-    name: u64,
+    name: Hashes,
     pub id: Option<u32>,
 }
 
@@ -152,12 +156,21 @@ pub struct InFlight {
     is_as_predicted: bool,
 }
 
-/// The latches of one attempt to write; released when it is dropped.
+/// One request's latches and reservations; released when it is dropped.
 pub struct Writer {
     pending: PendingWrites,
     ticket: Ticket,
     /// The latches that this writer holds or waits for.
     keys: Vec<LatchKey>,
+    /// Those of `keys` that a transaction held when they were latched.
+    found_held: BTreeSet<LatchKey>,
+    /// The keys for whose transactions this writer waits, or that it has reserved.
+    awaited: Vec<LatchKey>,
+    /// Set once a transaction has blocked this writer. Its evaluations then make the checks that
+    /// would otherwise be wasted: they latch new `_id`s, and read the session's record.
+    pub(super) was_blocked: bool,
+    /// Whether the current evaluation must wait for a transaction that holds its whole collection.
+    writes_documents: bool,
     /// The size of the current evaluation's results, when it was last reported.
     charged_bytes: usize,
     /// The position from which early searches are stale, as an earlier evaluation has found.
@@ -175,7 +188,8 @@ pub(super) enum Latched {
 
 /// Why [`Writer::submit`] did nothing.
 pub(super) enum NotSubmitted {
-    /// A version that the writer has read will not be applied.
+    /// A version that the writer has read will not be applied, or a transaction holds a key that it has
+    /// not latched.
     Outdated,
     /// The watch has entries that the writer has not considered.
     Behind,
@@ -184,17 +198,22 @@ pub(super) enum NotSubmitted {
 impl Target {
     pub(super) fn new(namespace: &Namespace, id: Option<u32>) -> Target {
         Target {
-            name: Hashes::of(namespace).place(),
+            name: Hashes::of(namespace),
             id,
         }
     }
 
     pub(super) fn key(self, id: &IdKey) -> LatchKey {
-        LatchKey(xxh3_64_with_seed(id.as_bytes(), self.name))
+        LatchKey(self.name.document(id.as_bytes()))
+    }
+
+    /// The key under which a transaction holds the whole collection.
+    pub(super) fn place(self) -> LatchKey {
+        LatchKey(self.name.place())
     }
 
     fn overlaps(self, other: Target) -> bool {
-        self.name == other.name || (self.id.is_some() && self.id == other.id)
+        self.place() == other.place() || (self.id.is_some() && self.id == other.id)
     }
 }
 
@@ -207,6 +226,13 @@ impl CollectionWrites {
             is_opaque: false,
             key_hashes: KeyHashes::default(),
         }
+    }
+
+    /// The keys that the writes need, and that the writer may not have latched.
+    fn unlatched_keys(&self) -> impl Iterator<Item = LatchKey> {
+        let ids = (self.inserted.iter()).filter_map(|it| IdKey::of_document(it.as_bytes()));
+        let keys = ids.map(|id| self.target.key(&id));
+        keys.chain([self.target.place()])
     }
 
     fn count(&self) -> usize {
@@ -305,12 +331,17 @@ impl CommitWrites {
 }
 
 impl PendingWrites {
-    /// Starts an attempt to write.
+    /// Starts a write.
     pub fn writer(&self) -> Writer {
+        static LAST: AtomicU64 = AtomicU64::new(0);
         Writer {
             pending: self.clone(),
-            ticket: self.0.lock().next_ticket(),
+            ticket: Ticket(LAST.fetch_add(1, Ordering::Relaxed)),
             keys: Vec::new(),
+            found_held: BTreeSet::new(),
+            awaited: Vec::new(),
+            was_blocked: false,
+            writes_documents: false,
             charged_bytes: 0,
             stale_from: None,
         }
@@ -366,11 +397,12 @@ impl PendingWrites {
         }
     }
 
-    /// Whether nothing is latched, in flight or watched.
+    /// Whether nothing is locked, in flight or watched.
     pub fn is_idle(&self) -> bool {
         let state = self.0.lock();
         state.evaluating_bytes == 0
             && state.latches.is_empty()
+            && state.holders.is_empty()
             && state.in_flight.is_empty()
             && state.watches.is_empty()
     }
@@ -449,6 +481,9 @@ impl Writer {
                 self.keys.push(key);
             }
         }
+        if state.holders.holder(key).is_some() {
+            self.found_held.insert(key);
+        }
         match latest {
             Some(latest) => Latched::Pending(latest.document.clone()),
             None => Latched::Applied,
@@ -486,11 +521,14 @@ impl Writer {
         Some(state.bytes + state.evaluating_bytes)
     }
 
-    /// Clears the outdated flags of earlier reads. Call before evaluating.
-    pub(super) fn begin(&mut self) {
+    /// Forgets the earlier reads. Call before evaluating, with the collection whose documents may be
+    /// written. Fails if a transaction is known to hold all of it.
+    pub(super) fn begin(&mut self, written: Option<&Namespace>) -> Result<(), LatchKey> {
+        self.writes_documents = written.is_some();
         self.charge(0);
-        if self.keys.is_empty() {
-            return;
+        self.found_held.clear();
+        if self.keys.is_empty() && !self.was_blocked {
+            return Ok(());
         }
         let mut state = self.pending.0.lock();
         for key in &self.keys {
@@ -498,6 +536,8 @@ impl Writer {
             assert_eq!(latch.owner, self.ticket, "a waiting writer must not read");
             latch.is_outdated = false;
         }
+        let place = written.map(|it| Target::new(it, None).place());
+        (place.filter(|it| state.holders.holder(*it).is_some())).map_or(Ok(()), Err)
     }
 
     /// Registers an entry and enqueues its proposal under one lock, so that the registry's order is
@@ -510,11 +550,17 @@ impl Writer {
         watched: Option<(&Watch, usize)>,
         enqueue: &mut dyn FnMut(InFlight),
     ) -> Result<(), NotSubmitted> {
-        let [CollectionWrites { versions, .. }] = &**writes else {
+        let [written @ CollectionWrites { versions, .. }] = &**writes else {
             unreachable!("a write has one collection");
         };
         let state = &mut *self.pending.0.lock();
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
+            return Err(NotSubmitted::Outdated);
+        }
+        let mut unlatched = written.unlatched_keys();
+        let may_be_held = self.writes_documents && !state.holders.is_empty();
+        if may_be_held && unlatched.any(|key| state.holders.holder(key).is_some()) {
+            self.was_blocked = true;
             return Err(NotSubmitted::Outdated);
         }
         if let Some((watch, considered)) = watched {
@@ -538,6 +584,13 @@ impl Writer {
         }
         enqueue(in_flight);
         Ok(())
+    }
+
+    /// Releases all latches, and forgets the last evaluation. Reservations stay.
+    pub fn release(&mut self) {
+        self.stale_from = None;
+        self.charge(0);
+        self.release_from(LatchKey(0));
     }
 
     /// Releases the latches with keys from `first` on, handing each to its first waiter.
@@ -578,7 +631,7 @@ impl Latch {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.charge(0);
-        self.release_from(LatchKey(0));
+        self.reserve(&[]);
+        self.release();
     }
 }

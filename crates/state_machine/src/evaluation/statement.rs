@@ -493,7 +493,7 @@ impl<'a> Evaluator<'a> {
             self.skip(id, None, read_at);
             return Ok(false);
         };
-        let steps_before = self.steps.len();
+        let (steps_before, versions_before) = (self.steps.len(), self.view.writes.versions.len());
         match self.change_of(change, &id, raw(&before)?) {
             Ok(Some(change)) => {
                 let digest = Digest::of_document(&before, self.write.now_ms);
@@ -519,7 +519,12 @@ impl<'a> Evaluator<'a> {
                 });
                 Ok(true)
             }
-            Err(busy @ Halt::Busy(_)) => Err(busy),
+            // The entry ends here, so the auto-increment counter must not advance.
+            Err(busy @ Halt::Busy(_)) => {
+                self.steps.truncate(steps_before);
+                self.view.writes.versions.truncate(versions_before);
+                Err(busy)
+            }
             // Record the version that was read: both a mismatch and an error hold only for that
             // version.
             outcome => {
@@ -636,9 +641,14 @@ impl<'a> Evaluator<'a> {
         let mut is_recorded = false;
         if is_read && self.series().is_none() {
             let id = IdKey::of(id_of(&document)?);
-            if self.view.read(&id)?.is_none() {
-                is_recorded = self.view.insert(id, &document)?;
-            }
+            let is_new = self.view.read(&id)?.is_none();
+            self.view.check_not_held(&id)?;
+            is_recorded = is_new && self.view.insert(id, &document)?;
+        } else if self.view.was_blocked()
+            && let Some(id) = IdKey::of_document(document.as_bytes())
+        {
+            self.view.latch(&id)?;
+            self.view.check_not_held(&id)?;
         }
         self.entry_bytes += STEP_BYTES + document.as_bytes().len();
         self.unrecorded_inserts.push(!is_recorded);

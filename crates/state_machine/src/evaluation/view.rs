@@ -83,6 +83,8 @@ pub(super) struct View<'a> {
     evictions: Option<Evictions>,
     /// Set by a write that is expected to fail with a duplicate key, which ends its statement.
     pub expects_failure: bool,
+    /// See [`super::EvaluationOptions::waits_to_read`].
+    pub waits_to_read: bool,
 }
 
 /// The pseudo `_id` under which the auto-increment counter is latched and versioned. It is empty,
@@ -108,6 +110,7 @@ impl<'a> View<'a> {
             unique_keys: None,
             evictions: None,
             expects_failure: false,
+            waits_to_read: false,
         }
     }
 
@@ -182,10 +185,25 @@ impl<'a> View<'a> {
         };
         let key = self.writes.target.key(id);
         match writer.latch(key) {
+            _ if self.waits_to_read && writer.has_found_held(key) => Err(Halt::Busy(key)),
             Latched::Applied => Ok(None),
             Latched::Pending(document) => Ok(Some(document)),
             Latched::Busy => Err(Halt::Busy(key)),
         }
+    }
+
+    /// Fails if a transaction holds this latched document.
+    pub(super) fn check_not_held(&self, id: &IdKey) -> Result<(), Halt> {
+        let key = self.writes.target.key(id);
+        match &self.source {
+            Source::Leader { writer, .. } if writer.has_found_held(key) => Err(Halt::Busy(key)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a transaction has blocked the writer before.
+    pub(super) fn was_blocked(&self) -> bool {
+        matches!(&self.source, Source::Leader { writer, .. } if writer.was_blocked)
     }
 
     /// Records the update or deletion of a latched document.
@@ -195,6 +213,7 @@ impl<'a> View<'a> {
         old: &RawDocument,
         new: Option<RawDocumentBuf>,
     ) -> Result<(), Halt> {
+        self.check_not_held(id)?;
         let succeeds = self.predict_write(id, Some(old), new.as_deref())?;
         // Record even a version that is expected to fail: a watch must list all that apply may
         // store.

@@ -17,6 +17,7 @@ use crate::{
 
 mod divergence;
 mod races;
+mod transaction_locks;
 
 /// A leader whose entries the test proposes and applies one by one.
 struct Leader {
@@ -106,7 +107,7 @@ impl Leader {
 fn ready(evaluation: Evaluation) -> Evaluated {
     match evaluation {
         Evaluation::Ready(evaluated) => evaluated,
-        Evaluation::Busy(_) => panic!("the latch is free"),
+        Evaluation::Busy(_) | Evaluation::Held(_) => panic!("the document is free"),
     }
 }
 
@@ -318,7 +319,7 @@ fn a_statement_that_needs_two_hot_latches_gets_both() {
         let mut writer = leader.pending.writer();
         let is_granted = match leader.evaluate(&mut writer, &write(vec![increment(id)]), None) {
             Evaluation::Busy(latch) => await_latch(&mut writer, latch),
-            Evaluation::Ready(_) => Arc::new(AtomicBool::new(true)),
+            _ => Arc::new(AtomicBool::new(true)),
         };
         (writer, is_granted)
     };

@@ -1,4 +1,4 @@
-//! Ways for a write outside a transaction to make progress although a transaction has locked a
+//! Ways for a write below feature level 9 to make progress although a transaction has locked a
 //! document in its write set.
 //!
 //! A command enters the log only when all documents in its write set are unlocked. With many

@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use super::operations::Work;
 use crate::preemption::Usage;
 
-/// Evaluations, wasted ones included. Beside transactions, a write finds each locked document by
-/// halving its entry.
+/// Evaluations, wasted ones included.
 const EVALUATIONS: Limit = Limit {
     name: "evaluations",
-    per_unit: 12,
+    per_unit: 6,
     fixed: 200,
 };
 /// Allocations stand for all the work of an operation: parsing, searching, evaluating and waiting.

@@ -1,5 +1,5 @@
-//! Proposes one write command, in parts if some of its documents are locked by a transaction or
-//! latched by another write.
+//! Below feature level 9, proposes one write command, in parts if some of its documents are locked by
+//! a transaction.
 //!
 //! As in MongoDB, such a write proceeds in order up to a locked document, waits for its lock and
 //! continues. It never needs all of its documents unlocked at once. Without contention the command
@@ -11,18 +11,17 @@ use bson::RawBson;
 use query::write::WritePlanner;
 use state_machine::{
     Command, CommandError, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply,
-    WriteSet,
+    WriteSet, Writer,
 };
 
-use super::try_propose_for;
+use super::check_access;
 use super::unconfirmed::Unconfirmed;
-use crate::proposals::{
-    Waiter, propose_blocked, refresh_current_date, replicates_results, unexpected,
-};
+use crate::proposals::unevaluated::{Attempt, OnLock, attempt, propose_blocked};
+use crate::proposals::{refresh_current_date, replicates_results, unexpected};
 use crate::{Error, OperationContext};
 
 /// The progress of one command.
-pub(super) struct Parts<'p, 'a> {
+pub(super) struct Parts<'p> {
     /// A stack of the parts that have not been proposed yet, with the next part on top.
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
@@ -31,18 +30,18 @@ pub(super) struct Parts<'p, 'a> {
     gone: Option<CommandError>,
     /// The leadership confirmation that the command's planning snapshot may still need.
     unconfirmed: Unconfirmed,
-    /// The reservation of a blocked statement. It briefly outlasts a stale result.
-    waiter: &'p mut Option<Waiter<'a>>,
+    /// The reservation of a blocked statement. It outlasts a stale result.
+    writer: &'p mut Writer,
 }
 
-impl<'p, 'a> Parts<'p, 'a> {
-    pub(super) fn new(unconfirmed: Unconfirmed, waiter: &'p mut Option<Waiter<'a>>) -> Self {
+impl<'p> Parts<'p> {
+    pub(super) fn new(unconfirmed: Unconfirmed, writer: &'p mut Writer) -> Self {
         Parts {
             remaining: Vec::new(),
             reply: None,
             gone: None,
             unconfirmed,
-            waiter,
+            writer,
         }
     }
 
@@ -50,7 +49,7 @@ impl<'p, 'a> Parts<'p, 'a> {
     /// been applied: see [`Parts::into_reply`].
     pub(super) async fn propose(
         &mut self,
-        context: &OperationContext<'a>,
+        context: &OperationContext<'_>,
         planner: &mut WritePlanner,
         mut part: WriteCommand,
     ) -> Result<(), Error> {
@@ -74,11 +73,9 @@ impl<'p, 'a> Parts<'p, 'a> {
                 return Ok(());
             };
             if !is_stale(&results) {
-                *self.waiter = None;
+                self.writer.reserve(&[]);
             }
-            if context.transaction.is_none() {
-                context.write.owes_answer.store(true, Ordering::Relaxed);
-            }
+            context.write.owes_answer.store(true, Ordering::Relaxed);
             if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
                 add_counts(result, &earlier);
             }
@@ -96,12 +93,11 @@ impl<'p, 'a> Parts<'p, 'a> {
                 self.remaining.pop();
             }
             let is_short = results.len() < proposed.statements.len();
-            if (failed && ordered) || (is_short && context.transaction.is_some()) {
+            if failed && ordered {
                 // The planner handles the statements that have no result.
                 self.remaining.clear();
             } else if is_short && !is_suspended {
-                // Propose the unreached statements as the next part. Returning them to the planner
-                // would repeat their searches each time a latch is busy.
+                // Returning the unreached statements to the planner would repeat their searches.
                 let unreached = proposed.split_off(results.len());
                 self.remaining.push(Split::Statements(unreached));
             }
@@ -147,22 +143,26 @@ impl<'p, 'a> Parts<'p, 'a> {
     /// the rest of the command again, or the collection is gone.
     async fn propose_prefix(
         &mut self,
-        context: &OperationContext<'a>,
+        context: &OperationContext<'_>,
         planner: &mut WritePlanner,
         part: WriteCommand,
     ) -> Result<Option<(WriteCommand, WriteReply)>, Error> {
-        let mut command = Command::Write(part);
+        let (database, mut command) = (context.database, Command::Write(part));
+        check_access(&command)?;
         let reply = loop {
             let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
-            if let Some(reply) = try_propose_for(context, &command, unconfirmed.term()).await? {
+            let term = unconfirmed.term();
+            let on_lock = OnLock::Return { term };
+            let outcome = attempt(database, &command, Some(context), on_lock, self.writer).await?;
+            if let Attempt::Applied(reply) = outcome {
                 // Below feature level 9 the leader rejects the command without a log entry, so no
                 // commit has confirmed the snapshot.
                 if matches!(reply, Reply::Failed(CommandError::CollectionGone { .. })) {
-                    unconfirmed.confirm(context.database).await?;
+                    unconfirmed.confirm(database).await?;
                 }
                 break reply;
             }
-            unconfirmed.confirm(context.database).await?;
+            unconfirmed.confirm(database).await?;
             let Command::Write(part) = &mut command else {
                 unreachable!("it was built as a write");
             };
@@ -176,13 +176,10 @@ impl<'p, 'a> Parts<'p, 'a> {
                     {
                         return Ok(None);
                     }
-                    let writers = &context.database.blocked_writers;
-                    let waiter = self.waiter.get_or_insert_with(|| writers.waiter());
                     let reply =
-                        propose_blocked(context.database, &command, Some(context), waiter).await?;
+                        propose_blocked(database, &command, Some(context), self.writer).await?;
                     if matches!(&reply, Reply::Write(it) if is_stale(&it.results)) {
-                        let candidates = WriteSet::of(&command).documents;
-                        waiter.reserve_for_search(candidates, context.database.runtime.now());
+                        self.writer.reserve(&WriteSet::of(&command).documents);
                     }
                     break reply;
                 }

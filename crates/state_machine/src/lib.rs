@@ -79,7 +79,7 @@ pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
     CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Obstacle, Outcomes,
-    PendingWrites, TransactionLocks, Watch, Window, Writer,
+    PendingWrites, Reservation, TransactionLocks, Watch, Window, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

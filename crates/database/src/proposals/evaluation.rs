@@ -10,7 +10,8 @@ use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
-    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, Watch, WriteSet, Writer,
+    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, StatementResult, Watch,
+    WriteSet, Writer,
 };
 
 use super::gates::{Gates, Passed};
@@ -28,7 +29,7 @@ use crate::{Database, Error, ErrorKind, OperationContext, Runtime, cluster_time,
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
-/// is evaluated, or waits for transactions even to read their documents.
+/// is evaluated, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
 /// The minimum of the memory limit for pending writes: enough for two documents of the maximum
 /// size.
@@ -83,6 +84,9 @@ pub(super) async fn propose(
     let watch = (context.filter(|_| needs_watch)).and_then(|it| it.write.watch.get());
     let term = term.or(watch.as_ref().map(|(watched_in, _)| *watched_in));
     let watch = watch.filter(|(watched_in, _)| term == Some(*watched_in));
+    if let Command::Write(write) = command {
+        apply_backpressure(database, write.approximate_bytes()).await;
+    }
     let mut attempts = Attempts {
         database,
         command: Cow::Borrowed(command),
@@ -100,6 +104,14 @@ pub(super) async fn propose(
     };
     let reply = attempts.run().await;
     attempts.release();
+    let first = match &reply {
+        Ok(Reply::Write(reply)) => reply.results.first(),
+        _ => None,
+    };
+    match first {
+        Some((_, StatementResult::Stale)) => attempts.writer.weaken_reservations(),
+        _ => attempts.writer.reserve(&[]),
+    }
     reply
 }
 
@@ -111,6 +123,7 @@ impl<'a> Attempts<'a> {
             let asked_in = database.topology.view();
             match database.runtime.query(|| self.evaluate())? {
                 Step::Queued(proposed, outcomes, passed) => {
+                    self.protect();
                     self.release();
                     let outcome = proposed.start(database).wait();
                     let outcome = propose_in_time(self.context, outcome).await;
@@ -128,6 +141,7 @@ impl<'a> Attempts<'a> {
                         Verdict::HeldBy(holder) => {
                             let _queued = database.queue.writer();
                             self.release_claim_turn();
+                            self.writer.reserve(&[]);
                             self.refusals.await_end(holder, self.context).await;
                             self.note_wait_for_transaction();
                         }
@@ -146,7 +160,10 @@ impl<'a> Attempts<'a> {
                         return Err(Error::from(error).before_any_write());
                     }
                 }
-                Step::Outdated => self.invalidated += 1,
+                Step::Outdated => {
+                    self.invalidated += 1;
+                    self.protect();
+                }
                 Step::Denied => {
                     self.release();
                     self.denied += 1;
@@ -164,11 +181,6 @@ impl<'a> Attempts<'a> {
         let database = self.database;
         self.check_not_ended()?;
         if !std::mem::replace(&mut self.is_admitted, true) {
-            let bytes = match &*self.command {
-                Command::Write(write) => write.approximate_bytes(),
-                _ => 0,
-            };
-            apply_backpressure(database, bytes).await;
             let passed = self.gates.pass().await?;
             cluster_time::catch_up(database).await;
             // Normally release the gates during the evaluation. A slow evaluation that held them would
@@ -181,6 +193,13 @@ impl<'a> Attempts<'a> {
             self.check_not_ended()?;
         }
         Ok(())
+    }
+
+    /// Transactions do not wait for latches, so they could invalidate a slow write forever.
+    fn protect(&mut self) {
+        if self.invalidated >= WASTED_EVALUATIONS_MAX {
+            self.writer.reserve_latched();
+        }
     }
 
     /// Releases everything that others may wait for, except for a reservation.
@@ -203,7 +222,6 @@ impl<'a> Attempts<'a> {
                 .map(|it| *it.write.window.lock())
                 .unwrap_or_default(),
             bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
-            waits_to_read: self.invalidated >= WASTED_EVALUATIONS_MAX,
         };
         let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
             (Err(fault), _) => return Err(fault.into()),
@@ -264,7 +282,6 @@ impl<'a> Attempts<'a> {
     }
 
     fn note_wait_for_transaction(&mut self) {
-        self.invalidated = 0;
         self.refusals.forget();
         if matches!(&*self.command, Command::Write(it) if needs_current_date(it))
             && let Command::Write(write) = self.command.to_mut()

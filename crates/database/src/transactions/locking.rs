@@ -4,18 +4,17 @@
 use std::time::Duration;
 
 use node::{HoldOutcome, TransactionId};
-use state_machine::{Obstacle, TransactionLocks, WriteSet};
+use state_machine::{Obstacle, Reservation, TransactionLocks, WriteSet};
 
 use crate::Database;
 use crate::runtime::{ask, wake_signal};
 
-/// How long a transaction that can take a newer snapshot waits for a slow evaluation.
-const LATCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long other transactions wait for an evaluation or a commit, which is most likely a conflict anyway.
+/// How long a transaction that can take a newer snapshot waits for a write or a commit that is under way.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same for other transactions, for which that write is most likely a conflict anyway.
 const FIXED_SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long a transaction respects a reservation. Its write may be searching, and find another
-/// document or none.
-const RESERVATION_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long a transaction respects a tentative reservation.
+const TENTATIVE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How many other transactions may take the documents while one waits for them.
 pub(super) const HOLDERS_MAX: u32 = 100;
 
@@ -79,51 +78,47 @@ impl Locks {
         hashes: &[u64],
     ) -> Result<(), HoldOutcome> {
         let (runtime, transactions) = (&database.runtime, &database.transactions);
-        let mut writer = database.pending_writes.writer();
-        let (mut timed_out, mut holders, mut start) = (None, 0, None);
-        loop {
-            let overrides = matches!(timed_out, Some(Obstacle::Reserved(_)));
-            let Err(obstacle) = self.held.take(hashes, &mut writer, overrides) else {
-                return Ok(());
-            };
-            let (wake, woken) = wake_signal();
-            let timeout = match obstacle {
+        let (mut writer, mut start) = (None, None);
+        let (mut overridden, mut timed_out, mut holders) = (Reservation::None, None, 0);
+        while let Err(obstacle) = self.held.take(hashes, overridden) {
+            let open_holder = match obstacle {
                 Obstacle::Ended => return Err(HoldOutcome::Ended),
-                _ if timed_out == Some(obstacle) || holders == HOLDERS_MAX => {
-                    return Err(HoldOutcome::Changed);
+                Obstacle::Held(_, holder) => {
+                    holders += 1;
+                    Some(TransactionId(holder)).filter(|it| transactions.keeps_locks(*it))
                 }
-                Obstacle::Held(key, holder) => {
-                    let holder = TransactionId(holder);
-                    let timeout = match purpose {
-                        Purpose::Restart => transactions.lock_timeout(holder),
-                        // The snapshot may already include the holder's commit.
-                        Purpose::Keep { .. } if !transactions.keeps_locks(holder) => {
-                            FIXED_SNAPSHOT_TIMEOUT
-                        }
-                        _ => return Err(HoldOutcome::HeldBy(holder)),
-                    };
-                    (holders, start) = (holders + 1, None);
-                    writer.await_transactions(key, wake);
-                    timeout
-                }
-                Obstacle::Reserved(key) => {
-                    writer.await_transactions(key, wake);
-                    RESERVATION_TIMEOUT
-                }
-                Obstacle::Latched(key) => {
-                    let waited = runtime.since(*start.get_or_insert_with(|| runtime.now()));
-                    writer.await_latch(key, wake);
-                    let timeout = match purpose {
-                        Purpose::Keep { .. } => FIXED_SNAPSHOT_TIMEOUT,
-                        Purpose::Restart | Purpose::Exclude => LATCH_TIMEOUT,
-                    };
-                    timeout.saturating_sub(waited)
-                }
+                Obstacle::Reserved(..) => None,
             };
-            timed_out = (runtime.timeout(timeout, woken).await.is_err()).then_some(obstacle);
-            if matches!(timed_out, Some(Obstacle::Latched(_))) {
+            if timed_out == Some((obstacle, open_holder)) || holders > HOLDERS_MAX {
                 return Err(HoldOutcome::Changed);
             }
+            let waited = runtime.since(*start.get_or_insert_with(|| runtime.now()));
+            let timeout = match (obstacle, open_holder, purpose) {
+                (_, Some(holder), Purpose::Restart) => transactions.lock_timeout(holder),
+                (_, Some(holder), _) => return Err(HoldOutcome::HeldBy(holder)),
+                (Obstacle::Held(_, holder), _, Purpose::Exclude) => {
+                    return Err(HoldOutcome::HeldBy(TransactionId(holder)));
+                }
+                (Obstacle::Reserved(_, Reservation::Tentative), ..) => TENTATIVE_TIMEOUT,
+                // This waits for a committing holder too, because the snapshot may include its commit.
+                (.., Purpose::Keep { .. }) => FIXED_SNAPSHOT_TIMEOUT.saturating_sub(waited),
+                _ => WRITE_TIMEOUT,
+            };
+            let (wake, woken) = wake_signal();
+            let writer = writer.get_or_insert_with(|| database.pending_writes.writer());
+            writer.await_transactions(obstacle, wake);
+            if runtime.timeout(timeout, woken).await.is_ok() {
+                (overridden, timed_out) = (Reservation::None, None);
+                continue;
+            }
+            match (obstacle, purpose) {
+                (Obstacle::Reserved(_, reservation @ Reservation::Tentative), _)
+                | (Obstacle::Reserved(_, reservation), Purpose::Exclude) => {
+                    overridden = reservation
+                }
+                _ => timed_out = Some((obstacle, open_holder)),
+            }
         }
+        Ok(())
     }
 }

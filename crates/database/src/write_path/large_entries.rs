@@ -3,6 +3,9 @@
 //! An entry ends early once the pending writes have reached their memory limit. Many large writes would
 //! all continue in small entries, which interleave in the memtables and double the cost. So a write
 //! that has met the limit waits for a *turn*, in which it may fill a whole entry.
+//!
+//! Such an entry can be many times the size of a memtable, and the node limits only the number of
+//! memtables. So a turn begins only once those that wait for their flush are small enough.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +17,13 @@ use state_machine::{Operation, WriteCommand};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::OperationContext;
-use crate::proposals::{LOCK_RECHECK_PERIOD, ended_before};
+use crate::proposals::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, ended_before};
 
 /// If no turn begins for this long, their holders are slow or blocked, and others continue without.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The longest wait for flushes in one turn; shorter than `STALL_TIMEOUT`, so that others keep waiting.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// An update that rewrites this much takes a turn even before it has met the limit.
 const LARGE_BYTES: usize = ENTRY_BYTES_MAX / 4;
@@ -59,6 +65,9 @@ impl LargeEntries {
             planner.release_search(command);
             permit = Box::pin(self.wait(context)).await;
         }
+        if permit.is_some() && !context.write.claim_turn.holds_pause() {
+            Box::pin(await_flushes(context)).await;
+        }
         self.begun
             .fetch_add(permit.is_some().into(), Ordering::Relaxed);
         turn.is_held.store(permit.is_some(), Ordering::Relaxed);
@@ -81,6 +90,19 @@ impl LargeEntries {
             }
         }
         None
+    }
+}
+
+/// Waits while the sealed memtables hold more than a quarter of the budget, unless flushes have stalled.
+async fn await_flushes(context: &OperationContext<'_>) {
+    let (database, runtime) = (context.database, &context.database.runtime);
+    let bytes_max = database.config.memory.bytes() / 4;
+    let (_queued, start) = (database.queue.writer(), runtime.now());
+    while database.node.reader().engine_stats().sealed_bytes > bytes_max
+        && runtime.since(start) < FLUSH_TIMEOUT
+        && ended_before(context).is_none()
+    {
+        runtime.sleep(OVERLOAD_PERIOD).await;
     }
 }
 

@@ -50,7 +50,8 @@ use early_searches::{EarlySearch, SearchGuard};
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{
-    CommitWrites, InFlight, LatchKey, Obstacle, PendingWrites, TransactionLocks, Watch, Writer,
+    CommitWrites, InFlight, LatchKey, Obstacle, PendingWrites, Reservation, TransactionLocks,
+    Watch, Writer,
 };
 use statement::Evaluator;
 use unique_keys::UniqueKeys;
@@ -75,9 +76,6 @@ pub struct EvaluationOptions<'a> {
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
     /// more bytes than this.
     pub bytes_max: Option<usize>,
-    /// Whether to wait for a transaction even to read a document that it holds. Otherwise a series of
-    /// commits can invalidate a slow evaluation forever.
-    pub waits_to_read: bool,
 }
 
 impl<'a> EvaluationOptions<'a> {
@@ -229,11 +227,9 @@ impl Evaluated {
         watch: Option<&Watch>,
         enqueue: impl FnOnce(InFlight),
     ) -> Result<Option<Outcomes>, StorageFault> {
-        let (mut statements, mut is_stale) = (0, false);
+        let mut statements = 0;
         if let Command::Results(results) = self.command {
             statements = results.statements.len();
-            let first = results.statements.first().map(|it| it.ending);
-            is_stale = first == Some(Ending::Rejected) && !self.outcomes.errors.contains_key(&0);
             let steps = results.statements.into_iter().flat_map(|it| it.steps);
             let inserted = steps.filter_map(|step| match step {
                 WriteStep::Insert(document) => Some(document),
@@ -258,9 +254,6 @@ impl Evaluated {
             match writer.submit(&writes, &mut keys, watch.zip(considered), &mut enqueue) {
                 Ok(()) => {
                     watch.inspect(|it| it.note_entry(statements));
-                    if !is_stale {
-                        writer.reserve(&[]);
-                    }
                     return Ok(Some(self.outcomes));
                 }
                 Err(NotSubmitted::Outdated) => return Ok(None),
@@ -308,7 +301,6 @@ fn evaluate<'a>(
     options: &'a EvaluationOptions<'a>,
 ) -> Result<Evaluation, StorageFault> {
     let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock, options);
-    evaluator.view.waits_to_read = options.waits_to_read;
     // Apply checks the record in any case. Reading it here costs a lookup, and is needed only if a
     // wrong prediction could spoil later statements, or would wait for a lock.
     let is_chained = write.statements.len() > 1 && evaluator.reads_documents();

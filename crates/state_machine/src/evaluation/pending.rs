@@ -32,7 +32,7 @@ use crate::namespace::Hashes;
 use crate::reply::Reply;
 
 use transaction_locks::Holders;
-pub use transaction_locks::{Obstacle, TransactionLocks};
+pub use transaction_locks::{Obstacle, Reservation, TransactionLocks};
 pub use watch::Watch;
 use watch::Watched;
 
@@ -165,7 +165,8 @@ pub struct Writer {
     /// Those of `keys` that a transaction held when they were latched.
     found_held: BTreeSet<LatchKey>,
     /// The keys for whose transactions this writer waits, or that it has reserved.
-    awaited: Vec<LatchKey>,
+    queued: Vec<LatchKey>,
+    reservation: Reservation,
     /// Set once a transaction has blocked this writer. Its evaluations then make the checks that
     /// would otherwise be wasted: they latch new `_id`s, and read the session's record.
     pub(super) was_blocked: bool,
@@ -188,8 +189,8 @@ pub(super) enum Latched {
 
 /// Why [`Writer::submit`] did nothing.
 pub(super) enum NotSubmitted {
-    /// A version that the writer has read will not be applied, or a transaction holds a key that it has
-    /// not latched.
+    /// A version that the writer has read will not be applied, or a transaction holds a document that it
+    /// changes.
     Outdated,
     /// The watch has entries that the writer has not considered.
     Behind,
@@ -339,7 +340,8 @@ impl PendingWrites {
             ticket: Ticket(LAST.fetch_add(1, Ordering::Relaxed)),
             keys: Vec::new(),
             found_held: BTreeSet::new(),
-            awaited: Vec::new(),
+            queued: Vec::new(),
+            reservation: Reservation::None,
             was_blocked: false,
             writes_documents: false,
             charged_bytes: 0,
@@ -557,12 +559,13 @@ impl Writer {
         if self.keys.iter().any(|key| state.latches[key].is_outdated) {
             return Err(NotSubmitted::Outdated);
         }
-        let mut unlatched = written.unlatched_keys();
+        let mut needed = keys.iter().copied().chain(written.unlatched_keys());
         let may_be_held = self.writes_documents && !state.holders.is_empty();
-        if may_be_held && unlatched.any(|key| state.holders.holder(key).is_some()) {
+        if may_be_held && needed.any(|key| state.holders.holder(key).is_some()) {
             self.was_blocked = true;
             return Err(NotSubmitted::Outdated);
         }
+        drop(needed);
         if let Some((watch, considered)) = watched {
             let entries = state
                 .watches

@@ -83,8 +83,6 @@ pub(super) struct View<'a> {
     evictions: Option<Evictions>,
     /// Set by a write that is expected to fail with a duplicate key, which ends its statement.
     pub expects_failure: bool,
-    /// See [`super::EvaluationOptions::waits_to_read`].
-    pub waits_to_read: bool,
 }
 
 /// The pseudo `_id` under which the auto-increment counter is latched and versioned. It is empty,
@@ -110,7 +108,6 @@ impl<'a> View<'a> {
             unique_keys: None,
             evictions: None,
             expects_failure: false,
-            waits_to_read: false,
         }
     }
 
@@ -185,7 +182,6 @@ impl<'a> View<'a> {
         };
         let key = self.writes.target.key(id);
         match writer.latch(key) {
-            _ if self.waits_to_read && writer.has_found_held(key) => Err(Halt::Busy(key)),
             Latched::Applied => Ok(None),
             Latched::Pending(document) => Ok(Some(document)),
             Latched::Busy => Err(Halt::Busy(key)),

@@ -1,11 +1,12 @@
 //! The part of the lock table that concerns transactions.
 //!
 //! A transaction *holds* the documents that it has written until it ends. Other writers may latch
-//! and read such a document, but must wait before they change it. A transaction takes no document
-//! that is latched, so it never invalidates an evaluation that has found the document free.
+//! and read such a document, but must wait before they change it. A transaction does not wait for
+//! latches: a write that was about to change one of its documents is evaluated again.
 //!
-//! A writer that waits for a holder *reserves* the document, so that it precedes the next
-//! transaction. It keeps no latch meanwhile, so a transaction that waits for a latch cannot deadlock.
+//! So that transactions cannot starve it, a write *reserves* the document whose holder it waits for,
+//! or the documents of an evaluation that was wasted repeatedly. A write that waits for a holder has
+//! no other reservation and no latch, so the wait for a reservation cannot deadlock.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -13,22 +14,30 @@ use std::ops::RangeInclusive;
 
 use parking_lot::Mutex;
 
-use super::{Latch, LatchKey, PendingWrites, Ticket, Wake, Writer};
+use super::{LatchKey, PendingWrites, Ticket, Wake, Writer};
 
 /// A transaction releases this many documents at a time, so that other writers can continue.
 const RELEASE_BATCH: usize = 1_024;
+
+/// A waiter's claim to precede transactions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reservation {
+    /// The waiter is itself a transaction.
+    None,
+    /// The write may no longer need the document, for example because it is searched again.
+    Tentative,
+    /// The write needs the document.
+    Firm,
+}
+
+type Place = (LatchKey, Reservation, Ticket);
 
 #[derive(Default)]
 pub(super) struct Holders {
     /// The id of the transaction that holds each key.
     by_key: HashMap<LatchKey, u64, BuildHasherDefault<DefaultHasher>>,
-    /// Bounded: at most one writer per connection.
-    waiting: BTreeMap<(LatchKey, Ticket), Waiting>,
-}
-
-struct Waiting {
-    is_reservation: bool,
-    wake: Option<Wake>,
+    /// The waiters and reservations. Bounded: the keys of at most one entry per connection.
+    queue: BTreeMap<Place, Option<Wake>>,
 }
 
 /// The documents that one transaction holds; released when it is dropped.
@@ -39,47 +48,48 @@ pub struct TransactionLocks {
     keys: Mutex<Option<Vec<LatchKey>>>,
 }
 
-/// Why [`TransactionLocks::take`] took nothing.
+/// Why [`TransactionLocks::take`] took nothing. See [`Writer::await_transactions`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The transaction with this id holds the key. See [`Writer::await_transactions`].
+    /// The transaction with this id holds the key.
     Held(LatchKey, u64),
-    /// A write has reserved the key. See [`Writer::await_transactions`].
-    Reserved(LatchKey),
-    /// A write is being evaluated. See [`Writer::await_latch`].
-    Latched(LatchKey),
+    /// A write has reserved the key.
+    Reserved(LatchKey, Reservation),
     /// The transaction has released its locks.
     Ended,
 }
 
-fn all_at(key: LatchKey) -> RangeInclusive<(LatchKey, Ticket)> {
-    (key, Ticket(0))..=(key, Ticket(u64::MAX))
+fn places(key: LatchKey, up_to: Reservation) -> RangeInclusive<Place> {
+    (key, Reservation::None, Ticket(0))..=(key, up_to, Ticket(u64::MAX))
 }
 
 impl Holders {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_key.is_empty() && self.waiting.is_empty()
+        self.by_key.is_empty() && self.queue.is_empty()
     }
 
     pub(super) fn holder(&self, key: LatchKey) -> Option<u64> {
         self.by_key.get(&key).copied()
     }
 
-    fn is_reserved(&self, key: LatchKey) -> bool {
-        let mut waiting = self.waiting.range(all_at(key));
-        waiting.any(|(_, it)| it.is_reservation)
+    /// The strongest reservation of a key.
+    fn reservation(&self, key: LatchKey) -> Reservation {
+        let last = self.queue.range(places(key, Reservation::Firm)).next_back();
+        last.map_or(Reservation::None, |((_, it, _), _)| *it)
     }
 
-    /// Collects the waiters that can continue. While `key` is reserved, transactions are woken only when its
-    /// holder `has_ended`, because their wait for the reservations has a timeout of its own.
-    fn notify(&mut self, key: LatchKey, has_ended: bool, woken: &mut Vec<Wake>) {
-        if self.waiting.is_empty() || self.holder(key).is_some() {
-            return;
+    /// Whether a transaction would meet this obstacle.
+    fn has(&self, obstacle: Obstacle) -> bool {
+        match obstacle {
+            Obstacle::Held(key, holder) => self.holder(key) == Some(holder),
+            Obstacle::Reserved(key, reservation) => self.reservation(key) == reservation,
+            Obstacle::Ended => false,
         }
-        let wakes_all = has_ended || !self.is_reserved(key);
-        let waiting = self.waiting.range_mut(all_at(key)).map(|(_, it)| it);
-        let ready = waiting.filter(|it| it.is_reservation || wakes_all);
-        woken.extend(ready.filter_map(|it| it.wake.take()));
+    }
+
+    fn wake(&mut self, key: LatchKey, up_to: Reservation, woken: &mut Vec<Wake>) {
+        let waiters = self.queue.range_mut(places(key, up_to));
+        woken.extend(waiters.filter_map(|(_, wake)| wake.take()));
     }
 }
 
@@ -95,52 +105,33 @@ impl PendingWrites {
 }
 
 impl TransactionLocks {
-    /// Takes all of these [`crate::WriteSet`] hashes, or none. `writer` is the transaction's place in
-    /// the queues; drop it after success. `overrides` cancels reservations instead of respecting them.
-    pub fn take(
-        &self,
-        hashes: &[u64],
-        writer: &mut Writer,
-        overrides: bool,
-    ) -> Result<(), Obstacle> {
+    /// Takes all of these [`crate::WriteSet`] hashes, or none. Reservations up to `overridden` are no
+    /// obstacle, and are cancelled.
+    pub fn take(&self, hashes: &[u64], overridden: Reservation) -> Result<(), Obstacle> {
         let mut own = self.keys.lock();
         let own = own.as_mut().ok_or(Obstacle::Ended)?;
-        let state = &mut *self.pending.0.lock();
+        let mut state = self.pending.0.lock();
         let (keys, holders) = (hashes.iter().copied().map(LatchKey), &mut state.holders);
-        let (mut latched, mut reserved) = (None, None);
+        let mut reserved = None;
         for key in keys.clone() {
-            let owner = state.latches.get(&key).map(|it| it.owner);
             match holders.holder(key) {
                 Some(holder) if holder == self.id => {}
                 Some(holder) => return Err(Obstacle::Held(key, holder)),
-                None if owner.is_some_and(|it| it != writer.ticket) => {
-                    latched = Some(key.min(latched.unwrap_or(key)));
-                }
-                None if !overrides && holders.is_reserved(key) => reserved = Some(key),
-                None => {}
+                None => reserved = reserved.max(Some((holders.reservation(key), key))),
             }
         }
-        if let Some(key) = reserved {
-            return Err(Obstacle::Reserved(key));
-        }
-        if let Some(busy) = latched {
-            // Like any writer, keep the lower keys, so that each wait makes progress.
-            for key in keys.filter(|key| *key < busy) {
-                state.latches.entry(key).or_insert_with(|| {
-                    writer.keys.push(key);
-                    Latch::new(writer.ticket)
-                });
-            }
-            return Err(Obstacle::Latched(busy));
+        if let Some((reservation, key)) = reserved.filter(|(it, _)| *it > overridden) {
+            return Err(Obstacle::Reserved(key, reservation));
         }
         for key in keys {
             if holders.by_key.insert(key, self.id).is_some() {
                 continue;
             }
             own.push(key);
-            if overrides {
-                let waiting = holders.waiting.range_mut(all_at(key));
-                waiting.for_each(|(_, it)| it.is_reservation = false);
+            if overridden > Reservation::None {
+                let is_reservation = |place: &Place, _: &mut _| place.1 > Reservation::None;
+                let places = places(key, overridden);
+                (holders.queue.extract_if(places, is_reservation)).for_each(drop);
             }
         }
         Ok(())
@@ -155,7 +146,7 @@ impl TransactionLocks {
             let holders = &mut state.holders;
             for key in batch {
                 holders.by_key.remove(key);
-                holders.notify(*key, true, &mut woken);
+                holders.wake(*key, Reservation::Firm, &mut woken);
             }
             if holders.by_key.capacity() > RELEASE_BATCH.max(holders.by_key.len()) * 8 {
                 holders.by_key.shrink_to(RELEASE_BATCH);
@@ -172,54 +163,75 @@ impl Drop for TransactionLocks {
     }
 }
 
+/// Each of the public methods replaces the writer's earlier reservations.
 impl Writer {
     /// Whether the last evaluation has found that a transaction holds `key`.
     pub(in crate::evaluation) fn has_found_held(&self, key: LatchKey) -> bool {
         self.found_held.contains(&key)
     }
 
-    /// For a write outside transactions: releases all latches, reserves `key`, and calls `wake` once
-    /// no transaction holds it. The reservation lasts until an evaluation that is not stale is
-    /// submitted, so it covers a repeated search.
+    /// For a write outside transactions: reserves `key`, releases all latches, and calls `wake` once
+    /// no transaction holds the key.
     pub fn await_holder(&mut self, key: LatchKey, wake: Wake) {
-        self.queue(&[key.0], true, Some(wake));
+        let must_wait = |holders: &Holders| holders.holder(key).is_some();
+        self.queue(vec![key], Reservation::Firm, Some((wake, &must_wait)));
+        self.release();
     }
 
-    /// For a transaction: releases all latches, and calls `wake` once `key` is neither held nor
-    /// reserved.
-    pub fn await_transactions(&mut self, key: LatchKey, wake: Wake) {
-        self.queue(&[key.0], false, Some(wake));
+    /// For a transaction: calls `wake` once the obstacle may be gone.
+    pub fn await_transactions(&mut self, obstacle: Obstacle, wake: Wake) {
+        let (Obstacle::Held(key, _) | Obstacle::Reserved(key, _)) = obstacle else {
+            return wake();
+        };
+        let must_wait = |holders: &Holders| holders.has(obstacle);
+        self.queue(vec![key], Reservation::None, Some((wake, &must_wait)));
     }
 
-    /// Reserves these [`crate::WriteSet`] hashes, in place of earlier ones.
+    /// Reserves the documents of the last evaluation. Call before their latches are released.
+    pub fn reserve_latched(&mut self) {
+        self.queue(self.keys.clone(), Reservation::Firm, None);
+    }
+
+    /// Tentatively reserves these [`crate::WriteSet`] hashes.
     pub fn reserve(&mut self, hashes: &[u64]) {
-        if !(hashes.is_empty() && self.awaited.is_empty()) {
-            self.queue(hashes, true, None);
+        let keys = hashes.iter().copied().map(LatchKey).collect();
+        self.queue(keys, Reservation::Tentative, None);
+    }
+
+    /// Makes the reservations tentative, for the time in which a stale statement is searched again.
+    pub fn weaken_reservations(&mut self) {
+        if self.reservation == Reservation::Firm {
+            self.queue(self.queued.clone(), Reservation::Tentative, None);
         }
     }
 
-    fn queue(&mut self, hashes: &[u64], is_reservation: bool, mut wake: Option<Wake>) {
-        let keys = hashes.iter().copied().map(LatchKey).collect();
-        let earlier = std::mem::replace(&mut self.awaited, keys);
-        let (mut state, mut woken) = (self.pending.0.lock(), Vec::new());
-        let (holders, waits) = (&mut state.holders, wake.is_some());
+    fn queue(&mut self, keys: Vec<LatchKey>, reservation: Reservation, wait: Option<Wait<'_>>) {
+        if keys.is_empty() && self.queued.is_empty() {
+            return;
+        }
+        let earlier = std::mem::replace(&mut self.queued, keys);
+        let earlier_reservation = std::mem::replace(&mut self.reservation, reservation);
+        let (mut state, mut woken, mut waiting) = (self.pending.0.lock(), Vec::new(), None);
+        let holders = &mut state.holders;
+        match wait {
+            Some((wake, must_wait)) if must_wait(holders) => waiting = Some(wake),
+            other => woken.extend(other.map(|(wake, _)| wake)),
+        }
         for key in &earlier {
-            holders.waiting.remove(&(*key, self.ticket));
+            (holders.queue).remove(&(*key, earlier_reservation, self.ticket));
         }
-        for key in &self.awaited {
-            let waiting = Waiting {
-                is_reservation,
-                wake: wake.take(),
-            };
-            holders.waiting.insert((*key, self.ticket), waiting);
+        for key in &self.queued {
+            (holders.queue).insert((*key, reservation, self.ticket), waiting.take());
         }
-        for key in earlier.iter().chain(&self.awaited) {
-            holders.notify(*key, false, &mut woken);
+        for key in earlier {
+            if holders.reservation(key) < earlier_reservation && holders.holder(key).is_none() {
+                holders.wake(key, Reservation::None, &mut woken);
+            }
         }
         drop(state);
-        if waits {
-            self.release();
-        }
         woken.into_iter().for_each(|wake| wake());
     }
 }
+
+/// A callback, and the condition under which it is kept instead of called at once.
+type Wait<'a> = (Wake, &'a dyn Fn(&Holders) -> bool);

@@ -1,7 +1,7 @@
 //! Writes and transactions that want the same documents.
 
 use super::*;
-use crate::{EvaluationOptions, IdKey, Obstacle, SessionStamp, TransactionLocks, WriteSet};
+use crate::{IdKey, Obstacle, Reservation, SessionStamp, TransactionLocks, WriteSet};
 
 fn hashes(ids: &[i32]) -> Vec<u64> {
     let hash = |id: &i32| WriteSet::document(&places(), IdKey::of((*id).into()).as_bytes());
@@ -22,6 +22,10 @@ fn held(evaluation: Evaluation) -> LatchKey {
     }
 }
 
+fn take(locks: &TransactionLocks, hashes: &[u64]) -> Result<(), Obstacle> {
+    locks.take(hashes, Reservation::None)
+}
+
 impl Leader {
     fn of_three() -> Leader {
         Leader::with((1..=3).map(|id| doc! {"_id": id, "n": 0}))
@@ -29,12 +33,8 @@ impl Leader {
 
     fn transaction(&self, id: u64, hashes: &[u64]) -> TransactionLocks {
         let locks = self.pending.transaction_locks(id);
-        assert_eq!(self.take(&locks, hashes), Ok(()));
+        assert_eq!(take(&locks, hashes), Ok(()));
         locks
-    }
-
-    fn take(&self, locks: &TransactionLocks, hashes: &[u64]) -> Result<(), Obstacle> {
-        locks.take(hashes, &mut self.pending.writer(), false)
     }
 
     fn run(&mut self, writer: &mut Writer, write: &WriteCommand) -> Vec<StatementResult> {
@@ -127,41 +127,39 @@ fn every_write_waits_for_the_holder_of_its_collection() {
     drop(locks);
     assert!(is_woken());
     assert_eq!(leader.run(&mut writer, &command), [updated(1, 1)]);
+    drop(writer);
     assert!(leader.pending.is_idle());
 }
 
 #[test]
-fn a_waiting_write_precedes_the_next_transaction_even_if_it_is_searched_again() {
-    let mut leader = Leader::of_three();
-    let (first, next) = (
-        leader.transaction(1, &hashes(&[1])),
-        leader.pending.transaction_locks(2),
-    );
-    let (mut writer, command) = (leader.pending.writer(), write(vec![increment(1)]));
-    let key = held(leader.evaluate(&mut writer, &command, None));
+fn a_waiting_write_precedes_the_next_transaction() {
+    let leader = Leader::of_three();
+    let first = leader.transaction(1, &hashes(&[1]));
+    let (next, wanted) = (leader.pending.transaction_locks(2), hashes(&[1, 3]));
+    let [mut writer, mut waiter] = [(); 2].map(|()| leader.pending.writer());
+    let key = held(leader.evaluate(&mut writer, &write(vec![increment(1)]), None));
     writer.await_holder(key, signal().0);
-    assert_eq!(leader.take(&first, &hashes(&[1, 2])), Ok(()));
-    assert_eq!(
-        leader.take(&next, &hashes(&[1, 3])),
-        Err(Obstacle::Held(key, 1))
+    assert_eq!(take(&first, &hashes(&[1, 2])), Ok(()));
+    let mut check_wait = |obstacle, overridden, end: &mut dyn FnMut()| {
+        assert_eq!(next.take(&wanted, overridden), Err(obstacle));
+        let (wake, is_woken) = signal();
+        waiter.await_transactions(obstacle, wake);
+        assert!(!is_woken());
+        end();
+        assert!(is_woken());
+    };
+    let [firm, tentative] = [Reservation::Firm, Reservation::Tentative];
+    check_wait(Obstacle::Held(key, 1), firm, &mut || first.release());
+    check_wait(Obstacle::Reserved(key, firm), tentative, &mut || {
+        writer.weaken_reservations()
+    });
+    check_wait(
+        Obstacle::Reserved(key, tentative),
+        Reservation::None,
+        &mut || writer.reserve(&[]),
     );
-    first.release();
-    assert_eq!(leader.take(&first, &hashes(&[3])), Err(Obstacle::Ended));
-    let stale = update(doc! {"n": 7}, doc! {"$inc": {"n": 1}}, vec![1.into()]);
-    assert_eq!(
-        leader.run(&mut writer, &write(vec![stale])),
-        [StatementResult::Stale]
-    );
-    assert_eq!(
-        leader.take(&next, &hashes(&[1, 3])),
-        Err(Obstacle::Reserved(key))
-    );
-    let (mut waiter, (wake, is_woken)) = (leader.pending.writer(), signal());
-    waiter.await_transactions(key, wake);
-    assert!(!is_woken());
-    assert_eq!(leader.run(&mut writer, &command), [updated(1, 1)]);
-    assert!(is_woken());
-    assert_eq!(next.take(&hashes(&[1, 3]), &mut waiter, false), Ok(()));
+    assert_eq!(take(&first, &hashes(&[3])), Err(Obstacle::Ended));
+    assert_eq!(take(&next, &wanted), Ok(()));
     drop((next, waiter));
     assert!(leader.pending.is_idle());
 }
@@ -172,64 +170,33 @@ fn a_reservation_that_is_overridden_delays_no_later_transaction() {
     let (mut writer, document) = (leader.pending.writer(), hashes(&[1]));
     writer.reserve(&document);
     let first = leader.pending.transaction_locks(1);
-    assert_eq!(
-        first.take(&document, &mut leader.pending.writer(), true),
-        Ok(())
-    );
+    assert_eq!(first.take(&document, Reservation::Tentative), Ok(()));
     drop(first);
     leader.transaction(2, &document);
 }
 
 #[test]
-fn a_transaction_gets_two_documents_whose_latches_are_never_free() {
+fn a_transaction_invalidates_only_an_evaluation_that_changes_its_document() {
     let leader = Leader::of_three();
-    let queue_for = |id: i32| {
+    let bulk = write(vec![
+        delete(doc! {"_id": 1, "n": 5}, Vec::new()),
+        increment(2),
+    ]);
+    for (id, is_submitted) in [(2, false), (1, true)] {
         let mut writer = leader.pending.writer();
-        let is_granted = match leader.evaluate(&mut writer, &write(vec![increment(id)]), None) {
-            Evaluation::Busy(latch) => await_latch(&mut writer, latch),
-            _ => Arc::new(AtomicBool::new(true)),
-        };
-        (writer, is_granted)
-    };
-    let mut others = [1, 2].map(|id| (id, queue_for(id)));
-    let (locks, mut writer) = (leader.pending.transaction_locks(1), leader.pending.writer());
-    let mut waits = 0;
-    while let Err(obstacle) = locks.take(&hashes(&[1, 2]), &mut writer, false) {
-        let Obstacle::Latched(latch) = obstacle else {
-            panic!("{obstacle:?}");
-        };
-        waits += 1;
-        assert!(waits <= 2, "it starves");
-        let is_granted = await_latch(&mut writer, latch);
-        for (id, other) in &mut others {
-            if other.1.load(Ordering::Relaxed) {
-                *other = queue_for(*id);
-            }
-        }
-        assert!(is_granted.load(Ordering::Relaxed));
+        let evaluated = ready(leader.evaluate(&mut writer, &bulk, None));
+        let locks = leader.transaction(1, &hashes(&[id]));
+        assert_eq!(
+            leader.submit(&mut writer, evaluated, None).is_some(),
+            is_submitted
+        );
+        writer.reserve_latched();
+        writer.release();
+        drop(locks);
+        let next = leader.pending.transaction_locks(2);
+        let outcomes = [1, 2, 3].map(|id| take(&next, &hashes(&[id])).is_ok());
+        assert_eq!(outcomes, [false, false, true]);
     }
-    assert!(waits > 0);
-}
-
-#[test]
-fn a_read_of_a_held_document_waits_only_on_request() {
-    let leader = Leader::of_three();
-    let (_locks, mut writer) = (
-        leader.transaction(1, &hashes(&[1])),
-        leader.pending.writer(),
-    );
-    let unmatched = write(vec![delete(doc! {"_id": 1, "n": 5}, Vec::new())]);
-    ready(leader.evaluate(&mut writer, &unmatched, None));
-    let options = EvaluationOptions {
-        waits_to_read: true,
-        ..EvaluationOptions::default()
-    };
-    let (command, reader) = (Command::Write(unmatched), leader.host.machine.reader());
-    held(
-        writer
-            .evaluate(&command, &reader, &options)
-            .expect("no fault"),
-    );
 }
 
 #[test]

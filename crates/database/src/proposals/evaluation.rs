@@ -10,8 +10,8 @@ use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
-    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, StatementResult, Watch,
-    WriteSet, Writer,
+    Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, Reservation,
+    StatementResult, Watch, WriteSet, Writer,
 };
 
 use super::gates::{Gates, Passed};
@@ -57,6 +57,8 @@ struct Attempts<'a> {
     /// The number of evaluations that were discarded because one of the `Gates` was closed
     /// afterwards.
     denied: u32,
+    /// The hashes of the documents that the last entry has read, if an earlier one was invalidated.
+    documents: Vec<u64>,
 }
 
 /// The result of one evaluation.
@@ -101,6 +103,7 @@ pub(super) async fn propose(
         refusals: Refusals::of_evaluated_write(database),
         invalidated: 0,
         denied: 0,
+        documents: Vec::new(),
     };
     let reply = attempts.run().await;
     attempts.release();
@@ -110,7 +113,7 @@ pub(super) async fn propose(
     };
     match first {
         Some((_, StatementResult::Stale)) => attempts.writer.weaken_reservations(),
-        _ => attempts.writer.reserve(&[]),
+        _ => attempts.writer.cancel_reservations(),
     }
     reply
 }
@@ -123,7 +126,6 @@ impl<'a> Attempts<'a> {
             let asked_in = database.topology.view();
             match database.runtime.query(|| self.evaluate())? {
                 Step::Queued(proposed, outcomes, passed) => {
-                    self.protect();
                     self.release();
                     let outcome = proposed.start(database).wait();
                     let outcome = propose_in_time(self.context, outcome).await;
@@ -135,13 +137,13 @@ impl<'a> Attempts<'a> {
                     match self.refusals.judge(outcome, &asked_in, self.term).await? {
                         Verdict::Applied(reply) => match self.resolve(outcomes, reply) {
                             Some(reply) => return Ok(reply),
-                            None => self.invalidated += 1,
+                            None => self.note_unapplied(),
                         },
                         // A strict transaction is validating what it has read.
                         Verdict::HeldBy(holder) => {
                             let _queued = database.queue.writer();
                             self.release_claim_turn();
-                            self.writer.reserve(&[]);
+                            self.writer.cancel_reservations();
                             self.refusals.await_end(holder, self.context).await;
                             self.note_wait_for_transaction();
                         }
@@ -160,10 +162,7 @@ impl<'a> Attempts<'a> {
                         return Err(Error::from(error).before_any_write());
                     }
                 }
-                Step::Outdated => {
-                    self.invalidated += 1;
-                    self.protect();
-                }
+                Step::Outdated => self.invalidated += 1,
                 Step::Denied => {
                     self.release();
                     self.denied += 1;
@@ -195,10 +194,11 @@ impl<'a> Attempts<'a> {
         Ok(())
     }
 
-    /// Transactions do not wait for latches, so they could invalidate a slow write forever.
-    fn protect(&mut self) {
+    /// Transactions do not wait for latches, so their commits could invalidate a slow write forever.
+    fn note_unapplied(&mut self) {
+        self.invalidated += 1;
         if self.invalidated >= WASTED_EVALUATIONS_MAX {
-            self.writer.reserve_latched();
+            self.writer.reserve(&self.documents, Reservation::Firm);
         }
     }
 
@@ -238,6 +238,9 @@ impl<'a> Attempts<'a> {
         }
         let timing = cluster_time::timing(database, command, last_timestamp.map(|it| it.value));
         let payload = (evaluated.command()).encode_timed(status.feature_level, timing)?;
+        if self.invalidated > 0 {
+            self.documents = WriteSet::documents_read_by(evaluated.command());
+        }
         let is_named = database.node.has_open_transactions();
         let written = is_named.then(|| WriteSet::of(evaluated.command()));
         let Some(passed) = self.passed.take().or_else(|| self.gates.try_pass()) else {

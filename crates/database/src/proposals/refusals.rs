@@ -116,11 +116,12 @@ impl<'a> Refusals<'a> {
     }
 
     /// Waits briefly for the end of a transaction because of which the node has rejected the command.
+    /// Returns whether it has ended.
     pub(super) async fn await_end(
         &mut self,
         holder: TransactionId,
         context: Option<&OperationContext<'_>>,
-    ) {
+    ) -> bool {
         let (database, timeout) = (self.database, lock_recheck_period(context));
         if self.ended == Some(holder) {
             // The holder has ended, but the node's core has not released its locks yet.
@@ -128,6 +129,7 @@ impl<'a> Refusals<'a> {
         } else if database.transactions.await_end(holder, timeout).await {
             self.ended = Some(holder);
         }
+        self.ended == Some(holder)
     }
 
     fn waited(&mut self) -> Duration {

@@ -5,7 +5,8 @@
 
 use node::{BlockedWrite, ProposeOutcome, Term, TransactionId};
 use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Reply, WriteSet, Writer,
+    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Reply, Reservation, WriteSet,
+    Writer,
 };
 
 use super::gates::Gates;
@@ -33,7 +34,7 @@ pub(crate) enum OnLock {
 }
 
 /// Proposes a command that was blocked by a transaction's lock, and retries until the lock is
-/// released. `writer` may then have a reservation.
+/// released. `writer` may then have a tentative reservation.
 pub(crate) async fn propose_blocked(
     database: &Database,
     command: &Command,
@@ -47,13 +48,19 @@ pub(crate) async fn propose_blocked(
             refresh_current_date(write, database.runtime.wall_ms());
         }
         match attempt(database, &command, context, OnLock::Wait, writer).await? {
-            Attempt::Applied(reply) => return Ok(reply),
+            Attempt::Applied(reply) => {
+                writer.weaken_reservations();
+                return Ok(reply);
+            }
             Attempt::HeldBy(_) if waits_in_core(&command) => {}
             // The entry will be stale once the lock is released, so it cannot wait in the node's
             // core. Wait here, and then build it again.
             Attempt::HeldBy(holder) => {
-                writer.reserve(&WriteSet::of(&command).into_hashes());
-                refusals.await_end(holder, context).await;
+                let hashes = WriteSet::of(&command).into_hashes();
+                writer.reserve(&hashes, Reservation::Tentative);
+                if refusals.await_end(holder, context).await {
+                    writer.reserve(&hashes, Reservation::Firm);
+                }
             }
         }
     }

@@ -256,8 +256,11 @@ async fn write(
         let (proposal, proposed) =
             Proposal::new(encoded.clone(), ProposalKind::Commit { id, condition });
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
+        transaction.is_proposed.store(true, Ordering::Relaxed);
         database.pending_writes.submit_commit(&writes, enqueue);
         let outcome = proposed.start(database).wait().await;
+        let is_applied = matches!(outcome, ProposeOutcome::Applied { .. });
+        transaction.is_proposed.store(is_applied, Ordering::Relaxed);
         drop((admitted, unpaused));
         match outcome {
             ProposeOutcome::Applied { index, reply } => {

@@ -100,7 +100,7 @@ impl Locks {
                     return Err(HoldOutcome::HeldBy(TransactionId(holder)));
                 }
                 (Obstacle::Reserved(_, Reservation::Tentative), ..) => TENTATIVE_TIMEOUT,
-                // This waits for a committing holder too, because the snapshot may include its commit.
+                // This waits for a proposed commit too, because the snapshot may already include it.
                 (.., Purpose::Keep { .. }) => FIXED_SNAPSHOT_TIMEOUT.saturating_sub(waited),
                 _ => WRITE_TIMEOUT,
             };

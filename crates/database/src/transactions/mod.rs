@@ -238,12 +238,14 @@ impl Transactions {
         }
     }
 
-    /// Whether the transaction `id` will keep its locks until its client acts again: it is open and
-    /// not committing, or it is a collection lock.
+    /// Whether the transaction `id` may keep its locks for long: it has neither ended nor proposed its
+    /// commit, or it is a collection lock.
     fn keeps_locks(&self, id: TransactionId) -> bool {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
-            Some(transaction) => matches!(transaction.stage(), Stage::Open),
+            Some(transaction) => {
+                transaction.ended_at().is_none() && !transaction.is_proposed.load(Ordering::Relaxed)
+            }
             None => self.is_collection_lock(id),
         }
     }

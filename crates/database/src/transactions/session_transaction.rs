@@ -59,6 +59,8 @@ pub struct SessionTransaction {
     pub(super) commit_index: OnceLock<u64>,
     /// Whether a request to commit it had the write concern [`crate::VERIFIED`].
     pub(super) is_verified: AtomicBool,
+    /// Whether its commit is on its way to the log, or in it.
+    pub(super) is_proposed: AtomicBool,
     pub(super) locks: Locks,
     /// The snapshot and buffered writes; `None` once the transaction has aborted or its commit has
     /// taken them. The running statement holds the lock.
@@ -238,6 +240,7 @@ pub(super) async fn begin(
         stage: watch::channel((Stage::Open, None)).0,
         commit_index: OnceLock::new(),
         is_verified: AtomicBool::new(false),
+        is_proposed: AtomicBool::new(false),
         locks: Locks::new(database, id),
         work: Mutex::new(Some(work)),
     });

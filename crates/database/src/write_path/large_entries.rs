@@ -30,7 +30,7 @@ const LARGE_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 pub(crate) struct LargeEntries {
     turns: Semaphore,
-    /// The number of turns that have begun.
+    /// Rises when a turn is granted, and when it begins.
     begun: AtomicU64,
     /// The value of `begun` at which a wait has last timed out.
     stalled_at: AtomicU64,
@@ -65,7 +65,9 @@ impl LargeEntries {
             planner.release_search(command);
             permit = Box::pin(self.wait(context)).await;
         }
-        if permit.is_some() && !context.write.claim_turn.holds_pause() {
+        let fills_memtables = context.transaction.is_none();
+        if permit.is_some() && fills_memtables && !context.write.claim_turn.holds_pause() {
+            self.begun.fetch_add(1, Ordering::Relaxed);
             Box::pin(await_flushes(context)).await;
         }
         self.begun

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use bson::RawBson;
 use query::write::WritePlanner;
 use state_machine::{
-    Command, CommandError, Operation, Reply, Split, StatementResult, WriteCommand, WriteReply,
-    WriteSet, Writer,
+    Command, CommandError, Operation, Reply, Reservation, Split, StatementResult, WriteCommand,
+    WriteReply, WriteSet, Writer,
 };
 
 use super::check_access;
@@ -73,7 +73,7 @@ impl<'p> Parts<'p> {
                 return Ok(());
             };
             if !is_stale(&results) {
-                self.writer.reserve(&[]);
+                self.writer.cancel_reservations();
             }
             context.write.owes_answer.store(true, Ordering::Relaxed);
             if let (Some(earlier), Some((_, result))) = (earlier.take(), results.first_mut()) {
@@ -179,7 +179,8 @@ impl<'p> Parts<'p> {
                     let reply =
                         propose_blocked(database, &command, Some(context), self.writer).await?;
                     if matches!(&reply, Reply::Write(it) if is_stale(&it.results)) {
-                        self.writer.reserve(&WriteSet::of(&command).documents);
+                        let candidates = WriteSet::of(&command).documents;
+                        self.writer.reserve(&candidates, Reservation::Tentative);
                     }
                     break reply;
                 }

@@ -13,10 +13,11 @@
 //! and stays until its outcome is known (it is *settled*). As a result, the registry also empties
 //! itself when leadership is lost.
 
+mod key_map;
 mod transaction_locks;
 mod watch;
 
-use std::collections::btree_map::Entry as Slot;
+use std::collections::hash_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,6 +32,7 @@ use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
+use key_map::{KeyMap, trim};
 use transaction_locks::Holders;
 pub use transaction_locks::{Obstacle, Reservation, TransactionLocks};
 pub use watch::Watch;
@@ -55,9 +57,9 @@ pub(super) struct Ticket(u64);
 #[derive(Default)]
 struct State {
     last_ticket: Ticket,
-    latches: BTreeMap<LatchKey, Latch>,
+    latches: KeyMap<Latch>,
     holders: Holders,
-    latest: BTreeMap<LatchKey, Latest>,
+    latest: KeyMap<Latest>,
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
     /// The size of the versions in `in_flight`.
     bytes: usize,
@@ -462,6 +464,7 @@ impl Drop for InFlight {
             !state.in_flight.is_empty() || (state.latest.is_empty() && state.bytes == 0),
             "every pending version belongs to an entry in flight"
         );
+        trim(&mut state.latest);
         drop(guard);
         woken.into_iter().for_each(|wake| wake());
     }
@@ -617,6 +620,7 @@ impl Writer {
                 slot.remove();
             }
         }
+        trim(&mut state.latches);
         drop(state);
         woken.into_iter().for_each(|wake| wake());
     }
@@ -634,7 +638,7 @@ impl Latch {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.reserve(&[]);
+        self.cancel_reservations();
         self.release();
     }
 }

@@ -92,6 +92,17 @@ impl WriteSet {
         }
     }
 
+    /// The hashes of the documents that a `Command::Results` depends on, whether it changes them or
+    /// not.
+    pub fn documents_read_by(command: &Command) -> Vec<u64> {
+        let Command::Results(results) = command else {
+            return Vec::new();
+        };
+        let hashes = Hashes::of(&results.namespace);
+        let ids = results.steps().filter_map(WriteStep::document);
+        ids.map(|id| hashes.document(id.as_bytes())).collect()
+    }
+
     /// [`WriteSet::of`] an encoded command; empty if it cannot be decoded, because apply rejects
     /// it.
     pub fn of_encoded(command: &[u8]) -> WriteSet {

@@ -8,12 +8,12 @@
 //! or the documents of an evaluation that was wasted repeatedly. A write that waits for a holder has
 //! no other reservation and no latch, so the wait for a reservation cannot deadlock.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use parking_lot::Mutex;
 
+use super::key_map::{KeyMap, trim};
 use super::{LatchKey, PendingWrites, Ticket, Wake, Writer};
 
 /// A transaction releases this many documents at a time, so that other writers can continue.
@@ -35,7 +35,7 @@ type Place = (LatchKey, Reservation, Ticket);
 #[derive(Default)]
 pub(super) struct Holders {
     /// The id of the transaction that holds each key.
-    by_key: HashMap<LatchKey, u64, BuildHasherDefault<DefaultHasher>>,
+    by_key: KeyMap<u64>,
     /// The waiters and reservations. Bounded: the keys of at most one entry per connection.
     queue: BTreeMap<Place, Option<Wake>>,
 }
@@ -148,9 +148,7 @@ impl TransactionLocks {
                 holders.by_key.remove(key);
                 holders.wake(*key, Reservation::Firm, &mut woken);
             }
-            if holders.by_key.capacity() > RELEASE_BATCH.max(holders.by_key.len()) * 8 {
-                holders.by_key.shrink_to(RELEASE_BATCH);
-            }
+            trim(&mut holders.by_key);
             drop(state);
             woken.into_iter().for_each(|wake| wake());
         }
@@ -187,15 +185,15 @@ impl Writer {
         self.queue(vec![key], Reservation::None, Some((wake, &must_wait)));
     }
 
-    /// Reserves the documents of the last evaluation. Call before their latches are released.
-    pub fn reserve_latched(&mut self) {
-        self.queue(self.keys.clone(), Reservation::Firm, None);
+    /// Reserves these [`crate::WriteSet`] hashes.
+    pub fn reserve(&mut self, hashes: &[u64], reservation: Reservation) {
+        let keys = hashes.iter().copied().map(LatchKey).collect();
+        self.queue(keys, reservation, None);
     }
 
-    /// Tentatively reserves these [`crate::WriteSet`] hashes.
-    pub fn reserve(&mut self, hashes: &[u64]) {
-        let keys = hashes.iter().copied().map(LatchKey).collect();
-        self.queue(keys, Reservation::Tentative, None);
+    /// Lets transactions take the documents again.
+    pub fn cancel_reservations(&mut self) {
+        self.queue(Vec::new(), Reservation::None, None);
     }
 
     /// Makes the reservations tentative, for the time in which a stale statement is searched again.

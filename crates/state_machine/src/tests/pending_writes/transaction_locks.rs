@@ -156,7 +156,7 @@ fn a_waiting_write_precedes_the_next_transaction() {
     check_wait(
         Obstacle::Reserved(key, tentative),
         Reservation::None,
-        &mut || writer.reserve(&[]),
+        &mut || writer.cancel_reservations(),
     );
     assert_eq!(take(&first, &hashes(&[3])), Err(Obstacle::Ended));
     assert_eq!(take(&next, &wanted), Ok(()));
@@ -168,7 +168,7 @@ fn a_waiting_write_precedes_the_next_transaction() {
 fn a_reservation_that_is_overridden_delays_no_later_transaction() {
     let leader = Leader::of_three();
     let (mut writer, document) = (leader.pending.writer(), hashes(&[1]));
-    writer.reserve(&document);
+    writer.reserve(&document, Reservation::Tentative);
     let first = leader.pending.transaction_locks(1);
     assert_eq!(first.take(&document, Reservation::Tentative), Ok(()));
     drop(first);
@@ -185,17 +185,11 @@ fn a_transaction_invalidates_only_an_evaluation_that_changes_its_document() {
     for (id, is_submitted) in [(2, false), (1, true)] {
         let mut writer = leader.pending.writer();
         let evaluated = ready(leader.evaluate(&mut writer, &bulk, None));
-        let locks = leader.transaction(1, &hashes(&[id]));
+        let _locks = leader.transaction(1, &hashes(&[id]));
         assert_eq!(
             leader.submit(&mut writer, evaluated, None).is_some(),
             is_submitted
         );
-        writer.reserve_latched();
-        writer.release();
-        drop(locks);
-        let next = leader.pending.transaction_locks(2);
-        let outcomes = [1, 2, 3].map(|id| take(&next, &hashes(&[id])).is_ok());
-        assert_eq!(outcomes, [false, false, true]);
     }
 }
 

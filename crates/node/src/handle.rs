@@ -216,6 +216,12 @@ impl Node {
         }
     }
 
+    /// Whether every proposal is [`ProposeOutcome::Overloaded`] for now, because the disk is behind or the
+    /// checksum is disputed.
+    pub fn is_stalled(&self) -> bool {
+        self.parts.gauges.is_stalled.load(Ordering::Relaxed)
+    }
+
     /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub fn has_open_transactions(&self) -> bool {
         let gauge = &self.parts.gauges.has_open_transactions;

@@ -147,7 +147,13 @@ impl<'a> Attempts<'a> {
                             self.refusals.await_end(holder, self.context).await;
                             self.note_wait_for_transaction();
                         }
-                        Verdict::Again => {}
+                        // Another evaluation would only be rejected too.
+                        Verdict::Again => {
+                            while database.node.is_stalled() {
+                                self.check_not_ended()?;
+                                self.refusals.back_off().await?;
+                            }
+                        }
                     }
                 }
                 Step::Busy(latch) => self.await_latch(latch).await?,

@@ -92,22 +92,27 @@ impl<'a> Refusals<'a> {
                     return Err(ErrorKind::NotLeader.into());
                 }
             }
-            ProposeOutcome::Overloaded => {
-                let applied = Some(database.applied_index());
-                if self.overloads < self.overloads_max
-                    && std::mem::replace(&mut self.last_applied, applied) < applied
-                {
-                    (self.since, self.overloads) = (None, self.overloads + 1);
-                }
-                if self.waited() >= OVERLOAD_TIMEOUT {
-                    return Err(overload(database).into());
-                }
-                let _queued = database.queue.writer();
-                let pause = OVERLOAD_PERIOD * self.overloads.max(1);
-                database.runtime.sleep(pause).await;
-            }
+            ProposeOutcome::Overloaded => self.back_off().await?,
         }
         Ok(Verdict::Again)
+    }
+
+    /// Pauses because the node is overloaded, or fails if it has been for too long.
+    pub(super) async fn back_off(&mut self) -> Result<(), Error> {
+        let database = self.database;
+        let applied = Some(database.applied_index());
+        if self.overloads < self.overloads_max
+            && std::mem::replace(&mut self.last_applied, applied) < applied
+        {
+            (self.since, self.overloads) = (None, self.overloads + 1);
+        }
+        if self.waited() >= OVERLOAD_TIMEOUT {
+            return Err(overload(database).into());
+        }
+        let _queued = database.queue.writer();
+        let pause = OVERLOAD_PERIOD * self.overloads.max(1);
+        database.runtime.sleep(pause).await;
+        Ok(())
     }
 
     /// Starts the timeouts anew, after a wait that was not caused by a rejection.

@@ -212,6 +212,13 @@ impl Core {
             .or_else(|| is_overloaded().then_some(ProposeOutcome::Overloaded))
     }
 
+    /// See [`crate::Node::is_stalled`]. The backlog of apply does not count, because its progress does
+    /// not wake the core.
+    pub fn is_stalled(&self) -> bool {
+        (self.is_disputed || self.backlog.waits_for_the_disk())
+            && matches!(self.refusal(&[]), Some(ProposeOutcome::Overloaded))
+    }
+
     pub(super) fn next_proposal(&mut self, waiter: Waiter) -> ProposalId {
         let id = ProposalId(self.next_id);
         self.next_id += 1;

@@ -97,7 +97,13 @@ impl Backlog {
     /// Whether a leader should reject proposals for now. Unsynced bytes count too, because a
     /// majority can keep committing while the leader's own disk falls behind.
     pub fn is_full_for_a_leader(&self) -> bool {
-        self.is_full() || self.unsynced.bytes >= self.limits.unsynced_bytes
+        self.is_full() || self.waits_for_the_disk()
+    }
+
+    /// Whether a leader rejects proposals until a sync or a flush ends.
+    pub fn waits_for_the_disk(&self) -> bool {
+        self.unsynced.bytes >= self.limits.unsynced_bytes
+            || self.sealed.bytes >= SEALED_MEMTABLES_MAX
     }
 }
 

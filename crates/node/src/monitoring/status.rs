@@ -147,6 +147,8 @@ pub(crate) struct Gauges {
     pub gathers_reads: AtomicBool,
     /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub has_open_transactions: AtomicBool,
+    /// See [`crate::Node::is_stalled`].
+    pub is_stalled: AtomicBool,
 }
 
 impl Gauges {

@@ -409,6 +409,7 @@ impl<C: Clock> CoreWorker<C> {
         let has_open_transactions = self.core.has_open_transactions();
         let gauge = &self.gauges.has_open_transactions;
         gauge.store(has_open_transactions, Ordering::Relaxed);
+        (self.gauges.is_stalled).store(self.core.is_stalled(), Ordering::Relaxed);
         let leads = replica.role() == RoleName::Leader;
         if !leads {
             self.waiters.not_leading();

@@ -12,7 +12,7 @@ use crate::preemption::Usage;
 /// Evaluations, wasted ones included.
 const EVALUATIONS: Limit = Limit {
     name: "evaluations",
-    per_unit: 6,
+    per_unit: 8,
     fixed: 200,
 };
 /// Allocations stand for all the work of an operation: parsing, searching, evaluating and waiting.

@@ -219,7 +219,8 @@ impl Node {
     /// Whether every proposal is [`ProposeOutcome::Overloaded`] for now, because the disk is behind or the
     /// checksum is disputed.
     pub fn is_stalled(&self) -> bool {
-        self.parts.gauges.is_stalled.load(Ordering::Relaxed)
+        // A core that has exited no longer clears the gauge.
+        self.parts.gauges.is_stalled.load(Ordering::Relaxed) && !self.parts.inboxes.core.is_closed()
     }
 
     /// Whether any transaction is open, in which case proposers should supply their write sets.

@@ -118,14 +118,14 @@ mod tests {
         backlog.applying(LogIndex(1), limits.unapplied_bytes - 1);
         assert!(!backlog.is_full());
         backlog.applying(LogIndex(2), 1);
-        assert!(backlog.is_full());
+        assert!(backlog.is_full() && !backlog.waits_for_the_disk());
         backlog.applied(LogIndex(1));
         assert!(!backlog.is_full() && backlog.unapplied.bytes == 1);
         for index in 0..SEALED_MEMTABLES_MAX as u64 {
             assert!(!backlog.is_full());
             backlog.sealed(LogIndex(index));
         }
-        assert!(backlog.is_full());
+        assert!(backlog.is_full() && backlog.waits_for_the_disk());
         backlog.flushed(LogIndex(0));
         assert!(!backlog.is_full());
         backlog.persisting(PersistPosition(1), limits.unsynced_bytes);

@@ -29,7 +29,7 @@ impl Window {
     pub(super) fn after(mut self, evaluated: usize, applied: usize, may_predict: bool) -> Window {
         if may_predict && !self.predicts && applied < evaluated {
             self.predicts = true;
-        } else if self.may_split(evaluated) && 2 * applied < evaluated {
+        } else if (applied > 0 || self.may_split(evaluated)) && 2 * applied < evaluated {
             self.limit = Some(WORK_MIN.max(2 * applied));
         } else {
             self.limit = self.limit.map(|limit| limit.max(2 * applied));
@@ -46,8 +46,21 @@ impl Window {
         self
     }
 
-    /// A small request stays in one entry, so that readers do not see it half applied.
+    /// A small request stays in one entry, so that readers do not see it half applied, unless apply has
+    /// split it already.
     fn may_split(self, evaluated: usize) -> bool {
         self.limit.is_some() || evaluated > ATOMIC_STEPS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_request_gets_a_limit_only_once_it_is_applied_in_part() {
+        let after = |applied| Window::default().after(ATOMIC_STEPS_MAX, applied, false);
+        assert_eq!(after(0), Window::default());
+        assert!(after(1).is_filled_by(WORK_MIN));
     }
 }

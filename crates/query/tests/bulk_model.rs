@@ -69,6 +69,7 @@ fn modification() -> impl Strategy<Value = Bson> {
         2 => (key(), number()).prop_map(|(k, n)| bson!({"$set": {"k": k, "n": n}})),
         2 => Just(bson!({"$inc": {"n": 1}})),
         1 => Just(bson!({"$unset": {"s": 1}})),
+        1 => Just(bson!({"$set": {"n": null}})),
         1 => Just(bson!({"$rename": {"n": "s"}})),
         1 => Just(bson!({"$push": {"k": 3}})),
         1 => state().prop_map(|s| bson!({"$setOnInsert": {"s": s}})),
@@ -369,8 +370,11 @@ fn a_search_sees_the_fields_that_the_collection_generated_for_earlier_statements
     let update = crate::support::update_one(&doc! {"_id": 4}, update);
     let update = BulkStatement::Update(update, Default::default());
     let now = bson::DateTime::from_millis(1_000);
+    let with_null = BulkStatement::Insert(raw(&doc! {"_id": 3, "n": null, "s": null}));
     for statements in [
         [insert, delete_one(doc! {"n": 2})],
+        [with_null.clone(), delete_one(doc! {"n": 2})],
+        [with_null, delete_one(doc! {"s": now})],
         [update.clone(), delete_one(doc! {"s": now})],
         [update, delete_one(doc! {"s": {"$gte": now}})],
     ] {
@@ -380,6 +384,57 @@ fn a_search_sees_the_fields_that_the_collection_generated_for_earlier_statements
             let outcome = case.database().write(case.together()).unwrap();
             let deleted = StatementOutcome::Deleted { count: 1 };
             assert_eq!(outcome.statements[1], deleted, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn a_search_sees_the_number_that_an_update_gave_an_older_document() {
+    let updates = [
+        doc! {"$set": {"k": 1}},
+        doc! {"k": 1},
+        doc! {"$set": {"n": null}},
+    ];
+    for (update, filter) in updates
+        .iter()
+        .flat_map(|it| [(it, doc! {"n": 1}), (it, doc! {"n": {"$gt": 0}})])
+    {
+        let update = crate::support::update_one(&doc! {"k": 0}, RawBson::Document(raw(update)));
+        let statements = [
+            BulkStatement::Update(update, Default::default()),
+            delete_one(filter),
+        ];
+        for mut case in variants(&statements) {
+            case.documents = vec![doc! {"_id": 4, "k": 0}];
+            let mut database = case.database();
+            database.apply(state_machine::Command::ModifyCollection {
+                namespace: namespace(),
+                changes: raw(&doc! {"cstore": {"autoIncrement": {"field": "n"}}}),
+                index: None,
+            });
+            let outcome = database.write(case.together()).unwrap();
+            assert_eq!(
+                outcome.statements[1],
+                StatementOutcome::Deleted { count: 1 },
+                "{case:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_search_sees_the_random_value_of_an_upserted_document() {
+    let coin = doc! {"$set": {"k": {"$floor": {"$multiply": [{"$rand": {}}, 2]}}}};
+    let upsert = UpdateStatement {
+        upsert: true,
+        ..crate::support::update_one(&doc! {"s": "x"}, RawBson::try_from(bson!([coin])).unwrap())
+    };
+    let upsert = BulkStatement::Update(upsert, Default::default());
+    for case in variants(&[upsert, delete_one(doc! {"k": 0}), delete_one(doc! {"k": 1})]) {
+        for seed in 0..16 {
+            let (mut database, mut planner) = (case.database(), case.together());
+            planner.seed_random_numbers(seed);
+            assert_eq!(database.write(planner).unwrap().n(), 2, "{seed}: {case:?}");
         }
     }
 }

@@ -63,6 +63,7 @@
 //! [`StatementResult::Stale`]: state_machine::StatementResult::Stale
 
 mod field_changes;
+mod generated;
 mod moved;
 mod outcome;
 mod pending;

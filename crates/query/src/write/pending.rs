@@ -18,6 +18,7 @@ use state_machine::catalog::Rules;
 use state_machine::{IndexEntry, keyspace};
 
 use super::field_changes::{FieldChanges, Value, top_level};
+use super::generated::GeneratedFields;
 use super::restriction::deciding_paths;
 
 /// Maximum paths tracked; a write rarely filters on more.
@@ -37,10 +38,7 @@ pub(super) fn id_of(document: &RawDocument) -> Result<Option<Id>, DocumentError>
 #[derive(Debug)]
 pub(super) struct PendingChanges {
     collation: Option<Collation>,
-    /// Fields that the collection's rules fill in when an inserted document lacks them.
-    generated: Vec<String>,
-    /// The field in which the collection records the time of each update.
-    updated_at: Option<String>,
+    generated: GeneratedFields,
     paths: Vec<PathValues>,
     /// Documents that a statement is expected to delete.
     deleted: BTreeSet<Id>,
@@ -94,7 +92,6 @@ impl PendingChanges {
         collation: Option<Collation>,
         rules: Option<&Rules>,
     ) -> Self {
-        let generated = rules.into_iter().flat_map(Rules::generated_fields);
         let held = |path: &String| PathValues {
             path: [(Path::parse(path.as_str()), Direction::Ascending)],
             by_key: BTreeMap::new(),
@@ -102,8 +99,7 @@ impl PendingChanges {
         };
         PendingChanges {
             collation,
-            generated: generated.map(str::to_owned).collect(),
-            updated_at: rules.and_then(|it| it.timestamps.as_ref()?.updated.clone()),
+            generated: rules.map(GeneratedFields::of).unwrap_or_default(),
             paths: paths.iter().take(PATHS_MAX).map(held).collect(),
             deleted: BTreeSet::new(),
             changed: BTreeMap::new(),
@@ -223,8 +219,7 @@ impl PendingChanges {
         self.inserted.insert(id.clone());
         let hold = |held: &mut PathValues| {
             let name = top_level(held.path[0].0.as_str());
-            let is_generated = self.generated.iter().any(|it| it == name)
-                && document::raw::field(document, name).is_none();
+            let is_generated = self.generated.fills(name, document);
             let own =
                 keys_of(document, &held.path, self.collation.as_ref()).filter(|_| !is_generated);
             held.hold(&own, id);
@@ -243,14 +238,14 @@ impl PendingChanges {
     ) {
         self.note_fields(written);
         for (id, document) in documents {
+            self.note_generated_fields(Some(document));
             let mut expected = taken.contains(id).then(|| self.changed.remove(id));
             let mut keys = Vec::with_capacity(self.paths.len());
             for (place, held) in self.paths.iter_mut().enumerate() {
                 let (path, collation) = (&held.path, self.collation.as_ref());
-                let value = match path[0].0.as_str() {
-                    path if self.updated_at.as_deref() == Some(top_level(path)) => Value::Any,
-                    path => written.value_at(path),
-                };
+                let name = path[0].0.as_str();
+                let value =
+                    (self.generated).stored(top_level(name), document, written.value_at(name));
                 let is_unchanged = matches!(value, Value::Unchanged);
                 let own = match value {
                     Value::Unchanged => keys_of(document, path, collation),
@@ -275,6 +270,7 @@ impl PendingChanges {
     /// Records a possible update or insert of a document that is not in the snapshot.
     pub(super) fn update_unseen(&mut self, id: Id, written: &FieldChanges<'_>) {
         self.note_fields(written);
+        self.note_generated_fields(None);
         self.record_unknown_keys(&id);
         self.changed.insert(id, vec![None; self.paths.len()]);
     }
@@ -286,11 +282,15 @@ impl PendingChanges {
 
     fn note_fields(&mut self, written: &FieldChanges<'_>) {
         match (written.top_level_fields(), &mut self.fields) {
-            (Some(names), Some(fields)) => {
-                fields.extend(names.map(str::to_owned).chain(self.updated_at.clone()))
-            }
+            (Some(names), Some(fields)) => fields.extend(names.map(str::to_owned)),
             (None, _) => self.fields = None,
             (_, None) => {}
+        }
+    }
+
+    fn note_generated_fields(&mut self, before: Option<&RawDocument>) {
+        if let Some(fields) = &mut self.fields {
+            fields.extend(self.generated.changed_in(before).map(str::to_owned));
         }
     }
 

@@ -434,7 +434,7 @@ impl Change {
         }
     }
 
-    /// The document that an upsert inserts.
+    /// The document that an upsert inserts. An error means that it cannot be predicted.
     pub(super) fn upserted(
         &mut self,
         filter: &Filter,
@@ -454,6 +454,10 @@ impl Change {
             && let Ok(new) = self.constants.get_document("new")
         {
             return Ok(new.to_owned());
+        }
+        let is_random = |stages: &[u8]| stages.windows(6).any(|it| it == b"$rand\0");
+        if update.as_array().is_some_and(|it| is_random(it.as_bytes())) {
+            return Err(DocumentError::bad_value("evaluation draws other numbers"));
         }
         let context = context.clone().with_constants(&self.constants);
         let update =

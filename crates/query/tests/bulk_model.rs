@@ -425,17 +425,66 @@ fn a_search_sees_the_number_that_an_update_gave_an_older_document() {
 #[test]
 fn a_search_sees_the_random_value_of_an_upserted_document() {
     let coin = doc! {"$set": {"k": {"$floor": {"$multiply": [{"$rand": {}}, 2]}}}};
-    let upsert = UpdateStatement {
-        upsert: true,
-        ..crate::support::update_one(&doc! {"s": "x"}, RawBson::try_from(bson!([coin])).unwrap())
-    };
-    let upsert = BulkStatement::Update(upsert, Default::default());
+    let upsert = upsert(doc! {"s": "x"}, bson!([coin]));
     for case in variants(&[upsert, delete_one(doc! {"k": 0}), delete_one(doc! {"k": 1})]) {
         for seed in 0..16 {
             let (mut database, mut planner) = (case.database(), case.together());
             planner.seed_random_numbers(seed);
             assert_eq!(database.write(planner).unwrap().n(), 2, "{seed}: {case:?}");
         }
+    }
+}
+
+fn upsert(filter: Document, update: Bson) -> BulkStatement {
+    let statement = UpdateStatement {
+        upsert: true,
+        ..crate::support::update_one(&filter, RawBson::try_from(update).unwrap())
+    };
+    BulkStatement::Update(statement, Default::default())
+}
+
+#[test]
+fn a_search_sees_the_times_that_earlier_statements_stored() {
+    let empty = bson::Timestamp {
+        time: 0,
+        increment: 0,
+    };
+    for first in [
+        upsert(doc! {"k": 1}, bson!({"$currentDate": {"t": true}})),
+        upsert(
+            doc! {"k": 1},
+            bson!({"$currentDate": {"t": {"$type": "timestamp"}}}),
+        ),
+        upsert(doc! {"k": 5}, bson!({"t": empty})),
+        BulkStatement::Insert(raw(&doc! {"_id": 9, "t": empty})),
+    ] {
+        for mut case in variants(&[first]) {
+            let mut alone = case.database();
+            alone.write(case.together()).unwrap();
+            let request = FindRequest::new(namespace(), raw(&doc! {}));
+            let stored = rows(query::find(&alone.reader().snapshot(), request))
+                .unwrap()
+                .into_iter()
+                .find_map(|it| it.get("t").cloned());
+            case.statements
+                .push(delete_one(doc! {"t": stored.expect("it is stored")}));
+            let outcome = case.database().write(case.together()).unwrap();
+            assert_eq!(
+                outcome.statements[1],
+                StatementOutcome::Deleted { count: 1 },
+                "{case:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn upserts_whose_random_values_no_filter_reads_share_a_command() {
+    let random = |k: i32| upsert(doc! {"k": k}, bson!([{"$set": {"r": {"$rand": {}}}}]));
+    for case in variants(&Vec::from_iter((10..20).map(random))) {
+        let mut database = case.database();
+        assert_eq!(database.write(case.together()).unwrap().n(), 10);
+        assert_eq!(database.commands.len(), 1, "{case:?}");
     }
 }
 

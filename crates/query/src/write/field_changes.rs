@@ -85,6 +85,18 @@ pub(super) fn may_write_on_insert(update: &RawBson, is_among: impl Fn(&str) -> b
     !first_name(update).is_some_and(|name| name.starts_with('$')) || elements(update).any(writes)
 }
 
+/// Whether the top-level field `name` may differ each time that a validated update is applied.
+pub(super) fn may_vary(update: &RawBson, name: &str) -> bool {
+    match update {
+        RawBson::Document(update) => (update.get_document("$currentDate"))
+            .is_ok_and(|paths| elements(paths).any(|it| top_level(it.name) == name)),
+        RawBson::Array(stages) if stages.as_bytes().windows(6).any(|it| it == b"$rand\0") => {
+            by_stages(stages).is_none_or(|it| it.iter().any(|(path, _)| top_level(path) == name))
+        }
+        _ => false,
+    }
+}
+
 fn first_name(document: &RawDocument) -> Option<&str> {
     let (name, _) = document.iter().next()?.ok()?;
     Some(name.as_str())

@@ -1,5 +1,5 @@
-//! The effect of a collection's generated fields on the values that a write is expected to store. It
-//! follows `state_machine/src/document_rules.rs`.
+//! The effect of a collection's generated fields, and of empty timestamps, on the values that a write is
+//! expected to store. It follows `document_rules.rs` and `timestamps.rs` in `state_machine`.
 
 use bson::{RawBsonRef, RawDocument};
 use document::raw::field;
@@ -19,6 +19,10 @@ fn has_value(document: &RawDocument, name: &str) -> bool {
     field(document, name).is_some_and(|it| it != RawBsonRef::Null)
 }
 
+fn is_empty_timestamp(value: RawBsonRef<'_>) -> bool {
+    matches!(value, RawBsonRef::Timestamp(it) if it.time == 0 && it.increment == 0)
+}
+
 impl GeneratedFields {
     pub(super) fn of(rules: &Rules) -> GeneratedFields {
         let times = rules.timestamps.as_ref();
@@ -32,7 +36,10 @@ impl GeneratedFields {
     /// Whether the top-level field `name` may get a value when `document` is inserted.
     pub(super) fn fills(&self, name: &str, document: &RawDocument) -> bool {
         let all = [&self.created_at, &self.updated_at, &self.number];
-        all.into_iter().flatten().any(|it| it == name) && !has_value(document, name)
+        match field(document, name) {
+            None | Some(RawBsonRef::Null) => all.into_iter().flatten().any(|it| it == name),
+            Some(value) => is_empty_timestamp(value),
+        }
     }
 
     /// The fields that may change in any update of `before`, which is `None` if it is not known.
@@ -56,6 +63,8 @@ impl GeneratedFields {
         };
         match written {
             _ if is(&self.updated_at) => Value::Any,
+            Value::Is(value) if is_empty_timestamp(value) => Value::Any,
+            Value::In(new) if field(new, name).is_some_and(is_empty_timestamp) => Value::Any,
             Value::Unchanged if is(&self.created_at) => Value::Unchanged,
             _ if is(&self.created_at) => kept(),
             _ if !is(&self.number) => written,

@@ -188,10 +188,14 @@ impl PendingChanges {
                 .is_some_and(|it| may_read_any(it.document(), fields))
     }
 
-    /// Records an insert.
-    pub(super) fn insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
+    /// Records an insert. The top-level fields that `may_vary` can get other values.
+    pub(super) fn insert(
+        &mut self,
+        document: &RawDocument,
+        may_vary: impl Fn(&str) -> bool,
+    ) -> Result<(), DocumentError> {
         if let Some(id) = id_of(document)? {
-            let keys = self.record_inserted_keys(&id, document);
+            let keys = self.record_inserted_keys(&id, document, may_vary);
             self.deleted.remove(&id);
             self.changed.insert(id, keys);
         }
@@ -200,9 +204,13 @@ impl PendingChanges {
 
     /// Records that an upsert may insert `document`, which happens if an earlier statement or
     /// another client has deleted its match. `None` means that the document is not known.
-    pub(super) fn may_insert(&mut self, document: Option<&RawDocument>) {
+    pub(super) fn may_insert(
+        &mut self,
+        document: Option<&RawDocument>,
+        may_vary: impl Fn(&str) -> bool,
+    ) {
         match document.and_then(|it| Some((id_of(it).ok()??, it))) {
-            Some((id, document)) => drop(self.record_inserted_keys(&id, document)),
+            Some((id, document)) => drop(self.record_inserted_keys(&id, document, may_vary)),
             // The empty id is a safe placeholder, because no stored document has it.
             None => self.record_unknown_keys(&Id::default()),
         }
@@ -215,11 +223,16 @@ impl PendingChanges {
         }
     }
 
-    fn record_inserted_keys(&mut self, id: &Id, document: &RawDocument) -> Vec<Keys> {
+    fn record_inserted_keys(
+        &mut self,
+        id: &Id,
+        document: &RawDocument,
+        may_vary: impl Fn(&str) -> bool,
+    ) -> Vec<Keys> {
         self.inserted.insert(id.clone());
         let hold = |held: &mut PathValues| {
             let name = top_level(held.path[0].0.as_str());
-            let is_generated = self.generated.fills(name, document);
+            let is_generated = self.generated.fills(name, document) || may_vary(name);
             let own =
                 keys_of(document, &held.path, self.collation.as_ref()).filter(|_| !is_generated);
             held.hold(&own, id);

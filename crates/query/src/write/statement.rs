@@ -14,7 +14,7 @@ use query_language::{Context, Reusable};
 use state_machine::catalog::time_series::TimeSeries;
 use state_machine::{CommandError, Image, Operation, ParsedChange, Upsert, WriteTerms};
 
-use super::field_changes::{FieldChanges, may_write_on_insert};
+use super::field_changes::{FieldChanges, may_vary, may_write_on_insert};
 use super::request::{
     DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement,
     WriteOptions,
@@ -434,6 +434,11 @@ impl Change {
         }
     }
 
+    /// Whether evaluation may give this top-level field another value than [`Change::upserted`].
+    pub(super) fn may_vary(&self, name: &str) -> bool {
+        matches!(&self.action, Action::Update { update, .. } if may_vary(update, name))
+    }
+
     /// The document that an upsert inserts. An error means that it cannot be predicted.
     pub(super) fn upserted(
         &mut self,
@@ -455,8 +460,7 @@ impl Change {
         {
             return Ok(new.to_owned());
         }
-        let is_random = |stages: &[u8]| stages.windows(6).any(|it| it == b"$rand\0");
-        if update.as_array().is_some_and(|it| is_random(it.as_bytes())) {
+        if may_vary(update, "_id") {
             return Err(DocumentError::bad_value("evaluation draws other numbers"));
         }
         let context = context.clone().with_constants(&self.constants);

@@ -251,7 +251,7 @@ impl WritePlanner {
         // Keep a copy: the command may end before it reaches this statement.
         let document = document.clone();
         if draft.snapshot.is_some() {
-            draft.is_closed |= draft.pending.insert(&document).is_err();
+            draft.is_closed |= draft.pending.insert(&document, |_| false).is_err();
         }
         let bytes = document.as_bytes().len();
         let statement = self.statement(place, Operation::Insert { document });
@@ -444,11 +444,12 @@ impl WritePlanner {
                 Some(document) => Ok(document),
                 None => change.upserted(&filter, &context, options, environment),
             };
+            let may_vary = |name: &str| change.may_vary(name);
             if found.ids.is_empty() {
-                let noted = inserted.and_then(|document| draft.pending.insert(&document));
+                let noted = inserted.and_then(|it| draft.pending.insert(&it, may_vary));
                 draft.is_closed |= noted.is_err();
             } else {
-                draft.pending.may_insert(inserted.as_deref().ok());
+                draft.pending.may_insert(inserted.as_deref().ok(), may_vary);
             }
         }
         if !found.ids.is_empty() {
@@ -544,7 +545,8 @@ fn note_direct(
         let own = collection.and_then(|collection| collection.collation.as_ref());
         let context = change.context(options, environment.now_ms, own);
         let inserted = change.upserted(&filter, &context, options, environment);
-        draft.pending.may_insert(inserted.as_deref().ok());
+        let may_vary = |name: &str| change.may_vary(name);
+        draft.pending.may_insert(inserted.as_deref().ok(), may_vary);
     }
     let key = |id| keyspace::id_part_of(id).into();
     let Some(written) = change.written() else {

@@ -13,11 +13,10 @@
 //! and stays until its outcome is known (it is *settled*). As a result, the registry also empties
 //! itself when leadership is lost.
 
-mod key_map;
 mod transaction_locks;
 mod watch;
 
-use std::collections::hash_map::Entry as Slot;
+use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,7 +31,6 @@ use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
-use key_map::{KeyMap, trim};
 use transaction_locks::Holders;
 pub use transaction_locks::{Obstacle, Reservation, TransactionLocks};
 pub use watch::Watch;
@@ -47,7 +45,7 @@ pub struct PendingWrites(Arc<Mutex<State>>);
 
 /// The [`crate::WriteSet`] hash of a document, a whole collection or an auto-increment counter. A
 /// collision only causes a needless wait or a second attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LatchKey(u64);
 
 /// A unique id of an entry or a watch, or of a writer. The tickets of entries ascend in log order.
@@ -57,9 +55,9 @@ pub(super) struct Ticket(u64);
 #[derive(Default)]
 struct State {
     last_ticket: Ticket,
-    latches: KeyMap<Latch>,
+    latches: BTreeMap<LatchKey, Latch>,
     holders: Holders,
-    latest: KeyMap<Latest>,
+    latest: BTreeMap<LatchKey, Latest>,
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
     /// The size of the versions in `in_flight`.
     bytes: usize,
@@ -464,7 +462,6 @@ impl Drop for InFlight {
             !state.in_flight.is_empty() || (state.latest.is_empty() && state.bytes == 0),
             "every pending version belongs to an entry in flight"
         );
-        trim(&mut state.latest);
         drop(guard);
         woken.into_iter().for_each(|wake| wake());
     }
@@ -620,7 +617,6 @@ impl Writer {
                 slot.remove();
             }
         }
-        trim(&mut state.latches);
         drop(state);
         woken.into_iter().for_each(|wake| wake());
     }

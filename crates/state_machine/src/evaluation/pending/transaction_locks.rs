@@ -13,7 +13,6 @@ use std::ops::RangeInclusive;
 
 use parking_lot::Mutex;
 
-use super::key_map::{KeyMap, trim};
 use super::{LatchKey, PendingWrites, Ticket, Wake, Writer};
 
 /// A transaction releases this many documents at a time, so that other writers can continue.
@@ -35,7 +34,7 @@ type Place = (LatchKey, Reservation, Ticket);
 #[derive(Default)]
 pub(super) struct Holders {
     /// The id of the transaction that holds each key.
-    by_key: KeyMap<u64>,
+    by_key: BTreeMap<LatchKey, u64>,
     /// The waiters and reservations. Bounded: the keys of at most one entry per connection.
     queue: BTreeMap<Place, Option<Wake>>,
 }
@@ -148,7 +147,6 @@ impl TransactionLocks {
                 holders.by_key.remove(key);
                 holders.wake(*key, Reservation::Firm, &mut woken);
             }
-            trim(&mut holders.by_key);
             drop(state);
             woken.into_iter().for_each(|wake| wake());
         }

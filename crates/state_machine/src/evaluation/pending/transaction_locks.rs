@@ -109,10 +109,19 @@ impl TransactionLocks {
     pub fn take(&self, hashes: &[u64], overridden: Reservation) -> Result<(), Obstacle> {
         let mut own = self.keys.lock();
         let own = own.as_mut().ok_or(Obstacle::Ended)?;
+        // Neighboring keys share the nodes of the table, so sorting makes many keys cheaper.
+        let mut keys = Vec::from_iter(hashes.iter().copied().map(LatchKey));
+        keys.sort_unstable();
+        keys.dedup();
         let mut state = self.pending.0.lock();
-        let (keys, holders) = (hashes.iter().copied().map(LatchKey), &mut state.holders);
+        let holders = &mut state.holders;
+        if holders.is_empty() && keys.len() > 1 {
+            holders.by_key = keys.iter().map(|key| (*key, self.id)).collect();
+            *own = keys;
+            return Ok(());
+        }
         let mut reserved = None;
-        for key in keys.clone() {
+        for &key in &keys {
             match holders.holder(key) {
                 Some(holder) if holder == self.id => {}
                 Some(holder) => return Err(Obstacle::Held(key, holder)),
@@ -140,6 +149,14 @@ impl TransactionLocks {
     /// the next writer reads the applied versions.
     pub fn release(&self) {
         let keys = self.keys.lock().take().unwrap_or_default();
+        if keys.len() > RELEASE_BATCH {
+            let mut state = self.pending.0.lock();
+            if state.holders.by_key.len() == keys.len() && state.holders.queue.is_empty() {
+                // The table has only these keys. Free it after the lock is released.
+                let _table = std::mem::take(&mut state.holders.by_key);
+                return drop(state);
+            }
+        }
         for batch in keys.chunks(RELEASE_BATCH) {
             let (mut state, mut woken) = (self.pending.0.lock(), Vec::new());
             let holders = &mut state.holders;

@@ -194,6 +194,22 @@ fn a_transaction_invalidates_only_an_evaluation_that_changes_its_document() {
 }
 
 #[test]
+fn a_large_transaction_releases_only_its_own_documents() {
+    let (leader, many) = (Leader::of_three(), Vec::from_iter((0..3_000).chain(0..9)));
+    for has_company in [false, true] {
+        let large = leader.transaction(1, &many);
+        let other = has_company.then(|| leader.transaction(2, &[3_000]));
+        let next = leader.pending.transaction_locks(3);
+        assert!(take(&next, &[2_999]).is_err());
+        drop(large);
+        assert_eq!(take(&next, &many), Ok(()));
+        assert_eq!(take(&next, &[3_000]).is_err(), has_company);
+        drop((next, other));
+        assert!(leader.pending.is_idle());
+    }
+}
+
+#[test]
 fn the_retry_of_an_applied_write_does_not_wait() {
     let mut leader = Leader::of_three();
     let mut command = write(vec![increment(1)]);

@@ -219,7 +219,7 @@ impl Node {
     /// Whether every proposal is [`ProposeOutcome::Overloaded`] for now, because the disk is behind or the
     /// checksum is disputed.
     pub fn is_stalled(&self) -> bool {
-        // A core that has exited no longer clears the gauge.
+        // Only a running core clears the gauge.
         self.parts.gauges.is_stalled.load(Ordering::Relaxed) && !self.parts.inboxes.core.is_closed()
     }
 

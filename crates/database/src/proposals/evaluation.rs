@@ -1,5 +1,5 @@
-//! Evaluates a write on the leader until its results are applied. This is the retry loop of writes, and
-//! does all of their waiting: for the gates, for memory, for latches and for transactions.
+//! Evaluates a write on the leader until its results are applied. This is the retry loop of writes, in
+//! which they wait for the gates, for memory, for latches and for transactions.
 //! [`state_machine::Writer`] does the evaluation itself.
 
 use std::borrow::Cow;

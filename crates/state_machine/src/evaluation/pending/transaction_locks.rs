@@ -23,7 +23,7 @@ const RELEASE_BATCH: usize = 1_024;
 pub enum Reservation {
     /// The waiter is itself a transaction.
     None,
-    /// The write may no longer need the document, for example because it is searched again.
+    /// The write is not certain to need the document, for example because it is searched again.
     Tentative,
     /// The write needs the document.
     Firm,

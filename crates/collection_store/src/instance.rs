@@ -211,6 +211,7 @@ fn start_background_tasks(layer: &Arc<database::Database>) -> watch::Receiver<bo
     layer.runtime().spawn(Box::pin(first_pass));
     let (node, (end, ended)) = (layer.node().clone(), watch::channel(false));
     layer.runtime().spawn_blocking(Box::new(move || {
+        document::collation::prepare();
         // After a storage fault, `wait` also unlocks the directory, so that it can be opened again.
         node.wait();
         end.send_replace(true);

@@ -88,6 +88,7 @@ impl RunningServer {
             background.spawn(admin_http::serve(diagnostics.clone(), admins));
         }
         background.spawn(activity::run(diagnostics.clone()));
+        background.spawn_blocking(document::collation::prepare);
         let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));
         RunningServer {

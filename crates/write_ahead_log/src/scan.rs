@@ -119,13 +119,13 @@ impl<F: DiskFile + ?Sized> Segment<F> {
     pub fn proof_of_sync(&self, offset: usize, number: u64) -> Option<(usize, &'static str)> {
         let mut offsets =
             (offset.next_multiple_of(BATCH_ALIGNMENT)..self.bytes.len()).step_by(BATCH_ALIGNMENT);
+        let seed = self.seed();
         offsets.find_map(|at| {
             let bytes = &self.bytes[at..];
-            if BatchHeader::decode(bytes, self.seed()).is_some_and(|header| header.number > number)
-            {
+            if BatchHeader::decode(bytes, seed).is_some_and(|header| header.number > number) {
                 return Some((at, "a later batch exists"));
             }
-            Mark::decode(bytes, self.seed())
+            Mark::decode(bytes, seed)
                 .is_some_and(|mark| mark.number >= number)
                 .then_some((at, "its sync marker exists"))
         })

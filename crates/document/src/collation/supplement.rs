@@ -77,10 +77,13 @@ impl Supplement {
         if let Some(table) = tables.get(&name) {
             return Some(table);
         }
-        let changes = [self.is_search.then_some(&SEARCH), self.own];
-        let rules = Rules::new(Base::load(self.base)?, changes);
-        let table = Box::leak(Box::new(Table::new(rules)));
+        let table = Box::leak(Box::new(Table::new(self.rules()?)));
         Some(tables.entry(name).or_insert(table))
+    }
+
+    pub fn rules(&self) -> Option<Rules> {
+        let changes = [self.is_search.then_some(&SEARCH), self.own];
+        Some(Rules::new(Base::load(self.base)?, changes))
     }
 }
 

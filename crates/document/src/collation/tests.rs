@@ -2,7 +2,7 @@
 
 use bson::{Document, bson, doc};
 
-use super::{Collation, make_portable, respelled};
+use super::{Collation, Options, Supplement, Table, make_portable, respelled};
 use crate::order;
 use crate::testing::{raw, raw_value};
 
@@ -304,4 +304,26 @@ fn supplemented_sort_keys_fingerprint() {
         digest.finalize()[..8],
         [223, 229, 162, 97, 55, 142, 32, 213]
     );
+}
+
+/// Members must compute the same keys, whatever each has cached or shares with the root collation.
+#[test]
+fn keys_do_not_depend_on_what_is_cached() {
+    super::prepare();
+    let languages = "az bs ca cs da de en es fi fo gl he hr is ko nb nn se sk sr_Latn sv tr";
+    let searches = (languages.split(' ')).map(|it| format!("{it}@collation=search"));
+    let others = SUPPLEMENTED_ORDERS.iter().map(|it| it.0.to_owned());
+    for locale in searches.chain(others) {
+        let rules = || Supplement::of(&locale).unwrap().rules().unwrap();
+        let (shared, own) = (Table::new(rules()), Table::unshared(rules()));
+        let specification = raw(doc! { "locale": &locale });
+        let options = Options::parse(&specification).unwrap().key_options();
+        // The tables meet the characters in opposite orders, so they cache different ones.
+        let text = |it| format!("{it}\u{30c}{it}\u{323}\u{301}{it}·{it}h{it}");
+        let texts = Vec::from_iter(('\0'..'\u{600}').map(text));
+        let expected = Vec::from_iter(texts.iter().rev().map(|it| own.key(it, &options)));
+        for (text, expected) in texts.iter().zip(expected.iter().rev()) {
+            assert_eq!(&shared.key(text, &options), expected, "{locale}: {text:?}");
+        }
+    }
 }

@@ -40,6 +40,7 @@ type Data = &'static CollationData<'static>;
 #[derive(Clone, Copy)]
 pub(crate) struct Base {
     tailoring: Data,
+    is_tailored: bool,
     reordering: Option<&'static CollationReordering<'static>>,
     accents: &'static CollationDiacritics<'static>,
 }
@@ -58,6 +59,7 @@ impl Base {
                 0 => ROOT,
                 _ => load::<CollationTailoringV1>(id)?.get_static()?,
             },
+            is_tailored: metadata & HAS_TAILORING != 0,
             reordering: match metadata & HAS_REORDERING {
                 0 => None,
                 _ => Some(load::<CollationReorderingV1>(id)?.get_static()?),
@@ -109,6 +111,14 @@ impl Base {
     #[inline]
     pub(super) fn may_contract(&self, character: char) -> bool {
         self.value(character).1 as u8 == CONTRACTION || character.eq_ignore_ascii_case(&'l')
+    }
+
+    /// Whether [`Base::mapping`] is known to be that of the root collation.
+    #[inline]
+    pub(super) fn is_as_in_root(&self, character: char) -> bool {
+        let is_kept = |character| self.tailoring.trie.get(character) == u32::from(IN_ROOT);
+        self.reordering.is_none()
+            && (!self.is_tailored || is_kept(character) && !character.eq_ignore_ascii_case(&'l'))
     }
 
     /// The most common accents and the Korean letters have tables of their own.

@@ -6,6 +6,7 @@ use icu_normalizer::properties::{
     CanonicalCombiningClassMapBorrowed as CombiningClasses,
     CanonicalDecompositionBorrowed as Decompositions, Decomposed,
 };
+use smallvec::SmallVec;
 
 use super::element::Contraction;
 
@@ -21,6 +22,9 @@ pub(super) struct Letter {
     pub class: u8,
 }
 
+/// No character decomposes into more than four.
+pub(super) type Letters = SmallVec<[Letter; 4]>;
+
 impl Letter {
     pub fn of(character: char) -> Letter {
         let class = CombiningClasses::new().get_u8(character);
@@ -29,7 +33,7 @@ impl Letter {
 }
 
 /// Appends the canonical decomposition of a character, which may be the character itself.
-pub(super) fn decompose(character: char, letters: &mut Vec<Letter>) {
+pub(super) fn decompose(character: char, letters: &mut Letters) {
     match Decompositions::new().decompose(character) {
         Decomposed::Default => letters.push(Letter::of(character)),
         Decomposed::Singleton(other) => decompose(other, letters),

@@ -81,6 +81,14 @@ impl Rules {
         (IDEOGRAPHS.contains(&character) || !is_special()) && !self.base.may_contract(character)
     }
 
+    /// Whether a decomposed character has the mapping that it has in the root collation.
+    #[inline]
+    pub(super) fn is_as_in_root(&self, character: char) -> bool {
+        self.rules_for(character).iter().all(|it| it.is_empty())
+            && self.ranked(character).is_none()
+            && self.base.is_as_in_root(character)
+    }
+
     /// Finds the elements of a plain character, without allocating.
     #[inline]
     pub(super) fn plain(&self, character: char, emit: &mut dyn FnMut(&Element)) {

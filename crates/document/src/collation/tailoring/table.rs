@@ -4,17 +4,24 @@
 //! continue a contraction. Only such a *cluster* is decomposed.
 //!
 //! Alphabets have few characters, so their elements are cached on first use. Ideographs and Korean
-//! syllables are too many for that to pay off in a short query.
+//! syllables are too many for that to pay off in a short query. A table shares the entries of the
+//! characters that it does not change with the table of the root collation.
 
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use super::contractions::{Letter, Spelled, contract, decompose, is_composed};
+use smallvec::SmallVec;
+
+use super::base::Base;
+use super::contractions::{Letter, Letters, Spelled, contract, decompose, is_composed};
 use super::element::{Contraction, Element};
 use super::rules::Rules;
 
 /// From here on, [plain](Rules::is_plain) characters are not cached.
 const LARGE_SCRIPTS: char = '\u{3400}';
 const PAGE_LENGTH: usize = 32;
+/// A plain character gets a new page only once in this many misses, so that rare ones allocate none.
+const MISSES_PER_PAGE: u32 = 128;
 const VOLUME_PAGES: usize = 64;
 /// All characters from U+30000 on are plain.
 const VOLUMES: usize = 0x30000 / PAGE_LENGTH / VOLUME_PAGES;
@@ -30,22 +37,30 @@ const CLUSTER_LENGTH_MAX: usize = 64;
 type Filter = u64;
 type Lazy<T, const LENGTH: usize> = Box<[OnceLock<T>; LENGTH]>;
 
+static ROOT: LazyLock<Table> = LazyLock::new(|| {
+    let base = Base::load("en").expect("the root collation is compiled in");
+    Table::unshared(Rules::new(base, [None; 2]))
+});
+
 pub(crate) struct Table {
     rules: Rules,
+    root: Option<&'static Table>,
+    misses: AtomicU32,
     volumes: Lazy<Lazy<Lazy<Entry, PAGE_LENGTH>, VOLUME_PAGES>, VOLUMES>,
 }
 
 /// What is known about one character.
+#[derive(Clone)]
 enum Entry {
     /// It is plain, and [`Rules::plain`] has its elements.
     Uncached,
     /// It has this one element, whatever follows it, and is neither an accent nor composed.
     Single(Element),
-    Special(Box<Special>),
+    Special(Arc<Special>),
 }
 
 struct Special {
-    elements: Vec<Element>,
+    elements: SmallVec<[Element; 2]>,
     /// The filter that holds only this character.
     itself: Filter,
     /// The characters that may form a cluster with this one.
@@ -55,7 +70,7 @@ struct Special {
 
 enum Form {
     Simple(Letter, Vec<Contraction>),
-    Composed(Vec<Letter>),
+    Composed(Letters),
 }
 
 fn filter_of(letter: Letter) -> Filter {
@@ -72,15 +87,31 @@ fn lazy<T, const LENGTH: usize>() -> Lazy<T, LENGTH> {
 impl Table {
     pub fn new(rules: Rules) -> Table {
         Table {
+            root: Some(&ROOT),
+            ..Table::unshared(rules)
+        }
+    }
+
+    pub fn unshared(rules: Rules) -> Table {
+        Table {
             rules,
+            root: None,
+            misses: AtomicU32::new(0),
             volumes: lazy(),
+        }
+    }
+
+    /// Caches these characters for all tables that do not change them.
+    pub fn prepare_root(characters: impl Iterator<Item = char>) {
+        for character in characters {
+            ROOT.entry(character);
         }
     }
 
     #[inline]
     pub(super) fn each_element(&self, text: &str, emit: &mut impl FnMut(&Element)) {
         let mut entries = Spelled::of(text).map(|it| (it, self.entry(it)));
-        let (mut next, mut cluster) = (entries.next(), Vec::new());
+        let (mut next, mut cluster) = (entries.next(), Letters::new());
         while let Some((character, entry)) = next {
             next = entries.next();
             let mut followers = entry.followers();
@@ -104,12 +135,7 @@ impl Table {
     }
 
     /// Removes the letters of `cluster`, except for at most `left` at its end.
-    fn take_cluster(
-        &self,
-        cluster: &mut Vec<Letter>,
-        left: usize,
-        emit: &mut impl FnMut(&Element),
-    ) {
+    fn take_cluster(&self, cluster: &mut Letters, left: usize, emit: &mut impl FnMut(&Element)) {
         let is_misordered =
             |[left, right]: &[Letter; 2]| right.class != 0 && left.class > right.class;
         if cluster.array_windows().any(is_misordered) {
@@ -142,37 +168,73 @@ impl Table {
 
     #[inline(always)]
     fn entry(&self, character: char) -> &Entry {
-        let page = character as usize / PAGE_LENGTH;
-        let volume = self.volumes.get(page / VOLUME_PAGES);
-        let cached = volume.and_then(|it| it.get()?[page % VOLUME_PAGES].get());
-        match cached.and_then(|it| it[character as usize % PAGE_LENGTH].get()) {
+        match self.cached(character) {
             Some(entry) => entry,
             None => self.missing_entry(character),
         }
     }
 
+    #[inline(always)]
+    fn cached(&self, character: char) -> Option<&Entry> {
+        self.page(character)?[character as usize % PAGE_LENGTH].get()
+    }
+
+    #[inline(always)]
+    fn page(&self, character: char) -> Option<&Lazy<Entry, PAGE_LENGTH>> {
+        let page = character as usize / PAGE_LENGTH;
+        self.volumes.get(page / VOLUME_PAGES)?.get()?[page % VOLUME_PAGES].get()
+    }
+
     #[inline(never)]
     fn missing_entry(&self, character: char) -> &Entry {
-        let (page, is_plain) = (
-            character as usize / PAGE_LENGTH,
-            self.rules.is_plain(character),
-        );
+        let page = character as usize / PAGE_LENGTH;
+        let shared = self.shared_entry(character);
+        let is_plain = shared.is_none() && self.rules.is_plain(character);
         let volume = self.volumes.get(page / VOLUME_PAGES);
-        let Some(volume) = volume.filter(|_| character < LARGE_SCRIPTS || !is_plain) else {
+        let Some(volume) = volume.filter(|_| !is_plain || self.is_worth_caching(character)) else {
             return &Entry::Uncached;
         };
         let page = volume.get_or_init(lazy)[page % VOLUME_PAGES].get_or_init(lazy);
-        page[character as usize % PAGE_LENGTH].get_or_init(|| {
-            let (mut last, mut count) = (Element::default(), 0);
-            if is_plain {
-                (self.rules).plain(character, &mut |it| (last, count) = (*it, count + 1));
-            }
-            match count {
-                1 => Entry::Single(last),
-                _ if is_composed(character) => self.new_composed(character),
-                _ => self.new_simple(Letter::of(character)),
-            }
+        page[character as usize % PAGE_LENGTH].get_or_init(|| match shared {
+            Some(entry) => entry.clone(),
+            None => self.new_entry(character, is_plain),
         })
+    }
+
+    /// Concurrent misses may count as one, which only postpones a page.
+    #[inline]
+    fn is_worth_caching(&self, plain: char) -> bool {
+        let count_miss = || {
+            let misses = self.misses.load(Ordering::Relaxed).wrapping_add(1);
+            self.misses.store(misses, Ordering::Relaxed);
+            misses.is_multiple_of(MISSES_PER_PAGE)
+        };
+        plain < LARGE_SCRIPTS && (self.page(plain).is_some() || count_miss())
+    }
+
+    /// The root's entry, if the root has it already and this table changes none of its letters.
+    #[inline]
+    fn shared_entry(&self, character: char) -> Option<&'static Entry> {
+        let entry = self.root?.cached(character)?;
+        let is_same = match entry.special().map(|it| &it.form) {
+            Some(Form::Composed(letters)) => {
+                (letters.iter()).all(|it| self.rules.is_as_in_root(it.character))
+            }
+            Some(Form::Simple(..)) | None => self.rules.is_as_in_root(character),
+        };
+        is_same.then_some(entry)
+    }
+
+    fn new_entry(&self, character: char, is_plain: bool) -> Entry {
+        let (mut last, mut count) = (Element::default(), 0);
+        if is_plain {
+            (self.rules).plain(character, &mut |it| (last, count) = (*it, count + 1));
+        }
+        match count {
+            1 => Entry::Single(last),
+            _ if is_composed(character) => self.new_composed(character),
+            _ => self.new_simple(Letter::of(character)),
+        }
     }
 
     fn new_simple(&self, letter: Letter) -> Entry {
@@ -182,8 +244,8 @@ impl Table {
             suffixes.all(|it| it.len() <= SUFFIX_LENGTH_MAX),
             "a split cluster must keep each contraction"
         );
-        Entry::Special(Box::new(Special {
-            elements: mapping.alone,
+        Entry::Special(Arc::new(Special {
+            elements: SmallVec::from_slice(&mapping.alone),
             itself: filter_of(letter),
             followers: followers(&mapping.contractions, &[]),
             form: Form::Simple(letter, mapping.contractions),
@@ -191,7 +253,7 @@ impl Table {
     }
 
     fn new_composed(&self, character: char) -> Entry {
-        let (mut letters, mut elements) = (Vec::new(), Vec::new());
+        let (mut letters, mut elements) = (Letters::new(), SmallVec::new());
         decompose(character, &mut letters);
         let each = letters.iter().enumerate().map(|(at, letter)| {
             followers(
@@ -201,7 +263,7 @@ impl Table {
         });
         let followers = each.fold(0, |all, it| all | it);
         self.take_cluster(&mut letters.clone(), 0, &mut |it| elements.push(*it));
-        Entry::Special(Box::new(Special {
+        Entry::Special(Arc::new(Special {
             elements,
             itself: filter_of(letters[0]),
             followers,
@@ -252,7 +314,7 @@ impl Entry {
     }
 
     /// Appends the letters of the entry's `character`.
-    fn spell(&self, character: char, letters: &mut Vec<Letter>) {
+    fn spell(&self, character: char, letters: &mut Letters) {
         match self.special().map(|it| &it.form) {
             Some(Form::Simple(letter, _)) => letters.push(*letter),
             Some(Form::Composed(composed)) => letters.extend_from_slice(composed),

@@ -5,7 +5,7 @@ use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::contractions::{Spelled, decompose};
+use super::contractions::{Letters, Spelled, decompose};
 use super::{Base, KeyOptions, Rules, Table};
 use crate::collation::options::Options;
 use crate::collation::{Collation, Collator};
@@ -123,7 +123,7 @@ fn no_contraction_is_longer_than_the_part_of_a_cluster_that_is_kept() {
 fn a_character_decomposes_as_in_the_normal_form() {
     let rules = Rules::new(Base::load("en").unwrap(), [None; 2]);
     for character in '\0'..=char::MAX {
-        let (text, mut letters) = (character.to_string(), Vec::new());
+        let (text, mut letters) = (character.to_string(), Letters::new());
         Spelled::of(&text).for_each(|it| decompose(it, &mut letters));
         let expected = Normalizer::new_nfd().normalize(&text);
         assert!(expected.chars().eq(letters.iter().map(|it| it.character)));

@@ -15,8 +15,9 @@ mod supplement;
 mod tailoring;
 #[cfg(test)]
 mod tests;
+mod warm_up;
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use bson::raw::{CString, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, cstr};
 use icu_collator::CollatorBorrowed;
@@ -25,6 +26,7 @@ use self::options::Options;
 use self::supplement::Supplement;
 use self::tailoring::{KeyOptions, Table};
 use crate::{DocumentError, raw};
+pub use warm_up::prepare;
 
 /// The version of the collation rules, as reported in a collation's `version` field.
 const VERSION: &str = "icu4x-2.4";
@@ -138,25 +140,6 @@ impl Collation {
             String::with_capacity(key.len() + key.iter().filter(|it| !it.is_ascii()).count());
         characters.extend(key.into_iter().map(char::from));
         characters
-    }
-}
-
-/// Does the work of the first collated query ahead of time: maps the code and the data into memory, and
-/// caches the Latin, Greek and Cyrillic letters. Calling it is optional, and changes no key.
-pub fn prepare() {
-    static PREPARED: Once = Once::new();
-    PREPARED.call_once(warm_up);
-}
-
-fn warm_up() {
-    Table::prepare_root('\0'..'\u{530}');
-    // One character in every few pages of the data.
-    let sample = String::from_iter(('\u{3400}'..'\u{d7a4}').step_by(509));
-    for locale in ["en", "ko@collation=search", "zh@collation=gb2312han"] {
-        let given = bson::rawdoc! { "locale": locale };
-        if let Ok(Some(collation)) = Collation::parse(&respelled(&given).unwrap_or(given)) {
-            std::hint::black_box([collation.key("Café"), collation.key(&sample)]);
-        }
     }
 }
 

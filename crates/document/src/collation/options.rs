@@ -12,7 +12,7 @@ use crate::order::Number;
 use crate::{DocumentError, ErrorKind, raw};
 
 /// Languages that MongoDB has collations for.
-const LANGUAGES: &[&str] = &[
+pub(super) const LANGUAGES: &[&str] = &[
     "af", "sq", "am", "ar", "hy", "as", "az", "be", "bn", "bs", "bg", "my", "ca", "chr", "zh",
     "hr", "cs", "da", "nl", "dz", "en", "eo", "et", "ee", "fo", "fil", "fi", "fr", "gl", "ka",
     "de", "el", "gu", "ha", "haw", "he", "hi", "hu", "is", "ig", "smn", "id", "ga", "it", "ja",

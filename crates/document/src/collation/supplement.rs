@@ -30,6 +30,10 @@ impl Supplement {
     /// Returns `None` if ICU4X has MongoDB's order for the locale.
     pub fn of(locale: &str) -> Option<Supplement> {
         let (name, variant) = locale.split_once("@collation=").unwrap_or((locale, ""));
+        Supplement::of_variant(name, variant)
+    }
+
+    pub fn of_variant(name: &str, variant: &str) -> Option<Supplement> {
         let language = name.split('_').next()?;
         let is_usual = matches!(variant, "" | "standard" | "search");
         let (base, own) = match (language, variant) {

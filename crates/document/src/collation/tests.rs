@@ -2,7 +2,7 @@
 
 use bson::{Document, bson, doc};
 
-use super::{Collation, Options, Supplement, Table, make_portable, respelled};
+use super::{Collation, Options, Table, make_portable, respelled};
 use crate::order;
 use crate::testing::{raw, raw_value};
 
@@ -310,20 +310,36 @@ fn supplemented_sort_keys_fingerprint() {
 #[test]
 fn keys_do_not_depend_on_what_is_cached() {
     super::prepare();
-    let languages = "az bs ca cs da de en es fi fo gl he hr is ko nb nn se sk sr_Latn sv tr";
-    let searches = (languages.split(' ')).map(|it| format!("{it}@collation=search"));
-    let others = SUPPLEMENTED_ORDERS.iter().map(|it| it.0.to_owned());
-    for locale in searches.chain(others) {
-        let rules = || Supplement::of(&locale).unwrap().rules().unwrap();
-        let (shared, own) = (Table::new(rules()), Table::unshared(rules()));
-        let specification = raw(doc! { "locale": &locale });
-        let options = Options::parse(&specification).unwrap().key_options();
-        // The tables meet the characters in opposite orders, so they cache different ones.
-        let text = |it| format!("{it}\u{30c}{it}\u{323}\u{301}{it}·{it}h{it}");
-        let texts = Vec::from_iter(('\0'..'\u{600}').map(text));
-        let expected = Vec::from_iter(texts.iter().rev().map(|it| own.key(it, &options)));
-        for (text, expected) in texts.iter().zip(expected.iter().rev()) {
-            assert_eq!(&shared.key(text, &options), expected, "{locale}: {text:?}");
+    let specification = raw(doc! { "locale": "en" });
+    let options = Options::parse(&specification).unwrap().key_options();
+    let ranges = [
+        '\0'..'\u{700}',
+        '\u{b00}'..'\u{1000}',
+        '\u{1e00}'..'\u{1f00}',
+    ];
+    let characters = || ranges.iter().cloned().flatten();
+    let run = "\u{301}".repeat(70);
+    let mut texts = Vec::from_iter(
+        characters()
+            .map(|it| format!("{it}\u{30c}{it}\u{323}\u{301}{it}·{it}h{it}{it}d{it}\u{cd5}a{it}")),
+    );
+    texts.extend(['\u{344}', '\u{f73}', 'č'].map(|it| format!("a{run}{it}\u{323}")));
+    let mut seen = std::collections::BTreeSet::new();
+    for supplement in super::warm_up::supplements() {
+        if !seen.insert(std::ptr::from_ref(supplement.table().unwrap())) {
+            continue;
+        }
+        let rules = || supplement.rules().unwrap();
+        let full = Table::unshared(rules());
+        full.prepare(characters());
+        for text in &texts {
+            let key = Table::new(rules()).key(text, &options);
+            assert_eq!(
+                key,
+                full.key(text, &options),
+                "{}: {text:?}",
+                supplement.base
+            );
         }
     }
 }

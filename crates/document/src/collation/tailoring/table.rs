@@ -3,9 +3,9 @@
 //! The elements of a character are used unchanged unless the next character is an accent or may
 //! continue a contraction. Only such a *cluster* is decomposed.
 //!
-//! Alphabets have few characters, so their elements are cached on first use. Ideographs and Korean
-//! syllables are too many for that to pay off in a short query. A table shares the entries of the
-//! characters that it does not change with the table of the root collation.
+//! The elements of frequent letters are cached. Allocating an entry costs more than several lookups
+//! without one, so only some misses add an entry, and none does for an ideograph. A table shares the
+//! entries of the characters that it does not change with the table of the root collation.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -20,14 +20,15 @@ use super::rules::Rules;
 /// From here on, [plain](Rules::is_plain) characters are not cached.
 const LARGE_SCRIPTS: char = '\u{3400}';
 const PAGE_LENGTH: usize = 32;
-/// A plain character gets a new page only once in this many misses, so that rare ones allocate none.
-const MISSES_PER_PAGE: u32 = 128;
+/// Of the misses that would allocate memory for an optional entry, only one in this many does.
+const MISSES_PER_ALLOCATION: u32 = 127;
 const VOLUME_PAGES: usize = 64;
 /// All characters from U+30000 on are plain.
 const VOLUMES: usize = 0x30000 / PAGE_LENGTH / VOLUME_PAGES;
 
 /// The bit that stands for every accent in a [`Filter`].
 const ACCENT: Filter = 1 << 63;
+const ANY: Filter = Filter::MAX;
 /// No contraction has more characters after its first.
 pub(super) const SUFFIX_LENGTH_MAX: usize = 3;
 /// A cluster of this many characters is processed in parts.
@@ -54,6 +55,8 @@ pub(crate) struct Table {
 enum Entry {
     /// It is plain, and [`Rules::plain`] has its elements.
     Uncached,
+    /// It is composed, so its letters have its elements.
+    Undecomposed,
     /// It has this one element, whatever follows it, and is neither an accent nor composed.
     Single(Element),
     Special(Arc<Special>),
@@ -101,10 +104,15 @@ impl Table {
         }
     }
 
-    /// Caches these characters for all tables that do not change them.
-    pub fn prepare_root(characters: impl Iterator<Item = char>) {
+    /// The table whose entries the others share.
+    pub fn root() -> &'static Table {
+        &ROOT
+    }
+
+    /// Caches these characters, which must be below U+30000.
+    pub fn prepare(&self, characters: impl Iterator<Item = char>) {
         for character in characters {
-            ROOT.entry(character);
+            self.cache(character, self.shared_entry(character));
         }
     }
 
@@ -114,24 +122,58 @@ impl Table {
         let (mut next, mut cluster) = (entries.next(), Letters::new());
         while let Some((character, entry)) = next {
             next = entries.next();
-            let mut followers = entry.followers();
-            if followers == 0 || next.is_none_or(|it| it.1.itself(it.0) & followers == 0) {
+            let followers = entry.followers();
+            let is_alone = || next.is_none_or(|it| it.1.itself(it.0) & followers == 0);
+            if followers == 0 || (followers != ANY && is_alone()) {
                 self.emit_alone(character, entry, emit);
                 continue;
             }
-            entry.spell(character, &mut cluster);
+            let mut followers = self.spell(character, entry, &mut cluster);
             while let Some((character, entry)) =
                 next.filter(|it| it.1.itself(it.0) & followers != 0)
             {
-                if cluster.len() >= CLUSTER_LENGTH_MAX && entry.itself(character) != ACCENT {
+                if cluster.len() >= CLUSTER_LENGTH_MAX && !starts_with_accent(character) {
                     self.take_cluster(&mut cluster, SUFFIX_LENGTH_MAX, emit);
                 }
-                entry.spell(character, &mut cluster);
-                followers |= entry.followers();
+                followers |= self.spell(character, entry, &mut cluster);
                 next = entries.next();
             }
             self.take_cluster(&mut cluster, 0, emit);
         }
+    }
+
+    /// Appends the letters of `character`, and returns the characters that may form a cluster with it.
+    fn spell(&self, character: char, entry: &Entry, letters: &mut Letters) -> Filter {
+        match entry {
+            Entry::Uncached | Entry::Single(_) => letters.push(Letter {
+                character,
+                class: 0,
+            }),
+            Entry::Special(special) => match &special.form {
+                Form::Simple(letter, _) => letters.push(*letter),
+                Form::Composed(composed) => letters.extend(composed.iter().copied()),
+            },
+            Entry::Undecomposed => {
+                let start = letters.len();
+                match self.letters_in_root(character) {
+                    Some(composed) => letters.extend(composed.iter().copied()),
+                    None => decompose(character, letters),
+                }
+                return self.followers_of(&letters[start..]);
+            }
+        }
+        entry.followers()
+    }
+
+    /// The followers of the character that is composed of these letters.
+    fn followers_of(&self, letters: &[Letter]) -> Filter {
+        let each = letters.iter().enumerate().map(|(at, letter)| {
+            followers(
+                self.entry(letter.character).contractions(),
+                &letters[at + 1..],
+            )
+        });
+        each.fold(0, |all, it| all | it)
     }
 
     /// Removes the letters of `cluster`, except for at most `left` at its end.
@@ -154,13 +196,15 @@ impl Table {
                 None => self.emit_alone(character, entry, emit),
             }
         }
-        cluster.drain(..at);
+        cluster.copy_within(at.., 0);
+        cluster.truncate(cluster.len() - at);
     }
 
     #[inline(always)]
     fn emit_alone(&self, character: char, entry: &Entry, emit: &mut impl FnMut(&Element)) {
         match entry {
             Entry::Uncached => self.rules.plain(character, emit),
+            Entry::Undecomposed => unreachable!("it is always part of a cluster"),
             Entry::Single(element) => emit(element),
             Entry::Special(special) => special.elements.iter().for_each(emit),
         }
@@ -187,36 +231,43 @@ impl Table {
 
     #[inline(never)]
     fn missing_entry(&self, character: char) -> &Entry {
-        let page = character as usize / PAGE_LENGTH;
         let shared = self.shared_entry(character);
-        let is_plain = shared.is_none() && self.rules.is_plain(character);
-        let volume = self.volumes.get(page / VOLUME_PAGES);
-        let Some(volume) = volume.filter(|_| !is_plain || self.is_worth_caching(character)) else {
-            return &Entry::Uncached;
+        let stand_in = match shared {
+            Some(entry) => entry,
+            None if self.letters_in_root(character).is_some() => &Entry::Undecomposed,
+            None if self.rules.is_plain(character) => &Entry::Uncached,
+            None if is_composed(character) => &Entry::Undecomposed,
+            None => return self.cache(character, None),
         };
-        let page = volume.get_or_init(lazy)[page % VOLUME_PAGES].get_or_init(lazy);
-        page[character as usize % PAGE_LENGTH].get_or_init(|| match shared {
-            Some(entry) => entry.clone(),
-            None => self.new_entry(character, is_plain),
-        })
+        let is_free = || !matches!(stand_in, Entry::Undecomposed) && self.page(character).is_some();
+        let is_ideograph = character >= LARGE_SCRIPTS && matches!(stand_in, Entry::Uncached);
+        match !is_ideograph && (is_free() || self.may_allocate()) {
+            true => self.cache(character, shared),
+            false => stand_in,
+        }
     }
 
-    /// Concurrent misses may count as one, which only postpones a page.
+    /// Counts a miss. Concurrent ones may count as one, which only postpones an entry.
     #[inline]
-    fn is_worth_caching(&self, plain: char) -> bool {
-        let count_miss = || {
-            let misses = self.misses.load(Ordering::Relaxed).wrapping_add(1);
-            self.misses.store(misses, Ordering::Relaxed);
-            misses.is_multiple_of(MISSES_PER_PAGE)
-        };
-        plain < LARGE_SCRIPTS && (self.page(plain).is_some() || count_miss())
+    fn may_allocate(&self) -> bool {
+        let misses = self.misses.load(Ordering::Relaxed).wrapping_add(1);
+        self.misses.store(misses, Ordering::Relaxed);
+        misses.is_multiple_of(MISSES_PER_ALLOCATION)
+    }
+
+    fn cache(&self, character: char, shared: Option<&Entry>) -> &Entry {
+        let page = character as usize / PAGE_LENGTH;
+        let volume = self.volumes[page / VOLUME_PAGES].get_or_init(lazy);
+        let page = volume[page % VOLUME_PAGES].get_or_init(lazy);
+        page[character as usize % PAGE_LENGTH]
+            .get_or_init(|| shared.cloned().unwrap_or_else(|| self.new_entry(character)))
     }
 
     /// The root's entry, if the root has it already and this table changes none of its letters.
     #[inline]
     fn shared_entry(&self, character: char) -> Option<&'static Entry> {
         let entry = self.root?.cached(character)?;
-        let is_same = match entry.special().map(|it| &it.form) {
+        let is_same = match entry.form() {
             Some(Form::Composed(letters)) => {
                 (letters.iter()).all(|it| self.rules.is_as_in_root(it.character))
             }
@@ -225,9 +276,18 @@ impl Table {
         is_same.then_some(entry)
     }
 
-    fn new_entry(&self, character: char, is_plain: bool) -> Entry {
+    /// The letters of a composed character, if the root has them already.
+    #[inline]
+    fn letters_in_root(&self, character: char) -> Option<&'static [Letter]> {
+        match self.root?.cached(character)?.form()? {
+            Form::Composed(letters) => Some(letters),
+            Form::Simple(..) => None,
+        }
+    }
+
+    fn new_entry(&self, character: char) -> Entry {
         let (mut last, mut count) = (Element::default(), 0);
-        if is_plain {
+        if self.rules.is_plain(character) {
             (self.rules).plain(character, &mut |it| (last, count) = (*it, count + 1));
         }
         match count {
@@ -255,18 +315,11 @@ impl Table {
     fn new_composed(&self, character: char) -> Entry {
         let (mut letters, mut elements) = (Letters::new(), SmallVec::new());
         decompose(character, &mut letters);
-        let each = letters.iter().enumerate().map(|(at, letter)| {
-            followers(
-                self.entry(letter.character).contractions(),
-                &letters[at + 1..],
-            )
-        });
-        let followers = each.fold(0, |all, it| all | it);
         self.take_cluster(&mut letters.clone(), 0, &mut |it| elements.push(*it));
         Entry::Special(Arc::new(Special {
             elements,
             itself: filter_of(letters[0]),
-            followers,
+            followers: self.followers_of(&letters),
             form: Form::Composed(letters),
         }))
     }
@@ -281,47 +334,46 @@ fn followers(contractions: &[Contraction], following: &[Letter]) -> Filter {
     (continued.flatten()).fold(ACCENT, |all, it| all | filter_of(Letter::of(*it)))
 }
 
+fn starts_with_accent(character: char) -> bool {
+    let mut letters = Letters::new();
+    decompose(character, &mut letters);
+    letters[0].class != 0
+}
+
 impl Entry {
     #[inline]
-    fn special(&self) -> Option<&Special> {
+    fn form(&self) -> Option<&Form> {
         match self {
-            Entry::Special(special) => Some(special),
-            Entry::Uncached | Entry::Single(_) => None,
+            Entry::Special(special) => Some(&special.form),
+            Entry::Uncached | Entry::Undecomposed | Entry::Single(_) => None,
         }
     }
 
     #[inline]
     fn followers(&self) -> Filter {
-        self.special().map_or(0, |it| it.followers)
+        match self {
+            Entry::Special(special) => special.followers,
+            Entry::Undecomposed => ANY,
+            Entry::Uncached | Entry::Single(_) => 0,
+        }
     }
 
     #[inline]
     fn itself(&self, character: char) -> Filter {
-        let plain = || {
-            filter_of(Letter {
-                character,
-                class: 0,
-            })
-        };
-        self.special().map_or_else(plain, |it| it.itself)
-    }
-
-    fn contractions(&self) -> &[Contraction] {
-        match self.special().map(|it| &it.form) {
-            Some(Form::Simple(_, contractions)) => contractions,
-            Some(Form::Composed(_)) | None => &[],
-        }
-    }
-
-    /// Appends the letters of the entry's `character`.
-    fn spell(&self, character: char, letters: &mut Letters) {
-        match self.special().map(|it| &it.form) {
-            Some(Form::Simple(letter, _)) => letters.push(*letter),
-            Some(Form::Composed(composed)) => letters.extend_from_slice(composed),
-            None => letters.push(Letter {
+        match self {
+            Entry::Special(special) => special.itself,
+            Entry::Undecomposed => ANY,
+            Entry::Uncached | Entry::Single(_) => filter_of(Letter {
                 character,
                 class: 0,
             }),
+        }
+    }
+
+    fn contractions(&self) -> &[Contraction] {
+        match self.form() {
+            Some(Form::Simple(_, contractions)) => contractions,
+            Some(Form::Composed(_)) | None => &[],
         }
     }
 }

@@ -145,7 +145,7 @@ impl TransactionLocks {
         Ok(())
     }
 
-    /// Releases the documents, for good. Call once the transaction's commit is applied, because
+    /// Releases the documents, permanently. Call once the transaction's commit is applied, because
     /// the next writer reads the applied versions.
     pub fn release(&self) {
         let keys = self.keys.lock().take().unwrap_or_default();

@@ -317,13 +317,16 @@ fn keys_do_not_depend_on_what_is_cached() {
         '\u{b00}'..'\u{1000}',
         '\u{1e00}'..'\u{1f00}',
     ];
-    let characters = || ranges.iter().cloned().flatten();
+    let eastern = ["각\u{1100}", "重庆\u{f900}\u{2f800}"];
+    let others = || eastern.iter().flat_map(|it| it.chars());
+    let characters = || ranges.iter().cloned().flatten().chain(others());
     let run = "\u{301}".repeat(70);
     let mut texts = Vec::from_iter(
         characters()
             .map(|it| format!("{it}\u{30c}{it}\u{323}\u{301}{it}·{it}h{it}{it}d{it}\u{cd5}a{it}")),
     );
     texts.extend(['\u{344}', '\u{f73}', 'č'].map(|it| format!("a{run}{it}\u{323}")));
+    texts.extend(eastern.iter().chain(&["dž"]).map(|it| it.repeat(70)));
     let mut seen = std::collections::BTreeSet::new();
     for supplement in super::warm_up::supplements() {
         if !seen.insert(std::ptr::from_ref(supplement.table().unwrap())) {

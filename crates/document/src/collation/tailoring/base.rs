@@ -113,12 +113,16 @@ impl Base {
         self.value(character).1 as u8 == CONTRACTION || character.eq_ignore_ascii_case(&'l')
     }
 
-    /// Whether [`Base::mapping`] is known to be that of the root collation.
+    /// Whether [`Base::mapping`] is known to be that of the root collation, except for the order of
+    /// scripts.
     #[inline]
     pub(super) fn is_as_in_root(&self, character: char) -> bool {
         let is_kept = |character| self.tailoring.trie.get(character) == u32::from(IN_ROOT);
-        self.reordering.is_none()
-            && (!self.is_tailored || is_kept(character) && !character.eq_ignore_ascii_case(&'l'))
+        !self.is_tailored || (is_kept(character) && !character.eq_ignore_ascii_case(&'l'))
+    }
+
+    pub(super) fn reorders_scripts(&self) -> bool {
+        self.reordering.is_some()
     }
 
     /// The most common accents and the Korean letters have tables of their own.

@@ -135,6 +135,11 @@ impl Weight {
     }
 
     #[inline]
+    pub fn bytes(self) -> impl Iterator<Item = u8> {
+        (0..self.len()).map(move |at| (self.0 >> (56 - 8 * at)) as u8)
+    }
+
+    #[inline]
     pub fn write(self, key: &mut Vec<u8>) {
         // A copy of a fixed length is a single instruction.
         let end = key.len() + self.len();

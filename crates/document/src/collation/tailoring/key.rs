@@ -6,6 +6,7 @@
 use std::cmp::Ordering;
 
 use icu_normalizer::DecomposingNormalizerBorrowed as Normalizer;
+use smallvec::SmallVec;
 
 use super::base::number_lead;
 use super::element::{CASE, COMMON, Class, Element, SEPARATOR, Weight};
@@ -61,7 +62,7 @@ impl Table {
 /// A level in which most weights are the common one, and are only counted.
 #[derive(Default)]
 struct Level {
-    bytes: Vec<u8>,
+    bytes: SmallVec<[u8; 32]>,
     /// The number of the elements that `bytes` represents, or that this level ignores.
     covered: usize,
 }
@@ -76,32 +77,32 @@ impl Level {
     #[inline]
     fn put(&mut self, position: usize, order: Ordering, weight: impl FnOnce() -> Weight) {
         if order.is_ne() {
-            Self::write_run(position - self.covered, order, &mut self.bytes);
-            weight().write(&mut self.bytes);
+            Self::write_run(position - self.covered, order, |it| self.bytes.push(it));
+            weight().bytes().for_each(|it| self.bytes.push(it));
             self.covered = position + 1;
         }
     }
 
     #[inline]
-    fn write_run(mut length: usize, next: Ordering, key: &mut Vec<u8>) {
+    fn write_run(mut length: usize, next: Ordering, mut push: impl FnMut(u8)) {
         while length >= Self::RUN_MAX {
-            key.push(Self::FULL_RUN);
+            push(Self::FULL_RUN);
             length -= Self::RUN_MAX;
         }
         let distance = (Self::RUN_MAX - length) as u8;
-        key.push(match next {
+        push(match next {
             Ordering::Greater => Self::FULL_RUN + distance,
             _ => Self::FULL_RUN - distance,
         });
     }
 
     #[inline]
-    fn finish(self, count: usize, key: &mut Vec<u8>) {
+    fn finish(&self, count: usize, key: &mut Vec<u8>) {
         key.push(SEPARATOR);
         if !self.bytes.is_empty() {
             key.extend_from_slice(&self.bytes);
         }
-        Self::write_run(count - self.covered, Ordering::Less, key);
+        Self::write_run(count - self.covered, Ordering::Less, |it| key.push(it));
     }
 }
 
@@ -293,9 +294,9 @@ impl<'o> Writer<'o> {
     }
 
     #[inline]
-    fn finish(mut self) -> Vec<u8> {
+    fn finish(&mut self) -> Vec<u8> {
         self.end_number();
-        let (options, mut key, count) = (self.options, self.key, self.count);
+        let (options, mut key, count) = (self.options, std::mem::take(&mut self.key), self.count);
         if options.is_backwards {
             let fields = self.backwards.split_mut(|it| *it == FIELD_END);
             fields.for_each(<[u16]>::reverse);

@@ -81,12 +81,17 @@ impl Rules {
         (IDEOGRAPHS.contains(&character) || !is_special()) && !self.base.may_contract(character)
     }
 
-    /// Whether a decomposed character has the mapping that it has in the root collation.
+    /// Whether a decomposed character has the mapping that it has in the root collation, except
+    /// for the order of scripts.
     #[inline]
     pub(super) fn is_as_in_root(&self, character: char) -> bool {
         self.rules_for(character).iter().all(|it| it.is_empty())
             && self.ranked(character).is_none()
             && self.base.is_as_in_root(character)
+    }
+
+    pub(super) fn reorders_scripts(&self) -> bool {
+        self.base.reorders_scripts()
     }
 
     /// Finds the elements of a plain character, without allocating.

@@ -4,8 +4,8 @@
 //! continue a contraction. Only such a *cluster* is decomposed.
 //!
 //! The elements of frequent letters are cached. Allocating an entry costs more than several lookups
-//! without one, so only some misses add an entry, and none does for an ideograph. A table shares the
-//! entries of the characters that it does not change with the table of the root collation.
+//! without one, so only some misses add an entry. A table shares the entries of the characters that
+//! it does not change with the table of the root collation.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -55,7 +55,7 @@ pub(crate) struct Table {
 enum Entry {
     /// It is plain, and [`Rules::plain`] has its elements.
     Uncached,
-    /// It is composed, so its letters have its elements.
+    /// It is composed and not cached, so each lookup decomposes it.
     Undecomposed,
     /// It has this one element, whatever follows it, and is neither an accent nor composed.
     Single(Element),
@@ -142,7 +142,8 @@ impl Table {
         }
     }
 
-    /// Appends the letters of `character`, and returns the characters that may form a cluster with it.
+    /// Appends the letters of `character`, and returns its followers.
+    #[inline]
     fn spell(&self, character: char, entry: &Entry, letters: &mut Letters) -> Filter {
         match entry {
             Entry::Uncached | Entry::Single(_) => letters.push(Letter {
@@ -159,21 +160,11 @@ impl Table {
                     Some(composed) => letters.extend(composed.iter().copied()),
                     None => decompose(character, letters),
                 }
-                return self.followers_of(&letters[start..]);
+                let each = letters[start..].iter().map(|it| self.entry(it.character));
+                return each.fold(ACCENT, |all, it| all | it.followers());
             }
         }
         entry.followers()
-    }
-
-    /// The followers of the character that is composed of these letters.
-    fn followers_of(&self, letters: &[Letter]) -> Filter {
-        let each = letters.iter().enumerate().map(|(at, letter)| {
-            followers(
-                self.entry(letter.character).contractions(),
-                &letters[at + 1..],
-            )
-        });
-        each.fold(0, |all, it| all | it)
     }
 
     /// Removes the letters of `cluster`, except for at most `left` at its end.
@@ -196,7 +187,9 @@ impl Table {
                 None => self.emit_alone(character, entry, emit),
             }
         }
-        cluster.copy_within(at.., 0);
+        if at < cluster.len() {
+            cluster.copy_within(at.., 0);
+        }
         cluster.truncate(cluster.len() - at);
     }
 
@@ -240,11 +233,11 @@ impl Table {
             None => return self.cache(character, None),
         };
         let is_free = || !matches!(stand_in, Entry::Undecomposed) && self.page(character).is_some();
-        let is_ideograph = character >= LARGE_SCRIPTS && matches!(stand_in, Entry::Uncached);
-        match !is_ideograph && (is_free() || self.may_allocate()) {
-            true => self.cache(character, shared),
-            false => stand_in,
+        let is_excluded = character >= LARGE_SCRIPTS && matches!(stand_in, Entry::Uncached);
+        if !is_excluded && (is_free() || self.may_allocate()) {
+            return self.cache(character, shared);
         }
+        stand_in
     }
 
     /// Counts a miss. Concurrent ones may count as one, which only postpones an entry.
@@ -267,6 +260,9 @@ impl Table {
     #[inline]
     fn shared_entry(&self, character: char) -> Option<&'static Entry> {
         let entry = self.root?.cached(character)?;
+        if self.rules.reorders_scripts() && !entry.has_no_script() {
+            return None;
+        }
         let is_same = match entry.form() {
             Some(Form::Composed(letters)) => {
                 (letters.iter()).all(|it| self.rules.is_as_in_root(it.character))
@@ -315,11 +311,18 @@ impl Table {
     fn new_composed(&self, character: char) -> Entry {
         let (mut letters, mut elements) = (Letters::new(), SmallVec::new());
         decompose(character, &mut letters);
+        let each = letters.iter().enumerate().map(|(at, letter)| {
+            followers(
+                self.entry(letter.character).contractions(),
+                &letters[at + 1..],
+            )
+        });
+        let followers = each.fold(0, |all, it| all | it);
         self.take_cluster(&mut letters.clone(), 0, &mut |it| elements.push(*it));
         Entry::Special(Arc::new(Special {
             elements,
             itself: filter_of(letters[0]),
-            followers: self.followers_of(&letters),
+            followers,
             form: Form::Composed(letters),
         }))
     }
@@ -368,6 +371,14 @@ impl Entry {
                 class: 0,
             }),
         }
+    }
+
+    /// Whether it is known to have no primary weight, whatever follows it.
+    #[inline]
+    fn has_no_script(&self) -> bool {
+        matches!(self, Entry::Special(special)
+            if matches!(&special.form, Form::Simple(_, contractions) if contractions.is_empty())
+                && special.elements.iter().all(|it| it.primary.is_zero() && it.lead == 0))
     }
 
     fn contractions(&self) -> &[Contraction] {

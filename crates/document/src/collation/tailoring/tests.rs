@@ -135,6 +135,17 @@ fn a_character_decomposes_as_in_the_normal_form() {
     }
 }
 
+#[test]
+fn characters_beyond_the_cache_are_plain_in_every_base() {
+    for (tag, _) in BASES {
+        let rules = Rules::new(Base::load(tag).unwrap(), [None; 2]);
+        assert!(
+            ('\u{30000}'..=char::MAX).all(|it| rules.is_plain(it)),
+            "{tag}"
+        );
+    }
+}
+
 /// Short texts of one alphabet, some of them after a long start.
 fn texts() -> impl Strategy<Value = Vec<String>> {
     select(&ALPHABETS[..]).prop_flat_map(|alphabet| {

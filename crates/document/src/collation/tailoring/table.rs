@@ -373,7 +373,7 @@ impl Entry {
         }
     }
 
-    /// Whether it is known to have no primary weight, whatever follows it.
+    /// Whether the character is known to have no primary weight, whatever follows it.
     #[inline]
     fn has_no_script(&self) -> bool {
         matches!(self, Entry::Special(special)

@@ -180,12 +180,13 @@ class Cluster:
             data = directory / str(own)
             if program.name == "mongod":
                 data.mkdir()
-                flags = f"--dbpath {data} --port {own} --bind_ip 127.0.0.1 --replSet rs"
+                flags = f"--port {own} --bind_ip 127.0.0.1 --replSet rs --dbpath"
             else:
-                flags = f"serve --data-dir {data} --listen 127.0.0.1:{own} --peer-listen 127.0.0.1:{own + 3}"
+                flags = f"serve --listen 127.0.0.1:{own} --peer-listen 127.0.0.1:{own + 3}"
                 flags += f" --admin-listen 127.0.0.1:{own + 6} --peer-advertise 127.0.0.1:{own + advertised}"
                 flags += f" --join 127.0.0.1:{port + advertised}" if own > port else ""
-            member = subprocess.Popen([program, *flags.split()], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+                flags += " --data-dir"
+            member = subprocess.Popen([program, *flags.split(), data], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             stack.callback(member.wait)
             stack.callback(member.kill)
             self.members.append(member)

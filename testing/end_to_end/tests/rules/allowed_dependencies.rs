@@ -266,6 +266,7 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
             "md-5",
             "rust-stemmers",
             "serde",
+            "smallvec",
             "stop-words",
             "thiserror",
         ],

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use node::{Addresses, Node, NodeConfig, Platform, ProposeOutcome, StartError};
 use platform::{OsClock, OsDisk, OsEntropy};
 use state_machine::{
-    Command, Namespace, Operation, Reply, Statement, StatementResult, WriteCommand,
+    Command, CommandError, Namespace, Operation, Reply, Statement, StatementResult, WriteCommand,
 };
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -104,21 +104,28 @@ pub(crate) fn write_text(nodes: &[Node], id: i32, bytes: usize) -> u64 {
     write_command(nodes, &insert_text(id, bytes))
 }
 
+/// The insert has no session, so its retry after an unknown outcome may find its own document. The
+/// index is then that of the retry.
 pub(crate) fn write_command(nodes: &[Node], command: &[u8]) -> u64 {
     let deadline = Instant::now() + PATIENCE;
+    let mut may_be_applied = false;
     loop {
         let leader = nodes.iter().find(|node| node.status().writable);
-        if let Some(leader) = leader
-            && let ProposeOutcome::Applied { index, reply } = propose(leader, command.to_vec())
-        {
-            let Reply::Write(reply) = reply else {
-                panic!("a write is answered as a write: {reply:?}")
-            };
-            assert!(
-                matches!(reply.results[0].1, StatementResult::Inserted),
-                "{reply:?}"
-            );
-            return index;
+        match leader.map(|leader| propose(leader, command.to_vec())) {
+            Some(ProposeOutcome::Applied { index, reply }) => {
+                let Reply::Write(reply) = reply else {
+                    panic!("a write is answered as a write: {reply:?}")
+                };
+                let is_stored = match &reply.results[0].1 {
+                    StatementResult::Inserted => true,
+                    StatementResult::Failed(CommandError::DuplicateKey { .. }) => may_be_applied,
+                    _ => false,
+                };
+                assert!(is_stored, "{reply:?}");
+                return index;
+            }
+            Some(ProposeOutcome::Unknown) => may_be_applied = true,
+            _ => {}
         }
         assert!(Instant::now() < deadline, "no leader took the write");
         std::thread::yield_now();

@@ -87,7 +87,7 @@ pub(crate) async fn mark(database: &Database) {
     }
 }
 
-/// The [`Timing`] for the results of `command`, unless it would only repeat the planning time.
+/// The [`Timing`] for an evaluated command, unless it would only repeat the planning time.
 /// Call after all waiting.
 pub(crate) fn timing(
     database: &Database,
@@ -95,7 +95,7 @@ pub(crate) fn timing(
     last_timestamp: Option<Timestamp>,
 ) -> Option<Timing> {
     let appended_ms = database.runtime.wall_ms();
-    let is_just_planned = matches!(command, Command::Write(it) if it.now_ms == appended_ms);
+    let is_just_planned = matches!(command, Command::Results(it) if it.now_ms == appended_ms);
     (last_timestamp.is_some() || !is_just_planned).then_some(Timing {
         appended_ms,
         last_timestamp,

@@ -7,31 +7,29 @@
 
 mod catalog_gate;
 mod claim_queue;
-mod evaluation;
+pub(crate) mod evaluation;
 mod gates;
 mod hinted;
 mod proposal;
 mod refusals;
-mod request_watch;
+mod subject;
 pub(crate) mod unevaluated;
 
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::ClaimQueues;
 pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
 pub(crate) use proposal::Proposal;
+pub(crate) use subject::Subject;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bson::RawBson;
-use node::{ProposeOutcome, Term};
+use node::ProposeOutcome;
 use parking_lot::Mutex;
-use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, Operation, Reply, Window, WriteCommand, Writer,
-};
+use state_machine::{Command, FEATURE_LEVEL_RESULTS, Operation, Reply, Window, WriteCommand};
 
 use self::claim_queue::ClaimTurn;
-use self::request_watch::RequestWatch;
 use self::unevaluated::{Attempt, OnLock};
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
@@ -76,7 +74,6 @@ pub struct WriteProgress {
     pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
     pub(crate) entry_turn: EntryTurn,
-    pub(crate) watch: RequestWatch,
     window: Mutex<Window>,
 }
 
@@ -152,28 +149,25 @@ pub async fn finish_late<T>(
 
 /// Proposes a command and returns the state machine's reply.
 pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
-    let writer = &mut database.pending_writes.writer();
-    propose_as(database, command, None, None, writer).await
+    propose_as(database, command, None).await
 }
 
 /// Proposes a command, after waiting for the transactions that block it. The reply to a write may
-/// cover only its start. With a `term`, the command takes effect only as an entry of that term.
+/// cover only its start.
 pub(crate) async fn propose_as(
     database: &Database,
     command: &Command,
     context: Option<&OperationContext<'_>>,
-    term: Option<Term>,
-    writer: &mut Writer,
 ) -> Result<Reply, Error> {
+    let writer = &mut database.pending_writes.writer();
     if command.needs_evaluation() && await_announcements(database).await >= FEATURE_LEVEL_RESULTS {
-        return evaluation::propose(database, command, context, term, writer).await;
+        let (subject, basis) = (Subject::Command(command), evaluation::Basis::default());
+        return evaluation::propose(database, subject, context, basis, writer).await;
     }
     Box::pin(async {
-        let on_lock = OnLock::Return { term };
-        match unevaluated::attempt(database, command, context, on_lock, writer).await? {
+        let on_lock = OnLock::Return { term: None };
+        match unevaluated::attempt(database, command, context, on_lock).await? {
             Attempt::Applied(reply) => Ok(reply),
-            // A wait in the node's core cannot be restricted to a term.
-            Attempt::HeldBy(_) if term.is_some() => Err(ErrorKind::NotLeader.into()),
             Attempt::HeldBy(_) => {
                 unevaluated::propose_blocked(database, command, context, writer).await
             }
@@ -186,12 +180,6 @@ pub(crate) async fn propose_as(
 fn lock_recheck_period(context: Option<&OperationContext<'_>>) -> Duration {
     let left = context.and_then(OperationContext::remaining);
     left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD))
-}
-
-/// Whether the leader evaluates writes and replicates their results. Otherwise the log carries the
-/// statements, and every member evaluates them.
-pub(crate) fn replicates_results(database: &Database) -> bool {
-    database.feature_level() >= FEATURE_LEVEL_RESULTS
 }
 
 /// Whether the command changes collections or indexes. Such commands have no planning time.

@@ -1,7 +1,6 @@
 //! The write path: drives a plan through the log, or through the request's transaction.
 
 mod capped;
-mod entries;
 mod large_entries;
 mod legacy_parts;
 mod steps;
@@ -16,7 +15,7 @@ use state_machine::{
     WriteTerms,
 };
 
-use crate::proposals::{propose, propose_as, unexpected};
+use crate::proposals::{Subject, propose, propose_as, unexpected};
 use crate::{Error, ErrorKind, OperationContext, transactions};
 
 /// Proposes a client's command, and records whether its time limit passes meanwhile. In a
@@ -25,23 +24,17 @@ pub async fn propose_for(
     context: &OperationContext<'_>,
     command: &Command,
 ) -> Result<Reply, Error> {
-    check_access(command)?;
-    let database = context.database;
-    let Some(transaction) = &context.transaction else {
-        let writer = &mut database.pending_writes.writer();
-        return propose_as(database, command, Some(context), None, writer).await;
-    };
-    let outcome = transactions::execute(context, transaction, command).await;
-    // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
-    // error would make the driver retry the transaction.
-    match context.caller.is_killed() {
-        true => Err(ErrorKind::Interrupted.into()),
-        false => outcome,
+    check_access(command.is_about_access())?;
+    match &context.transaction {
+        Some(transaction) => {
+            transactions::execute(context, transaction, Subject::Command(command)).await
+        }
+        None => propose_as(context.database, command, Some(context)).await,
     }
 }
 
-fn check_access(command: &Command) -> Result<(), Error> {
-    match command.is_about_access() {
+fn check_access(is_about_access: bool) -> Result<(), Error> {
+    match is_about_access {
         true => Err(ErrorKind::AccessCollection.into()),
         false => Ok(()),
     }

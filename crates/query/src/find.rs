@@ -80,7 +80,10 @@ pub(crate) struct PlannedFind {
 
 impl ParsedFind {
     pub fn parse(request: FindRequest) -> Result<ParsedFind, QueryError> {
-        let filter = (request.parsed_filter).or_parse(&request.filter, &request.context)?;
+        let filter = match request.parsed_filter {
+            Some(filter) => filter,
+            None => Filter::parse_in(&request.filter, &request.context)?,
+        };
         let collation = request.context.collation().cloned();
         let context = request.context.scored_by(&filter);
         let sort = request.sort.as_deref();

@@ -5,8 +5,8 @@ use bson::raw::{CStr, cstr};
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
 use document::number::Numeric;
 use document::{DocumentError, ErrorKind};
+use query_language::Context;
 use query_language::filter::Filter;
-use query_language::{Context, Reusable};
 use state_machine::{CommandError, Namespace};
 
 use crate::error::QueryError;
@@ -65,7 +65,7 @@ pub struct FindRequest {
     /// The query filter; empty matches all.
     pub filter: RawDocumentBuf,
     /// Saves parsing `filter`, if it is that filter's.
-    pub parsed_filter: Reusable<Filter>,
+    pub parsed_filter: Option<Filter>,
     /// The sort order; `None` or empty means unordered.
     pub sort: Option<RawDocumentBuf>,
     /// The number of leading rows to skip.
@@ -101,7 +101,7 @@ impl FindRequest {
         FindRequest {
             namespace,
             filter,
-            parsed_filter: Reusable::default(),
+            parsed_filter: None,
             sort: None,
             skip: 0,
             limit: None,

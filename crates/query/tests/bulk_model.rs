@@ -229,7 +229,7 @@ impl Case {
         database
             .write(WritePlanner::bulk(options, documents.collect()))
             .unwrap();
-        database.commands.clear();
+        database.entries.clear();
         database
     }
 
@@ -484,7 +484,7 @@ fn upserts_whose_random_values_no_filter_reads_share_a_command() {
     for case in variants(&Vec::from_iter((10..20).map(random))) {
         let mut database = case.database();
         assert_eq!(database.write(case.together()).unwrap().n(), 10);
-        assert_eq!(database.commands.len(), 1, "{case:?}");
+        assert_eq!(database.entries.len(), 1, "{case:?}");
     }
 }
 

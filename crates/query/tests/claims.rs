@@ -14,9 +14,9 @@ use query::write::{
 };
 use query::{FindRequest, Hint, Interrupt, InterruptReason, Owner};
 use state_machine::limits::CLAIM_WRITES_MAX;
-use state_machine::{Command, IdKey, Reply, Transaction, WriteCommand, WriteReply};
+use state_machine::{Command, IdKey, Reply, Transaction, WriteReply};
 
-use crate::support::{Database, delete, namespace, raw, rows, update_one};
+use crate::support::{Database, Proposal, delete, namespace, raw, rows, update_one};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -74,17 +74,6 @@ fn column(database: &Database, field: &str, sort: Document) -> Vec<i32> {
     found.iter().map(|it| it.get_i32(field).unwrap()).collect()
 }
 
-/// Plans the write's next command; `None` if the write is finished.
-fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteCommand> {
-    loop {
-        match database.next_step(planner).unwrap() {
-            Step::NeedSnapshot => database.give_snapshot(planner),
-            Step::Propose(command) => return Some(command),
-            Step::Finished => return None,
-        }
-    }
-}
-
 /// Runs a write, and calls `between` after its first command is planned but before it is applied.
 /// Returns the outcome and the number of commands that the write proposed.
 fn write_with_competitor(
@@ -126,9 +115,14 @@ fn concurrent_increments_of_the_lowest_counter_spread_evenly_without_retries() {
         let mut database = queue(level, 0);
         insert(&mut database, (0..4).map(|id| doc! { "_id": id, "n": 0 }));
         let request = update_first(doc! { "n": 1 }, doc! { "$inc": { "n": 1 } }, false);
-        let command = plan(&mut database, &mut claim(request)).unwrap();
-        for _ in 0..160 {
-            database.apply(Command::Write(command.clone()));
+        let search = |_| {
+            let mut planner = claim(request.clone());
+            let proposal = database.plan(&mut planner).unwrap().unwrap();
+            (planner, proposal, database.watch.take())
+        };
+        for (mut planner, proposal, watch) in Vec::from_iter((0..160).map(search)) {
+            database.watch = watch;
+            database.propose(&mut planner, proposal).unwrap();
         }
         assert_eq!(column(&database, "n", doc! {}), [40; 4]);
     }
@@ -360,7 +354,7 @@ proptest! {
         if is_indexed {
             database.create_index(raw(&doc! { "key": sort(), "name": "order" })).unwrap();
         }
-        let mut planned: Vec<(WritePlanner, WriteCommand, _)> = Vec::new();
+        let mut planned: Vec<(WritePlanner, Proposal, _)> = Vec::new();
         for (kind, id, n) in steps {
             let first = column(&database, "_id", sort()).first().copied();
             let mut planner = match kind {
@@ -368,15 +362,18 @@ proptest! {
                 1 => claim(update_first(sort(), doc! { "$set": { "done": true } }, false)),
                 2 | 3 => claim(update_first(sort(), doc! { "$inc": { "n": n } }, false)),
                 4..=7 if !planned.is_empty() => {
-                    let (mut planner, mut command, watch) = planned.remove(id as usize % planned.len());
+                    let (mut planner, mut proposal, watch) = planned.remove(id as usize % planned.len());
                     database.watch = watch;
-                    command.terms.claims.as_mut().unwrap().may_pick_unnamed &= kind > 5;
-                    if kind == 4 {
-                        // Split the command, as happens when a transaction has locked one of the
-                        // candidates.
-                        command.split();
+                    if let Proposal::Command(command) = &mut proposal {
+                        command.terms.claims.as_mut().unwrap().may_pick_unnamed &= kind > 5;
+                        if kind == 4 {
+                            // Split the command, as happens when a transaction has locked one of the
+                            // candidates.
+                            command.split();
+                        }
                     }
-                    planner.applied(database.apply(Command::Write(command))).unwrap();
+                    let reply = database.propose(&mut planner, proposal).unwrap();
+                    planner.applied(reply).unwrap();
                     planner
                 }
                 _ => {
@@ -390,8 +387,8 @@ proptest! {
                     continue;
                 }
             };
-            match plan(&mut database, &mut planner) {
-                Some(command) => planned.push((planner, command, database.watch.take())),
+            match database.plan(&mut planner).unwrap() {
+                Some(proposal) => planned.push((planner, proposal, database.watch.take())),
                 None => prop_assert_eq!(taken(planner.outcome()), first),
             }
         }

@@ -8,7 +8,6 @@ use bson::{Document, RawBson, doc};
 use proptest::prelude::*;
 use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{FindRequest, Interrupt, InterruptReason, Owner, QueryError};
-use state_machine::Operation;
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 
@@ -44,7 +43,7 @@ fn with(documents: impl Iterator<Item = Document>) -> Database {
     let documents = documents.map(|it| raw(&it)).collect();
     let insert = WritePlanner::insert(options(&Arc::default()), InsertRequest { documents });
     database.write(insert).unwrap();
-    database.commands.clear();
+    database.entries.clear();
     database
 }
 
@@ -73,14 +72,7 @@ fn first(database: &Database, filter: &Document) -> Option<i32> {
 }
 
 fn candidate_counts(database: &Database) -> Vec<usize> {
-    let statements = database.commands.iter().flat_map(|it| &it.statements);
-    let counts = statements.map(|statement| match &statement.operation {
-        Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
-            candidates.len()
-        }
-        Operation::Insert { .. } => 0,
-    });
-    counts.collect()
+    database.entries.iter().map(|it| it.candidates).collect()
 }
 
 #[test]
@@ -122,9 +114,9 @@ fn a_contended_write_scans_further_for_spare_candidates() {
     assert_eq!(outcome.unwrap().n(), 1);
     assert_eq!(candidate_counts(&database), [1, 1, 4]);
 
-    database.commands.clear();
+    database.entries.clear();
     assert_eq!(database.write(deletes(3)).unwrap().n(), 3);
-    assert_eq!(database.commands.len(), 1);
+    assert_eq!(database.entries.len(), 1);
 }
 
 #[test]

@@ -145,12 +145,9 @@ fn hinted_statements_share_a_command() {
         statements.push(unset(doc! { "_id": "b" }));
         let removals = Vec::from(["c", "a", "b"].map(|id| unset(doc! { "_id": id })));
         for (number, statements, matched) in [(1, statements, 4), (2, removals, 1)] {
-            database.commands.clear();
+            database.entries.clear();
             let outcome = database.write(WritePlanner::update(retryable(number), statements));
-            assert_eq!(
-                (outcome.unwrap().n(), database.commands.len()),
-                (matched, 1)
-            );
+            assert_eq!((outcome.unwrap().n(), database.entries.len()), (matched, 1));
         }
     }
 }

@@ -4,7 +4,7 @@
 use bson::{Document, doc};
 use query::FindRequest;
 use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
-use state_machine::{Command, Operation};
+use state_machine::Command;
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 
@@ -21,7 +21,7 @@ fn database() -> Database {
             InsertRequest { documents },
         ))
         .unwrap();
-    database.commands.clear();
+    database.entries.clear();
     database
 }
 
@@ -76,25 +76,20 @@ fn statements_find_an_id_in_any_spelling() {
     );
 }
 
-/// This matters because the leader locks documents by the `_id`s that a command names.
+/// This matters because the leader locks documents by the `_id`s that an entry names.
 #[test]
-fn the_proposed_command_uses_the_stored_spelling_of_the_id() {
+fn an_entry_names_the_stored_spelling_of_the_id() {
     let mut database = database();
-    update(
-        &mut database,
-        vec![increment(doc! { "_id": "a" }, false, false)],
-    );
-    assert_eq!(
-        database.commands.len(),
-        1,
-        "the stored spelling needs no search"
-    );
-    update(
-        &mut database,
-        vec![increment(doc! { "_id": "A" }, false, false)],
-    );
-    let last = &database.commands.last().unwrap().statements[0].operation;
-    assert!(matches!(last, Operation::Update { candidates, .. } if candidates[..] == ["a".into()]));
+    for id in ["a", "A"] {
+        update(
+            &mut database,
+            vec![increment(doc! { "_id": id }, false, false)],
+        );
+    }
+    let candidates = database.entries.iter().map(|it| it.candidates);
+    // The stored spelling needs no search.
+    assert_eq!(Vec::from_iter(candidates), [0, 0, 1]);
+    assert_eq!(sorted(&database)[0], doc! { "_id": "a", "n": 2 });
 }
 
 #[test]

@@ -266,6 +266,8 @@ fn writes_are_planned_over_a_map() {
         RawBson::Document(raw(&doc! {"$set": {"c": 1}})),
     );
     let mut planner = WritePlanner::update(WriteOptions::new(namespace()), vec![update]);
+    // A command of this edition shows its candidates.
+    planner.set_edition(state_machine::Edition::Third);
     let mut environment = Environment {
         now_ms: 0,
         generate_id: &mut || unreachable!("nothing is put in"),

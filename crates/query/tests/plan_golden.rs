@@ -32,7 +32,15 @@ fn golden_scripts() {
     let mut failed = Vec::new();
     for path in scripts {
         let expected = fs::read_to_string(&path).unwrap();
-        let actual = run(&expected);
+        // Only writes below feature level 9 have commands to show.
+        let actual = run(&expected, 8);
+        let results = actual.lines().filter(|line| !line.starts_with("propose "));
+        let current = run(&expected, u32::MAX);
+        assert_eq!(
+            Vec::from_iter(current.lines()),
+            Vec::from_iter(results),
+            "{path:?}"
+        );
         if actual == expected {
             continue;
         }
@@ -49,7 +57,8 @@ fn golden_scripts() {
     );
 }
 
-fn run(script: &str) -> String {
+/// Runs updates and deletes at `feature_level`.
+fn run(script: &str, feature_level: u32) -> String {
     let mut database = Database::new();
     let mut output = String::new();
     for line in script.lines() {
@@ -57,6 +66,10 @@ fn run(script: &str) -> String {
             writeln!(output, "{line}").unwrap();
         } else if let Some(command) = line.strip_prefix("> ") {
             writeln!(output, "{line}").unwrap();
+            let is_change = ["update", "delete", "findAndModify"]
+                .iter()
+                .any(|it| command.starts_with(it));
+            database.feature_level = if is_change { feature_level } else { u32::MAX };
             let result = execute(&mut database, command);
             let text = result.unwrap_or_else(|error| format!("error: {error}\n"));
             output.push_str(&text);
@@ -415,11 +428,11 @@ fn find_and_modify(text: &str) -> WritePlanner {
 }
 
 fn write(database: &mut Database, planner: WritePlanner, show: bool) -> Result<String, QueryError> {
-    database.commands.clear();
+    database.entries.clear();
     let outcome = database.write(planner)?;
     let mut text = String::new();
     if show {
-        for command in &database.commands {
+        for command in database.entries.iter().flat_map(|it| &it.command) {
             describe_command(command, &mut text);
         }
     }

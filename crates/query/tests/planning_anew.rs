@@ -14,7 +14,7 @@ use query::write::{
 };
 use query::{FindRequest, ReadableState};
 use state_machine::{
-    Catalog, CollectionCounts, Command, EntryScan, Namespace, Reply, Slice, Snapshot, StorageFault,
+    Catalog, CollectionCounts, EntryScan, Namespace, Reply, Slice, Snapshot, StorageFault,
     WriteReply,
 };
 
@@ -25,7 +25,7 @@ fn options() -> WriteOptions {
 fn with_documents(documents: impl Iterator<Item = Document>) -> Database {
     let mut database = Database::new();
     insert(&mut database, documents);
-    database.commands.clear();
+    database.entries.clear();
     database
 }
 
@@ -56,13 +56,13 @@ fn write_with_restarts(
     mut meanwhile: impl FnMut(&mut Database),
 ) -> Vec<StatementOutcome> {
     let mut proposed = 0;
-    let outcome = database.write_through(planner, |database, command| {
+    let outcome = database.write_through(planner, |database, planner, proposal| {
         proposed += 1;
         if undone.contains(&(proposed - 1)) {
             meanwhile(database);
-            return Reply::Write(WriteReply::default());
+            return Ok(Reply::Write(WriteReply::default()));
         }
-        database.apply(Command::Write(command))
+        database.propose(planner, proposal)
     });
     outcome.unwrap().statements
 }
@@ -186,13 +186,13 @@ fn a_planner_releases_its_snapshot_when_it_proposes() {
     let snapshot = Arc::new(database.reader().snapshot());
     planner.snapshot(&Watched(snapshot.clone()));
     assert_eq!(Arc::strong_count(&snapshot), 2, "it is kept for the search");
-    let Step::Propose(command) = database.next_step(&mut planner).unwrap() else {
-        panic!("a document matches");
-    };
+    let proposal = database
+        .plan(&mut planner)
+        .unwrap()
+        .expect("a document matches");
     assert_eq!(Arc::strong_count(&snapshot), 1);
-    planner
-        .applied(database.apply(Command::Write(command)))
-        .unwrap();
+    let reply = database.propose(&mut planner, proposal).unwrap();
+    planner.applied(reply).unwrap();
     assert!(matches!(
         database.next_step(&mut planner).unwrap(),
         Step::Finished

@@ -219,12 +219,12 @@ fn the_stemming_of_search_words_is_bounded_for_each_search_and_log_entry() {
     assert!(Filter::parse_in(&raw(&search("red", "ai", 70_000)), &context).is_ok());
 
     let mut entries = |filters: &[Document]| {
-        database.commands.clear();
+        database.entries.clear();
         let statements = filters.iter().map(|it| delete(it, false)).collect();
         database
             .write(WritePlanner::delete(options(), statements))
             .unwrap();
-        database.commands.len()
+        database.entries.len()
     };
     assert_eq!(entries(&[costly]), 0);
     assert_eq!(

@@ -45,7 +45,7 @@ fn a_pattern_that_backtracks_is_proposed_from_feature_level_7_on() {
                 database.write(planner).expect("a valid document").n(),
                 commands
             );
-            assert_eq!(database.commands.len() as u64, commands);
+            assert_eq!(database.entries.len() as u64, commands);
         }
     }
 }
@@ -86,7 +86,7 @@ fn an_invalid_update_is_rejected_without_being_proposed() {
             panic!("{outcome:?}");
         };
         assert_eq!(error.kind.code(), code, "{error}");
-        assert!(database.commands.is_empty());
+        assert!(database.entries.is_empty());
     }
 }
 

@@ -8,7 +8,7 @@ use query::write::{
     StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
 };
 use query::{FindRequest, QueryError};
-use state_machine::{CommandError, Operation, SessionStamp};
+use state_machine::{CommandError, SessionStamp};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -46,7 +46,7 @@ fn with_documents(documents: &[Document]) -> Database {
     let mut database = Database::new();
     let outcome = database.write(insert(documents)).unwrap();
     assert_eq!(outcome.n(), documents.len() as u64);
-    database.commands.clear();
+    database.entries.clear();
     database
 }
 
@@ -130,12 +130,9 @@ fn a_multi_document_write_is_split_into_chunks() {
         .unwrap();
     assert_eq!(outcome.statements, [updated(2_500, 2_500)]);
     let sizes: Vec<usize> = database
-        .commands
+        .entries
         .iter()
-        .map(|command| match &command.statements[0].operation {
-            Operation::Update { candidates, .. } => candidates.len(),
-            other => panic!("{other:?}"),
-        })
+        .map(|entry| entry.candidates)
         .collect();
     assert_eq!(sizes, [1_000, 1_000, 500]);
     assert_eq!(find(&database, doc! {"a": {"$gte": 10}}).len(), 2_500);
@@ -236,13 +233,13 @@ fn statements_see_the_effects_of_earlier_ones() {
         [updated(1, 1), updated(1, 1), updated(1, 1), updated(0, 0)]
     );
     assert_eq!(find(&database, doc! {}), [doc! {"_id": 1, "a": 3, "n": 1}]);
-    // The third statement matches only after the first was applied, so it starts a new command.
+    // The last statement finds only a document that no longer matches, so it is searched again.
     let sizes: Vec<usize> = database
-        .commands
+        .entries
         .iter()
         .map(|command| command.statements.len())
         .collect();
-    assert_eq!(sizes, [2, 2]);
+    assert_eq!(sizes, [3]);
 }
 
 #[test]
@@ -280,7 +277,7 @@ fn an_ordered_write_stops_at_a_failure_and_an_unordered_one_continues() {
 }
 
 #[test]
-fn an_invalid_statement_fails_at_its_position_and_is_not_proposed() {
+fn an_invalid_statement_fails_at_its_position() {
     let statements = || {
         vec![
             update(doc! {"_id": 1}, doc! {"$set": {"a": 1}}),
@@ -303,14 +300,7 @@ fn an_invalid_statement_fails_at_its_position_and_is_not_proposed() {
         let errors: Vec<_> = outcome.errors().collect();
         assert!(matches!(errors[..], [(1, CommandError::Document(_))]));
         assert_eq!(find(&database, doc! {}), [expected]);
-        for command in &database.commands {
-            for statement in &command.statements {
-                assert_ne!(
-                    statement.statement_id, 1,
-                    "the refused statement was proposed"
-                );
-            }
-        }
+        assert_eq!(database.entries.len(), 1);
     }
 }
 
@@ -324,7 +314,7 @@ fn inserts_share_a_command_and_get_ids() {
     ];
     let outcome = database.write(insert(&documents)).unwrap();
     assert_eq!(outcome.n(), 3);
-    assert_eq!(database.commands.len(), 1);
+    assert_eq!(database.entries.len(), 1);
     for document in find(&database, doc! {}) {
         assert_eq!(document.keys().next().unwrap(), "_id");
     }
@@ -338,7 +328,7 @@ fn large_inserts_are_split_by_size() {
     let outcome = database.write(insert(&documents)).unwrap();
     assert_eq!(outcome.n(), 10);
     let sizes: Vec<usize> = database
-        .commands
+        .entries
         .iter()
         .map(|command| command.statements.len())
         .collect();
@@ -439,9 +429,9 @@ fn independent_statements_that_need_a_search_share_a_command() {
             WritePlanner::update(options(), (0..1_000).map(replace).collect()),
             WritePlanner::delete(options(), deletes.collect()),
         ] {
-            database.commands.clear();
+            database.entries.clear();
             assert_eq!(database.write(planner).unwrap().n(), 1_000);
-            assert_eq!(database.commands.len(), 1);
+            assert_eq!(database.entries.len(), 1);
         }
         assert_eq!(find(&database, doc! {}), Vec::<Document>::new());
     }

@@ -42,7 +42,6 @@ pub mod near;
 mod pattern;
 pub mod projection;
 pub mod resources;
-mod reusable;
 pub mod search;
 pub mod sort;
 pub mod spill;
@@ -56,5 +55,4 @@ mod vocabulary;
 
 pub use crate::context::{Comparison, Context};
 pub use crate::field_path::check_path;
-pub use crate::reusable::Reusable;
 pub use crate::vocabulary::Vocabulary;

@@ -67,9 +67,8 @@ pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
     DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS,
     FormatTooNew, Image, IndexChange, IndexSelection, JournalPosition, KnownCollection,
-    NewSearchIndex, Operation, ParsedChange, SearchIndexChange, SessionStamp, Statement,
-    StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
-    claim_sort_key,
+    NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
+    TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
 pub use command::{
     DocumentUpdate, EmptyTimestamps, FEATURE_LEVEL_LARGE_COMMITS, FEATURE_LEVEL_TIMING,
@@ -78,8 +77,9 @@ pub use command::{
 pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
-    CommitWrites, Evaluated, Evaluation, EvaluationOptions, InFlight, LatchKey, Obstacle, Outcomes,
-    PendingWrites, Reservation, TransactionLocks, Watch, Window, Writer,
+    Chain, CommitWrites, Evaluated, Evaluation, EvaluationOptions, Evaluator, InFlight, LatchKey,
+    Obstacle, Outcomes, Outline, ParsedChange, PendingWrites, Reservation, StatementKind, Targets,
+    TransactionLocks, Watch, Window, WriteHeader, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

@@ -370,7 +370,7 @@ pub(crate) fn command_seeds() -> Vec<Vec<u8>> {
     let writes = commands.iter().filter(|it| matches!(it, Command::Write(_)));
     let results = writes.map(|write| {
         let mut writer = state_machine::PendingWrites::default().writer();
-        match writer.evaluate(write, &reader, &Default::default()) {
+        match writer.evaluate_command(write, &reader, Default::default()) {
             Ok(state_machine::Evaluation::Ready(evaluated)) => evaluated.command().encode(),
             _ => unreachable!("there is no other writer, and no fault"),
         }

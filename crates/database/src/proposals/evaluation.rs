@@ -2,9 +2,8 @@
 //! which they wait for the gates, for memory, for latches and for transactions.
 //! [`state_machine::Writer`] does the evaluation itself.
 
-use std::borrow::Cow;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
 use query_language::resources::{LockedWork, Shortage};
@@ -18,8 +17,8 @@ use super::gates::{Gates, Passed};
 use super::proposal::{Proposal, Proposed};
 use super::refusals::{Refusals, Verdict};
 use super::{
-    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, apply_backpressure, ended_before, lock_recheck_period,
-    needs_current_date, propose_in_time, refresh_current_date,
+    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, Subject, apply_backpressure, ended_before,
+    lock_recheck_period, propose_in_time,
 };
 use crate::runtime::wake_signal;
 use crate::{Database, Error, ErrorKind, OperationContext, Runtime, cluster_time, read_point};
@@ -35,14 +34,22 @@ const WASTED_EVALUATIONS_MAX: u32 = 2;
 /// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
-/// The attempts to get the results of one command into the log.
+/// What the searches of an entry depend on.
+#[derive(Default)]
+pub(crate) struct Basis {
+    /// The term to which the entry is restricted, if any.
+    pub term: Option<Term>,
+    /// The writes that were proposed since before the first search. A watch sees only this member's
+    /// proposals, so it is complete only within `term`.
+    pub watch: Option<Watch>,
+}
+
+/// The attempts to get one entry into the log.
 struct Attempts<'a> {
     database: &'a Database,
-    command: Cow<'a, Command>,
+    subject: Subject<'a>,
     context: Option<&'a OperationContext<'a>>,
-    /// The term to which the entry is restricted, if any.
-    term: Option<Term>,
-    watch: Option<Arc<Watch>>,
+    basis: Basis,
     writer: &'a mut Writer,
     /// The query memory that is used while latches are held.
     latched: LockedWork,
@@ -75,29 +82,28 @@ enum Step<'a> {
 
 /// Returns the reply to the command, or to as much of a write as one entry has applied. `writer` then has
 /// no latches, but a reservation if the first statement is stale after a wait.
-pub(super) async fn propose(
+pub(crate) async fn propose(
     database: &Database,
-    command: &Command,
+    mut subject: Subject<'_>,
     context: Option<&OperationContext<'_>>,
-    term: Option<Term>,
+    basis: Basis,
     writer: &mut Writer,
 ) -> Result<Reply, Error> {
-    let needs_watch = matches!(command, Command::Write(it) if it.needs_watch());
-    let watch = (context.filter(|_| needs_watch)).and_then(|it| it.write.watch.get());
-    let term = term.or(watch.as_ref().map(|(watched_in, _)| *watched_in));
-    let watch = watch.filter(|(watched_in, _)| term == Some(*watched_in));
-    if let Command::Write(write) = command {
-        apply_backpressure(database, write.approximate_bytes()).await;
-    }
+    let bytes = match &mut subject {
+        Subject::Write(planner) => planner.take_new_bytes(),
+        Subject::Command(Command::Write(write)) => write.approximate_bytes(),
+        Subject::Command(_) => 0,
+    };
+    apply_backpressure(database, bytes).await;
+    let namespace = subject.namespace().cloned();
     let mut attempts = Attempts {
         database,
-        command: Cow::Borrowed(command),
+        subject,
         context,
-        term,
-        watch: watch.map(|(_, watch)| watch),
+        basis,
         writer,
         latched: LockedWork::default(),
-        gates: Gates::of(database, command, context),
+        gates: Gates::of(database, namespace.as_ref(), context),
         is_admitted: false,
         passed: None,
         refusals: Refusals::of_evaluated_write(database),
@@ -128,13 +134,18 @@ impl<'a> Attempts<'a> {
                 Step::Queued(proposed, outcomes, passed) => {
                     self.release();
                     let outcome = proposed.start(database).wait();
+                    self.end_watch();
                     let outcome = propose_in_time(self.context, outcome).await;
                     drop(passed);
                     if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.context) {
                         let mut window = context.write.window.lock();
                         *window = outcomes.window_after_rejection(*window);
                     }
-                    match self.refusals.judge(outcome, &asked_in, self.term).await? {
+                    match self
+                        .refusals
+                        .judge(outcome, &asked_in, self.basis.term)
+                        .await?
+                    {
                         Verdict::Applied(reply) => match self.resolve(outcomes, reply) {
                             Some(reply) => return Ok(reply),
                             None => self.note_unapplied(),
@@ -145,7 +156,7 @@ impl<'a> Attempts<'a> {
                             self.release_claim_turn();
                             self.writer.cancel_reservations();
                             self.refusals.await_end(holder, self.context).await;
-                            self.note_wait_for_transaction();
+                            self.refusals.forget();
                         }
                         // Another evaluation would only be rejected too.
                         Verdict::Again => {
@@ -215,10 +226,11 @@ impl<'a> Attempts<'a> {
     }
 
     fn evaluate(&mut self) -> Result<Step<'a>, Error> {
-        let (database, context, command) = (self.database, self.context, &*self.command);
+        let (database, context, subject) = (self.database, self.context, &mut self.subject);
         let (writer, latched) = (&mut *self.writer, &mut self.latched);
         let reader = database.node.reader();
-        let watch = (self.watch.as_deref()).filter(|_| self.invalidated < CLAIM_EVALUATIONS_MAX);
+        let watch =
+            (self.basis.watch.as_ref()).filter(|_| self.invalidated < CLAIM_EVALUATIONS_MAX);
         let has_turn =
             context.is_some_and(|it| it.write.entry_turn.is_held.load(Ordering::Relaxed));
         let options = EvaluationOptions {
@@ -229,8 +241,11 @@ impl<'a> Attempts<'a> {
                 .unwrap_or_default(),
             bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
         };
-        let evaluated = match latched.run(|| writer.evaluate(command, &reader, &options)) {
-            (Err(fault), _) => return Err(fault.into()),
+        let evaluated = match latched.run(|| subject.evaluate(database, writer, &reader, options)) {
+            (Err(error), _) => {
+                context.map_or(Ok(()), check_not_cut_short)?;
+                return Err(error);
+            }
             (Ok(_), Some(shortage)) => return Ok(Step::OutOfMemory(shortage)),
             (Ok(Evaluation::Busy(latch)), None) => return Ok(Step::Busy(latch)),
             (Ok(Evaluation::Held(key)), None) => return Ok(Step::Held(key)),
@@ -242,7 +257,11 @@ impl<'a> Attempts<'a> {
         if filled_in.is_some_and(|it| it < status.term) {
             return Ok(Step::Behind);
         }
-        let timing = cluster_time::timing(database, command, last_timestamp.map(|it| it.value));
+        let timing = cluster_time::timing(
+            database,
+            evaluated.command(),
+            last_timestamp.map(|it| it.value),
+        );
         let payload = (evaluated.command()).encode_timed(status.feature_level, timing)?;
         if self.invalidated > 0 {
             self.documents = WriteSet::documents_read_by(evaluated.command());
@@ -252,7 +271,7 @@ impl<'a> Attempts<'a> {
         let Some(passed) = self.passed.take().or_else(|| self.gates.try_pass()) else {
             return Ok(Step::Denied);
         };
-        let term = self.term.or(filled_in);
+        let term = self.basis.term.or(filled_in);
         let kind = ProposalKind::Write { term, written };
         let (proposal, proposed) = Proposal::new(payload.into(), kind);
         let enqueue = |in_flight| proposal.enqueue(database, in_flight);
@@ -287,15 +306,14 @@ impl<'a> Attempts<'a> {
         self.release();
         self.release_claim_turn();
         let _ = (runtime.timeout(lock_recheck_period(self.context), released)).await;
-        self.note_wait_for_transaction();
+        self.refusals.forget();
     }
 
-    fn note_wait_for_transaction(&mut self) {
-        self.refusals.forget();
-        if matches!(&*self.command, Command::Write(it) if needs_current_date(it))
-            && let Command::Write(write) = self.command.to_mut()
-        {
-            refresh_current_date(write, self.database.runtime.wall_ms());
+    /// A watch holds the documents of its entries in memory, and every proposal must add to it. Only
+    /// a claim that begins an entry keeps it for another evaluation.
+    fn end_watch(&mut self) {
+        if !matches!(&self.subject, Subject::Write(it) if it.stale_claim_attempts().is_some()) {
+            self.basis.watch = None;
         }
     }
 

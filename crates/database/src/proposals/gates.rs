@@ -1,7 +1,7 @@
 //! The two gates that can hold back a proposal: a pause of its collection's writers (see
 //! `claim_queue`), and `fsyncLock`.
 
-use state_machine::{Command, Namespace};
+use state_machine::Namespace;
 use tokio::sync::RwLockReadGuard;
 
 use super::claim_queue::{Admission, ClaimTurn};
@@ -27,13 +27,9 @@ pub(super) struct Passed<'a> {
 impl<'a> Gates<'a> {
     pub(super) fn of(
         database: &'a Database,
-        command: &'a Command,
+        namespace: Option<&'a Namespace>,
         context: Option<&'a OperationContext<'a>>,
     ) -> Self {
-        let namespace = match command {
-            Command::Write(write) => Some(&write.namespace),
-            _ => None,
-        };
         Gates {
             database,
             namespace,

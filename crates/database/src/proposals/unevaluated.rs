@@ -12,7 +12,7 @@ use state_machine::{
 use super::gates::Gates;
 use super::refusals::{Refusals, Verdict};
 use super::{
-    apply_backpressure, await_announcements, changes_catalog, ended_before, evaluation, hinted,
+    Subject, apply_backpressure, await_announcements, changes_catalog, ended_before, hinted,
     lock_recheck_period, propose_in_time, refresh_current_date,
 };
 use crate::runtime::ask;
@@ -47,7 +47,7 @@ pub(crate) async fn propose_blocked(
         if let Command::Write(write) = &mut command {
             refresh_current_date(write, database.runtime.wall_ms());
         }
-        match attempt(database, &command, context, OnLock::Wait, writer).await? {
+        match attempt(database, &command, context, OnLock::Wait).await? {
             Attempt::Applied(reply) => {
                 writer.weaken_reservations();
                 return Ok(reply);
@@ -72,17 +72,15 @@ pub(crate) async fn attempt(
     command: &Command,
     context: Option<&OperationContext<'_>>,
     on_lock: OnLock,
-    writer: &mut Writer,
 ) -> Result<Attempt, Error> {
-    let feature_level = await_announcements(database).await;
+    let mut feature_level = await_announcements(database).await;
     let term = match on_lock {
         OnLock::Return { term } => term,
         OnLock::Wait => None,
     };
-    if feature_level >= FEATURE_LEVEL_RESULTS && command.needs_evaluation() {
-        // The level has risen since the write began.
-        let evaluating = evaluation::propose(database, command, context, term, writer);
-        return Box::pin(evaluating).await.map(Attempt::Applied);
+    // The level may have risen since the write began. Entries of the older format remain valid.
+    if command.needs_evaluation() {
+        feature_level = feature_level.min(FEATURE_LEVEL_RESULTS - 1);
     }
     let filled = match command {
         Command::Write(write) => {
@@ -97,7 +95,8 @@ pub(crate) async fn attempt(
     };
     let command = filled.as_ref().unwrap_or(command);
     let mut refusals = Refusals::new(database);
-    let gates = Gates::of(database, command, context);
+    let subject = Subject::Command(command);
+    let gates = Gates::of(database, subject.namespace(), context);
     loop {
         let encoded = command.encode_for(feature_level)?;
         context.and_then(ended_before).map_or(Ok(()), Err)?;

@@ -3,34 +3,41 @@
 
 use state_machine::{Command, Executed, Reply, Transaction};
 
+use crate::proposals::Subject;
 use crate::{Database, Error, proposals};
 
 /// How often a write is executed. The second time succeeds unless its explicit values have changed.
 const EXECUTIONS_MAX: u32 = 4;
 
-/// Calls `execute` until all values that `command` has assigned are reserved. Returns `None` if
+/// Calls `execute` until all values that `subject` has assigned are reserved. Returns `None` if
 /// other clients took some of them each time.
 pub(super) async fn with_reserved(
     database: &Database,
     transaction: &mut Transaction,
-    command: &Command,
-    mut execute: impl FnMut(&Transaction) -> Result<Executed, Error>,
+    subject: &mut Subject<'_>,
+    mut execute: impl FnMut(&Transaction, &mut Subject<'_>) -> Result<Executed, Error>,
 ) -> Result<Option<Executed>, Error> {
-    let Command::Write(write) = command else {
-        return execute(transaction).map(Some);
-    };
-    let mut reservation = transaction.draw_numbers(write)?;
+    let draw = subject
+        .namespace()
+        .map(|it| transaction.draw_numbers(it, subject.outlines()));
+    let mut reservation = draw.transpose()?.flatten();
     for _ in 0..EXECUTIONS_MAX {
-        let Some(draw @ Command::DrawNumbers { count, .. }) = &reservation else {
-            return execute(transaction).map(Some);
+        let Some(
+            draw @ Command::DrawNumbers {
+                namespace, count, ..
+            },
+        ) = &reservation
+        else {
+            return execute(transaction, subject).map(Some);
         };
         // The collection or its counter was removed after the snapshot.
         let Some(first) = reserve(database, draw).await? else {
-            return execute(transaction).map(Some);
+            return execute(transaction, subject).map(Some);
         };
-        transaction.use_numbers(&write.namespace, first);
-        let executed = execute(transaction)?;
-        let Some(overrun) = transaction.overrun(write, &executed, *count)? else {
+        transaction.use_numbers(namespace, first);
+        let executed = execute(transaction, subject)?;
+        let statements = subject.outlines().count();
+        let Some(overrun) = transaction.overrun(namespace, statements, &executed, *count)? else {
             return Ok(Some(executed));
         };
         if let Some(extension) = &overrun.extension

@@ -15,14 +15,15 @@ use state_machine::limits::{
     TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX, TRANSACTION_PRE_IMAGE_BYTES_MAX,
 };
 use state_machine::{
-    CatalogReply, Command, CommandError, FEATURE_LEVEL_LARGE_COMMITS, Operation, ReadableState,
-    Reply, Transaction, WriteReply, WriteSet,
+    CatalogReply, Command, CommandError, FEATURE_LEVEL_LARGE_COMMITS, ReadableState, Reply,
+    StatementKind, Transaction, WriteReply, WriteSet,
 };
 
 use super::locking::{HOLDERS_MAX, Purpose};
 use super::session_transaction::{Restart, SessionTransaction, Work};
 use super::{abort_quietly, no_such, numbers, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
+use crate::proposals::Subject;
 use crate::read_point::wait_applied_as_leader;
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, cluster_time, definition_size,
@@ -38,16 +39,31 @@ pub(super) const SHORT_DOCUMENTS_MAX: usize = 16;
 /// A transaction that uses at most this much memory is not charged to the pool.
 pub(super) const UNCOUNTED_BYTES: usize = 4 << 10;
 
-/// Runs a command in the transaction. An empty write reply means that it must be planned again.
-pub async fn execute(
+/// Runs a write or a catalog command in the transaction. An empty write reply means that it must be
+/// planned again.
+pub(crate) async fn execute(
     context: &OperationContext<'_>,
     transaction: &Arc<SessionTransaction>,
-    command: &Command,
+    subject: Subject<'_>,
+) -> Result<Reply, Error> {
+    let outcome = execute_unless_killed(context, transaction, subject).await;
+    // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
+    // error would make the driver retry the transaction.
+    match context.caller.is_killed() {
+        true => Err(ErrorKind::Interrupted.into()),
+        false => outcome,
+    }
+}
+
+async fn execute_unless_killed(
+    context: &OperationContext<'_>,
+    transaction: &Arc<SessionTransaction>,
+    subject: Subject<'_>,
 ) -> Result<Reply, Error> {
     let database = context.database;
     cluster_time::catch_up_unless_locked(database).await;
     let outcome = transaction
-        .with_work(async |work| write(context, transaction, work, command).await)
+        .with_work(async |work| write(context, transaction, work, subject).await)
         .await?;
     match outcome {
         Written::Kept(reply) => Ok(reply),
@@ -78,23 +94,24 @@ async fn write(
     context: &OperationContext<'_>,
     transaction: &SessionTransaction,
     work: &mut Work,
-    command: &Command,
+    mut subject: Subject<'_>,
 ) -> Result<Written, Error> {
     let database = context.database;
-    check_is_new(&work.transaction, command)?;
-    definition_size::check(command, work.transaction.view().catalog())?;
-    check_time_series(&work.transaction, command)?;
+    if let Subject::Command(command) = subject {
+        check_is_new(&work.transaction, command)?;
+        definition_size::check(command, work.transaction.view().catalog())?;
+    }
+    check_time_series(&work.transaction, &subject)?;
     let restart = transaction.take_restart();
-    let edition = Command::edition_for(database.feature_level());
-    let mut is_overtaken = false;
-    let execute = |transaction: &Transaction| {
+    let (is_short, mut is_overtaken) = (is_short(&subject), false);
+    let execute = |transaction: &Transaction, subject: &mut Subject<'_>| {
         let execute = || {
-            let executed = transaction.execute(command.clone(), edition)?;
+            let executed = subject.execute(database, transaction)?;
             let latest = || database.local_snapshot();
             is_overtaken = transaction.takes_newer_key(&executed, latest)?;
             Ok::<_, Error>(executed)
         };
-        let executed = if is_short(command) {
+        let executed = if is_short {
             database.runtime.query(execute)
         } else {
             database.runtime.blocking(true, execute)
@@ -102,11 +119,13 @@ async fn write(
         proposals::check_not_cut_short(context)?;
         Ok(executed)
     };
-    let executed = numbers::with_reserved(database, &mut work.transaction, command, execute);
+    let executed = numbers::with_reserved(database, &mut work.transaction, &mut subject, execute);
     let Some(executed) = executed.await? else {
         return Ok(Written::Lost(None));
     };
-    check_indexes(&work.transaction, command, &executed.reply)?;
+    if let Subject::Command(command) = subject {
+        check_indexes(&work.transaction, command, &executed.reply)?;
+    }
     let read_index = work.transaction.view().read_index();
     let written = executed.written.clone();
     if written.documents.is_empty() && written.collections.is_empty() {
@@ -147,21 +166,12 @@ async fn write(
 }
 
 /// Whether evaluating the command costs no more than handing off this thread's other tasks.
-fn is_short(command: &Command) -> bool {
-    let Command::Write(write) = command else {
-        return false;
-    };
-    let named = write.statements.iter().map(|it| match &it.operation {
-        // A single-document statement counts as one: a transaction's view does not change
-        // concurrently, so its first candidate still matches.
-        Operation::Insert { .. }
-        | Operation::Update { multi: false, .. }
-        | Operation::Delete { multi: false, .. } => 1,
-        Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } => {
-            1 + candidates.len()
-        }
-    });
-    named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
+fn is_short(subject: &Subject<'_>) -> bool {
+    // A single-document statement counts as one: a transaction's view does not change concurrently,
+    // so its first candidate still matches.
+    let outlines = subject.outlines().take(SHORT_DOCUMENTS_MAX + 1);
+    let named = outlines.map(|it| 1 + it.candidates * usize::from(it.multi));
+    subject.namespace().is_some() && named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
 }
 
 /// Locks the documents as soon as they are free, and restarts on a newer snapshot.
@@ -210,22 +220,22 @@ fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Erro
 
 /// Rejects every write to a time series collection in a transaction, except the delete of one
 /// measurement, as MongoDB does.
-fn check_time_series(transaction: &Transaction, command: &Command) -> Result<(), Error> {
-    let what = match command {
-        Command::CreateCollection { options, .. } if options.get_document("timeseries").is_ok() => {
+fn check_time_series(transaction: &Transaction, subject: &Subject<'_>) -> Result<(), Error> {
+    let catalog = transaction.view().catalog();
+    let what = match subject {
+        Subject::Command(Command::CreateCollection { options, .. })
+            if options.get_document("timeseries").is_ok() =>
+        {
             Some("create")
         }
-        Command::Write(write)
-            if transaction
-                .view()
-                .catalog()
-                .time_series(&write.namespace)
-                .is_some() =>
+        _ if subject
+            .namespace()
+            .is_some_and(|it| catalog.time_series(it).is_some()) =>
         {
-            write.statements.iter().find_map(|it| match it.operation {
-                Operation::Insert { .. } => Some("insert into"),
-                Operation::Update { .. } => Some("update"),
-                Operation::Delete { multi, .. } => multi.then_some("perform a multi delete on"),
+            subject.outlines().find_map(|it| match it.kind {
+                StatementKind::Insert => Some("insert into"),
+                StatementKind::Update => Some("update"),
+                StatementKind::Delete => it.multi.then_some("perform a multi delete on"),
             })
         }
         _ => None,

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use query::write::WritePlanner;
 use state_machine::limits::ENTRY_BYTES_MAX;
-use state_machine::{Operation, WriteCommand};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::OperationContext;
@@ -47,22 +46,21 @@ impl LargeEntries {
         }
     }
 
-    /// Waits for a turn if the request needs one. Hold the permit until `command` is applied.
+    /// Waits for a turn if the request needs one. Hold the permit until the entry is applied.
     pub(super) async fn admit(
         &self,
         context: &OperationContext<'_>,
         planner: &mut WritePlanner,
-        command: &mut WriteCommand,
     ) -> Option<SemaphorePermit<'_>> {
         let turn = &context.write.entry_turn;
         turn.is_held.store(false, Ordering::Relaxed);
-        if !turn.is_needed.load(Ordering::Relaxed) && estimated_bytes(command) < LARGE_BYTES {
+        if !turn.is_needed.load(Ordering::Relaxed) && planner.rewritten_bytes() < LARGE_BYTES {
             return None;
         }
         let mut permit = self.turns.try_acquire().ok();
         // A holder of a turn may be waiting for the end of this request's pause.
         if permit.is_none() && !context.write.claim_turn.holds_pause() {
-            planner.release_search(command);
+            planner.release_search();
             permit = Box::pin(self.wait(context)).await;
         }
         let fills_memtables = context.transaction.is_none();
@@ -105,16 +103,5 @@ async fn await_flushes(context: &OperationContext<'_>) {
         && ended_before(context).is_none()
     {
         runtime.sleep(OVERLOAD_PERIOD).await;
-    }
-}
-
-/// The size of an update's candidates, judging by those that its search has kept.
-fn estimated_bytes(command: &WriteCommand) -> usize {
-    let kept = &command.terms.searched;
-    match command.statements.first().map(|it| &it.operation) {
-        Some(Operation::Update { candidates, .. }) if !kept.is_empty() => {
-            kept.iter().map(|it| it.len()).sum::<usize>() / kept.len() * candidates.len()
-        }
-        _ => 0,
     }
 }

@@ -14,14 +14,40 @@ use state_machine::{
     WriteReply, WriteSet, Writer,
 };
 
-use super::check_access;
 use super::unconfirmed::Unconfirmed;
+use super::{check_access, propose_for};
 use crate::proposals::unevaluated::{Attempt, OnLock, attempt, propose_blocked};
-use crate::proposals::{refresh_current_date, replicates_results, unexpected};
+use crate::proposals::{refresh_current_date, unexpected};
 use crate::{Error, OperationContext};
 
+/// Returns the reply for the planner, unless nothing was applied, and the error that has ended the
+/// command early, if any. `unconfirmed` belongs to the snapshot on which the command was planned.
+pub(super) async fn apply(
+    context: &OperationContext<'_>,
+    planner: &mut WritePlanner,
+    command: WriteCommand,
+    unconfirmed: Unconfirmed,
+    writer: &mut Writer,
+) -> (Option<Reply>, Result<(), Error>) {
+    if context.transaction.is_some() {
+        return match propose_for(context, &Command::Write(command)).await {
+            Ok(reply) => (Some(reply), Ok(())),
+            Err(failure) => (None, Err(failure)),
+        };
+    }
+    let mut parts = Parts {
+        remaining: Vec::new(),
+        reply: None,
+        gone: None,
+        unconfirmed,
+        writer,
+    };
+    let proposed = parts.propose(context, planner, command).await;
+    (parts.into_reply(), proposed)
+}
+
 /// The progress of one command.
-pub(super) struct Parts<'p> {
+struct Parts<'p> {
     /// A stack of the parts that have not been proposed yet, with the next part on top.
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
@@ -34,20 +60,10 @@ pub(super) struct Parts<'p> {
     writer: &'p mut Writer,
 }
 
-impl<'p> Parts<'p> {
-    pub(super) fn new(unconfirmed: Unconfirmed, writer: &'p mut Writer) -> Self {
-        Parts {
-            remaining: Vec::new(),
-            reply: None,
-            gone: None,
-            unconfirmed,
-            writer,
-        }
-    }
-
+impl Parts<'_> {
     /// Proposes the command `part`, splitting it as needed. After a failure, earlier parts may have
     /// been applied: see [`Parts::into_reply`].
-    pub(super) async fn propose(
+    async fn propose(
         &mut self,
         context: &OperationContext<'_>,
         planner: &mut WritePlanner,
@@ -111,7 +127,7 @@ impl<'p> Parts<'p> {
             };
             // Below feature level 9 the command's time seeds `$rand`, so each part needs a
             // different time.
-            now_ms += i64::from(!replicates_results(context.database));
+            now_ms += 1;
             part = WriteCommand { now_ms, ..next };
             refresh_current_date(&mut part, context.database.runtime.wall_ms());
             now_ms = part.now_ms;
@@ -133,7 +149,7 @@ impl<'p> Parts<'p> {
 
     /// Returns the results so far. If no part was applied, returns the error that the collection is
     /// gone if that was the cause, and otherwise `None`.
-    pub(super) fn into_reply(self) -> Option<Reply> {
+    fn into_reply(self) -> Option<Reply> {
         let applied = self.reply.map(Reply::Write);
         applied.or(self.gone.map(Reply::Failed))
     }
@@ -148,12 +164,12 @@ impl<'p> Parts<'p> {
         part: WriteCommand,
     ) -> Result<Option<(WriteCommand, WriteReply)>, Error> {
         let (database, mut command) = (context.database, Command::Write(part));
-        check_access(&command)?;
+        check_access(command.is_about_access())?;
         let reply = loop {
             let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
             let term = unconfirmed.term();
             let on_lock = OnLock::Return { term };
-            let outcome = attempt(database, &command, Some(context), on_lock, self.writer).await?;
+            let outcome = attempt(database, &command, Some(context), on_lock).await?;
             if let Attempt::Applied(reply) = outcome {
                 // Below feature level 9 the leader rejects the command without a log entry, so no
                 // commit has confirmed the snapshot.

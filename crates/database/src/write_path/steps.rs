@@ -1,14 +1,17 @@
-//! Drives a [`WritePlanner`]: supplies snapshots, proposes its commands and returns the replies.
+//! Drives a [`WritePlanner`]: supplies snapshots, proposes its entries and returns the replies.
 
 use std::sync::atomic::Ordering;
 
 use document::DocumentError;
+use node::Term;
 use query::write::{Environment, Step, WriteOutcome, WritePlanner};
-use state_machine::{Command, Reply, WriteReply};
+use state_machine::{Command, Reply, Watch, WriteReply, Writer};
 
 use super::unconfirmed::Unconfirmed;
-use super::{capped, entries};
-use crate::{Database, Error, ErrorKind, OperationContext, read_point};
+use super::{capped, check_access, legacy_parts};
+use crate::proposals::evaluation::{self, Basis};
+use crate::proposals::{Subject, await_announcements};
+use crate::{Database, Error, ErrorKind, OperationContext, read_point, transactions};
 
 /// MongoDB's error code for a statement that did not run before the deadline.
 const MAX_TIME_EXPIRED: i32 = 50;
@@ -28,18 +31,11 @@ pub async fn run_after(
     mut planner: WritePlanner,
     anything_applied: bool,
 ) -> Result<WriteOutcome, Error> {
-    if context
-        .database
-        .node
-        .reader()
-        .is_time_series(planner.namespace())
-    {
-        planner.expect_time_series();
-    }
     let database = context.database;
+    planner.expect_collection(database.catalog().collection(planner.namespace()).cloned());
+    planner.set_edition(Command::edition_for(await_announcements(database).await));
     planner.seed_random_numbers(database.random_seeds.next(&database.runtime));
     let outcome = run_steps(context, planner, anything_applied).await;
-    context.write.watch.clear();
     context.write.claim_turn.release();
     outcome
 }
@@ -60,6 +56,7 @@ async fn run_steps(
         context.write.owes_answer.store(true, Ordering::Relaxed);
     }
     let (mut unconfirmed, mut writer) = (Unconfirmed::default(), database.pending_writes.writer());
+    let mut watch = None;
     loop {
         if lasts {
             planner.note_latest_catalog(|| database.catalog());
@@ -97,30 +94,44 @@ async fn run_steps(
                 searching = true;
                 if lasts {
                     claim_turn.wait(&database.claims, &mut planner).await;
-                    if planner.needs_watch() {
-                        let watch = &context.write.watch;
-                        watch.restart(database, planner.namespace());
-                    }
-                }
-                // Only use an unconfirmed snapshot while nothing is applied. After that, a timeout
-                // must report the results so far, and there would be no time left to confirm the
-                // snapshot that they came from.
-                if lasts && !anything_applied {
+                    watch = planner
+                        .needs_watch()
+                        .then(|| start_watch(database, &planner))
+                        .flatten();
                     let snapshot = unconfirmed.snapshot(database).await;
+                    // The snapshot includes an entry of this request, and hence every write that was
+                    // acknowledged before the request began.
+                    if anything_applied {
+                        unconfirmed = Unconfirmed::default();
+                    }
                     snapshot.map(|snapshot| planner.snapshot(&snapshot))
                 } else {
                     let view = read_point::planning_view(context).await;
                     view.map(|view| planner.snapshot(&*view))
                 }
             }
-            Ok(Step::Propose(mut command)) => {
-                let _turn = (database.large_entries)
-                    .admit(context, &mut planner, &mut command)
-                    .await;
-                context.write.watch.limit_to(&command);
+            Ok(Step::Evaluate) => {
+                let (term, watch) = (std::mem::take(&mut unconfirmed).term(), watch.take());
+                let watch = watch.filter(|(watched_in, _)| {
+                    planner.needs_watch() && term.is_none_or(|it| it == *watched_in)
+                });
+                let (watched_in, watch) = watch.unzip();
+                let basis = Basis {
+                    term: term.or(watched_in),
+                    watch,
+                };
+                let reply = evaluate(context, &mut planner, basis, &mut writer).await;
+                if lasts && matches!(reply, Ok(Reply::Write(_))) {
+                    anything_applied = true;
+                    context.write.owes_answer.store(true, Ordering::Relaxed);
+                }
+                reply.and_then(|reply| Ok(planner.applied(reply)?))
+            }
+            Ok(Step::Propose(command)) => {
                 let unconfirmed = std::mem::take(&mut unconfirmed);
-                let (reply, proposed) =
-                    entries::apply(context, &mut planner, command, unconfirmed, &mut writer).await;
+                let applying =
+                    legacy_parts::apply(context, &mut planner, command, unconfirmed, &mut writer);
+                let (reply, proposed) = Box::pin(applying).await;
                 anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));
                 let reply = reply.unwrap_or_else(|| Reply::Write(WriteReply::default()));
                 planner.applied(reply).map_err(Error::from).and(proposed)
@@ -143,6 +154,34 @@ async fn run_steps(
     }
 }
 
+/// Evaluates the planner's next statements, and returns the reply of the log or of the transaction.
+async fn evaluate(
+    context: &OperationContext<'_>,
+    planner: &mut WritePlanner,
+    basis: Basis,
+    writer: &mut Writer,
+) -> Result<Reply, Error> {
+    let database = context.database;
+    check_access(planner.namespace().is_about_access())?;
+    let _turn = database.large_entries.admit(context, planner).await;
+    let subject = Subject::Write(planner);
+    match &context.transaction {
+        Some(transaction) => transactions::execute(context, transaction, subject).await,
+        None => evaluation::propose(database, subject, Some(context), basis, writer).await,
+    }
+}
+
+/// Starts to collect the writes that the next snapshot may lack, and returns the term in which that is
+/// complete. Call before taking the snapshot.
+fn start_watch(database: &Database, planner: &WritePlanner) -> Option<(Term, Watch)> {
+    let (term, _) = database.node.leader_position()?;
+    let pending = &database.pending_writes;
+    Some((
+        term,
+        pending.watch(planner.namespace(), &database.catalog()),
+    ))
+}
+
 /// Adjusts an error that occurred after part of the command was applied. A retry is safe only if
 /// the session has recorded that part (`at_most_once`), so otherwise the error is not marked
 /// retryable.
@@ -161,7 +200,6 @@ fn next_step(
     planner: &mut WritePlanner,
     searching: bool,
 ) -> Result<Step, Error> {
-    planner.set_edition(Command::edition_for(database.feature_level()));
     let now_ms = database.runtime.wall_ms();
     let mut environment = Environment {
         now_ms,

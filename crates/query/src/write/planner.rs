@@ -1,39 +1,43 @@
 //! The planning state machine of one write command. The parent module shows how to drive it.
 
-mod assembly;
 mod chunks;
-mod claims;
-mod first_matches;
+mod estimates;
+mod execution;
 mod identity;
+mod legacy;
+mod replies;
+mod search;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use bson::{RawBson, RawDocumentBuf};
-use document::{DocumentError, Edition, ErrorKind};
+use bson::RawDocumentBuf;
+use document::{Edition, validate};
 use query_language::{filter::Filter, projection::Projection, resources::outside_operation};
-use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
+use state_machine::{
+    CollectionEntry, CommandError, Namespace, ReadableState, WriteCommand, is_statement_recorded,
+};
 
-use super::moved::MovedMeasurements;
 use super::outcome::{StatementOutcome, WriteOutcome};
-use super::pending::PATHS_MAX;
 use super::request::{
     BulkStatement, DeleteStatement, Environment, FindAndModifyRequest, InsertRequest,
     UpdateStatement, WriteOptions,
 };
-use super::statement::{Change, Work, checking};
+use super::statement::{Change, Work, checking, prepare_insert};
+use crate::QueryError;
 use crate::find::parse_find;
-use crate::{FindCursor, QueryError};
-use claims::PreviousSearch;
+use chunks::Search;
+use execution::{FirstTargets, Parsed};
+use legacy::PreviousSearch;
 
 /// Maximum statements per command.
 const COMMAND_STATEMENTS_MAX: usize = 10_000;
-/// The statements after this many bytes of a write are parsed again when they run. Parsed forms are up
-/// to 30 times as large, and no budget accounts for them.
-const PARSED_SOURCE_BYTES_MAX: usize = 2 << 10;
-/// Maximum retries of an upsert that lost a race on a unique index.
-const UPSERT_RACES_MAX: u32 = 16;
+/// Statements are added to a command until their total size reaches this limit; the last statement
+/// may exceed it.
+const COMMAND_BYTES_MAX: usize = 4 << 20;
+/// A command is closed once its searches have examined this many index entries and documents.
+const COMMAND_EXAMINED_MAX: u64 = 50_000;
 /// If at least this many leading statements need no search, they are proposed without waiting for a
 /// snapshot.
 const DIRECT_STATEMENTS_MIN: usize = 100;
@@ -47,7 +51,10 @@ const DIRECT_STATEMENTS_MIN: usize = 100;
 pub enum Step {
     /// Supply a linearizable snapshot taken after this step, then call `next` again.
     NeedSnapshot,
-    /// Propose this command, supply the reply, then call `next` again.
+    /// Build an entry with [`WritePlanner::header`] and [`WritePlanner::evaluate`], propose it, supply
+    /// the reply, then call `next` again.
+    Evaluate,
+    /// Below feature level 9: propose this command, supply the reply, then call `next` again.
     Propose(WriteCommand),
     /// The write is complete; take the outcome.
     Finished,
@@ -59,10 +66,10 @@ pub enum Step {
 pub struct WritePlanner {
     options: WriteOptions,
     work: Vec<Work>,
-    /// Whether any statement has its own constants for its update pipeline.
-    has_constants: bool,
-    /// Paths that filters fix to a value.
-    fixed_paths: Vec<String>,
+    /// The position of the last update or delete.
+    last_change: Option<usize>,
+    /// Whether all statements are deletes that return no document.
+    only_deletes: bool,
     /// The outcome of each statement, in order; `None` while the statement is open.
     outcomes: Vec<Option<StatementOutcome>>,
     /// The position of the first open statement.
@@ -70,6 +77,15 @@ pub struct WritePlanner {
     /// The snapshot for searches. It includes every command so far, and is dropped when the next
     /// command is proposed.
     snapshot: Option<Arc<dyn ReadableState>>,
+    /// The collection as it was last seen.
+    collection: Option<Arc<CollectionEntry>>,
+    parsed: Option<Parsed>,
+    /// The number of times that a statement has been parsed.
+    parses: u64,
+    /// Set from [`Step::Evaluate`] until the reply.
+    first: Option<FirstTargets>,
+    /// The statements before this position are included in an earlier estimate of bytes.
+    counted_to: usize,
     in_flight: InFlight,
     search: Option<Search>,
     /// Statements that apply suspended before their last candidate, by position. Each resumes as
@@ -77,9 +93,6 @@ pub struct WritePlanner {
     suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have examined.
     examined: Arc<AtomicU64>,
-    /// The current limit on statements per command. It drops below [`COMMAND_STATEMENTS_MAX`] after
-    /// a command leaves statements unfinished, which happens with conflicting writes.
-    statements_max: usize,
     stopped: bool,
     /// Set for a time series, whose inserted documents get neither a generated `_id` nor
     /// timestamps.
@@ -88,9 +101,6 @@ pub struct WritePlanner {
     stale_attempts: u32,
     /// The number of claims in progress on the collection, including this write's; 0 if unknown.
     competing_claims: usize,
-    /// The last search result of the first open statement, kept for a retry if that statement is a
-    /// claim and its search was expensive.
-    previous_search: Option<PreviousSearch>,
     /// Whether any statement changes all of its matches.
     has_multi: bool,
     /// Whether any statement has a sort order.
@@ -104,6 +114,18 @@ pub struct WritePlanner {
     /// The filter that the returned document matched, if its projection needs it.
     matched_by: Option<Filter>,
     value: Option<RawDocumentBuf>,
+
+    // The remaining fields matter only below feature level 9.
+    /// Whether any statement has its own constants for its update pipeline.
+    has_constants: bool,
+    /// Paths that filters fix to a value; `None` until the statements are checked.
+    fixed_paths: Option<Vec<String>>,
+    /// The current limit on statements per command. It drops below [`COMMAND_STATEMENTS_MAX`] after
+    /// a command leaves statements unfinished, which happens with conflicting writes.
+    statements_max: usize,
+    /// The last search result of the first open statement, kept for a retry if that statement is a
+    /// claim and its search was expensive.
+    previous_search: Option<PreviousSearch>,
 }
 
 /// The contents of the command being replicated.
@@ -116,56 +138,6 @@ enum InFlight {
     Chunk,
 }
 
-/// The progress of the first open statement, if it affects many documents.
-#[derive(Debug, Default)]
-struct Search {
-    pub rows: Option<FindCursor>,
-    /// The log index and the collection id that `rows` are from.
-    pub read_at: Option<(u64, u32)>,
-    /// The id of the collection on which the statement began.
-    pub collection_id: Option<u32>,
-    /// Candidates that the last command did not reach; they come before `rows`.
-    pub remaining: Vec<RawBson>,
-    /// Whether a command stopped before its last candidate, which may mean that `rows` are
-    /// outdated.
-    pub was_suspended: bool,
-    /// There are no candidates besides `remaining`.
-    pub is_complete: bool,
-    /// Set if `rows` are measurements of a time series.
-    pub moved: Option<MovedMeasurements>,
-    pub matched: u64,
-    pub modified: u64,
-    pub deleted: u64,
-}
-
-impl Search {
-    /// Whether the search still has to be started on a snapshot.
-    fn is_unopened(&self) -> bool {
-        self.rows.is_none() && !self.is_complete
-    }
-
-    /// Adds the counts of one command, and keeps the candidates that it did not reach.
-    fn add(&mut self, result: StatementResult) {
-        match result {
-            StatementResult::Updated {
-                matched, modified, ..
-            } => {
-                self.matched += matched;
-                self.modified += modified;
-            }
-            StatementResult::Deleted { n, .. } => self.deleted += n,
-            StatementResult::Suspended { done, remaining } => {
-                self.remaining = remaining;
-                if let Some(moved) = &mut self.moved {
-                    moved.collect(&mut self.remaining);
-                }
-                self.add(*done);
-            }
-            StatementResult::Inserted | StatementResult::Failed(_) | StatementResult::Stale => {}
-        }
-    }
-}
-
 impl WritePlanner {
     /// Plans an `insert`.
     pub fn insert(options: WriteOptions, request: InsertRequest) -> WritePlanner {
@@ -175,27 +147,27 @@ impl WritePlanner {
 
     /// Plans an `update`.
     pub fn update(options: WriteOptions, statements: Vec<UpdateStatement>) -> WritePlanner {
-        let terms = options.terms.clone();
-        let change = |statement| Change::from_update(statement, &terms);
-        Self::of_changes(options, statements.into_iter().map(change))
+        let change = |statement| Change::from_update(statement, RawDocumentBuf::new());
+        Self::new(
+            options,
+            statements.into_iter().map(change).map(Work::from).collect(),
+        )
     }
 
     /// Plans a `delete`.
     pub fn delete(options: WriteOptions, statements: Vec<DeleteStatement>) -> WritePlanner {
-        let terms = options.terms.clone();
-        let change = |statement| Change::from_delete(statement, &terms);
-        Self::of_changes(options, statements.into_iter().map(change))
+        let changes = statements.into_iter().map(Change::from_delete);
+        Self::new(options, changes.map(Work::from).collect())
     }
 
     /// Plans statements of any kind, in their order.
     pub fn bulk(options: WriteOptions, statements: Vec<BulkStatement>) -> WritePlanner {
-        let (mut to_work, terms) = (work_of(&options), options.terms.clone());
         let work = statements.into_iter().map(|statement| match statement {
             BulkStatement::Insert(document) => Work::Insert(document),
             BulkStatement::Update(update, constants) => {
-                to_work(Change::from_update_with(update, &terms, constants))
+                Change::from_update(update, constants).into()
             }
-            BulkStatement::Delete(delete) => to_work(Change::from_delete(delete, &terms)),
+            BulkStatement::Delete(delete) => Change::from_delete(delete).into(),
         });
         Self::new(options, work.collect())
     }
@@ -205,7 +177,8 @@ impl WritePlanner {
         let mut context = checking(&options.terms).without_random();
         let specification = request.projection.clone();
         // With `$near`, the projection may use `$meta` to return the distance.
-        if specification.is_some()
+        let has_meta = |it: &RawDocumentBuf| it.as_bytes().windows(5).any(|it| it == b"$meta");
+        if specification.as_ref().is_some_and(has_meta)
             && let Ok(filter) = Filter::parse_in(&request.filter, &checking(&options.terms))
             && filter.near().is_some()
         {
@@ -216,23 +189,15 @@ impl WritePlanner {
             .as_deref()
             .map(|fields| Projection::parse_in(fields, &context))
             .transpose();
-        let change = match &projection {
-            Ok(_) => Change::from_find_and_modify(request, &options.terms),
-            Err(error) => Err(error.clone().into()),
+        let work = match &projection {
+            Ok(_) => Change::from_find_and_modify(request).into(),
+            Err(error) => Work::Refused(error.clone().into()),
         };
-        let mut planner = Self::of_changes(options, std::iter::once(change));
+        let mut planner = Self::new(options, vec![work]);
         planner.projection = projection.ok().flatten();
         let is_plain = planner.projection.as_ref().is_none_or(Projection::is_plain);
         planner.unbound_projection = specification.filter(|_| !is_plain);
         planner
-    }
-
-    fn of_changes(
-        options: WriteOptions,
-        changes: impl Iterator<Item = Result<Change, CommandError>>,
-    ) -> WritePlanner {
-        let work = changes.map(work_of(&options)).collect();
-        Self::new(options, work)
     }
 
     fn new(options: WriteOptions, work: Vec<Work>) -> WritePlanner {
@@ -240,8 +205,15 @@ impl WritePlanner {
         let mut planner = WritePlanner {
             outcomes: vec![None; work.len()],
             first_open: 0,
-            has_constants: work.iter().any(Work::has_constants),
-            fixed_paths: fixed_paths(&work),
+            last_change: work.iter().rposition(|it| matches!(it, Work::Change(_))),
+            only_deletes: work.iter().all(Work::is_plain_delete),
+            has_constants: false,
+            fixed_paths: None,
+            collection: None,
+            parsed: None,
+            parses: 0,
+            first: None,
+            counted_to: 0,
             has_multi: work.iter().any(Work::is_multi),
             has_claims: work.iter().any(Work::is_sorted),
             collection_id: None,
@@ -289,25 +261,14 @@ impl WritePlanner {
             if let Some(search) = self.suspended.remove(&self.first_open) {
                 self.search = Some(search);
             }
-            let searches = || {
-                self.search
-                    .as_ref()
-                    .map_or_else(|| self.needs_snapshot(), Search::is_unopened)
+            let step = match is_evaluated {
+                true => self.prepare_first(environment)?,
+                false => self.plan_legacy(environment)?,
             };
-            if self.snapshot.is_none() && searches() {
-                return Ok(Step::NeedSnapshot);
-            }
-            let command = match self.search {
-                Some(_) => self.plan_chunk(environment)?,
-                None => self.plan_command(environment)?,
-            };
-            if let Some(mut command) = command {
-                if is_evaluated {
-                    command.now_ms = wall_ms;
-                }
-                // Evaluation does not need the snapshot, so release it.
+            if let Some(step) = step {
+                // A transaction would otherwise have to copy its writes for every statement.
                 self.snapshot = None;
-                return Ok(Step::Propose(command));
+                return Ok(step);
             }
         }
     }
@@ -343,11 +304,12 @@ impl WritePlanner {
         self.competing_claims = count;
     }
 
-    /// Whether the next command may have to be compared with the writes that follow its snapshot:
-    /// if a statement changes the first match in a sort order, or follows another in an ordered
-    /// write.
+    /// Whether the next entry may have to be compared with the writes that follow its snapshot: if a
+    /// statement changes the first match in a sort order, or follows another in an ordered write.
     pub fn needs_watch(&self) -> bool {
-        self.has_claims || (self.options.ordered && self.first_open + 1 < self.work.len())
+        let is_alone = self.first.as_ref().is_some_and(|it| it.is_alone);
+        let has_followers = self.options.ordered && self.first_open + 1 < self.work.len();
+        self.options.edition >= Edition::Fourth && !is_alone && (self.has_claims || has_followers)
     }
 
     /// Seeds `$rand`. Call before the first step, with a seed that is unique to this request.
@@ -361,8 +323,8 @@ impl WritePlanner {
         }
     }
 
-    /// Sets the edition (version of the query language) in which the next command will be
-    /// evaluated. The search must use the same edition: with different math functions, it could
+    /// Sets the edition (version of the query language) in which the statements will be evaluated.
+    /// It must not change between a frozen edition and the current one after the first step. The search must use the same edition: with different math functions, it could
     /// keep proposing a candidate that evaluation rejects.
     pub fn set_edition(&mut self, edition: Edition) {
         // Index scans do not implement the first edition. The second edition has the same math
@@ -370,90 +332,35 @@ impl WritePlanner {
         self.options.edition = edition.max(Edition::Second);
     }
 
-    /// Declares that the collection is a time series, where `_id` is an ordinary field. If the
-    /// collection turns out not to be one, apply rejects the statements or returns them to be
-    /// planned again.
-    pub fn expect_time_series(&mut self) {
-        self.inserts_measurements = true;
-        self.options.terms.empty_timestamps = state_machine::EmptyTimestamps::Keep;
-        for work in &mut self.work {
-            if let Work::Change(change) = work {
-                change.make_searched();
+    /// Supplies the collection as it is now, so that statements need not be parsed again for it. In
+    /// a time series, `_id` is an ordinary field. If the collection turns out not to be one, apply
+    /// rejects the statements or returns them to be planned again.
+    pub fn expect_collection(&mut self, collection: Option<Arc<CollectionEntry>>) {
+        if collection
+            .as_ref()
+            .is_some_and(|it| it.time_series().is_some())
+        {
+            self.inserts_measurements = true;
+            self.options.terms.empty_timestamps = state_machine::EmptyTimestamps::Keep;
+            for work in &mut self.work {
+                if let Work::Change(change) = work {
+                    change.make_searched();
+                }
             }
         }
-    }
-
-    /// Call when the statement at `position` in the proposed command is blocked by a locked or
-    /// latched document, and none of it has been applied. If it is a direct statement on several
-    /// `_id`s, it is converted to a searched one, which names only the documents that match, and
-    /// the result is true. The reply must then end before this statement.
-    pub fn require_search(&mut self, position: usize) -> bool {
-        let InFlight::Statements(places) = &self.in_flight else {
-            return false;
-        };
-        match &mut self.work[places[position]] {
-            Work::Change(change) => change.require_search(),
-            Work::Insert(_) | Work::Refused(_) => false,
-        }
+        self.collection = collection;
     }
 
     /// Supplies the requested snapshot.
     pub fn snapshot(&mut self, snapshot: &dyn ReadableState) {
         self.snapshot = Some(snapshot.pin());
+        self.collection = snapshot.catalog().collection(self.namespace()).cloned();
         self.note_collection(snapshot.catalog());
-    }
-
-    /// Supplies the reply to the proposed command. A reply without results means that nothing was
-    /// done, and the command is planned again. An error means that the whole command was rejected,
-    /// and ends the write.
-    pub fn applied(&mut self, reply: Reply) -> Result<(), CommandError> {
-        let in_flight = std::mem::replace(&mut self.in_flight, InFlight::Nothing);
-        self.snapshot = None;
-        let collection_id = self.collection_id.take();
-        let reply = match reply {
-            Reply::Write(reply) => reply,
-            Reply::Failed(error @ CommandError::CollectionGone { .. }) => {
-                return self.collection_gone(&in_flight, error);
-            }
-            Reply::Failed(error) => return Err(error),
-            other => panic!("unexpected reply to a write: {other:?}"),
-        };
-        if reply.results.is_empty() {
-            // The transaction may have restarted and cleared its read set, so search again.
-            self.previous_search = None;
-        }
-        match in_flight {
-            InFlight::Nothing => panic!("no command was proposed"),
-            InFlight::Statements(proposed) => {
-                let count = reply.results.len();
-                assert!(count <= proposed.len(), "more results than statements");
-                self.stale_attempts = self.stale_attempts.saturating_add(1);
-                let mut open = 0;
-                for (index, (_, result)) in proposed.iter().zip(reply.results) {
-                    open += usize::from(!self.absorb(*index, result));
-                    if let Some(search) = self.suspended.get_mut(index) {
-                        search.collection_id = collection_id;
-                    }
-                }
-                self.statements_max = match open {
-                    0 => COMMAND_STATEMENTS_MAX.min(self.statements_max * 2),
-                    _ => (count - open).max(1),
-                };
-            }
-            InFlight::Chunk => {
-                match reply.results.into_iter().next() {
-                    Some((_, result)) => self.absorb_chunk(result),
-                    // Nothing was done, so search again on a newer snapshot.
-                    None => self.search = None,
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Whether all statements are deletes that return no document, as in a `delete` command.
     pub fn only_deletes(&self) -> bool {
-        self.work.iter().all(Work::is_plain_delete)
+        self.only_deletes
     }
 
     /// Ends the write early. All open statements fail with `error`; in an ordered write, only the
@@ -476,6 +383,9 @@ impl WritePlanner {
 
     /// Whether any statement of the next command needs a search, and therefore a snapshot.
     fn needs_snapshot(&self) -> bool {
+        if let Some(search) = &self.search {
+            return search.is_unopened();
+        }
         let open = (self.first_open..self.work.len()).filter(|at| self.outcomes[*at].is_none());
         for index in open.take(DIRECT_STATEMENTS_MIN) {
             match &self.work[index] {
@@ -501,93 +411,8 @@ impl WritePlanner {
         {
             self.first_open += 1;
             self.stale_attempts = 0;
-            self.previous_search = None;
+            (self.parsed, self.previous_search) = (None, None);
         }
-    }
-
-    /// Records the result of a statement; false if it has to be planned again.
-    fn absorb(&mut self, index: usize, result: StatementResult) -> bool {
-        let outcome = match result {
-            StatementResult::Inserted => StatementOutcome::Inserted,
-            // The candidates no longer match. Search again before inserting, since other documents
-            // may match.
-            StatementResult::Updated {
-                matched: 0,
-                upserted: None,
-                ..
-            } if self.is_upsert_of_many(index) => return false,
-            StatementResult::Updated {
-                matched,
-                modified,
-                upserted,
-                image,
-            } => {
-                let outcome = StatementOutcome::Updated {
-                    matched,
-                    modified,
-                    upserted,
-                };
-                self.keep_image(image)
-                    .map_or(outcome, StatementOutcome::Failed)
-            }
-            StatementResult::Deleted { n, image } => {
-                let outcome = StatementOutcome::Deleted { count: n };
-                self.keep_image(image)
-                    .map_or(outcome, StatementOutcome::Failed)
-            }
-            StatementResult::Failed(error) if self.is_lost_race(index, &error) => return false,
-            StatementResult::Failed(error) => StatementOutcome::Failed(error),
-            StatementResult::Stale => {
-                self.note_stale(index);
-                return false;
-            }
-            StatementResult::Suspended { .. } => {
-                let search = self.suspended.entry(index).or_default();
-                search.is_complete = true;
-                search.add(result);
-                return false;
-            }
-        };
-        self.finish(index, outcome);
-        true
-    }
-
-    /// Handles a stale statement. A direct statement is stale only if the collection's collation
-    /// makes one of its `_id`s equal to a differently spelled stored `_id`. All later statements
-    /// are then searched too, so that each does not waste a command on the same discovery.
-    fn note_stale(&mut self, index: usize) {
-        let Work::Change(change) = &self.work[index] else {
-            return;
-        };
-        if !change.is_direct() {
-            return;
-        }
-        for (place, work) in self.work.iter_mut().enumerate().skip(index) {
-            if let Work::Change(change) = work
-                && !self.suspended.contains_key(&place)
-            {
-                change.make_searched();
-            }
-        }
-    }
-
-    fn is_upsert_of_many(&self, index: usize) -> bool {
-        matches!(&self.work[index], Work::Change(change) if change.multi && change.upsert && !change.is_direct())
-    }
-
-    /// Whether an upsert failed only because a concurrent upsert inserted first. If so, counts the
-    /// attempt toward `UPSERT_RACES_MAX`.
-    fn is_lost_race(&mut self, index: usize, error: &CommandError) -> bool {
-        let CommandError::DuplicateKey { key_value, .. } = error else {
-            return false;
-        };
-        let Work::Change(change) = &mut self.work[index] else {
-            return false;
-        };
-        let is_lost = change.races < UPSERT_RACES_MAX
-            && change.lost_upsert_race(key_value, &self.options.terms);
-        change.races += u32::from(is_lost);
-        is_lost
     }
 
     /// Parses the projection again, now that the time and the collection's collation are known.
@@ -597,7 +422,7 @@ impl WritePlanner {
         else {
             return;
         };
-        let mut search = change.search(None, &self.options, now_ms);
+        let mut search = change.search(&self.options, now_ms);
         search.projection = Some(fields.clone());
         // A parse error can be ignored, because the statement fails with it too. That would not be
         // true of a memory or time limit error, which `outside_operation` rules out.
@@ -607,60 +432,53 @@ impl WritePlanner {
         }
     }
 
-    /// Projects and stores the document of a `findAndModify`. Returns the error if the projection
-    /// fails.
-    fn keep_image(&mut self, image: Option<RawDocumentBuf>) -> Option<CommandError> {
-        let (Some(image), Some(projection)) = (&image, &self.projection) else {
-            self.value = image;
-            return None;
-        };
-        match projection.apply_to_match(image, self.matched_by.as_ref()) {
-            Ok(projected) => {
-                self.value = Some(projected);
-                None
-            }
-            Err(error) => Some(error.into()),
+    /// Whether an earlier attempt of this retryable write has executed the statement.
+    fn is_recorded(&self, place: usize, state: &dyn ReadableState) -> Result<bool, QueryError> {
+        match &self.options.session {
+            Some(stamp) => Ok(is_statement_recorded(
+                state,
+                stamp,
+                self.statement_id(place),
+            )?),
+            None => Ok(false),
         }
     }
-}
 
-/// Converts the changes of one write, in their order.
-fn work_of(options: &WriteOptions) -> impl FnMut(Result<Change, CommandError>) -> Work + use<> {
-    let (retryable, mut bytes) = (options.session.is_some(), 0);
-    move |change| match change {
-        Ok(change) if change.multi && retryable => Work::Refused(refuse_retryable_multi()),
-        Ok(mut change) => {
-            bytes += change.bytes();
-            if bytes > PARSED_SOURCE_BYTES_MAX {
-                change.parsed = Default::default();
-            }
-            Work::Change(Box::new(change))
-        }
-        Err(error) => Work::Refused(error),
+    fn statement_id(&self, place: usize) -> i32 {
+        let given = self.options.statement_ids.get(place).copied();
+        given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX))
     }
-}
 
-/// The paths that the statements' filters fix to a value, at most `PATHS_MAX`.
-fn fixed_paths(work: &[Work]) -> Vec<String> {
-    let mut paths: Vec<String> = Vec::new();
-    for one in work {
-        let Work::Change(change) = one else { continue };
-        for path in &change.fixed_paths {
-            if !paths.contains(path) {
-                paths.push(path.clone());
-            }
-            if paths.len() == PATHS_MAX {
-                return paths;
-            }
+    /// The value of `$$NOW`, from feature level 9 on.
+    fn request_ms(&self) -> i64 {
+        (self.options.terms.request_ms).expect("the first step has set it")
+    }
+
+    fn check_not_a_view(&self, state: &dyn ReadableState) -> Result<(), CommandError> {
+        match state.catalog().is_view(self.namespace()) {
+            true => Err(CommandError::NotOnView {
+                namespace: self.namespace().clone(),
+            }),
+            false => Ok(()),
         }
     }
-    paths
-}
 
-fn refuse_retryable_multi() -> CommandError {
-    DocumentError::new(
-        ErrorKind::InvalidOptions,
-        "Cannot use retryable writes with multi=true or limit=0",
-    )
-    .into()
+    /// The document that the statement at `place` inserts, or the error with which it is rejected.
+    fn prepare_insert(
+        &mut self,
+        place: usize,
+        environment: &mut Environment<'_>,
+    ) -> Result<&RawDocumentBuf, CommandError> {
+        match &mut self.work[place] {
+            Work::Insert(document) => {
+                match self.inserts_measurements {
+                    true => validate::measurement_in(document, self.options.edition)?,
+                    false => prepare_insert(document, self.options.edition, environment)?,
+                }
+                Ok(document)
+            }
+            Work::Refused(error) => Err(error.clone()),
+            Work::Change(_) => unreachable!("it is no update or delete"),
+        }
+    }
 }

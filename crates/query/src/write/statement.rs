@@ -1,20 +1,15 @@
-//! One statement of a write, checked and ready to be planned.
-//!
-//! All checks that need no data happen here, so that a malformed update never reaches the log.
-
-use std::sync::Arc;
+//! One statement of a write, as the client sent it, and its parsing.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, oid::ObjectId};
-use document::raw::DocumentWriter;
-use document::{Collation, DocumentError, Edition, order, validate, work};
-use query_language::filter::{Filter, PathBounds, TextCondition};
+use document::{Collation, DocumentError, Edition, ErrorKind, order, raw, validate};
+use query_language::Context;
+use query_language::filter::Filter;
+use query_language::resources::MemoryPool;
 use query_language::sort::SortSpec;
-use query_language::update::{Update, UpdateContext, check_upsert_filter};
-use query_language::{Context, Reusable};
+use query_language::update::{Update, check_upsert_filter};
 use state_machine::catalog::time_series::TimeSeries;
-use state_machine::{CommandError, Image, Operation, ParsedChange, Upsert, WriteTerms};
+use state_machine::{CollectionEntry, CommandError, Image, ParsedChange, Upsert, WriteTerms};
 
-use super::field_changes::{FieldChanges, may_vary, may_write_on_insert};
 use super::request::{
     DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement,
     WriteOptions,
@@ -25,7 +20,7 @@ use crate::{FindRequest, Hint};
 /// Maximum `_id`s that a filter may list for its statement to skip the search.
 const DIRECT_IDS_MAX: usize = 1_000;
 
-/// A statement after the checks that need no data.
+/// A statement.
 #[derive(Debug)]
 pub(super) enum Work {
     /// Rejected with this error.
@@ -34,6 +29,12 @@ pub(super) enum Work {
     Insert(RawDocumentBuf),
     /// Changes or removes documents.
     Change(Box<Change>),
+}
+
+impl From<Change> for Work {
+    fn from(change: Change) -> Work {
+        Work::Change(Box::new(change))
+    }
 }
 
 impl Work {
@@ -47,23 +48,27 @@ impl Work {
         matches!(self, Work::Change(change) if change.sort.is_some())
     }
 
-    /// The statement's own collation; empty if it has none.
-    pub(super) fn collation(&self) -> RawDocumentBuf {
-        match self {
-            Work::Change(change) => change.collation.clone(),
-            Work::Insert(_) | Work::Refused(_) => RawDocumentBuf::new(),
-        }
-    }
-
     /// Whether this is a delete that returns no document.
     pub(super) fn is_plain_delete(&self) -> bool {
         matches!(self, Work::Change(change)
             if matches!(change.action, Action::Delete) && change.image == Image::None)
     }
 
-    /// Whether this is an update with its own constants for its pipeline.
-    pub(super) fn has_constants(&self) -> bool {
-        matches!(self, Work::Change(change) if !change.constants.is_empty())
+    /// The approximate size of this statement in the log.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Work::Refused(_) => 0,
+            Work::Insert(document) => document.as_bytes().len(),
+            Work::Change(change) => change.bytes(),
+        }
+    }
+
+    /// The statement, which must be an update or a delete.
+    pub(super) fn change(&self) -> &Change {
+        match self {
+            Work::Change(change) => change,
+            Work::Refused(_) | Work::Insert(_) => unreachable!("it is an update or a delete"),
+        }
     }
 }
 
@@ -71,15 +76,13 @@ impl Work {
 #[derive(Debug)]
 pub(super) struct Change {
     pub filter: RawDocumentBuf,
-    pub parsed: ParsedChange,
     /// Whether the statement is *direct*: its filter lists the `_id`s that can match, so it needs
-    /// neither a search nor candidates.
-    direct: bool,
+    /// no search. `None` until it is parsed.
+    direct: Option<bool>,
+    /// Set if it needs a search although it may list its `_id`s.
+    must_search: bool,
     /// The number of `_id`s that the filter lists; 0 if it does not restrict `_id` to a list.
-    listed_ids: usize,
-    /// The paths that the filter fixes by equality or, if there are none, the paths that it
-    /// restricts to a list of values.
-    pub fixed_paths: Vec<String>,
+    pub listed_ids: usize,
     /// Seeds `$rand` in the filter.
     pub random_seed: u64,
     /// How often this upsert has lost a race to insert its document.
@@ -92,24 +95,23 @@ pub(super) struct Change {
     pub sort: Option<RawDocumentBuf>,
     /// The index to search with.
     pub hint: Option<Hint>,
-    /// The hinted index, if it may omit documents that the filter matches.
+    /// Below feature level 9, the hinted index, if it may omit documents that the filter matches.
     pub restriction: Option<Restriction>,
     /// The constants for the update's pipeline; empty if there are none.
     pub constants: RawDocumentBuf,
     /// The collation as the client sent it; empty if there is none.
     pub collation: RawDocumentBuf,
     /// Whether the reply carries the pre-image, the post-image or no document.
-    image: Image,
-    action: Action,
+    pub image: Image,
+    pub action: Action,
     /// The `_id` for an upserted document; generated once, so that replanning reuses it.
     generated_id: Option<ObjectId>,
-    /// Whether the upsert is *armed*: the operation last built for this statement was allowed to
-    /// insert.
+    /// Whether the upsert is *armed*: its last attempt was allowed to insert.
     is_armed: bool,
 }
 
 #[derive(Debug)]
-enum Action {
+pub(super) enum Action {
     Update {
         update: RawBson,
         array_filters: Vec<RawDocumentBuf>,
@@ -118,64 +120,31 @@ enum Action {
 }
 
 impl Change {
-    pub(super) fn from_update(
-        statement: UpdateStatement,
-        terms: &WriteTerms,
-    ) -> Result<Change, CommandError> {
-        Self::from_update_with(statement, terms, RawDocumentBuf::new())
-    }
-
-    /// Like `from_update`, with constants for the update's pipeline.
-    pub(super) fn from_update_with(
-        statement: UpdateStatement,
-        terms: &WriteTerms,
-        constants: RawDocumentBuf,
-    ) -> Result<Change, CommandError> {
-        if !constants.is_empty() && !matches!(statement.update, RawBson::Array(_)) {
-            return Err(DocumentError::location(
-                51198,
-                "Constant values may only be specified for pipeline updates",
-            )
-            .into());
+    /// `constants` are for the update's pipeline.
+    pub(super) fn from_update(statement: UpdateStatement, constants: RawDocumentBuf) -> Change {
+        Change {
+            multi: statement.multi,
+            upsert: statement.upsert,
+            sort: statement.sort.filter(|it| !it.is_empty()),
+            constants,
+            action: Action::Update {
+                update: statement.update,
+                array_filters: statement.array_filters,
+            },
+            ..Change::new(statement.filter, statement.hint, statement.collation)
         }
-        let (given, context) = collated(statement.collation, checking(terms))?;
-        let (multi, sort) = (statement.multi, statement.sort.filter(|it| !it.is_empty()));
-        let mut change = Change::parse(statement.filter, statement.hint, multi, sort, &context)?;
-        let context = context.with_constants(&constants);
-        let (update, array_filters) = (statement.update, statement.array_filters);
-        change.set_update(update, array_filters, statement.upsert, &context)?;
-        if multi && change.sort.is_some() {
-            return Err(
-                DocumentError::failed_to_parse("Cannot specify sort with multi=true").into(),
-            );
+    }
+
+    pub(super) fn from_delete(statement: DeleteStatement) -> Change {
+        Change {
+            multi: statement.multi,
+            ..Change::new(statement.filter, statement.hint, statement.collation)
         }
-        check_sort(change.sort.as_deref())?;
-        (change.constants, change.collation) = (constants, given);
-        Ok(change)
     }
 
-    pub(super) fn from_delete(
-        statement: DeleteStatement,
-        terms: &WriteTerms,
-    ) -> Result<Change, CommandError> {
-        let (collation, context) = collated(statement.collation, checking(terms))?;
-        let (filter, multi) = (statement.filter, statement.multi);
-        let change = Change::parse(filter, statement.hint, multi, None, &context)?;
-        Ok(Change {
-            collation,
-            ..change
-        })
-    }
-
-    pub(super) fn from_find_and_modify(
-        request: FindAndModifyRequest,
-        terms: &WriteTerms,
-    ) -> Result<Change, CommandError> {
-        let (given, context) = collated(request.collation, checking(terms))?;
-        let sort = request.sort.filter(|sort| !sort.is_empty());
-        let mut change = Change::parse(request.filter, request.hint, false, sort, &context)?;
-        check_sort(change.sort.as_deref())?;
-        (change.collation, change.image) = (given, Image::Before);
+    pub(super) fn from_find_and_modify(request: FindAndModifyRequest) -> Change {
+        let mut change = Change::new(request.filter, request.hint, request.collation);
+        (change.sort, change.image) = (request.sort.filter(|it| !it.is_empty()), Image::Before);
         if let FindAndModifyOperation::Update {
             update,
             array_filters,
@@ -183,128 +152,171 @@ impl Change {
             return_new,
         } = request.operation
         {
-            change.set_update(update, array_filters, upsert, &context)?;
+            change.upsert = upsert;
+            change.action = Action::Update {
+                update,
+                array_filters,
+            };
             if return_new {
                 change.image = Image::After;
             }
         }
-        Ok(change)
+        change
     }
 
-    /// A delete of the matches of `query`.
-    fn parse(
-        query: RawDocumentBuf,
+    /// A delete of the first match of `filter`.
+    fn new(
+        filter: RawDocumentBuf,
         hint: Option<Hint>,
-        multi: bool,
-        sort: Option<RawDocumentBuf>,
-        context: &Context,
-    ) -> Result<Change, CommandError> {
-        let filter = Filter::parse_in(&query, context)?;
-        let listed = filter.exact_ids().map(|ids| ids.len());
-        let is_ordered = |ids| ids > 1 && !multi && sort.is_some();
-        // A sort, a hint or `$near` decides which of the listed `_id`s comes first.
-        let direct = listed.is_some_and(|ids| ids <= DIRECT_IDS_MAX && !is_ordered(ids))
-            && hint.is_none()
-            && filter.near().is_none();
-        let (fixed_paths, mut parsed) = (fixed_paths(&filter), ParsedChange::default());
-        // A hint can add conditions to the filter that is evaluated.
-        if hint.is_none() {
-            parsed.filter = Reusable::filter(filter, &query, context);
-        }
-        Ok(Change {
-            filter: query,
-            parsed,
-            direct,
-            listed_ids: listed.unwrap_or(0),
-            fixed_paths,
+        collation: Option<RawDocumentBuf>,
+    ) -> Change {
+        Change {
+            filter,
+            direct: None,
+            must_search: false,
+            listed_ids: 0,
             random_seed: 0,
             races: 0,
             restriction: None,
-            multi,
+            multi: false,
             upsert: false,
-            sort,
+            sort: None,
             hint,
             constants: RawDocumentBuf::new(),
-            collation: RawDocumentBuf::new(),
+            collation: collation.unwrap_or_default(),
             image: Image::None,
             action: Action::Delete,
             generated_id: None,
             is_armed: false,
+        }
+    }
+
+    /// Parses the statement for its search and its evaluation. `serial` must differ between calls, so
+    /// that an update that continues in another entry does not repeat its random numbers.
+    pub(super) fn parse_for(
+        &mut self,
+        collection: Option<&CollectionEntry>,
+        options: &WriteOptions,
+        serial: u64,
+    ) -> Result<ParsedChange, CommandError> {
+        let now_ms = options.terms.request_ms.expect("the first step has set it");
+        let context = Context::at(now_ms, splitmix::number_at(self.random_seed, serial))
+            .with_constants(&options.terms.variables)
+            .with_collation(collection.and_then(|it| it.collation.clone()))
+            .with_text(collection.and_then(|it| it.text_rules()));
+        self.parse(context, options)
+    }
+
+    /// Makes all checks that need no data, in MongoDB's order. The statement's own collation replaces
+    /// that of `context`.
+    pub(super) fn parse(
+        &mut self,
+        mut context: Context,
+        options: &WriteOptions,
+    ) -> Result<ParsedChange, CommandError> {
+        let is_pipeline = matches!(
+            &self.action,
+            Action::Update {
+                update: RawBson::Array(_),
+                ..
+            }
+        );
+        if !self.constants.is_empty() && !is_pipeline {
+            let message = "Constant values may only be specified for pipeline updates";
+            return Err(DocumentError::location(51198, message).into());
+        }
+        let is_collection_collated = context.collation().is_some();
+        if !self.collation.is_empty() {
+            context = context.with_collation(Collation::parse(&self.collation)?);
+        }
+        let collation = context.collation().cloned();
+        // The filter must give a document the same random numbers in its search and its evaluation.
+        let repeatable = context.clone().with_repeatable_random(self.random_seed);
+        let (filter, bytes) = MemoryPool::measure(|| Filter::parse_in(&self.filter, &repeatable));
+        let (filter, sort) = (
+            filter?,
+            self.sort.as_deref().map(SortSpec::parse).transpose(),
+        );
+        if let (Err(error), Image::Before | Image::After) = (&sort, self.image) {
+            return Err(error.clone().into());
+        }
+        if self.upsert {
+            check_upsert_filter(&self.filter)?;
+        }
+        let update = self.parse_update(context)?;
+        if self.multi && self.sort.is_some() {
+            let message = "Cannot specify sort with multi=true";
+            return Err(DocumentError::failed_to_parse(message).into());
+        }
+        let sort = sort?.map(|it| it.with_collation(collation.as_ref()));
+        if self.multi && options.session.is_some() {
+            let message = "Cannot use retryable writes with multi=true or limit=0";
+            return Err(DocumentError::new(ErrorKind::InvalidOptions, message).into());
+        }
+        let uncollated = match is_collection_collated {
+            true => ParsedChange::uncollated(&self.filter, &filter, &repeatable)?,
+            false => None,
+        };
+        let listing = uncollated.as_ref().filter(|_| self.collation.is_empty());
+        let listed = listing.unwrap_or(&filter).exact_ids().map(|ids| ids.len());
+        // A sort, a hint or `$near` decides which of the listed `_id`s comes first.
+        let is_direct = listed
+            .is_some_and(|ids| ids <= DIRECT_IDS_MAX && (ids < 2 || sort.is_none()))
+            && self.hint.is_none()
+            && filter.near().is_none();
+        (self.direct, self.listed_ids) = (Some(is_direct), listed.unwrap_or(0));
+        Ok(ParsedChange {
+            filter,
+            uncollated,
+            filter_bytes: usize::try_from(bytes).unwrap_or(0),
+            collation,
+            update,
+            sort,
+            multi: self.multi,
+            is_upsert: self.upsert,
+            supplied: options.terms.supplied_in(&self.constants),
+            image: self.image,
         })
     }
 
-    fn set_update(
-        &mut self,
-        update: RawBson,
-        array_filters: Vec<RawDocumentBuf>,
-        upsert: bool,
-        context: &Context,
-    ) -> Result<(), CommandError> {
-        if upsert {
-            check_upsert_filter(&self.filter)?;
-        }
-        self.upsert = upsert;
-        self.parsed.update = check_update(&update, &array_filters, self.multi, context)?;
-        self.action = Action::Update {
+    /// `None` for a delete.
+    pub(super) fn parse_update(&self, context: Context) -> Result<Option<Update>, DocumentError> {
+        let Action::Update {
             update,
             array_filters,
+        } = &self.action
+        else {
+            return Ok(None);
         };
-        Ok(())
+        let context = context.with_constants(&self.constants);
+        let parsed = Update::parse_in(update.as_raw_bson_ref(), array_filters, &context)?;
+        if self.multi && parsed.is_replacement() {
+            let message = "multi update is not supported for replacement-style update";
+            return Err(DocumentError::failed_to_parse(message));
+        }
+        Ok(Some(parsed))
     }
 
-    /// The filter, as parsed in `context`.
-    pub(super) fn filter_in(&self, context: &Context) -> Result<Filter, DocumentError> {
-        self.parsed.filter.or_parse(&self.filter, context)
-    }
-
-    /// Whether no search is needed.
+    /// Whether no search is needed. Before the statement is parsed, this is a guess.
     pub(super) fn is_direct(&self) -> bool {
-        self.direct
-    }
-
-    /// Converts a direct statement that lists several `_id`s into a searched one. Returns false,
-    /// and changes nothing, for any other statement.
-    pub(super) fn require_search(&mut self) -> bool {
-        self.listed_ids > 1 && std::mem::take(&mut self.direct)
+        let lists_ids = || match raw::field(&self.filter, "_id") {
+            Some(RawBsonRef::Document(condition)) => raw::elements(condition)
+                .any(|it| matches!(it.name, "$eq" | "$in") || !it.name.starts_with('$')),
+            other => other.is_some(),
+        };
+        let guess = || self.hint.is_none() && lists_ids();
+        !self.must_search && self.direct.unwrap_or_else(guess)
     }
 
     /// Makes the planner search for its documents, even if the filter lists their `_id`s.
     pub(super) fn make_searched(&mut self) {
-        self.direct = false;
+        self.must_search = true;
     }
 
-    /// Below feature level 9, rejects a statement that apply could not parse, to keep it out of the
-    /// log: one that uses newer syntax or exceeds the work limit. Returns what stemming its `$text`
-    /// will cost apply.
-    pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<u64, CommandError> {
-        if options.edition == Edition::CURRENT {
-            return Ok(0);
-        }
-        work::metered(work::Limits::for_input(0), || {
-            self.parse_in_edition(options)
-        })
-        .0?
-    }
-
-    fn parse_in_edition(&self, options: &WriteOptions) -> Result<u64, CommandError> {
-        let context = self.context(options, 0, None);
-        let filter = Filter::parse_in(&self.filter, &context)?;
-        let stemming_cost = filter.text().map_or(0, TextCondition::stemming_cost);
-        document::text::check_search_cost(stemming_cost)?;
-        if let Action::Update {
-            update,
-            array_filters,
-        } = &self.action
-        {
-            let context = checking(&options.terms).in_edition(options.edition);
-            check_update(
-                update,
-                array_filters,
-                self.multi,
-                &context.with_constants(&self.constants),
-            )?;
-        }
-        Ok(stemming_cost)
+    /// Whether an error of its search may depend on the documents, as that of an expression does.
+    pub(super) fn may_fail_on_data(&self) -> bool {
+        let mut names = raw::elements(&self.filter).map(|it| it.name);
+        self.sort.is_some() || names.any(|it| it.starts_with('$'))
     }
 
     /// Rejects operations that a time series collection does not support.
@@ -336,7 +348,7 @@ impl Change {
     /// Whether this is a *claim*: a statement that changes the first of several possible matches in
     /// a sort order.
     pub(super) fn is_claim(&self) -> bool {
-        self.sort.is_some() && !self.direct
+        self.sort.is_some() && !self.is_direct()
     }
 
     /// The approximate size of this statement in a command.
@@ -363,10 +375,10 @@ impl Change {
     /// will find that document. If no insert was possible, the error came from updating a match,
     /// perhaps after other matches were changed, and the statement must not be repeated.
     pub(super) fn lost_upsert_race(&self, key: &RawDocument, terms: &WriteTerms) -> bool {
-        if !self.is_armed || self.direct {
+        if !self.is_armed || self.is_direct() {
             return false;
         }
-        let Ok(filter) = self.filter_in(&checking(terms)) else {
+        let Ok(filter) = Filter::parse_in(&self.filter, &checking(terms)) else {
             return false;
         };
         let equalities = filter.equality_fields();
@@ -381,143 +393,27 @@ impl Change {
             .all(|field| field.is_ok_and(|(path, value)| is_asked_for(path.as_str(), value)))
     }
 
-    /// Builds the operation to replicate. `candidates` is empty for a direct statement. An upsert
-    /// is armed (allowed to insert) only if there are no candidates, so that a statement whose
-    /// candidates have vanished is searched again before it inserts. The exception is
-    /// [`Change::upserts_by_id`].
-    pub(super) fn operation(
+    /// Decides whether the next attempt may insert. An upsert is armed only if there are no
+    /// candidates, so that a statement whose candidates have vanished is searched again before it
+    /// inserts. The exception is [`Change::upserts_by_id`].
+    pub(super) fn arm(
         &mut self,
-        candidates: Vec<RawBson>,
+        candidates: &[RawBson],
         environment: &mut Environment<'_>,
-    ) -> Operation {
+    ) -> Option<Upsert> {
         self.is_armed = (self.upsert && candidates.is_empty()) || self.upserts_by_id();
-        let upsert = self.is_armed.then(|| Upsert {
+        self.is_armed.then(|| Upsert {
             generated_id: Some(self.id_to_insert(environment)),
-        });
-        let mut filter = self.filter.clone();
-        if let Some(restriction) = &self.restriction {
-            restriction.narrow(&mut filter, !candidates.is_empty());
-        }
-        match &self.action {
-            Action::Update {
-                update,
-                array_filters,
-            } => Operation::Update {
-                filter,
-                update: update.clone(),
-                array_filters: array_filters.clone(),
-                candidates,
-                multi: self.multi,
-                upsert,
-                image: self.image,
-            },
-            Action::Delete => Operation::Delete {
-                filter,
-                candidates,
-                multi: self.multi,
-                image: self.image,
-            },
-        }
+        })
     }
 
     /// The `_id` of an upserted document, unless the filter or the update specifies one.
-    fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
+    pub(super) fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
         let generate = || (environment.generate_id)();
         Bson::ObjectId(*self.generated_id.get_or_insert_with(generate))
     }
 
-    /// The field changes of an update; `None` for a delete.
-    pub(super) fn written(&self) -> Option<FieldChanges<'_>> {
-        match &self.action {
-            Action::Update { update, .. } => Some(FieldChanges::by(update)),
-            Action::Delete => None,
-        }
-    }
-
-    /// Whether evaluation may give this top-level field another value than [`Change::upserted`].
-    pub(super) fn may_vary(&self, name: &str) -> bool {
-        matches!(&self.action, Action::Update { update, .. } if may_vary(update, name))
-    }
-
-    /// The document that an upsert inserts. An error means that it cannot be predicted.
-    pub(super) fn upserted(
-        &mut self,
-        filter: &Filter,
-        context: &Context,
-        options: &WriteOptions,
-        environment: &mut Environment<'_>,
-    ) -> Result<RawDocumentBuf, DocumentError> {
-        let id = self.id_to_insert(environment);
-        let Action::Update {
-            update,
-            array_filters,
-        } = &self.action
-        else {
-            return Err(DocumentError::bad_value("a delete cannot upsert"));
-        };
-        if options.terms.supplied
-            && let Ok(new) = self.constants.get_document("new")
-        {
-            return Ok(new.to_owned());
-        }
-        if may_vary(update, "_id") {
-            return Err(DocumentError::bad_value("evaluation draws other numbers"));
-        }
-        let context = context.clone().with_constants(&self.constants);
-        let update =
-            (self.parsed.update).or_parse(update.as_raw_bson_ref(), array_filters, &context)?;
-        update.upsert(filter, Some(id), &UpdateContext::default())
-    }
-
-    /// The document that an upsert inserts, without the fields that its update writes, which saves
-    /// evaluating the update. `None` if the update may write a field that `is_needed`, or if more
-    /// than top-level equalities decide the rest.
-    pub(super) fn upserted_from_filter(
-        &mut self,
-        filter: &Filter,
-        is_needed: impl Fn(&str) -> bool,
-        options: &WriteOptions,
-        environment: &mut Environment<'_>,
-    ) -> Option<RawDocumentBuf> {
-        let Action::Update { update, .. } = &self.action else {
-            return None;
-        };
-        let is_needed = |name: &str| name == "_id" || is_needed(name);
-        if options.edition < Edition::Fourth
-            || options.terms.supplied
-            || may_write_on_insert(update, is_needed)
-        {
-            return None;
-        }
-        let mut document = DocumentWriter::new();
-        let id = self.id_to_insert(environment).as_object_id()?;
-        document.append("_id", RawBsonRef::ObjectId(id));
-        for (path, value) in filter.equality_fields_in(options.edition) {
-            if path == "_id" || path.contains('.') {
-                return None;
-            }
-            document.append(path, value);
-        }
-        Some(document.finish())
-    }
-
-    /// The evaluation context for the statement's filter. `own` is the collection's default
-    /// collation.
-    pub(super) fn context(
-        &self,
-        options: &WriteOptions,
-        now_ms: i64,
-        own: Option<&Collation>,
-    ) -> Context {
-        let context = self.uncollated_context(options, now_ms);
-        // The collation was validated when the statement was created.
-        match Collation::parse(&self.collation) {
-            Ok(given) if !self.collation.is_empty() => context.with_collation(given),
-            _ => context.with_collation(own.cloned()),
-        }
-    }
-
-    fn uncollated_context(&self, options: &WriteOptions, now_ms: i64) -> Context {
+    pub(super) fn uncollated_context(&self, options: &WriteOptions, now_ms: i64) -> Context {
         let context = Context::at(now_ms, 0)
             .in_edition(options.edition)
             .with_constants(&options.terms.variables);
@@ -529,14 +425,9 @@ impl Change {
     }
 
     /// The search for this statement's documents.
-    pub(super) fn search(
-        &self,
-        limit: Option<u64>,
-        options: &WriteOptions,
-        now_ms: i64,
-    ) -> FindRequest {
+    pub(super) fn search(&self, options: &WriteOptions, now_ms: i64) -> FindRequest {
         let mut context = self.uncollated_context(options, now_ms);
-        // The collation was validated when the statement was created.
+        // The collation was validated when the statement was parsed.
         if let (false, Ok(collation)) =
             (self.collation.is_empty(), Collation::parse(&self.collation))
         {
@@ -544,12 +435,10 @@ impl Change {
         }
         FindRequest {
             sort: self.sort.clone(),
-            limit,
             hint: self.hint.clone(),
             context,
             interrupt: options.interrupt.clone(),
             is_of_write: true,
-            parsed_filter: self.parsed.filter.clone(),
             ..FindRequest::new(options.namespace.clone(), self.filter.clone())
         }
     }
@@ -594,57 +483,4 @@ fn with_id_first(
         }
     }
     Ok(ordered)
-}
-
-fn fixed_paths(filter: &Filter) -> Vec<String> {
-    let equal = filter.equality_fields().into_iter();
-    let paths: Vec<String> = equal.map(|(path, _)| path.to_owned()).collect();
-    if !paths.is_empty() {
-        return paths;
-    }
-    let is_fixed = |bounds: &PathBounds<'_>| {
-        let mut intervals = bounds.intervals.iter();
-        intervals.all(|interval| interval.as_point().is_some())
-    };
-    let bounds = filter.conjunct_bounds().into_iter().filter(is_fixed);
-    bounds.map(|bounds| bounds.path.into_owned()).collect()
-}
-
-fn check_update(
-    update: &RawBson,
-    array_filters: &[RawDocumentBuf],
-    multi: bool,
-    context: &Context,
-) -> Result<Reusable<Arc<Update>>, CommandError> {
-    let source = update.as_raw_bson_ref();
-    let parsed = Update::parse_in(source, array_filters, context)?;
-    if multi && parsed.is_replacement() {
-        return Err(DocumentError::failed_to_parse(
-            "multi update is not supported for replacement-style update",
-        )
-        .into());
-    }
-    Ok(Reusable::update(parsed, source, array_filters, context))
-}
-
-fn check_sort(sort: Option<&RawDocument>) -> Result<(), CommandError> {
-    if let Some(sort) = sort {
-        SortSpec::parse(sort)?;
-    }
-    Ok(())
-}
-
-/// Returns the statement's own collation document (empty if it has none), and `context` with that
-/// collation applied.
-fn collated(
-    given: Option<RawDocumentBuf>,
-    context: Context,
-) -> Result<(RawDocumentBuf, Context), CommandError> {
-    match given.filter(|given| !given.is_empty()) {
-        None => Ok((RawDocumentBuf::new(), context)),
-        Some(given) => {
-            let collation = Collation::parse(&given)?;
-            Ok((given, context.with_collation(collation)))
-        }
-    }
 }

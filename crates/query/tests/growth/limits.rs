@@ -12,7 +12,7 @@ use state_machine::{
     Command, CommandError, Edition, FEATURE_LEVEL_RESULTS, Reply, SessionStamp, Transaction,
 };
 
-use super::support::{Database, delete, namespace, raw, update_one};
+use super::support::{Database, Proposal, delete, namespace, raw, update_one};
 use super::{Case, array, execute, fields, number, prepare, run, update, word};
 
 const MIB: usize = 1 << 20;
@@ -192,7 +192,7 @@ fn a_statement_that_expands_while_parsed_is_not_proposed() {
     let [StatementOutcome::Failed(CommandError::Document(error))] = &outcome.statements[..] else {
         panic!("{outcome:?}");
     };
-    assert_eq!((error.kind.code(), database.commands.len()), (146, 0));
+    assert_eq!((error.kind.code(), database.entries.len()), (146, 0));
 }
 
 #[test]
@@ -412,9 +412,9 @@ fn a_large_partial_filter_on_many_documents_is_split_over_entries() {
     });
     let documents = (0..COUNT).map(|_| doc! { "k": 1, "v": blob(16 << 10) });
     insert_all(&mut database, documents);
-    let inserts = database.commands.len();
+    let inserts = database.entries.len();
     assert_deletes(&mut database, &doc! {}, COUNT);
-    let deletes = database.commands.len() - inserts;
+    let deletes = database.entries.len() - inserts;
     assert!(inserts > 1 && deletes > 1, "{inserts}, {deletes}");
 }
 
@@ -437,7 +437,7 @@ fn validation_errors_of_a_costly_regex_keep_details_and_span_several_entries() {
         let details = info.get_document("details").expect("details");
         assert_eq!(details.get_str("operatorName").ok(), Some("$regex"));
     }
-    assert!(database.commands.len() > 1);
+    assert!(database.entries.len() > 1);
 }
 
 /// Each of these patterns compiles to about 10 MB.
@@ -496,15 +496,21 @@ fn assert_deletes(database: &mut Database, filter: &Document, count: u64) {
 /// Runs one write in a new transaction, and returns the command that commits the transaction.
 fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
     let mut transaction = Transaction::new(database.reader().snapshot());
-    let outcome = database.write_through(planner, |_, command| {
+    let feature_level = database.feature_level;
+    database.feature_level = feature_level.min(METERED_LEVEL);
+    let outcome = database.write_through(planner, |_, _, proposal| {
+        let Proposal::Command(command) = proposal else {
+            panic!("the feature level is below 9");
+        };
         let executed = transaction
             .execute(Command::Write(command), Edition::Third)
             .expect("readable");
         let reply = executed.reply.clone();
         transaction.keep(executed);
-        reply
+        Ok(reply)
     });
     outcome.expect("valid");
+    database.feature_level = feature_level;
     let session = SessionStamp {
         lsid: vec![7; 16],
         txn_number: 1,

@@ -12,10 +12,12 @@ use query::write::{
 };
 use query::{AggregateRequest, FindCursor, Interrupt, QueryError};
 use state_machine::{
-    Command, CommandError, Evaluation, FEATURE_LEVEL_RESULTS, Namespace, PendingWrites, Reader,
-    Reply, StateMachine, Watch, WriteCommand,
+    Command, CommandError, Evaluation, EvaluationOptions, FEATURE_LEVEL_RESULTS, Namespace,
+    Outline, PendingWrites, Reader, Reply, StateMachine, Watch, WriteCommand, Writer,
 };
 use storage_engine::{Engine, MemoryEngine};
+
+const NOW_MS: i64 = 1_000;
 
 pub struct Database {
     machine: StateMachine,
@@ -24,13 +26,30 @@ pub struct Database {
     /// snapshot may be missing.
     pub watch: Option<Arc<Watch>>,
     next_object_id: u64,
-    /// The write commands that were proposed, in order.
-    pub commands: Vec<WriteCommand>,
+    /// The entries that writes have proposed, in order.
+    pub entries: Vec<Entry>,
     /// The size of the change record of each applied entry.
     pub history_bytes: Vec<usize>,
     /// The feature level at which the next entries are encoded. It selects the edition (the frozen
     /// version of the query language) that applies to them.
     pub feature_level: u32,
+}
+
+/// An entry of a write.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    /// The ids of its statements.
+    pub statements: Vec<i32>,
+    /// The number of documents that the search of its first statement has found.
+    pub candidates: usize,
+    /// Below feature level 9, its command.
+    pub command: Option<WriteCommand>,
+}
+
+/// The next entry of a write, whose first statement has been searched.
+pub enum Proposal {
+    Evaluation,
+    Command(WriteCommand),
 }
 
 pub fn namespace() -> Namespace {
@@ -48,7 +67,7 @@ impl Database {
             pending: PendingWrites::default(),
             watch: None,
             next_object_id: 1,
-            commands: Vec::new(),
+            entries: Vec::new(),
             history_bytes: Vec::new(),
             feature_level: u32::MAX,
         }
@@ -60,31 +79,82 @@ impl Database {
 
     pub fn apply(&mut self, command: Command) -> Reply {
         if matches!(command, Command::Write(_)) && self.feature_level >= FEATURE_LEVEL_RESULTS {
-            return self.evaluate_and_apply(&command);
+            let evaluate =
+                |writer: &mut Writer, reader: &Reader, options: EvaluationOptions<'_>| {
+                    Ok(writer.evaluate_command(&command, reader, options)?)
+                };
+            return self.evaluate_and_apply(evaluate).unwrap().0;
         }
         self.apply_entry(&command)
     }
 
-    fn evaluate_and_apply(&mut self, command: &Command) -> Reply {
+    /// Returns the reply and the ids of the entry's statements.
+    fn evaluate_and_apply(
+        &mut self,
+        mut evaluate: impl FnMut(
+            &mut Writer,
+            &Reader,
+            EvaluationOptions<'_>,
+        ) -> Result<Evaluation, QueryError>,
+    ) -> Result<(Reply, Vec<i32>), QueryError> {
         let (reader, watch) = (self.reader(), self.watch.clone());
         let mut writer = self.pending.writer();
-        let options = state_machine::EvaluationOptions::watching(watch.as_deref());
+        let options = EvaluationOptions::watching(watch.as_deref());
         // The second evaluation ends before the statement that has missed a concurrent write.
         for _ in 0..2 {
-            let Ok(Evaluation::Ready(evaluated)) = writer.evaluate(command, &reader, &options)
-            else {
+            let Evaluation::Ready(evaluated) = evaluate(&mut writer, &reader, options)? else {
                 panic!("there is no other writer");
             };
-            let (results, mut in_flight) = (evaluated.command().clone(), None);
+            let (command, mut in_flight) = (evaluated.command().clone(), None);
             let enqueue = |it| in_flight = Some(it);
             let outcomes = evaluated.submit(&mut writer, &reader, options.watch, enqueue);
-            if let Some(outcomes) = outcomes.unwrap() {
-                let reply = self.apply_entry(&results);
+            if let (Some(outcomes), Command::Results(results)) = (outcomes.unwrap(), &command) {
+                let reply = self.apply_entry(&command);
                 in_flight.unwrap().settle(Some(&reply));
-                return outcomes.resolve(reply).unwrap();
+                let ids = results.statements.iter().map(|it| it.statement_id);
+                return Ok((outcomes.resolve(reply).unwrap(), ids.collect()));
             }
         }
         panic!("nothing was written between the evaluations");
+    }
+
+    /// Proposes and applies the next entry of a write.
+    pub fn propose(
+        &mut self,
+        planner: &mut WritePlanner,
+        proposal: Proposal,
+    ) -> Result<Reply, QueryError> {
+        if let Proposal::Command(command) = proposal {
+            self.entries.push(Entry {
+                statements: command
+                    .statements
+                    .iter()
+                    .map(|it| it.statement_id)
+                    .collect(),
+                candidates: Outline::of(&command.statements[0].operation).candidates,
+                command: Some(command.clone()),
+            });
+            return Ok(self.apply(Command::Write(command)));
+        }
+        let candidates = planner.outlines().next().unwrap().candidates;
+        let mut next_id = self.next_object_id;
+        let (reply, statements) = self.evaluate_and_apply(|writer, reader, options| {
+            let mut environment = Environment {
+                now_ms: NOW_MS,
+                generate_id: &mut || object_id(&mut next_id),
+            };
+            let header = planner.header(NOW_MS);
+            writer.evaluate(header, reader, options, |it| {
+                planner.evaluate(it, &mut environment)
+            })
+        })?;
+        self.next_object_id = next_id;
+        self.entries.push(Entry {
+            statements,
+            candidates,
+            command: None,
+        });
+        Ok(reply)
     }
 
     /// Hands a planner the latest snapshot.
@@ -106,57 +176,55 @@ impl Database {
         reply
     }
 
-    /// Runs a write to completion. `interfere` is called before each of the write's commands, with
-    /// that command's position, and may apply competing commands.
+    /// Runs a write to completion. `interfere` is called before each of the write's entries is
+    /// evaluated, with that entry's position, and may apply competing commands.
     pub fn write_with(
         &mut self,
         planner: WritePlanner,
         mut interfere: impl FnMut(&mut Database, usize),
     ) -> Result<WriteOutcome, QueryError> {
         let mut proposed = 0;
-        self.write_through(planner, |database, command| {
+        self.write_through(planner, |database, planner, proposal| {
             interfere(database, proposed);
             proposed += 1;
-            database.apply(Command::Write(command))
+            database.propose(planner, proposal)
         })
     }
 
-    /// Runs a write to completion. `answer` handles each proposed command and returns its reply.
+    /// Runs a write to completion. `answer` handles each proposal and returns its reply.
     pub fn write_through(
         &mut self,
         mut planner: WritePlanner,
-        mut answer: impl FnMut(&mut Database, WriteCommand) -> Reply,
+        mut answer: impl FnMut(&mut Database, &mut WritePlanner, Proposal) -> Result<Reply, QueryError>,
     ) -> Result<WriteOutcome, QueryError> {
         // This write may run inside another write's `interfere`, so save that write's watch.
         let outer_watch = self.watch.take();
+        while let Some(proposal) = self.plan(&mut planner)? {
+            let reply = answer(self, &mut planner, proposal)?;
+            planner.applied(reply)?;
+        }
+        self.watch = outer_watch;
+        Ok(planner.outcome())
+    }
+
+    /// Advances the planner to its next entry; `None` if the write is finished.
+    pub fn plan(&mut self, planner: &mut WritePlanner) -> Result<Option<Proposal>, QueryError> {
         loop {
-            match self.next_step(&mut planner)? {
-                Step::NeedSnapshot => self.give_snapshot(&mut planner),
-                Step::Propose(command) => {
-                    self.commands.push(command.clone());
-                    planner.applied(answer(self, command))?;
-                }
-                Step::Finished => {
-                    self.watch = outer_watch;
-                    return Ok(planner.outcome());
-                }
+            match self.next_step(planner)? {
+                Step::NeedSnapshot => self.give_snapshot(planner),
+                Step::Evaluate => return Ok(Some(Proposal::Evaluation)),
+                Step::Propose(command) => return Ok(Some(Proposal::Command(command))),
+                Step::Finished => return Ok(None),
             }
         }
     }
 
     /// Advances the planner and returns its next step.
     pub fn next_step(&mut self, planner: &mut WritePlanner) -> Result<Step, QueryError> {
-        let next_object_id = &mut self.next_object_id;
-        let mut generate_id = || {
-            let mut bytes = [0; 12];
-            bytes[4..].copy_from_slice(&next_object_id.to_be_bytes());
-            *next_object_id += 1;
-            ObjectId::from_bytes(bytes)
-        };
         planner.set_edition(Command::edition_for(self.feature_level));
         planner.next(&mut Environment {
-            now_ms: 1_000,
-            generate_id: &mut generate_id,
+            now_ms: NOW_MS,
+            generate_id: &mut || object_id(&mut self.next_object_id),
         })
     }
 
@@ -198,6 +266,13 @@ impl Database {
         }
         Ok(())
     }
+}
+
+fn object_id(next: &mut u64) -> ObjectId {
+    let mut bytes = [0; 12];
+    bytes[4..].copy_from_slice(&next.to_be_bytes());
+    *next += 1;
+    ObjectId::from_bytes(bytes)
 }
 
 /// An aggregation request on the test collection.

@@ -20,6 +20,7 @@ mod place;
 mod position;
 mod proximity;
 mod rank;
+mod read_fields;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -45,6 +46,7 @@ pub(crate) use operators::{clause_names, operator_names};
 pub use path_bounds::{KeyPattern, OnArrays, PathBounds};
 use place::Place;
 pub use rank::Rank;
+pub use read_fields::may_read_any;
 pub use text_condition::{TextCondition, no_text_index};
 pub use validation_details::validation_details;
 

@@ -38,6 +38,12 @@ impl ChangedFields {
         }
     }
 
+    /// The top-level fields that contain the changes; `None` for all.
+    pub(crate) fn top_level(&self) -> Option<impl Iterator<Item = &str>> {
+        let fields = self.fields.as_ref()?.iter();
+        Some(fields.filter_map(|it| it.path.split('.').next()))
+    }
+
     /// Returns false only if both versions of the document have the same keys in `index`.
     pub(crate) fn affect(&self, index: &IndexEntry) -> bool {
         let fields = self.fields.as_ref();

@@ -21,14 +21,9 @@ mod tests;
 mod timing;
 mod transaction;
 
-use std::sync::Arc;
-
-use bson::{Bson, RawBson, RawDocumentBuf};
+use bson::{Bson, RawBson, RawDocument, RawDocumentBuf};
 use document::work::value_bytes;
-use query_language::filter::Filter;
-use query_language::update::Update;
-use query_language::{Context, Reusable};
-use storage_engine::Slice;
+use query_language::Context;
 
 use crate::catalog::{Namespace, format_of};
 
@@ -83,11 +78,6 @@ impl WriteCommand {
             .with_constants(&self.terms.variables)
     }
 
-    /// Whether the evaluation must consider the writes that follow the planner's snapshot.
-    pub fn needs_watch(&self) -> bool {
-        self.terms.claims.is_some() || self.terms.searched_early_from.is_some()
-    }
-
     /// The value of `$$NOW`.
     pub(crate) fn request_ms(&self) -> i64 {
         self.terms.request_ms.unwrap_or(self.now_ms)
@@ -135,31 +125,11 @@ pub struct WriteTerms {
     pub restricting_indexes: Vec<Option<u32>>,
     /// Seeds `$rand` on the leader; differs between requests. Not in the log.
     pub random_seed: u64,
-    /// The log index of the state in which `searched` was read.
-    pub searched_at: Option<u64>,
-    /// For a command with a single statement: its first candidate documents, as the planner's
-    /// search read them. They save the leader a second read; if one is outdated, apply rejects the
-    /// change to it. Not in the log.
-    pub searched: Vec<Slice>,
-    /// In an ordered write, the position of the first statement whose search preceded the effects
-    /// of earlier statements. Not in the log.
-    pub searched_early_from: Option<usize>,
     /// The value of `$$NOW`, which is the same in all commands of a request. By default, the
     /// command's time. Not in the log.
     pub request_ms: Option<i64>,
     /// Where the leader replaces `Timestamp(0, 0)`. Not in the log.
     pub empty_timestamps: EmptyTimestamps,
-    /// By statement position, what the planner has already parsed; may be shorter. Not in the log.
-    pub parsed: Vec<ParsedChange>,
-}
-
-/// The parsed forms of an update or a delete.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct ParsedChange {
-    /// Its filter.
-    pub filter: Reusable<Filter>,
-    /// Its update.
-    pub update: Reusable<Arc<Update>>,
 }
 
 /// The documents in which a top-level `Timestamp(0, 0)` stands for the current time.
@@ -180,6 +150,15 @@ impl WriteTerms {
         self.random_seed ^ (u64::from(statement_id.cast_unsigned()) << 32)
     }
 
+    /// The document that an upsert with these `constants` inserts, if the client supplies it.
+    pub fn supplied_in(&self, constants: &RawDocument) -> Option<RawDocumentBuf> {
+        let constants = Some(constants).filter(|_| self.supplied)?;
+        constants
+            .get_document("new")
+            .ok()
+            .map(RawDocument::to_owned)
+    }
+
     /// Whether the write can be encoded in version 1, which has no `WriteTerms`.
     fn fit_first_version(&self) -> bool {
         let WriteTerms {
@@ -193,12 +172,8 @@ impl WriteTerms {
             collection_id: _,
             restricting_indexes: _,
             random_seed: _,
-            searched_at: _,
-            searched: _,
-            searched_early_from: _,
             request_ms: _,
             empty_timestamps: _,
-            parsed: _,
         } = self;
         !bypass_validation
             && !supplied

@@ -164,12 +164,8 @@ fn write() -> impl Strategy<Value = Command> {
                 now_ms,
                 terms: WriteTerms {
                     request_ms: None,
-                    searched_early_from: None,
                     random_seed: 0,
-                    searched_at: None,
-                    searched: Vec::new(),
                     restricting_indexes: Vec::new(),
-                    parsed: Vec::new(),
                     empty_timestamps: super::EmptyTimestamps::Fill,
                     bypass_validation: terms.0,
                     variables: terms.1,

@@ -1,4 +1,4 @@
-//! The documents on which a statement is evaluated: the planner's candidates, or the `_id`s that
+//! The documents on which a statement is evaluated: its search's candidates, or the `_id`s that
 //! its filter lists.
 
 use std::collections::BTreeSet;

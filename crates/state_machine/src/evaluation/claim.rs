@@ -1,15 +1,15 @@
 //! Picks the document of a *claim*, a write that changes the first match in a sort order (such as
 //! `findAndModify` with `sort`). The pick must be the first match at the entry's log position.
 //!
-//! The planner's *candidates* were the first matches in its snapshot. Documents that have not been
+//! The search's *candidates* were the first matches in its snapshot. Documents that have not been
 //! written since keep their order, so the first match is either the first unwritten candidate that
 //! still exists, or a document written by an entry in the [`Watch`]. An entry in flight may be
 //! applied in part or not at all, so apply may find a document in any of its pending versions. The
 //! claim predicts the newest version, and adds that prediction to its entry as a precondition if
 //! another version would change the pick.
 //!
-//! Within one command, the planner places a claim only after statements that cannot reorder the
-//! claim's matches.
+//! A claim follows other statements in an entry only if none of their documents matches it
+//! (`own_writes`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +25,9 @@ use storage_engine::{Slice, StorageFault};
 use super::Halt;
 use super::contents::Contents;
 use super::pending::{PendingEntry, Target, Watch};
+use super::request::Targets;
 use super::view::{LatestState, Source, View, sequence_id};
 use crate::catalog::{CollectionEntry, IdKey, Layout};
-use crate::command::ClaimOrder;
 use crate::keyspace;
 use crate::reader::ReadableState;
 
@@ -84,9 +84,8 @@ type Versions = BTreeMap<IdKey, Vec<Version>>;
 pub(super) fn pick(
     view: &mut View<'_>,
     order: Order,
-    plan: &ClaimOrder,
     candidates: &[IdKey],
-    may_pick_unnamed: bool,
+    targets: &Targets,
 ) -> Result<Option<Pick>, Halt> {
     let target = view.writes.target;
     let before_entries;
@@ -128,7 +127,7 @@ pub(super) fn pick(
         }
         passed.push((id.clone(), version.document));
     }
-    if first.is_none() && !plan.is_complete {
+    if first.is_none() && targets.is_cut {
         // No unwritten candidate matches, so the first match may be a document that the planner did
         // not list.
         return Ok(None);
@@ -150,9 +149,9 @@ pub(super) fn pick(
         }
     }
     let (rank, first) = match first {
-        None if plan.needs_match => return Ok(None),
         None => (None, None),
-        Some((_, id, _)) if !may_pick_unnamed && !places.contains_key(&id) => return Ok(None),
+        // A hinted index may omit the document.
+        Some((_, id, _)) if targets.is_hinted && !places.contains_key(&id) => return Ok(None),
         Some((rank, id, document)) => (Some(rank), document.map(|document| (id, document))),
     };
     let is_natural = order.sort.natural().is_some();

@@ -4,6 +4,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
+use bson::RawDocument;
 use storage_engine::Slice;
 
 /// The most spare capacity that a buffer may keep. It covers the room that an update reserves for
@@ -17,6 +18,12 @@ pub(super) enum Contents {
     Shared(Slice),
     /// The buffer in which a write built the document. Converting it to a [`Slice`] would copy it.
     Built(Arc<Vec<u8>>),
+}
+
+impl Contents {
+    pub(super) fn as_document(&self) -> Option<&RawDocument> {
+        RawDocument::from_bytes(&self[..]).ok()
+    }
 }
 
 impl From<Slice> for Contents {

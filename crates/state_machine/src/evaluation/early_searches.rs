@@ -1,9 +1,8 @@
 //! Keeps the statements of an ordered write sequential.
 //!
-//! The planner searches for the documents of many statements in one snapshot, so all but the first
-//! search are *early*: they precede the effects of the statements before them. The planner allows
-//! for those statements, but not for other clients. If another client has written a match since the
-//! snapshot, and the statement would miss it, the statement is stale and is searched again.
+//! All searches of an entry but the first are *early*: they precede the effects of the statements
+//! before them. `own_writes` allows for those statements, but not for other clients. If another
+//! client has written a match that the statement would miss, the entry ends before the statement.
 //!
 //! The documents in the [`Watch`] are tested against the filters of the early searches. Filters are
 //! looked up by the values that they require, so the cost is linear in documents and filters. An
@@ -11,11 +10,10 @@
 
 use bson::RawDocument;
 use document::Collation;
-use document::key_encoding::{self, Direction};
 use query_language::filter::Filter;
 
-use super::key_hashes::{KeyPath, hash, sorted};
-use super::pending::{CollectionWrites, NewVersion, Watch};
+use super::key_hashes::{Condition, KeyPath, conditions, sorted};
+use super::pending::{CollectionWrites, Watch};
 use super::view::sequence_id;
 use crate::catalog::IdKey;
 
@@ -24,12 +22,10 @@ use crate::catalog::IdKey;
 const TESTS_PER_DOCUMENT_MAX: usize = 16;
 /// The number of further tests that each filter pays for, because its own search costs more.
 const TESTS_PER_FILTER_MAX: usize = 64;
-/// The number of paths by which filters are indexed.
-const PATHS_MAX: usize = 8;
 
 /// The search of a statement whose result depends on the absence of other matches.
 pub(super) struct EarlySearch {
-    /// The statement's position in its command.
+    /// The statement's position in its entry.
     pub position: usize,
     pub filter: Filter,
     pub collation: Option<Collation>,
@@ -40,8 +36,6 @@ pub(super) struct EarlySearch {
 /// Compares the early searches of one entry with the writes of other clients.
 pub(super) struct SearchGuard<'a> {
     searches: &'a [EarlySearch],
-    /// The versions that the entry itself writes.
-    own: &'a [NewVersion],
     /// Built for the first entry, so that a write without competitors does not pay for it.
     lookup: Option<Lookup<'a>>,
     tests_left: usize,
@@ -53,8 +47,6 @@ struct Lookup<'a> {
     paths: Vec<(KeyPath, ByHash<&'a EarlySearch>)>,
     /// The searches that require no value at any of `paths`.
     unindexed: Vec<&'a EarlySearch>,
-    /// The entry's own changes to existing documents, by `_id`.
-    own: ByHash<&'a [u8]>,
 }
 
 /// A multimap whose keys are sorted hashes.
@@ -63,19 +55,11 @@ struct ByHash<T> {
     values: Vec<T>,
 }
 
-/// An equality or `$in` condition.
-struct Condition {
-    /// The position of its path in `Lookup::paths`.
-    path: usize,
-    hashes: Vec<u64>,
-}
-
 impl<'a> SearchGuard<'a> {
     /// `None` if there is nothing to guard.
-    pub(super) fn new(searches: &'a [EarlySearch], own: &'a [NewVersion]) -> Option<Self> {
+    pub(super) fn new(searches: &'a [EarlySearch]) -> Option<Self> {
         (!searches.is_empty()).then_some(SearchGuard {
             searches,
-            own,
             lookup: None,
             tests_left: TESTS_PER_FILTER_MAX * searches.len(),
             considered: 0,
@@ -88,14 +72,11 @@ impl<'a> SearchGuard<'a> {
         let Some(entries) = watch.entries(self.considered) else {
             return Some(self.searches[0].position);
         };
-        if self.considered == 0 && !watch.begin_pass() {
-            return Some(self.searches[0].position);
-        }
         self.considered += entries.len();
         let entries = entries.iter().filter(|entry| !entry.is_rejected());
-        let (searches, own, mut stale) = (self.searches, self.own, None);
+        let (searches, mut stale) = (self.searches, None);
         for writes in entries.flat_map(|entry| entry.writes_to(watch.target)) {
-            let lookup = self.lookup.get_or_insert_with(|| Lookup::of(searches, own));
+            let lookup = self.lookup.get_or_insert_with(|| Lookup::of(searches));
             if !lookup.may_match(writes) {
                 continue;
             }
@@ -116,9 +97,10 @@ impl<'a> SearchGuard<'a> {
 
 impl<'a> Lookup<'a> {
     /// Indexes each search by the condition that it shares with the fewest others.
-    fn of(searches: &'a [EarlySearch], own: &'a [NewVersion]) -> Self {
+    fn of(searches: &'a [EarlySearch]) -> Self {
         let mut paths = Vec::new();
-        let conditions = Vec::from_iter(searches.iter().map(|it| conditions(it, &mut paths)));
+        let of = |it: &EarlySearch| conditions(&it.filter, it.collation.as_ref(), &mut paths);
+        let conditions = Vec::from_iter(searches.iter().map(of));
         let is_choice = conditions.iter().any(|it| it.len() > 1);
         let all = conditions.iter().flatten().filter(|_| is_choice);
         let all = sorted(all.flat_map(Condition::salted).collect());
@@ -131,15 +113,9 @@ impl<'a> Lookup<'a> {
             }
         }
         let paths = paths.into_iter().zip(indexed.into_iter().map(ByHash::new));
-        // An inserted version does not derive from another client's.
-        let own = own
-            .iter()
-            .filter(|it| !it.is_insert && it.id != sequence_id());
-        let own = own.filter_map(|it| Some((hash(it.id.as_bytes()), it.document.as_deref()?)));
         Lookup {
             paths: paths.filter(|(_, it)| !it.hashes.is_empty()).collect(),
             unindexed,
-            own: ByHash::new(own.collect()),
         }
     }
 
@@ -147,34 +123,30 @@ impl<'a> Lookup<'a> {
     fn may_match(&self, writes: &CollectionWrites) -> bool {
         let known = &writes.key_hashes;
         !self.unindexed.is_empty()
-            || known.has_id(documents(writes), &self.own.hashes)
             || (self.paths.iter())
                 .any(|(path, it)| known.may_have_key(documents(writes), path, &it.hashes))
     }
 
-    /// The position of the first statement that may miss the document, either in this version or
-    /// after the entry's own changes to it, and the number of filters that were tested.
+    /// The position of the first statement that may miss the document, and the number of filters
+    /// that were tested.
     fn first_to_miss(&self, document: &[u8]) -> (Option<usize>, usize) {
         let id = IdKey::of_document(document);
-        let own = id.iter().flat_map(|id| self.own.get(hash(id.as_bytes())));
         let (mut first, mut tests) = (None, 0);
-        for version in own.copied().chain([document]) {
-            let mut test = |search: &&EarlySearch| {
-                tests += 1;
-                // An error counts as a match: the new search reports it, if it meets the document.
-                let matches = |it| search.filter.try_matches(it).unwrap_or(true);
-                if RawDocument::from_bytes(version).map_or(true, matches)
-                    && !id.as_ref().is_some_and(|id| search.candidates.contains(id))
-                {
-                    first = earlier(first, Some(search.position));
-                }
-            };
-            self.unindexed.iter().for_each(&mut test);
-            for (path, searches) in &self.paths {
-                match path.hashes(version) {
-                    Some(hashes) => hashes.flat_map(|it| searches.get(it)).for_each(&mut test),
-                    None => searches.values.iter().for_each(&mut test),
-                }
+        let mut test = |search: &&EarlySearch| {
+            tests += 1;
+            // An error counts as a match: the new search reports it, if it meets the document.
+            let matches = |it| search.filter.try_matches(it).unwrap_or(true);
+            if RawDocument::from_bytes(document).map_or(true, matches)
+                && !id.as_ref().is_some_and(|id| search.candidates.contains(id))
+            {
+                first = earlier(first, Some(search.position));
+            }
+        };
+        self.unindexed.iter().for_each(&mut test);
+        for (path, searches) in &self.paths {
+            match path.hashes(document) {
+                Some(hashes) => hashes.flat_map(|it| searches.get(it)).for_each(&mut test),
+                None => searches.values.iter().for_each(&mut test),
             }
         }
         (first, tests)
@@ -198,30 +170,6 @@ impl Condition {
     fn salted(&self) -> impl Iterator<Item = u64> {
         self.hashes.iter().map(|it| it ^ self.path as u64)
     }
-}
-
-/// The equality and `$in` conditions of a search. Adds their paths to `paths`, while there is room.
-fn conditions(search: &EarlySearch, paths: &mut Vec<KeyPath>) -> Vec<Condition> {
-    let (mut conditions, mut key) = (Vec::new(), Vec::new());
-    for bounds in search.filter.conjunct_bounds() {
-        let hashes = bounds.intervals.iter().map(|interval| {
-            key.clear();
-            key_encoding::encode(interval.as_point()?, Direction::Ascending, &mut key);
-            Some(hash(&key))
-        });
-        let collation = search.collation.as_ref().filter(|_| bounds.collated);
-        let known = paths.iter().position(|it| it.is(&bounds.path, collation));
-        let path = known.unwrap_or(paths.len());
-        if let Some(hashes) = hashes.collect::<Option<_>>().filter(|_| path < PATHS_MAX) {
-            paths.extend(
-                known
-                    .is_none()
-                    .then(|| KeyPath::new(&bounds.path, collation)),
-            );
-            conditions.push(Condition { path, hashes });
-        }
-    }
-    conditions
 }
 
 /// The documents that the writes store.

@@ -1,19 +1,21 @@
-//! Hashes of the keys in a pending entry's documents. They are computed once for all the ordered
-//! writes that watch the entry, which can then rule it out without reading its documents.
+//! Hashes of the keys that documents have, and that filters require, by which the documents that may
+//! match a filter are looked up. Those of a pending entry are computed once for all the ordered
+//! writes that watch it, which can then rule it out without reading its documents.
 
 use std::sync::OnceLock;
 
 use bson::RawDocument;
 use document::Collation;
-use document::key_encoding::Direction;
+use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use parking_lot::Mutex;
+use query_language::filter::Filter;
 use xxhash_rust::xxh3::xxh3_64;
-
-use crate::catalog::IdKey;
 
 /// The number of paths whose hashes an entry keeps, besides the first.
 const PATHS_MAX: usize = 16;
+/// The number of paths by which the filters of one entry are looked up.
+const CONDITION_PATHS_MAX: usize = 8;
 
 /// A path, and the collation by which its strings are compared.
 #[derive(Clone)]
@@ -25,7 +27,6 @@ pub(super) struct KeyPath {
 /// The sorted hashes of one set of documents. Every call must pass the same documents.
 #[derive(Default)]
 pub(super) struct KeyHashes {
-    ids: OnceLock<Vec<u64>>,
     /// Most watchers use one path, and read it without a lock.
     first_path: OnceLock<PathHashes>,
     other_paths: Mutex<Vec<PathHashes>>,
@@ -34,9 +35,42 @@ pub(super) struct KeyHashes {
 /// The hashes at a path; `None` if a document has no valid keys there.
 type PathHashes = (KeyPath, Option<Vec<u64>>);
 
-/// The hash of an encoded `_id` or index key.
-pub(super) fn hash(key: &[u8]) -> u64 {
-    xxh3_64(key)
+/// An equality or `$in` condition.
+pub(super) struct Condition {
+    /// The position of its path among those given to [`conditions`].
+    pub path: usize,
+    pub hashes: Vec<u64>,
+}
+
+/// The equality and `$in` conditions of a filter. Adds their paths to `paths`, while there is room.
+pub(super) fn conditions(
+    filter: &Filter,
+    collation: Option<&Collation>,
+    paths: &mut Vec<KeyPath>,
+) -> Vec<Condition> {
+    let (mut conditions, mut key) = (Vec::new(), Vec::new());
+    for bounds in filter.conjunct_bounds() {
+        let hashes = bounds.intervals.iter().map(|interval| {
+            key.clear();
+            key_encoding::encode(interval.as_point()?, Direction::Ascending, &mut key);
+            Some(xxh3_64(&key))
+        });
+        let collation = collation.filter(|_| bounds.collated);
+        let known = paths.iter().position(|it| it.is(&bounds.path, collation));
+        let path = known.unwrap_or(paths.len());
+        if let Some(hashes) = hashes
+            .collect::<Option<_>>()
+            .filter(|_| path < CONDITION_PATHS_MAX)
+        {
+            paths.extend(
+                known
+                    .is_none()
+                    .then(|| KeyPath::new(&bounds.path, collation)),
+            );
+            conditions.push(Condition { path, hashes });
+        }
+    }
+    conditions
 }
 
 impl KeyPath {
@@ -55,28 +89,11 @@ impl KeyPath {
     pub(super) fn hashes(&self, document: &[u8]) -> Option<impl Iterator<Item = u64> + use<>> {
         let document = RawDocument::from_bytes(document).ok()?;
         let keys = index_keys_in(document, &self.fields, false, self.collation.as_ref());
-        Some(keys.ok()?.0.into_iter().map(|key| hash(&key)))
+        Some(keys.ok()?.0.into_iter().map(|key| xxh3_64(&key)))
     }
 }
 
 impl KeyHashes {
-    /// Whether one of `documents` has an `_id` whose hash is among the sorted `wanted`.
-    pub(super) fn has_id<'d>(
-        &self,
-        documents: impl Iterator<Item = &'d [u8]>,
-        wanted: &[u64],
-    ) -> bool {
-        let ids = || {
-            sorted(
-                documents
-                    .filter_map(IdKey::of_document)
-                    .map(|id| hash(id.as_bytes()))
-                    .collect(),
-            )
-        };
-        !wanted.is_empty() && intersect(self.ids.get_or_init(ids), wanted)
-    }
-
     /// Whether one of `documents` may have a key at `path` whose hash is among the sorted `wanted`.
     pub(super) fn may_have_key<'d>(
         &self,

@@ -1,8 +1,8 @@
-//! Evaluates a planner's statements on the leader, into the results that the log carries.
+//! Evaluates statements on the leader, into the results that the log carries.
 //!
 //! ```text
 //! let mut writer = pending.writer();
-//! match writer.evaluate(&command, &reader, &options)? {
+//! match writer.evaluate(header, &reader, options, |evaluator| add the statements)? {
 //!     Evaluation::Busy(latch) => writer.await_latch(latch, wake),         then evaluate again
 //!     Evaluation::Held(key) => writer.await_holder(key, wake),            then evaluate again
 //!     Evaluation::Ready(evaluated) => evaluated.submit(&mut writer, …)?,  None: evaluate again
@@ -20,12 +20,16 @@
 
 mod candidates;
 mod claim;
+mod commands;
 mod contents;
 mod early_searches;
+mod entry;
 mod evictions;
 mod key_hashes;
 mod outcomes;
+mod own_writes;
 mod pending;
+mod request;
 mod rules;
 mod statement;
 mod unique_keys;
@@ -36,26 +40,23 @@ use std::sync::Arc;
 
 use storage_engine::StorageFault;
 
-use crate::apply::{RecordedStatements, is_statement_recorded};
-use crate::catalog::CollectionEntry;
-use crate::command::{
-    Command, Digest, Ending, EvaluatedStatement, Operation, WriteCommand, WriteResults, WriteStep,
-};
+use crate::catalog::Namespace;
+use crate::command::{Command, WriteStep};
 use crate::error::CommandError;
-use crate::reader::{ReadableState, Reader};
-use crate::timestamps::{LastTimestamp, WriteClock};
+use crate::reader::{ReadableState, Reader, Shared};
+use crate::timestamps::LastTimestamp;
 
 use claim::Guard;
 use early_searches::{EarlySearch, SearchGuard};
+pub use entry::Evaluator;
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{
     CommitWrites, InFlight, LatchKey, Obstacle, PendingWrites, Reservation, TransactionLocks,
     Watch, Writer,
 };
-use statement::Evaluator;
-use unique_keys::UniqueKeys;
-use view::{LatestState, Source, View};
+pub use request::{Chain, Outline, ParsedChange, StatementKind, Targets, WriteHeader};
+use view::{LatestState, Source};
 pub use window::Window;
 
 /// The maximum number of times that a claim (a sorted write; see `claim`) or an early search is
@@ -65,11 +66,11 @@ const CATCH_UPS_MAX: usize = 8;
 /// The optional inputs of [`Writer::evaluate`].
 #[derive(Clone, Copy, Default)]
 pub struct EvaluationOptions<'a> {
-    /// A watch that was started before the planner's snapshot. Without one, a claim (a sorted
+    /// A watch that was started before the first search. Without one, a claim (a sorted
     /// write) is stale, and so is an early search of an ordered write.
     pub watch: Option<&'a Watch>,
     /// The wall clock for `$currentDate` and generated update times, which is read after the
-    /// document is latched. By default, they get the command's time.
+    /// document is latched. By default, they get the header's time.
     pub wall_ms: Option<&'a dyn Fn() -> i64>,
     /// The limit on the statements and candidates to evaluate.
     pub window: Window,
@@ -128,75 +129,36 @@ impl<E: Into<CommandError>> From<E> for Halt {
     }
 }
 
-impl Command {
-    /// Whether the command must be passed to [`Writer::evaluate`] before it is proposed, from
-    /// feature level 9 on.
-    pub fn needs_evaluation(&self) -> bool {
-        matches!(self, Command::Write(_) | Command::DrawNumbers { .. })
-    }
-}
-
 impl Writer {
-    /// Evaluates a command for which [`Command::needs_evaluation`] is true.
-    pub fn evaluate(
+    /// Evaluates the statements that `add` gives to the evaluator.
+    pub fn evaluate<E: From<StorageFault>>(
         &mut self,
-        command: &Command,
+        header: WriteHeader,
         reader: &Reader,
-        options: &EvaluationOptions<'_>,
-    ) -> Result<Evaluation, StorageFault> {
-        let written = match command {
-            Command::Write(write) => Some(&write.namespace),
-            _ => None,
+        options: EvaluationOptions<'_>,
+        add: impl FnOnce(&mut Evaluator<'_>) -> Result<(), E>,
+    ) -> Result<Evaluation, E> {
+        let source = match self.begin_view(Some(&header.namespace), reader, options) {
+            Ok(source) => source,
+            Err(place) => return Ok(Evaluation::Held(place)),
         };
-        if let Err(place) = self.begin(written) {
-            return Ok(Evaluation::Held(place));
-        }
-        let source = Source::Leader {
+        let mut evaluator = Evaluator::new(header, source, &reader.shared, options)?;
+        add(&mut evaluator)?;
+        Ok(evaluator.finish())
+    }
+
+    fn begin_view<'a>(
+        &'a mut self,
+        written: Option<&Namespace>,
+        reader: &'a Reader,
+        options: EvaluationOptions<'a>,
+    ) -> Result<Source<'a>, LatchKey> {
+        self.begin(written)?;
+        Ok(Source::Leader {
             writer: self,
             state: LatestState::new(reader),
             watch: options.watch,
-        };
-        match command {
-            Command::Write(write) => {
-                let clock = WriteClock::new(&reader.shared, write.now_ms);
-                match evaluate(write, source, &clock, options)? {
-                    Evaluation::Busy(key) if self.has_found_held(key) => {
-                        // The retry of an applied write must not wait.
-                        let first = write.statements[0].statement_id;
-                        if !std::mem::replace(&mut self.was_blocked, true)
-                            && let Some(stamp) = &write.session
-                            && is_statement_recorded(&reader.snapshot(), stamp, first)?
-                        {
-                            return self.evaluate(command, reader, options);
-                        }
-                        Ok(Evaluation::Held(key))
-                    }
-                    evaluation => Ok(evaluation),
-                }
-            }
-            Command::DrawNumbers {
-                namespace,
-                least,
-                count,
-            } => {
-                let mut view = View::new(source, namespace);
-                match predict_draw(&mut view, *least, *count) {
-                    Err(Halt::Busy(latch)) => Ok(Evaluation::Busy(latch)),
-                    Err(Halt::Fault(fault)) => Err(fault),
-                    // A command that fails here is still proposed, and apply reports the error.
-                    Ok(()) | Err(Halt::Failed(_)) => Ok(Evaluation::Ready(Evaluated {
-                        command: command.clone(),
-                        outcomes: Outcomes::default(),
-                        writes: view.writes,
-                        unrecorded_inserts: Vec::new(),
-                        guards: Vec::new(),
-                        early_searches: Vec::new(),
-                        last_timestamp: None,
-                    })),
-                }
-            }
-            other => unreachable!("{} needs no evaluation", other.summary()),
-        }
+        })
     }
 }
 
@@ -227,9 +189,7 @@ impl Evaluated {
         watch: Option<&Watch>,
         enqueue: impl FnOnce(InFlight),
     ) -> Result<Option<Outcomes>, StorageFault> {
-        let mut statements = 0;
         if let Command::Results(results) = self.command {
-            statements = results.statements.len();
             let steps = results.statements.into_iter().flat_map(|it| it.steps);
             let inserted = steps.filter_map(|step| match step {
                 WriteStep::Insert(document) => Some(document),
@@ -245,17 +205,14 @@ impl Evaluated {
         let mut enqueue = Some(enqueue);
         let mut enqueue = |in_flight| enqueue.take().expect("it is submitted once")(in_flight);
         let mut state = LatestState::new(reader);
-        let mut searches = SearchGuard::new(&self.early_searches, &writes[0].versions);
+        let mut searches = SearchGuard::new(&self.early_searches);
         for _ in 0..CATCH_UPS_MAX {
             let considered = self.guards.iter().map(|guard| guard.considered);
             let considered = considered
                 .chain(searches.iter().map(|it| it.considered))
                 .min();
             match writer.submit(&writes, &mut keys, watch.zip(considered), &mut enqueue) {
-                Ok(()) => {
-                    watch.inspect(|it| it.note_entry(statements));
-                    return Ok(Some(self.outcomes));
-                }
+                Ok(()) => return Ok(Some(self.outcomes)),
                 Err(NotSubmitted::Outdated) => return Ok(None),
                 Err(NotSubmitted::Behind) => {}
             }
@@ -278,142 +235,17 @@ impl Evaluated {
 }
 
 /// Evaluates the statements of a transaction on its view.
-pub(crate) fn in_isolation(
-    write: &WriteCommand,
+pub(crate) fn in_isolation<E: From<StorageFault>>(
+    header: WriteHeader,
     view: &dyn ReadableState,
-    clock: &WriteClock<'_>,
-) -> Result<(Command, Outcomes), StorageFault> {
-    match evaluate(
-        write,
-        Source::Isolated(view),
-        clock,
-        &EvaluationOptions::default(),
-    )? {
-        Evaluation::Ready(evaluated) => Ok((evaluated.command, evaluated.outcomes)),
+    shared: &Shared,
+    add: impl FnOnce(&mut Evaluator<'_>) -> Result<(), E>,
+) -> Result<(Command, Outcomes, Option<LastTimestamp>), E> {
+    let options = EvaluationOptions::default();
+    let mut evaluator = Evaluator::new(header, Source::Isolated(view), shared, options)?;
+    add(&mut evaluator)?;
+    match evaluator.finish() {
+        Evaluation::Ready(it) => Ok((it.command, it.outcomes, it.last_timestamp)),
         Evaluation::Busy(_) | Evaluation::Held(_) => unreachable!("a transaction takes no latches"),
     }
-}
-
-fn evaluate<'a>(
-    write: &'a WriteCommand,
-    source: Source<'a>,
-    clock: &'a WriteClock<'a>,
-    options: &'a EvaluationOptions<'a>,
-) -> Result<Evaluation, StorageFault> {
-    let mut evaluator = Evaluator::new(write, View::new(source, &write.namespace), clock, options);
-    // Apply checks the record in any case. Reading it here costs a lookup, and is needed only if a
-    // wrong prediction could spoil later statements, or would wait for a lock.
-    let is_chained = write.statements.len() > 1 && evaluator.reads_documents();
-    let recorded = match &write.session {
-        Some(stamp) if is_chained || evaluator.view.was_blocked() => {
-            let ids = write.statements.iter().map(|it| it.statement_id);
-            RecordedStatements::read(evaluator.view.applied(), stamp, ids.min().unwrap_or(0))?
-        }
-        _ => RecordedStatements::default(),
-    };
-    let mut operations = write.statements.iter().map(|it| &it.operation);
-    // An ordered write ends at a duplicate key, so no later statement depends on it.
-    let is_predictable = |it: &CollectionEntry| {
-        it.cap().is_some() || (!write.ordered && UniqueKeys::of(it).is_some())
-    };
-    let mut outcomes = Outcomes {
-        may_predict: is_chained
-            && evaluator
-                .view
-                .collection
-                .as_deref()
-                .is_some_and(is_predictable)
-            && operations.any(|it| !matches!(it, Operation::Delete { .. })),
-        ..Outcomes::default()
-    };
-    if outcomes.may_predict && options.window.predicts {
-        evaluator.view.predict(!write.ordered)?;
-    }
-    let mut statements = Vec::with_capacity(write.statements.len());
-    for (position, statement) in write.statements.iter().enumerate() {
-        if evaluator.is_full() {
-            break;
-        }
-        let statement_id = statement.statement_id;
-        if recorded.contains(statement_id) {
-            // Apply uses the ending only if the record has expired meanwhile.
-            statements.push(EvaluatedStatement {
-                statement_id,
-                steps: Vec::new(),
-                ending: Ending::Rejected,
-            });
-            continue;
-        }
-        let (versions, guards) = (evaluator.view.writes.versions.len(), evaluator.guards.len());
-        evaluator.steps.reserve_exact(1);
-        let ending = match evaluator.evaluate(position) {
-            Ok(ending) => ending,
-            Err(Halt::Failed(error)) => {
-                outcomes.errors.insert(position, error);
-                Ending::Rejected
-            }
-            Err(Halt::Busy(latch)) if position == 0 => return Ok(Evaluation::Busy(latch)),
-            // Propose the earlier statements now, which releases their latches.
-            Err(Halt::Busy(_)) => {
-                evaluator.view.writes.versions.truncate(versions);
-                evaluator.guards.truncate(guards);
-                evaluator
-                    .early_searches
-                    .pop_if(|it| it.position == position);
-                break;
-            }
-            Err(Halt::Fault(fault)) => return Err(fault),
-        };
-        evaluator.work += 1;
-        if let Some(continuation) = evaluator.continuation.take() {
-            let continuation = (statement_id, continuation);
-            outcomes.continuations.insert(position, continuation);
-        }
-        statements.push(EvaluatedStatement {
-            statement_id,
-            steps: std::mem::take(&mut evaluator.steps),
-            ending,
-        });
-        // Apply continues after an unfinished statement only if that fails.
-        let expects_failure = std::mem::take(&mut evaluator.view.expects_failure);
-        if (ending == Ending::Unfinished && !expects_failure)
-            || (ending == Ending::Rejected && write.ordered)
-        {
-            break;
-        }
-    }
-    outcomes.work = evaluator.work;
-    outcomes.has_met_memory_limit = evaluator.has_met_memory_limit;
-    outcomes.warning = evaluator.warning;
-    outcomes.last_number = evaluator.last_number;
-    let collection = evaluator.view.collection.as_deref();
-    Ok(Evaluation::Ready(Evaluated {
-        command: Command::Results(WriteResults {
-            now_ms: write.now_ms,
-            namespace: write.namespace.clone(),
-            collection_id: write.terms.collection_id,
-            definition: collection.map(Digest::of_definition),
-            session: write.session.clone(),
-            ordered: write.ordered,
-            statements,
-        }),
-        outcomes,
-        writes: evaluator.view.writes,
-        unrecorded_inserts: evaluator.unrecorded_inserts,
-        guards: evaluator.guards,
-        early_searches: evaluator.early_searches,
-        last_timestamp: clock.last(),
-    }))
-}
-
-/// Predicts the auto-increment counter after a transaction's `DrawNumbers`, so that inserts
-/// evaluated before it is applied continue after the reserved values.
-fn predict_draw(view: &mut View<'_>, least: i64, count: u32) -> Result<(), Halt> {
-    if let Some(collection) = view.collection.clone()
-        && let Some(sequence) = &collection.rules.sequence
-    {
-        let first = view.next_number(collection.id, sequence)?.max(least);
-        view.advance_sequence(sequence.after(first, count)?);
-    }
-    Ok(())
 }

@@ -5,7 +5,7 @@ use query_language::Context;
 use query_language::filter::{Filter, validation_details};
 
 use super::Halt;
-use super::statement::Evaluator;
+use super::entry::Evaluator;
 use crate::apply::ValidationWarning;
 use crate::catalog::{CollectionEntry, ValidationLevel};
 use crate::command::WriteStep;
@@ -24,7 +24,7 @@ impl Evaluator<'_> {
         let Some(collection) = collection.filter(|it| it.time_series().is_none()).cloned() else {
             return Ok(document);
         };
-        let (rules, request_ms) = (&collection.rules, self.write.request_ms());
+        let (rules, request_ms) = (&collection.rules, self.write.request_ms);
         let stamp = |document, now_ms| match before {
             Some(before) => rules.stamp_replaced(before, document, now_ms),
             None => rules.stamp_inserted(document, now_ms),
@@ -41,7 +41,7 @@ impl Evaluator<'_> {
         {
             let from = self.view.next_number(collection.id, sequence)?;
             if sequence.number_of(&document).is_none() {
-                self.last_number = Some(from);
+                self.outcomes.last_number = Some(from);
             }
             let advanced;
             (document, advanced) = sequence.number(document, from)?;
@@ -50,7 +50,7 @@ impl Evaluator<'_> {
             self.view.advance_sequence(to);
             numbering = Some((sequence, from));
         }
-        if self.write.terms.bypass_validation {
+        if self.write.bypass_validation {
             return Ok(document);
         }
         rules.check_required(&document)?;
@@ -83,7 +83,7 @@ impl Evaluator<'_> {
                 .with_collation(collection.collation.clone())
                 .without_random()
         };
-        let request_ms = self.write.request_ms();
+        let request_ms = self.write.request_ms;
         let filter = match &mut self.validator {
             Some(filter) => filter,
             none => none.insert(Filter::parse_in(&validator.filter, &context(request_ms))?),
@@ -121,7 +121,7 @@ impl Evaluator<'_> {
             let details = validation_details(&validator.filter, document, &context(request_ms));
             return Err(validation_failure(document, details).into());
         }
-        ValidationWarning::record(&mut self.warning, &collection.namespace, document);
+        ValidationWarning::record(&mut self.outcomes.warning, &collection.namespace, document);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bson::{RawDocument, RawDocumentBuf};
+use bson::RawDocument;
 use query_language::interruption;
 use storage_engine::{Slice, StorageFault};
 
@@ -38,7 +38,7 @@ pub(super) enum Source<'a> {
 }
 
 impl Source<'_> {
-    fn applied(&mut self) -> &dyn ReadableState {
+    pub(super) fn applied(&mut self) -> &dyn ReadableState {
         match self {
             Source::Isolated(state) => *state,
             Source::Leader { state, .. } => state.get(),
@@ -66,6 +66,14 @@ impl<'a> LatestState<'a> {
             .take_if(|snapshot| snapshot.as_of() < reader.applied_index());
         self.snapshot.get_or_insert_with(|| reader.snapshot())
     }
+}
+
+/// The version of a document that a search has read.
+pub(super) struct Assumed<'s> {
+    pub document: &'s Slice,
+    pub read_at: Option<u64>,
+    /// Whether it may be used even if entries have been applied since.
+    pub may_be_outdated: bool,
 }
 
 pub(super) struct View<'a> {
@@ -142,18 +150,24 @@ impl<'a> View<'a> {
     pub(super) fn read_or_assume(
         &mut self,
         id: &IdKey,
-        assumed: Option<(&Slice, Option<u64>)>,
+        assumed: Option<Assumed<'_>>,
     ) -> Result<(Option<Contents>, Option<u64>), Halt> {
         let (document, read_at) = match (self.latch(id)?, assumed) {
             _ if self.evictions.as_ref().is_some_and(|it| it.is_gone(id)) => (None, None),
             (Some(predicted), _) => (predicted, None),
-            (None, Some((assumed, read_at))) => (Some(assumed.clone().into()), read_at),
-            (None, None) => self.read_applied(id)?,
+            (None, Some(it)) if it.may_be_outdated || self.is_latest(it.read_at) => {
+                (Some(it.document.clone().into()), it.read_at)
+            }
+            (None, _) => self.read_applied(id)?,
         };
         let bytes = document.as_ref().map_or(0, |it| it.len());
         self.bytes += bytes;
         interruption::count(STEPS_PER_DOCUMENT + bytes / 64)?;
         Ok((document, read_at))
+    }
+
+    fn is_latest(&self, index: Option<u64>) -> bool {
+        matches!(&self.source, Source::Leader { state, .. } if index == Some(state.reader.applied_index()))
     }
 
     fn read_applied(&mut self, id: &IdKey) -> Result<(Option<Contents>, Option<u64>), Halt> {
@@ -207,13 +221,13 @@ impl<'a> View<'a> {
         &mut self,
         id: &IdKey,
         old: &RawDocument,
-        new: Option<RawDocumentBuf>,
+        new: Option<&Contents>,
     ) -> Result<(), Halt> {
         self.check_not_held(id)?;
-        let succeeds = self.predict_write(id, Some(old), new.as_deref())?;
+        let succeeds = self.predict_write(id, Some(old), new.and_then(Contents::as_document))?;
         // Record even a version that is expected to fail: a watch must list all that apply may
         // store.
-        self.record(id.clone(), new.map(|it| it.into_bytes().into()), false);
+        self.record(id.clone(), new.cloned(), false);
         if !succeeds {
             self.record(id.clone(), Some(Slice::from(old.as_bytes()).into()), false);
         }
@@ -222,10 +236,10 @@ impl<'a> View<'a> {
 
     /// Records the insert of a latched document, unless it is expected to fail. Returns whether it
     /// was recorded.
-    pub(super) fn insert(&mut self, id: IdKey, document: &RawDocument) -> Result<bool, Halt> {
-        let succeeds = self.predict_write(&id, None, Some(document))?;
+    pub(super) fn insert(&mut self, id: IdKey, document: Contents) -> Result<bool, Halt> {
+        let succeeds = self.predict_write(&id, None, document.as_document())?;
         if succeeds {
-            self.record(id, Some(Slice::from(document.as_bytes()).into()), true);
+            self.record(id, Some(document), true);
             self.evict()?;
         }
         Ok(succeeds)
@@ -262,7 +276,7 @@ impl<'a> View<'a> {
             let document = self.own(&id).flatten().or(applied.map(Contents::from));
             let document = document.expect("the document is applied, or the entry has inserted it");
             self.bytes += EVICTION_BYTES + document.len();
-            self.predict_write(&id, RawDocument::from_bytes(&document[..]).ok(), None)?;
+            self.predict_write(&id, document.as_document(), None)?;
         }
         Ok(())
     }

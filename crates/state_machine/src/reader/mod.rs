@@ -36,7 +36,7 @@ use std::sync::atomic::Ordering;
 use bson::Timestamp;
 use storage_engine::{Engine, EngineStats, StorageFault};
 
-use crate::catalog::{Catalog, Namespace};
+use crate::catalog::Catalog;
 use crate::checksum::Checksum;
 use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
@@ -84,13 +84,6 @@ impl Reader {
     /// Like `access_since`, for the collection `config.settings`.
     pub fn settings_since(&self) -> u64 {
         self.shared.settings_since.load(Ordering::Acquire)
-    }
-
-    /// Whether this is the name of a time series collection at the applied index. Cheaper than a
-    /// snapshot.
-    pub fn is_time_series(&self, namespace: &Namespace) -> bool {
-        let published = self.shared.published.read();
-        published.catalog.time_series(namespace).is_some()
     }
 
     /// The catalog at the applied index. Cheaper than a snapshot.

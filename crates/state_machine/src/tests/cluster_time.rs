@@ -183,10 +183,10 @@ fn assert_timestamps_rise(reopen: impl Fn(Host) -> Host) {
         let mut command = write(vec![insert(doc! { "_id": index, "a": empty, "b": empty })]);
         command.now_ms = now_ms;
         let mut writer = PendingWrites::default().writer();
-        let evaluation = writer.evaluate(
+        let evaluation = writer.evaluate_command(
             &Command::Write(command),
             &host.machine.reader(),
-            &Default::default(),
+            Default::default(),
         );
         let Ok(Evaluation::Ready(evaluated)) = evaluation else {
             panic!("there is no other writer");

@@ -170,10 +170,10 @@ impl Host {
             let (pending, reader) = (PendingWrites::default(), self.machine.reader());
             let watch = pending.watch(&write.namespace, &reader.catalog());
             let mut writer = pending.writer();
-            let evaluation = writer.evaluate(
+            let evaluation = writer.evaluate_command(
                 command,
                 &reader,
-                &crate::EvaluationOptions::watching(Some(&watch)),
+                crate::EvaluationOptions::watching(Some(&watch)),
             );
             let Ok(Evaluation::Ready(evaluated)) = evaluation else {
                 panic!("there is no other writer");

@@ -322,8 +322,12 @@ impl<P: Backend> Run<P> {
             panic!("{reply:?}");
         };
         let mut results = reply.results.into_iter();
-        for action in actions {
+        for (position, action) in actions.iter().enumerate() {
             let expected = self.model.execute(action);
+            // A stale statement ends the entry, and is part of it only if it is the first.
+            if position > 0 && matches!(expected, Outcome::Is(StatementResult::Stale)) {
+                break;
+            }
             let (_, result) = results.next().expect("a result per executed statement");
             match &expected {
                 Outcome::Is(expected) => assert_eq!(result, *expected, "{action:?}"),

@@ -32,6 +32,21 @@ struct Proposed {
     outcomes: Outcomes,
 }
 
+/// The documents that a search has read, and its log index.
+struct Searched {
+    documents: Vec<Document>,
+    index: u64,
+}
+
+impl Searched {
+    fn all(host: &Host) -> Searched {
+        Searched {
+            documents: host.documents(),
+            index: host.machine.applied().index,
+        }
+    }
+}
+
 impl Leader {
     fn with(documents: impl IntoIterator<Item = Document>) -> Leader {
         Leader::with_options(doc! {}, documents)
@@ -64,8 +79,26 @@ impl Leader {
         // Some requests have met a duplicate key or an eviction before.
         options.window.predicts = reader.applied_index() % 3 != 0;
         writer
-            .evaluate(&command, &reader, &options)
+            .evaluate_command(&command, &reader, options)
             .expect("no fault")
+    }
+
+    /// Evaluates the one statement of `write`, whose search has read these versions.
+    fn evaluate_searched(
+        &self,
+        writer: &mut Writer,
+        write: &WriteCommand,
+        searched: &Searched,
+    ) -> Evaluation {
+        let (change, mut targets) = write.parse(0, None).expect("it is valid");
+        let documents = searched.documents.iter();
+        targets.documents = documents
+            .map(|it| raw(it.clone()).as_bytes().into())
+            .collect();
+        targets.read_at = Some(searched.index);
+        let (reader, options) = (self.host.machine.reader(), Default::default());
+        let add = |it: &mut crate::Evaluator<'_>| it.change(0, &change, &targets);
+        (writer.evaluate(write.header(), &reader, options, add)).expect("no fault")
     }
 
     fn submit(
@@ -176,7 +209,7 @@ fn parallel_evaluations_share_one_memory_limit() {
     let mut writers = [(); 4].map(|()| leader.pending.writer());
     let evaluate = |(writer, first): (&mut Writer, i32)| {
         let command = Command::Write(write((first..first + 20).map(increment).collect()));
-        let evaluation = writer.evaluate(&command, &leader.host.machine.reader(), &options);
+        let evaluation = writer.evaluate_command(&command, &leader.host.machine.reader(), options);
         match ready(evaluation.expect("no fault")).command() {
             Command::Results(results) => results.statements.len(),
             other => panic!("{other:?}"),
@@ -190,9 +223,9 @@ fn parallel_evaluations_share_one_memory_limit() {
 
 #[test]
 fn an_outdated_version_from_the_search_is_never_applied() {
-    let searched = [1, 2, 3].map(|id| doc! {"_id": id, "n": 0});
     for outdated in 1..=3 {
-        let mut leader = Leader::with(searched.clone());
+        let mut leader = Leader::with([1, 2, 3].map(|id| doc! {"_id": id, "n": 0}));
+        let searched = Searched::all(&leader.host);
         leader.apply(leader.propose(increment(outdated)));
         let mut all = update(
             doc! {},
@@ -202,13 +235,8 @@ fn an_outdated_version_from_the_search_is_never_applied() {
         if let Operation::Update { multi, .. } = &mut all {
             *multi = true;
         }
-        let mut command = write(vec![all]);
-        command.terms.searched = searched
-            .iter()
-            .map(|it| raw(it.clone()).as_bytes().into())
-            .collect();
         let mut writer = leader.pending.writer();
-        let evaluated = ready(leader.evaluate(&mut writer, &command, None));
+        let evaluated = ready(leader.evaluate_searched(&mut writer, &write(vec![all]), &searched));
         let proposed = leader.submit(&mut writer, evaluated, None);
         let results = leader.apply(proposed.expect("it is current"));
         // The first candidate is always reread, and if it is outdated, the others are reread too.

@@ -429,7 +429,7 @@ pub(super) fn reserve_and_write(
     transaction: &mut Transaction,
     operations: Vec<Operation>,
 ) {
-    let draw = transaction.draw_numbers(&write(operations.clone()));
+    let draw = transaction.draw_numbers(&places(), operations.iter().map(crate::Outline::of));
     let draw = draw.expect("sound").expect("it needs some");
     let Reply::NumbersDrawn { first: Some(first) } = host.apply(&draw) else {
         panic!("the collection counts");
@@ -504,7 +504,8 @@ fn auto_increment_values_are_reserved_only_from_shared_sequences() {
         assert_eq!(host.apply(&draw), Reply::NumbersDrawn { first: None });
     }
     let needed = |transaction: &Transaction, operation: Operation| {
-        let draw = transaction.draw_numbers(&write(vec![operation]));
+        let draw =
+            transaction.draw_numbers(&places(), [crate::Outline::of(&operation)].into_iter());
         match draw.expect("the engine is sound") {
             Some(Command::DrawNumbers { count, .. }) => count,
             other => {

@@ -86,8 +86,6 @@ impl WriteCommand {
         }
         let later = candidates.split_off(candidates.len() / 2);
         let mut rest = self.clone();
-        // A statement that has begun must not become stale, or it would be applied twice.
-        rest.terms.searched_early_from = None;
         if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =
             &mut rest.statements[0].operation
         {
@@ -113,14 +111,10 @@ impl WriteCommand {
                 constants: tail(&mut terms.constants, at),
                 collations: tail(&mut terms.collations, at),
                 restricting_indexes: tail(&mut terms.restricting_indexes, at),
-                parsed: tail(&mut terms.parsed, at),
                 supplied: terms.supplied,
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
                 collection_id: terms.collection_id,
                 random_seed: terms.random_seed,
-                searched_at: None,
-                searched: Vec::new(),
-                searched_early_from: terms.searched_early_from.map(|it| it.saturating_sub(at)),
                 request_ms: terms.request_ms,
                 empty_timestamps: terms.empty_timestamps,
             },

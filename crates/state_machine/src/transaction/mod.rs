@@ -35,6 +35,7 @@ use crate::command::{
     COMMAND_FEATURE_LEVEL, CollectionChanges, Command, Delta, Digest, DocumentChange,
     DocumentUpdate, FEATURE_LEVEL_LARGE_COMMITS, KnownCollection, SessionStamp, TransactionCommit,
 };
+use crate::evaluation::{Evaluator, WriteHeader};
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
 use crate::timestamps::WriteClock;
@@ -179,51 +180,63 @@ impl Transaction {
     /// transaction; `keep` does that. `edition` is the cluster's ([`Command::edition_for`]), as for
     /// a write outside a transaction.
     pub fn execute(&self, command: Command, edition: Edition) -> Result<Executed, StorageFault> {
-        let view = &self.view;
-        let apply = |command| {
-            apply::run_on(
-                view,
-                view.catalog(),
-                &mut SessionCache::default(),
-                (view.as_of() + 1, 0),
-                edition,
-                command,
-                ChangeRecord::pending(),
-            )
-        };
-        let (mut last_number, mut last_timestamp) = (None, None);
-        let effect = match command {
+        let command = match command {
             Command::Write(write) if edition >= Edition::Fourth => {
-                let clock = WriteClock::new(view.snapshot.shared(), write.now_ms);
-                let (results, mut outcomes) = evaluation::in_isolation(&write, view, &clock)?;
-                last_timestamp = clock.last().map(|it| it.value);
-                last_number = outcomes.last_number;
-                let effect = apply(results)?;
-                let validation_warning = outcomes.take_warning();
-                let reply = outcomes.resolve(effect.reply);
-                Effect {
-                    reply: reply.expect("a transaction's view does not change during a statement"),
-                    validation_warning,
-                    ..effect
-                }
+                return self.evaluate(write.header(), |evaluator| write.add_to(evaluator));
             }
             Command::Write(write) => {
-                let clock = WriteClock::new(view.snapshot.shared(), write.now_ms);
-                apply(Command::Write(
-                    clock.fill_statements(&write).unwrap_or(write),
-                ))?
+                let clock = WriteClock::new(self.view.snapshot.shared(), write.now_ms);
+                Command::Write(clock.fill_statements(&write).unwrap_or(write))
             }
-            command => apply(command)?,
+            command => command,
         };
-        let catalog = effect.catalog.as_ref().unwrap_or(view.catalog());
+        Ok(self.executed(self.apply(command, edition)?, edition))
+    }
+
+    /// Like [`Transaction::execute`], for the statements that `add` gives to the evaluator. Needs
+    /// feature level 9.
+    pub fn evaluate<E: From<StorageFault>>(
+        &self,
+        header: WriteHeader,
+        add: impl FnOnce(&mut Evaluator<'_>) -> Result<(), E>,
+    ) -> Result<Executed, E> {
+        let shared = self.view.snapshot.shared();
+        let (results, mut outcomes, last_timestamp) =
+            evaluation::in_isolation(header, &self.view, shared, add)?;
+        let last_number = outcomes.last_number;
+        let mut effect = self.apply(results, Edition::CURRENT)?;
+        effect.validation_warning = outcomes.take_warning();
+        let reply = outcomes.resolve(effect.reply);
+        effect.reply = reply.expect("a transaction's view does not change during a statement");
         Ok(Executed {
-            edition,
             last_number,
-            last_timestamp,
+            last_timestamp: last_timestamp.map(|it| it.value),
+            ..self.executed(effect, Edition::CURRENT)
+        })
+    }
+
+    fn apply(&self, command: Command, edition: Edition) -> Result<Effect, StorageFault> {
+        apply::run_on(
+            &self.view,
+            self.view.catalog(),
+            &mut SessionCache::default(),
+            (self.view.as_of() + 1, 0),
+            edition,
+            command,
+            ChangeRecord::pending(),
+        )
+    }
+
+    fn executed(&self, effect: Effect, edition: Edition) -> Executed {
+        let catalog = effect.catalog.as_ref().unwrap_or(self.view.catalog());
+        Executed {
+            edition,
+            last_number: None,
+            last_timestamp: None,
             reply: effect.reply.clone(),
             written: WriteSet::of_batch(&effect.batch, catalog),
             effect,
-        })
+        }
     }
 
     /// Whether `executed` writes a unique index key that another client has written since the

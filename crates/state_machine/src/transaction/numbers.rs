@@ -10,7 +10,8 @@ use storage_engine::StorageFault;
 use super::{Executed, Transaction};
 use crate::apply::{encode_next, read_next};
 use crate::catalog::{CollectionEntry, Namespace};
-use crate::command::{Command, Operation, WriteCommand};
+use crate::command::Command;
+use crate::evaluation::{Outline, StatementKind};
 use crate::keyspace;
 use crate::reader::ReadableState;
 
@@ -31,26 +32,27 @@ impl Transaction {
     /// The command that reserves the values a write may need from an auto-increment counter that
     /// other clients share; `None` if it needs none. Pass the reply to
     /// [`Transaction::use_numbers`].
-    pub fn draw_numbers(&self, write: &WriteCommand) -> Result<Option<Command>, StorageFault> {
+    pub fn draw_numbers(
+        &self,
+        namespace: &Namespace,
+        statements: impl Iterator<Item = Outline>,
+    ) -> Result<Option<Command>, StorageFault> {
         let is_shared = |collection: &&std::sync::Arc<CollectionEntry>| {
             collection.rules.sequence.is_some() && self.view.is_of_snapshot(collection)
         };
-        let collection = self.view.catalog().collection(&write.namespace);
+        let collection = self.view.catalog().collection(namespace);
         let Some(collection) = collection.filter(is_shared) else {
             return Ok(None);
         };
-        let numbers = write.statements.iter().map(|it| match &it.operation {
-            Operation::Insert { .. } => 1,
-            Operation::Update { candidates, .. } => candidates.len().max(1),
-            Operation::Delete { .. } => 0,
-        });
+        let storing = statements.filter(|it| it.kind != StatementKind::Delete);
+        let numbers = storing.map(|it| it.candidates.max(1));
         let count = u32::try_from(numbers.sum::<usize>()).unwrap_or(u32::MAX);
         if count == 0 {
             return Ok(None);
         }
         let next = self.view.get_key(&keyspace::sequence_key(collection.id))?;
         Ok(Some(Command::DrawNumbers {
-            namespace: write.namespace.clone(),
+            namespace: namespace.clone(),
             least: next.map_or(Ok(i64::MIN), |next| read_next(&next))?,
             count,
         }))
@@ -64,15 +66,16 @@ impl Transaction {
         }
     }
 
-    /// Checks `executed`, the result of `write`, against the `reserved` values that
+    /// Checks `executed`, the result of a write of so many `statements`, against the `reserved` values that
     /// [`Transaction::use_numbers`] has begun. Call before [`Transaction::keep`].
     pub fn overrun(
         &self,
-        write: &WriteCommand,
+        namespace: &Namespace,
+        statements: usize,
         executed: &Executed,
         reserved: u32,
     ) -> Result<Option<Overrun>, StorageFault> {
-        let collection = self.view.catalog().collection(&write.namespace);
+        let collection = self.view.catalog().collection(namespace);
         let Some((id, Some(sequence))) = collection.map(|it| (it.id, &it.rules.sequence)) else {
             return Ok(None);
         };
@@ -83,7 +86,7 @@ impl Transaction {
         };
         let (first, next) = (read_next(&first)?, read_next(next)?);
         let end = sequence.after(first, reserved).unwrap_or(i64::MAX);
-        let (documents, statements) = (executed.written.documents.len(), write.statements.len());
+        let documents = executed.written.documents.len();
         let last = if executed.edition >= Edition::Fourth {
             executed.last_number
         } else {
@@ -95,7 +98,7 @@ impl Transaction {
             return Ok(None);
         };
         let draw = |least, count| Command::DrawNumbers {
-            namespace: write.namespace.clone(),
+            namespace: namespace.clone(),
             least,
             count,
         };

@@ -18,7 +18,13 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "query",
-        &["document", "geometry", "query_language", "state_machine"],
+        &[
+            "document",
+            "geometry",
+            "query_language",
+            "splitmix",
+            "state_machine",
+        ],
     ),
     ("vector_index", &["splitmix"]),
     ("vector_search", &["document", "vector_index"]),

@@ -195,11 +195,14 @@ impl Lone {
             now_ms: 1_000,
             generate_id: &mut bson::oid::ObjectId::new,
         };
+        // This model applies the statements themselves.
+        planner.set_edition(state_machine::Edition::Third);
         let mut refused = Outcome::Failed;
         loop {
             let command = match planner.next(&mut environment).unwrap() {
                 Step::Finished => return Outcome::Done(Answer::Written(planner.outcome())),
                 Step::Propose(command) => Command::Write(command),
+                Step::Evaluate => unreachable!("the edition is frozen"),
                 Step::NeedSnapshot => {
                     planner.snapshot(&*self.view(client));
                     continue;

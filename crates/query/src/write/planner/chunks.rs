@@ -2,14 +2,15 @@
 
 use bson::{RawBson, RawDocument};
 use document::{DocumentError, Edition, ErrorKind, work};
-use state_machine::{CommandError, Slice, StatementResult, WriteCommand};
+use state_machine::{CommandError, Slice, StatementResult, Targets};
 
-use super::{InFlight, WritePlanner};
+use super::WritePlanner;
 use crate::write::moved::MovedMeasurements;
 use crate::write::outcome::StatementOutcome;
 use crate::write::request::Environment;
+use crate::write::restriction::Restriction;
 use crate::write::statement::{Change, Work};
-use crate::{QueryError, Row, find};
+use crate::{FindCursor, QueryError, Row, find};
 
 /// Maximum candidates per command.
 const CHUNK_CANDIDATES_MAX: usize = 1_000;
@@ -21,7 +22,59 @@ pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
 /// The maximum total size of the documents that a command carries from the search to its
 /// evaluation, to save a second read. For larger documents, rereading costs little compared with
 /// changing them.
-const KEPT_BYTES_MAX: usize = 1 << 20;
+pub(super) const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// The progress of the first open statement, if it affects many documents.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    pub rows: Option<FindCursor>,
+    /// The log index and the collection id that `rows` are from.
+    pub read_at: Option<(u64, u32)>,
+    /// The id of the collection on which the statement began.
+    pub collection_id: Option<u32>,
+    /// The id of the hinted index, if it may omit matches.
+    pub index_id: Option<u32>,
+    /// Candidates that the last command did not reach; they come before `rows`.
+    pub remaining: Vec<RawBson>,
+    /// Whether a command stopped before its last candidate, which may mean that `rows` are
+    /// outdated.
+    pub was_suspended: bool,
+    /// There are no candidates besides `remaining`.
+    pub is_complete: bool,
+    /// Set if `rows` are measurements of a time series.
+    pub moved: Option<MovedMeasurements>,
+    pub matched: u64,
+    pub modified: u64,
+    pub deleted: u64,
+}
+
+impl Search {
+    /// Whether the search still has to be started on a snapshot.
+    pub(super) fn is_unopened(&self) -> bool {
+        self.rows.is_none() && !self.is_complete
+    }
+
+    /// Adds the counts of one command, and keeps the candidates that it did not reach.
+    pub(super) fn add(&mut self, result: StatementResult) {
+        match result {
+            StatementResult::Updated {
+                matched, modified, ..
+            } => {
+                self.matched += matched;
+                self.modified += modified;
+            }
+            StatementResult::Deleted { n, .. } => self.deleted += n,
+            StatementResult::Suspended { done, remaining } => {
+                self.remaining = remaining;
+                if let Some(moved) = &mut self.moved {
+                    moved.collect(&mut self.remaining);
+                }
+                self.add(*done);
+            }
+            StatementResult::Inserted | StatementResult::Failed(_) | StatementResult::Stale => {}
+        }
+    }
+}
 
 /// The candidates of one command.
 #[derive(Default)]
@@ -32,37 +85,26 @@ struct Chunk {
 }
 
 impl WritePlanner {
-    /// Frees the memory that only saves reads: the documents that the proposed `command` carries,
-    /// and the scan's buffers and iterators, which keep flushed memtables alive.
-    pub fn release_search(&mut self, command: &mut WriteCommand) {
-        command.terms.searched = Vec::new();
-        if let Some(rows) = self.search.as_ref().and_then(|it| it.rows.as_ref()) {
-            rows.suspend();
-        }
-    }
-
-    /// The next chunk of the first open statement. `None` if it finished without a command, or
-    /// needs a new search.
-    pub(super) fn plan_chunk(
+    /// The next chunk of the first open statement. `None` if it has finished without one, or needs a
+    /// new search.
+    pub(super) fn next_targets(
         &mut self,
-        environment: &mut Environment<'_>,
-    ) -> Result<Option<WriteCommand>, QueryError> {
-        let first = self.first_open;
+        environment: &Environment<'_>,
+    ) -> Result<Option<Targets>, QueryError> {
         match self.next_chunk(environment) {
             Ok(Some(Chunk { ids, documents })) => {
-                let Work::Change(change) = &mut self.work[first] else {
-                    unreachable!("only changes are searched for");
-                };
-                let operation = change.operation(ids, environment);
-                self.in_flight = InFlight::Chunk;
-                let statements = vec![self.statement(first, operation)];
-                let mut command = self.command(&[first], statements, environment.now_ms);
-                command.terms.searched = documents;
+                let search = self.search.as_ref().expect("begun before");
                 // In another collection of that name, the documents would look like divergence.
-                let read_at = self.search.as_ref().and_then(|it| it.read_at);
-                let read_at = read_at.filter(|(_, id)| command.terms.collection_id == Some(*id));
-                command.terms.searched_at = read_at.map(|(index, _)| index);
-                Ok(Some(command))
+                let expected = self.options.terms.collection_id.or(search.collection_id);
+                let read_at = search.read_at.filter(|(_, id)| expected == Some(*id));
+                Ok(Some(Targets {
+                    ids,
+                    is_searched: true,
+                    documents,
+                    read_at: read_at.map(|(index, _)| index),
+                    index_id: search.index_id,
+                    ..Targets::default()
+                }))
             }
             Ok(None) => {
                 if let Some(search) = &mut self.search
@@ -88,9 +130,7 @@ impl WritePlanner {
 
     /// The documents of the next command; `None` when there is nothing left to do.
     fn next_chunk(&mut self, environment: &Environment<'_>) -> Result<Option<Chunk>, QueryError> {
-        let Work::Change(change) = &self.work[self.first_open] else {
-            unreachable!("only changes are searched for");
-        };
+        let change = self.work[self.first_open].change();
         let search = self.search.as_mut().expect("begun before");
         search.collection_id = search.collection_id.or(self.collection_id);
         if !search.remaining.is_empty() {
@@ -107,7 +147,9 @@ impl WritePlanner {
             Some(rows) => rows,
             none => {
                 let snapshot = self.snapshot.as_ref().expect("asked for before");
-                let request = change.search(None, &self.options, environment.now_ms);
+                let mut request = change.search(&self.options, environment.now_ms);
+                request.parsed_filter = self.parsed.as_ref().map(|it| it.change.filter.clone());
+                search.index_id = Restriction::of(&**snapshot, &request).map(|it| it.index.id);
                 // A time series is searched again for measurements that have moved, so check that
                 // the name still refers to the same collection.
                 if let Some(id) = search.collection_id {

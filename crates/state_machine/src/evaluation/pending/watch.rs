@@ -9,10 +9,6 @@ use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 
 /// A watch may hold this many bytes even if all watches together exceed their limit.
 const WATCHED_BYTES_FREE: usize = 1 << 20;
-/// The parts and attempts of one command may together test this many writes of its watch, or each
-/// write [`PASSES_MAX`] times.
-const TESTED_WRITES_FREE: usize = 16_384;
-const PASSES_MAX: usize = 8;
 
 /// Collects the proposals on one collection that a snapshot taken after the start of the watch may
 /// be missing.
@@ -20,8 +16,6 @@ pub struct Watch {
     pending: PendingWrites,
     pub(super) ticket: Ticket,
     pub(in crate::evaluation) target: Target,
-    /// See [`Watch::end_with_entry_of`].
-    last_entry_statements: AtomicUsize,
 }
 
 /// Some entries of a [`Watch`], in log order. They share its list until that grows.
@@ -45,8 +39,6 @@ pub(super) struct Watched {
     pub entries: Option<Arc<Vec<Arc<PendingEntry>>>>,
     writes: usize,
     bytes: usize,
-    /// The sum of `writes` at each [`Watch::begin_pass`].
-    tested: usize,
 }
 
 impl PendingWrites {
@@ -58,7 +50,6 @@ impl PendingWrites {
             target,
             entries: Some(Arc::default()),
             writes: 0,
-            tested: 0,
             bytes: 0,
         };
         let mut state = self.0.lock();
@@ -70,7 +61,6 @@ impl PendingWrites {
             pending: self.clone(),
             ticket,
             target,
-            last_entry_statements: AtomicUsize::new(usize::MAX),
         }
     }
 }
@@ -114,40 +104,10 @@ impl Watched {
 }
 
 impl Watch {
-    /// Makes the watch incomplete as soon as one entry with all `statements` of the command is
-    /// proposed. Any that apply rejects must then be searched again.
-    pub fn end_with_entry_of(&self, statements: usize) {
-        self.last_entry_statements
-            .store(statements, Ordering::Relaxed);
-    }
-
-    /// Reports that the watching command has proposed an entry with this many statements.
-    pub(in crate::evaluation) fn note_entry(&self, statements: usize) {
-        if statements == self.last_entry_statements.load(Ordering::Relaxed) {
-            self.end();
-        }
-    }
-
-    fn end(&self) {
-        // The binding defers freeing the entries until the lock is released.
-        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
-    }
-
     /// The watched entries from position `from` on, in log order; `None` if the watch is
     /// incomplete.
     pub(in crate::evaluation) fn entries(&self, from: usize) -> Option<WatchedEntries> {
         self.entries_within(from, usize::MAX)
-    }
-
-    /// Counts a pass over all entries. Returns false if there have been too many, so that a new
-    /// search, which restarts the watch, is cheaper.
-    pub(in crate::evaluation) fn begin_pass(&self) -> bool {
-        let mut state = self.pending.0.lock();
-        let Some(watched) = state.watches.get_mut(&self.ticket) else {
-            return false;
-        };
-        watched.tested += watched.writes;
-        watched.tested <= TESTED_WRITES_FREE.max(PASSES_MAX * watched.writes)
     }
 
     /// Like `entries`, for a claim, which looks up each written document and so accepts fewer.
@@ -168,6 +128,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        self.end();
+        // The binding defers freeing the entries until the lock is released.
+        let _watched = self.pending.0.lock().watches.remove(&self.ticket);
     }
 }

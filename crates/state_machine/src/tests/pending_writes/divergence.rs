@@ -31,18 +31,21 @@ fn propose_all(leader: &Leader, command: &WriteCommand) -> Proposed {
     proposed.expect("it is current")
 }
 
-/// Increments of all three documents: as a bulk, and as one statement on the versions of a search.
-fn increments(host: &Host) -> [WriteCommand; 2] {
+/// Increments all three documents: in form 0 as a bulk, and in form 1 as one statement on the
+/// versions of a search.
+fn propose_increments(leader: &Leader, form: usize) -> Proposed {
+    if form == 0 {
+        return propose_all(leader, &write((1..=3).map(increment).collect()));
+    }
     let ids = vec![1.into(), 2.into(), 3.into()];
     let mut all = update(doc! {}, doc! {"$inc": {"n": 1}}, ids);
     if let Operation::Update { multi, .. } = &mut all {
         *multi = true;
     }
-    let mut searched = write(vec![all]);
-    let documents = host.documents().into_iter();
-    searched.terms.searched = documents.map(|it| raw(it).as_bytes().into()).collect();
-    searched.terms.searched_at = Some(host.machine.applied().index);
-    [write((1..=3).map(increment).collect()), searched]
+    let (mut writer, searched) = (leader.pending.writer(), Searched::all(&leader.host));
+    let evaluated = ready(leader.evaluate_searched(&mut writer, &write(vec![all]), &searched));
+    let proposed = leader.submit(&mut writer, evaluated, None);
+    proposed.expect("it is current")
 }
 
 fn counts(host: &Host) -> Vec<i32> {
@@ -64,8 +67,7 @@ fn a_difference_in_one_document_costs_no_write_to_another() {
         let wrong = raw(doc! {"_id": 2, "n": 0, "text": "b"}).into_bytes();
         alter(&leader.host, keyspace::DOCUMENTS, 1, Some(wrong));
         // The later entries are computed from pending versions.
-        let command = &increments(&leader.host)[form];
-        for proposed in [(); 3].map(|()| propose_all(&leader, command)) {
+        for proposed in [(); 3].map(|()| propose_increments(&leader, form)) {
             assert!(!apply_at(level, &mut leader.host, &proposed.results).shows_divergence());
             apply_at(level, &mut follower, &proposed.results);
         }
@@ -79,7 +81,7 @@ fn a_difference_in_one_document_costs_no_write_to_another() {
 fn a_document_that_has_changed_since_it_was_read_is_no_difference() {
     for (form, expected) in [(0, [0, 1, 0]), (1, [1, 1, 0])] {
         let mut leader = member();
-        let proposed = propose_all(&leader, &increments(&leader.host)[form]);
+        let proposed = propose_increments(&leader, form);
         leader.host.one(increment(2));
         assert!(!apply_at(10, &mut leader.host, &proposed.results).shows_divergence());
         assert_eq!(counts(&leader.host), expected);
@@ -91,8 +93,7 @@ fn followers_agree_whether_or_not_they_have_restarted() {
     let (leader, mut steady, mut restarted) = (member(), member().host, member().host);
     let wrong = raw(doc! {"_id": 2, "n": 5}).into_bytes();
     alter(&leader.host, keyspace::DOCUMENTS, 1, Some(wrong));
-    let command = &increments(&leader.host)[0];
-    for proposed in [(); 2].map(|()| propose_all(&leader, command)) {
+    for proposed in [(); 2].map(|()| propose_increments(&leader, 0)) {
         for host in [&mut steady, &mut restarted] {
             let applied = host.machine.applied().index;
             host.machine.apply_noop(applied + 1, 1);
@@ -116,7 +117,7 @@ fn a_change_that_arrives_in_a_bulk_load_is_no_difference() {
     use std::ops::Bound::Unbounded;
     use storage_engine::{BulkLoader, TableFormat};
     let mut leader = member();
-    let proposed = propose_all(&leader, &increments(&leader.host)[0]);
+    let proposed = propose_increments(&leader, 0);
     leader.host.one(increment(2));
     leader.host.rotate();
     let (directory, index) = (

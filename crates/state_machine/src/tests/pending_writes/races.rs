@@ -124,10 +124,10 @@ fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
     let evaluate = |writer: &mut Writer| {
         ready(
             writer
-                .evaluate(
+                .evaluate_command(
                     &claim,
                     &reader,
-                    &crate::EvaluationOptions::watching(Some(&watch)),
+                    crate::EvaluationOptions::watching(Some(&watch)),
                 )
                 .expect("no fault"),
         )

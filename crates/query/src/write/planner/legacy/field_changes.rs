@@ -3,7 +3,7 @@
 
 use bson::raw::RawArray;
 use bson::{RawBson, RawBsonRef, RawDocument};
-use document::raw::{Element, elements};
+use document::raw::elements;
 
 /// The effect of an update on a document.
 #[derive(Debug)]
@@ -69,20 +69,6 @@ impl<'u> FieldChanges<'u> {
             FieldChanges::Document(_) | FieldChanges::Anything => None,
         }
     }
-}
-
-/// Whether a validated update may write one of the top-level fields `is_among` when it upserts.
-pub(super) fn may_write_on_insert(update: &RawBson, is_among: impl Fn(&str) -> bool) -> bool {
-    let RawBson::Document(update) = update else {
-        return true;
-    };
-    let writes = |modifier: Element<'_>| match modifier.value() {
-        RawBsonRef::Document(operands) if modifier.name != "$rename" => {
-            elements(operands).any(|it| is_among(top_level(it.name)))
-        }
-        _ => true,
-    };
-    !first_name(update).is_some_and(|name| name.starts_with('$')) || elements(update).any(writes)
 }
 
 /// Whether the top-level field `name` may differ each time that a validated update is applied.

@@ -1,39 +1,55 @@
-//! Batches as many open statements as possible into one command.
+//! Plans commands below feature level 9, where the log carries statements and every member evaluates
+//! them. This code is frozen.
+//!
+//! As many statements as possible are searched on one snapshot and proposed together. They are still
+//! applied sequentially. The only hazard is that a statement would have found other documents if it
+//! had been searched after its predecessors were applied:
+//!
+//! - An earlier statement makes *more* documents match: it inserts or upserts one, or changes a field
+//!   that the filter tests.
+//! - An earlier statement changes the *order* of a sorted search, or of the index in which a
+//!   statement finds its first match.
+//! - An earlier statement invalidates *all* candidates. Apply detects that, but in an unordered
+//!   command the stale statement would be retried after later statements.
+//!
+//! `pending` predicts these cases, and the statement is then deferred to the next command and its
+//! newer snapshot. The first statement of a command is never deferred, so a write always makes
+//! progress.
+
+mod claims;
+mod field_changes;
+mod generated;
+mod pending;
+mod statement;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bson::{RawDocument, RawDocumentBuf};
-use document::{DocumentError, Edition, validate};
+use bson::RawDocument;
+use document::DocumentError;
+use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
-    ClaimOrder, Claims, CommandError, IdKey, Operation, ParsedChange, ReadableState, Statement,
-    WriteCommand, is_statement_recorded, keyspace,
+    ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
+    keyspace,
 };
 
 use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
-use super::claims::journal_position;
-use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
-use super::{InFlight, Search, WritePlanner};
+use super::search::{SearchResult, collect};
+use super::{COMMAND_BYTES_MAX, COMMAND_EXAMINED_MAX, InFlight, Search, Step, WritePlanner};
 use crate::QueryError;
-use crate::find_entry::find;
 use crate::write::outcome::StatementOutcome;
-use crate::write::pending::{Id, PendingChanges, Question};
 use crate::write::request::{Environment, WriteOptions};
 use crate::write::restriction::Restriction;
-use crate::write::statement::{Change, Work, checking, prepare_insert};
+use crate::write::statement::{Change, Work, checking};
+pub(super) use claims::PreviousSearch;
+use claims::journal_position;
+use pending::{Id, PATHS_MAX, PendingChanges, Question, id_of};
 
-/// A multi-document statement is batched with others only if it has at most this many candidates.
-const FEW_CANDIDATES_MAX: usize = 100;
 /// A command ends once apply would copy this many bytes to stem its `$text` filters, so that other
 /// writes get their turn.
 const COMMAND_STEMMING_COST_MAX: u64 = 1 << 28;
-/// Statements are added to a command until their total size reaches this limit; the last statement
-/// may exceed it.
-const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// A command is closed once its searches have examined this many index entries and documents.
-const COMMAND_EXAMINED_MAX: u64 = 50_000;
 /// The approximate size of a candidate in a command, excluding a variable-length `_id`.
 const CANDIDATE_BYTES: usize = 16;
 
@@ -54,8 +70,6 @@ struct Draft {
     stemming_cost: u64,
     /// The planner's examined count when the draft was started.
     examined: u64,
-    /// Whether a statement after the first depends on the absence of further matches.
-    has_early_search: bool,
     /// Whether no more statements may be added.
     is_closed: bool,
 }
@@ -73,9 +87,73 @@ impl Draft {
 }
 
 impl WritePlanner {
+    /// The next step; `None` if statements have finished without a command.
+    pub(super) fn plan_legacy(
+        &mut self,
+        environment: &mut Environment<'_>,
+    ) -> Result<Option<Step>, QueryError> {
+        if self.fixed_paths.is_none() {
+            self.check_statements();
+        }
+        if self.snapshot.is_none() && self.needs_snapshot() {
+            return Ok(Some(Step::NeedSnapshot));
+        }
+        if self.search.is_none() {
+            return Ok(self.plan_command(environment)?.map(Step::Propose));
+        }
+        let (first, Some(targets)) = (self.first_open, self.next_targets(environment)?) else {
+            return Ok(None);
+        };
+        let Work::Change(change) = &mut self.work[first] else {
+            unreachable!("only changes are searched for");
+        };
+        let operation = change.operation(targets.ids, environment);
+        self.in_flight = InFlight::Chunk;
+        let statements = vec![self.statement(first, operation)];
+        let command = self.command(&[first], statements, environment.now_ms);
+        Ok(Some(Step::Propose(command)))
+    }
+
+    /// Makes the checks that need no data, so that a malformed update never reaches the log, and
+    /// collects the paths that the filters fix to a value.
+    fn check_statements(&mut self) {
+        let paths = self.fixed_paths.insert(Vec::new());
+        for work in &mut self.work {
+            let Work::Change(change) = work else { continue };
+            match change.parse(checking(&self.options.terms), &self.options) {
+                Err(error) => *work = Work::Refused(error),
+                Ok(parsed) => {
+                    for path in statement::fixed_paths(&parsed.filter) {
+                        if paths.len() < PATHS_MAX && !paths.contains(&path) {
+                            paths.push(path);
+                        }
+                    }
+                }
+            }
+        }
+        self.has_constants = self.work.iter().any(Work::has_constants);
+    }
+
+    /// Call when the statement at `position` in the proposed command is blocked by a locked
+    /// document, and none of it has been applied. If it is a direct statement on several `_id`s, it
+    /// is converted to a searched one, which names only the documents that match, and the result is
+    /// true. The reply must then end before this statement.
+    pub fn require_search(&mut self, position: usize) -> bool {
+        let InFlight::Statements(places) = &self.in_flight else {
+            return false;
+        };
+        match &mut self.work[places[position]] {
+            Work::Change(change) if change.listed_ids > 1 && change.is_direct() => {
+                change.make_searched();
+                true
+            }
+            _ => false,
+        }
+    }
+
     /// The next command. `None` if the statements finished without one, or if the first open
     /// statement turned out to affect many documents.
-    pub(super) fn plan_command(
+    fn plan_command(
         &mut self,
         environment: &mut Environment<'_>,
     ) -> Result<Option<WriteCommand>, QueryError> {
@@ -99,10 +177,6 @@ impl WritePlanner {
         let claims = self.claims_of(&mut draft)?;
         let mut command = self.command(&draft.places, draft.statements, environment.now_ms);
         command.terms.claims = claims;
-        if draft.has_early_search && self.options.ordered && self.options.edition >= Edition::Fourth
-        {
-            command.terms.searched_early_from = Some(1);
-        }
         self.in_flight = InFlight::Statements(draft.places);
         Ok(Some(command))
     }
@@ -133,10 +207,8 @@ impl WritePlanner {
     fn new_draft(&self, environment: &Environment<'_>) -> Result<Draft, QueryError> {
         let snapshot = self.snapshot.clone();
         let namespace = &self.options.namespace;
-        let is_view = |snapshot: &Arc<dyn ReadableState>| snapshot.catalog().is_view(namespace);
-        if snapshot.as_ref().is_some_and(is_view) {
-            let namespace = namespace.clone();
-            return Err(CommandError::NotOnView { namespace }.into());
+        if let Some(snapshot) = &snapshot {
+            self.check_not_a_view(&**snapshot)?;
         }
         let collection = snapshot
             .as_ref()
@@ -148,7 +220,11 @@ impl WritePlanner {
             context.collation().cloned()
         });
         let rules = collection.map(|collection| &*collection.rules);
-        let pending = PendingChanges::new(&self.fixed_paths, collation, rules);
+        let pending = PendingChanges::new(
+            self.fixed_paths.as_deref().unwrap_or_default(),
+            collation,
+            rules,
+        );
         Ok(Draft {
             snapshot,
             pending,
@@ -159,7 +235,6 @@ impl WritePlanner {
             rewritten_bytes: 0,
             stemming_cost: 0,
             examined: self.examined.load(Ordering::Relaxed),
-            has_early_search: false,
             is_closed: false,
         })
     }
@@ -200,7 +275,7 @@ impl WritePlanner {
                 let error = error.clone();
                 Ok(self.refuse(place, draft, error))
             }
-            Work::Insert(_) => Ok(self.add_insert(place, draft, environment)),
+            Work::Insert(_) => Ok(self.draft_insert(place, draft, environment)),
             Work::Change(change) => {
                 match change.check_edition(&self.options) {
                     Ok(cost) => draft.stemming_cost += cost,
@@ -230,26 +305,17 @@ impl WritePlanner {
         is_its_turn
     }
 
-    fn add_insert(
+    fn draft_insert(
         &mut self,
         place: usize,
         draft: &mut Draft,
         environment: &mut Environment<'_>,
     ) -> bool {
-        let Work::Insert(document) = &mut self.work[place] else {
-            unreachable!("asked for an insert");
-        };
-        let prepared = if self.inserts_measurements {
-            validate::measurement_in(document, self.options.edition).map_err(CommandError::from)
-        } else {
-            prepare_insert(document, self.options.edition, environment)
-        };
-        if let Err(error) = prepared {
-            self.work[place] = Work::Refused(error.clone());
-            return self.refuse(place, draft, error);
-        }
         // Keep a copy: the command may end before it reaches this statement.
-        let document = document.clone();
+        let document = match self.prepare_insert(place, environment) {
+            Ok(document) => document.clone(),
+            Err(error) => return self.refuse(place, draft, error),
+        };
         if draft.snapshot.is_some() {
             draft.is_closed |= draft.pending.insert(&document, |_| false).is_err();
         }
@@ -303,7 +369,7 @@ impl WritePlanner {
             }
             draft.is_closed = true;
         }
-        let mut request = change.search(None, &self.options, environment.now_ms);
+        let mut request = change.search(&self.options, environment.now_ms);
         change.restriction = Restriction::of(snapshot, &request);
         if change.multi && (is_last || series.is_some()) && draft.is_empty() {
             self.search = Some(Search::default());
@@ -312,10 +378,8 @@ impl WritePlanner {
         request.interrupt = request.interrupt.counted_in(self.examined.clone());
         let found = if change.is_claim() {
             self.search_claim(place, snapshot, request, environment.now_ms)
-        } else if change.multi {
-            find(snapshot, request).and_then(|rows| collect(rows, FEW_CANDIDATES_MAX))
         } else {
-            self.first_matches(place, snapshot, request, SINGLE_CANDIDATES_MAX)
+            self.find_candidates(place, snapshot, request)
         };
         let mut found = match found {
             // A retry is answered from the session's record, even if the index that its search
@@ -404,8 +468,9 @@ impl WritePlanner {
             }
             draft.is_closed = true;
         }
-        let filter = change.filter_in(&context).map_err(CommandError::from)?;
-        let has_several = found.keys.len() > 1 || found.is_cut;
+        let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
+        let keys = keys_of(found)?;
+        let has_several = keys.len() > 1 || found.is_cut;
         let has_choice = !change.multi && has_several;
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
         let is_hinted = change.hint.is_some();
@@ -422,7 +487,7 @@ impl WritePlanner {
         let question = Question {
             filter: &filter,
             filter_document: &change.filter,
-            found: &found.keys,
+            found: &keys,
             has_several,
             is_sorted: change.sort.is_some() || is_reordered || filter.near().is_some(),
             takes_all: change.multi,
@@ -431,19 +496,12 @@ impl WritePlanner {
         let Some(taken) = draft.pending.predict_targets(&question) else {
             return Ok(false);
         };
-        draft.has_early_search |=
-            !draft.is_empty() && (change.multi || found.ids.is_empty() || filter.near().is_some());
         if is_last {
             // No statement is left to depend on the changes.
             return Ok(true);
         }
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
-            let (options, tracks) = (&self.options, |name: &str| draft.pending.tracks(name));
-            let inserted = match change.upserted_from_filter(&filter, tracks, options, environment)
-            {
-                Some(document) => Ok(document),
-                None => change.upserted(&filter, &context, options, environment),
-            };
+            let inserted = change.upserted(&filter, &context, &self.options, environment);
             let may_vary = |name: &str| change.may_vary(name);
             if found.ids.is_empty() {
                 let noted = inserted.and_then(|it| draft.pending.insert(&it, may_vary));
@@ -453,29 +511,12 @@ impl WritePlanner {
             }
         }
         if !found.ids.is_empty() {
-            note_searched(change, draft, found, taken);
+            note_searched(change, draft, found, &keys, taken);
         }
         Ok(true)
     }
 
-    /// Whether an earlier attempt of this retryable write has executed the statement.
-    fn is_recorded(&self, place: usize, state: &dyn ReadableState) -> Result<bool, QueryError> {
-        match &self.options.session {
-            Some(stamp) => Ok(is_statement_recorded(
-                state,
-                stamp,
-                self.statement_id(place),
-            )?),
-            None => Ok(false),
-        }
-    }
-
-    pub(super) fn statement_id(&self, place: usize) -> i32 {
-        let given = self.options.statement_ids.get(place).copied();
-        given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX))
-    }
-
-    pub(super) fn statement(&self, place: usize, operation: Operation) -> Statement {
+    fn statement(&self, place: usize, operation: Operation) -> Statement {
         Statement {
             statement_id: self.statement_id(place),
             operation,
@@ -483,12 +524,7 @@ impl WritePlanner {
     }
 
     /// Builds the command for the statements at these positions.
-    pub(super) fn command(
-        &self,
-        places: &[usize],
-        statements: Vec<Statement>,
-        now_ms: i64,
-    ) -> WriteCommand {
+    fn command(&self, places: &[usize], statements: Vec<Statement>, now_ms: i64) -> WriteCommand {
         let mut terms = self.options.terms.clone();
         let works = || places.iter().map(|place| &self.work[*place]);
         if works().any(|work| !work.collation().is_empty()) {
@@ -497,9 +533,6 @@ impl WritePlanner {
         terms.collection_id = terms.collection_id.or(self.expected_collection(places));
         if works().any(|work| work.restricting_index().is_some()) {
             terms.restricting_indexes = works().map(Work::restricting_index).collect();
-        }
-        if works().any(|work| matches!(work, Work::Change(_))) {
-            terms.parsed = works().map(Work::parsed).collect();
         }
         if self.has_constants {
             terms.constants = works().map(Work::constants).collect();
@@ -516,12 +549,18 @@ impl WritePlanner {
 }
 
 /// Records a statement's changes to its candidates, of which it most likely changes `taken`.
-fn note_searched(change: &Change, draft: &mut Draft, found: &SearchResult, taken: Vec<Id>) {
+fn note_searched(
+    change: &Change,
+    draft: &mut Draft,
+    found: &SearchResult,
+    keys: &[Id],
+    taken: Vec<Id>,
+) {
     match change.written() {
         None => draft.pending.delete(taken),
         Some(written) => {
             let documents = found.documents.iter().map(|row| -> &RawDocument { row });
-            let documents = found.keys.iter().zip(documents);
+            let documents = keys.iter().zip(documents);
             draft.pending.update(documents, &written, &taken);
         }
     }
@@ -535,7 +574,8 @@ fn note_direct(
     options: &WriteOptions,
     environment: &mut Environment<'_>,
 ) -> Result<(), QueryError> {
-    let filter = (change.filter_in(&checking(&options.terms))).map_err(CommandError::from)?;
+    let filter =
+        Filter::parse_in(&change.filter, &checking(&options.terms)).map_err(CommandError::from)?;
     let Some(ids) = filter.exact_ids().filter(|_| change.collation.is_empty()) else {
         draft.is_closed = true;
         return Ok(());
@@ -576,26 +616,7 @@ fn note_direct(
     Ok(())
 }
 
-impl Work {
-    fn parsed(&self) -> ParsedChange {
-        match self {
-            Work::Change(change) => change.parsed.clone(),
-            Work::Insert(_) | Work::Refused(_) => ParsedChange::default(),
-        }
-    }
-
-    fn restricting_index(&self) -> Option<u32> {
-        match self {
-            Work::Change(change) => change.restriction.as_ref()?.index_to_test(),
-            Work::Insert(_) | Work::Refused(_) => None,
-        }
-    }
-
-    /// The constants for the statement's update pipeline; empty if there are none.
-    fn constants(&self) -> RawDocumentBuf {
-        match self {
-            Work::Change(change) => change.constants.clone(),
-            Work::Insert(_) | Work::Refused(_) => RawDocumentBuf::new(),
-        }
-    }
+fn keys_of(found: &SearchResult) -> Result<Vec<Id>, DocumentError> {
+    let keys = found.documents.iter().map(|row| id_of(row).transpose());
+    keys.flatten().collect()
 }

@@ -13,13 +13,13 @@ use document::collation::holds_strings;
 use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use document::{Collation, DocumentError};
-use query_language::filter::Filter;
+use query_language::filter::{self, Filter};
 use state_machine::catalog::Rules;
 use state_machine::{IndexEntry, keyspace};
 
 use super::field_changes::{FieldChanges, Value, top_level};
 use super::generated::GeneratedFields;
-use super::restriction::deciding_paths;
+use crate::write::restriction::deciding_paths;
 
 /// Maximum paths tracked; a write rarely filters on more.
 pub(super) const PATHS_MAX: usize = 8;
@@ -110,12 +110,6 @@ impl PendingChanges {
 
     pub(super) fn collation(&self) -> Option<&Collation> {
         self.collation.as_ref()
-    }
-
-    /// Whether the top-level field `name` of an inserted document is of interest.
-    pub(super) fn tracks(&self, name: &str) -> bool {
-        let mut paths = self.paths.iter();
-        paths.any(|held| top_level(held.path[0].0.as_str()) == name)
     }
 
     /// The documents that the statement will write in the absence of concurrent writes. `None` if
@@ -399,22 +393,6 @@ fn wrapped_value_path() -> [(Path, Direction); 1] {
     [(Path::parse("v"), Direction::Ascending)]
 }
 
-/// Whether a filter may read one of these top-level fields.
 fn may_read_any(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
-    filter.iter().any(|condition| {
-        let Ok((name, value)) = condition else {
-            return true;
-        };
-        match (name.as_str(), value) {
-            ("$and" | "$or" | "$nor", RawBsonRef::Array(branches)) => {
-                branches.into_iter().any(|branch| match branch {
-                    Ok(RawBsonRef::Document(branch)) => may_read_any(branch, fields),
-                    _ => true,
-                })
-            }
-            ("$comment", _) => false,
-            (name, _) if name.starts_with('$') => true,
-            (path, _) => fields.contains(top_level(path)),
-        }
-    })
+    filter::may_read_any(filter, &|name| fields.contains(name))
 }

@@ -1,6 +1,6 @@
 //! The candidates of a *claim*: a statement that changes the first match in a sort order.
 //!
-//! Below feature level 9, apply checks a claim against only a limited number of later writes, and a
+//! Apply checks a claim against only a limited number of later writes, and a
 //! long search under heavy write load would exceed that limit on every attempt. A retry therefore
 //! does not repeat the search. It updates the previous result from the collection's write journal,
 //! which lists the documents written since.
@@ -12,20 +12,12 @@ use bson::RawDocument;
 use document::DocumentError;
 use state_machine::{IdKey, JournalPosition, Namespace, ReadableState, claim_sort_key};
 
-use super::WritePlanner;
-use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
+use super::pending::Id;
+use super::{WritePlanner, keys_of};
 use crate::find::parse_find;
-use crate::write::pending::Id;
+use crate::write::planner::search::{CANDIDATES_MAX, SearchResult, collect};
 use crate::{FindRequest, QueryError, Row};
 
-/// The maximum number of candidates of a claim, reached with many competing claims.
-const CANDIDATES_MAX: usize = 128;
-/// The number of spare candidates on a first attempt, in addition to 1.25 candidates for each
-/// running claim.
-const CANDIDATES_MARGIN: usize = 3;
-/// A claim gets extra candidates only while their total size, estimated from the average document
-/// size, stays within this limit.
-const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
 /// A search that examines no more index entries and documents than this is simply repeated.
 const CHEAP_SEARCH_EXAMINED_MAX: u64 = 4 * CANDIDATES_MAX as u64;
 
@@ -60,37 +52,17 @@ impl WritePlanner {
         };
         found.is_cut |= found.ids.len() == limit;
         if is_reusable && examined > CHEAP_SEARCH_EXAMINED_MAX {
+            let keys = keys_of(&found)?;
             self.previous_search =
                 journal_position(state, self.namespace())?.map(|position| PreviousSearch {
                     position,
-                    candidates: found.keys.clone(),
+                    candidates: keys,
                     is_cut: found.is_cut,
                     examined,
                     now_ms,
                 });
         }
         Ok(found)
-    }
-
-    /// The number of candidates that a claim should name, so that one is still left after each
-    /// competing claim has taken a document.
-    fn candidate_limit(&self, state: &dyn ReadableState) -> usize {
-        let competitors = self.competing_claims;
-        let wanted = if competitors == 0 || self.stale_attempts > 0 {
-            (2 * competitors).max(SINGLE_CANDIDATES_MAX)
-        } else {
-            // The margin is for later claims that reach the log first, and for other writers.
-            competitors + competitors / 4 + CANDIDATES_MARGIN
-        };
-        if wanted <= SINGLE_CANDIDATES_MAX {
-            return wanted;
-        }
-        let counts = state.counts(self.namespace()).unwrap_or_default();
-        let average_bytes = counts.bytes / counts.documents.max(1);
-        let fitting = (CANDIDATES_BYTES_MAX / average_bytes.max(1)) as usize;
-        wanted
-            .min(fitting)
-            .clamp(SINGLE_CANDIDATES_MAX, CANDIDATES_MAX)
     }
 }
 
@@ -107,7 +79,7 @@ pub(super) fn journal_position(
 
 /// The result of a claim's previous attempt.
 #[derive(Debug)]
-pub(super) struct PreviousSearch {
+pub(in crate::write::planner) struct PreviousSearch {
     position: JournalPosition,
     /// The first matches, in order.
     candidates: Vec<Id>,

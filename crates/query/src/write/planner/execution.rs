@@ -1,0 +1,402 @@
+//! Executes statements from feature level 9 on. Each is parsed, searched and evaluated in turn, and
+//! as many as possible share a log entry.
+//!
+//! The first statement of an entry is parsed and searched before the evaluation begins, because that
+//! may take long or wait for memory. The result is kept while the statement waits for a lock. The
+//! later ones run while the earlier ones hold latches, so their searches have a budget.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use state_machine::catalog::time_series::Candidate;
+use state_machine::{
+    Chain, CollectionEntry, CommandError, Evaluator, ParsedChange, ReadableState, Targets,
+    WriteHeader,
+};
+
+use super::chunks::{KEPT_BYTES_MAX, nothing_matched};
+use super::search::CheckBudget;
+use super::{
+    COMMAND_BYTES_MAX, COMMAND_EXAMINED_MAX, COMMAND_STATEMENTS_MAX, InFlight, Search, Step,
+    WritePlanner,
+};
+use crate::write::outcome::StatementOutcome;
+use crate::write::request::Environment;
+use crate::write::restriction::Restriction;
+use crate::write::statement::Work;
+use crate::{Interrupt, QueryError};
+
+/// The interrupt checks that the search of a later statement may pass. If it needs more, it is
+/// repeated without latches. This is several times the work of [`COMMAND_EXAMINED_MAX`], so a write
+/// whose searches cost about the same repeats none.
+const LATCHED_CHECKS_MAX: u32 = 8_192;
+
+/// The first open statement, parsed.
+#[derive(Debug)]
+pub(super) struct Parsed {
+    pub change: ParsedChange,
+    /// The definition from which it has its collation and its text index.
+    collection: Option<Arc<CollectionEntry>>,
+}
+
+/// The search result of the first open statement.
+#[derive(Debug, Default)]
+pub(super) struct FirstTargets {
+    pub targets: Targets,
+    /// The collection id that the entry requires.
+    collection_id: Option<u32>,
+    /// Index entries and documents that the search has examined.
+    examined: u64,
+    /// Whether later statements may be searched: a linearizable snapshot has preceded this entry.
+    allows_searches: bool,
+    /// Whether no other statement may join the entry.
+    pub is_alone: bool,
+}
+
+impl Parsed {
+    fn is_valid_for(&self, collection: Option<&Arc<CollectionEntry>>) -> bool {
+        let (old, new) = (self.collection.as_deref(), collection.map(|it| &**it));
+        let is_same = old
+            .zip(new)
+            .is_some_and(|(old, new)| std::ptr::eq(old, new));
+        let [old_collation, new_collation] = [old, new].map(|it| it?.collation.as_ref());
+        is_same || (old_collation == new_collation && self.change.filter.text().is_none())
+    }
+}
+
+impl WritePlanner {
+    /// Parses and searches the first open statement. `None` if it needs no entry, or must begin again.
+    pub(super) fn prepare_first(
+        &mut self,
+        environment: &mut Environment<'_>,
+    ) -> Result<Option<Step>, QueryError> {
+        let (place, collection) = (self.first_open, self.collection.clone());
+        let prepared = match &self.work[place] {
+            Work::Refused(error) => Err(error.clone()),
+            Work::Insert(_) => self.prepare_insert(place, environment).map(drop),
+            Work::Change(_) => self.parse_first(collection.as_ref()),
+        };
+        if let Err(error) = prepared {
+            self.finish_search(StatementOutcome::Failed(error));
+            return Ok(None);
+        }
+        if self.snapshot.is_none() && self.needs_snapshot() {
+            return Ok(Some(Step::NeedSnapshot));
+        }
+        let (snapshot, examined) = (self.snapshot.clone(), self.examined());
+        let mut first = FirstTargets::default();
+        if self.search.is_some() {
+            let Some(targets) = self.next_targets(environment)? else {
+                return Ok(None);
+            };
+            (first.targets, first.is_alone) = (targets, true);
+        } else if let Some(snapshot) = snapshot.as_deref() {
+            self.check_not_a_view(snapshot)?;
+            self.bind_projection(snapshot, environment.now_ms);
+            if matches!(&self.work[place], Work::Change(it) if !it.is_direct()) {
+                let Some(targets) = self.search_first(snapshot)? else {
+                    return Ok(None);
+                };
+                first.targets = targets;
+                // `_id` does not identify a measurement, so the entry's own writes cannot be tracked.
+                first.is_alone = snapshot.catalog().time_series(self.namespace()).is_some();
+            }
+            first.allows_searches = !first.is_alone;
+        }
+        if let Work::Change(change) = &mut self.work[place] {
+            first.targets.upsert = change.arm(&first.targets.ids, environment);
+        }
+        let is_searched = first.targets.is_searched;
+        first.collection_id = self.expected_collection(&[place]).filter(|_| is_searched);
+        first.examined = self.examined() - examined;
+        self.first = Some(first);
+        self.in_flight = match self.search {
+            Some(_) => InFlight::Chunk,
+            None => InFlight::Statements(Vec::new()),
+        };
+        Ok(Some(Step::Evaluate))
+    }
+
+    fn parse_first(
+        &mut self,
+        collection: Option<&Arc<CollectionEntry>>,
+    ) -> Result<(), CommandError> {
+        if !(self.parsed.as_ref()).is_some_and(|it| it.is_valid_for(collection)) {
+            let change = self.parse(self.first_open, collection)?;
+            let collection = collection.cloned();
+            self.parsed = Some(Parsed { change, collection });
+        }
+        Ok(())
+    }
+
+    fn parse(
+        &mut self,
+        place: usize,
+        collection: Option<&Arc<CollectionEntry>>,
+    ) -> Result<ParsedChange, CommandError> {
+        self.parses += 1;
+        let Work::Change(change) = &mut self.work[place] else {
+            unreachable!("an insert needs no parsing");
+        };
+        change.parse_for(collection.map(|it| &**it), &self.options, self.parses)
+    }
+
+    /// `None` if the statement has finished, or continues in chunks.
+    fn search_first(&mut self, state: &dyn ReadableState) -> Result<Option<Targets>, QueryError> {
+        let place = self.first_open;
+        let series = state.catalog().time_series(self.namespace());
+        let change = self.work[place].change();
+        if let Some(Err(error)) = series.map(|it| change.check_on(it)) {
+            self.finish(place, StatementOutcome::Failed(error.into()));
+            return Ok(None);
+        }
+        let is_alone = place + 1 == self.work.len() || series.is_some();
+        let parsed = &self.parsed.as_ref().expect("it is parsed").change;
+        let found = match change.multi && is_alone {
+            true => Ok(None),
+            false => self.find_targets(place, parsed, state, self.counted_interrupt()),
+        };
+        let mut targets = match found {
+            Ok(Some(targets)) => targets,
+            Ok(None) => {
+                self.search = Some(Search::default());
+                return Ok(None);
+            }
+            // A retry is answered from the session's record, even if the index that its search
+            // needs has since been dropped.
+            Err(QueryError::Command(_)) if self.is_recorded(place, state)? => Targets {
+                is_searched: true,
+                ..Targets::default()
+            },
+            Err(QueryError::Command(error)) => {
+                self.finish(place, StatementOutcome::Failed(error));
+                return Ok(None);
+            }
+            Err(error) => return Err(error),
+        };
+        // A statement of a retryable write is proposed even without a match, because a retry must
+        // be answered from the session's record.
+        if targets.ids.is_empty() && !change.upsert && self.options.session.is_none() {
+            let outcome = nothing_matched(change);
+            self.finish(place, outcome);
+            return Ok(None);
+        }
+        if series.is_some() {
+            targets.documents.clear();
+            if targets.ids.is_empty() {
+                targets.ids.push(Candidate::NoMatch.encode());
+            }
+        }
+        Ok(Some(targets))
+    }
+
+    /// Searches for a statement's documents; `None` if it affects too many to share an entry.
+    fn find_targets(
+        &self,
+        place: usize,
+        parsed: &ParsedChange,
+        state: &dyn ReadableState,
+        interrupt: Interrupt,
+    ) -> Result<Option<Targets>, QueryError> {
+        let change = self.work[place].change();
+        let mut request = change.search(&self.options, self.request_ms());
+        (request.parsed_filter, request.interrupt) = (Some(parsed.filter.clone()), interrupt);
+        let restriction = Restriction::of(state, &request);
+        let found = self.find_candidates(place, state, request)?;
+        let first = found.documents.into_iter().next();
+        let first = first.filter(|it| it.as_bytes().len() <= KEPT_BYTES_MAX);
+        Ok((!change.multi || !found.is_cut).then(|| Targets {
+            ids: found.ids,
+            is_searched: true,
+            is_cut: found.is_cut,
+            documents: Vec::from_iter(first.map(|it| it.into_slice())),
+            read_at: Some(state.as_of()),
+            is_hinted: change.hint.is_some(),
+            index_id: restriction.map(|it| it.index.id),
+            upsert: None,
+        }))
+    }
+
+    /// After [`Step::Evaluate`], the header of the entry.
+    pub fn header(&self, now_ms: i64) -> WriteHeader {
+        let (options, first) = (&self.options, self.first.as_ref().expect("it is prepared"));
+        let mut header = WriteHeader::new(options.namespace.clone(), &options.terms, now_ms);
+        (header.session, header.ordered) = (options.session.clone(), options.ordered);
+        header.collection_id = header.collection_id.or(first.collection_id);
+        let has_followers = !first.is_alone && self.first_open + 1 < self.work.len();
+        header.chain =
+            (has_followers && self.last_change >= Some(self.first_open)).then(|| Chain {
+                lowest_id: match options.statement_ids.is_empty() {
+                    true => self.statement_id(self.first_open),
+                    false => i32::MIN,
+                },
+                stores_documents: !self.only_deletes,
+                has_searches: first.allows_searches,
+            });
+        header
+    }
+
+    /// After [`Step::Evaluate`], adds the next statements to an entry. No statement finishes before the
+    /// reply, so an evaluation can be discarded and repeated.
+    pub fn evaluate(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        environment: &mut Environment<'_>,
+    ) -> Result<(), QueryError> {
+        self.add_first(evaluator, environment)?;
+        if self.in_flight == InFlight::Chunk {
+            return Ok(());
+        }
+        // A suspended statement must continue on this collection.
+        self.collection_id = evaluator.collection().map(|it| it.id);
+        let first = self.first.as_ref().expect("it is prepared");
+        let end = if first.is_alone { 0 } else { self.work.len() };
+        let examined_max = self.examined() + COMMAND_EXAMINED_MAX.saturating_sub(first.examined);
+        let is_costly = first.examined > COMMAND_EXAMINED_MAX;
+        let budget = (first.allows_searches && self.first_open + 1 < end)
+            .then(|| CheckBudget::new(self.counted_interrupt()));
+        let (mut places, mut bytes) = (vec![self.first_open], self.work[self.first_open].bytes());
+        for place in self.first_open + 1..end {
+            if self.outcomes[place].is_some() {
+                continue;
+            }
+            let has_room = places.len() < COMMAND_STATEMENTS_MAX
+                && bytes < COMMAND_BYTES_MAX
+                && !is_costly
+                && self.examined() <= examined_max
+                && !self.suspended.contains_key(&place)
+                && evaluator.has_room();
+            if !has_room || !self.add_later(place, evaluator, budget.as_ref(), environment)? {
+                break;
+            }
+            places.push(place);
+            bytes += self.work[place].bytes();
+        }
+        self.in_flight = InFlight::Statements(places);
+        Ok(())
+    }
+
+    fn add_first(
+        &mut self,
+        evaluator: &mut Evaluator<'_>,
+        environment: &mut Environment<'_>,
+    ) -> Result<(), QueryError> {
+        let (place, id) = (self.first_open, self.statement_id(self.first_open));
+        let is_alone = self.first.as_ref().is_some_and(|it| it.is_alone);
+        evaluator.expect_reads(!is_alone && self.last_change > Some(place));
+        if !matches!(self.work[place], Work::Change(_)) {
+            return self.add_insert(place, evaluator, environment);
+        }
+        if evaluator.add_if_recorded(id) {
+            return Ok(());
+        }
+        let collection = evaluator.collection().cloned();
+        let parsed = self.parse_first(collection.as_ref());
+        self.collection.clone_from(&collection);
+        let targets = &self.first.as_ref().expect("it is prepared").targets;
+        let series = collection.as_ref().and_then(|it| it.time_series());
+        let checked = series.map_or(Ok(()), |it| self.work[place].change().check_on(it));
+        match (
+            parsed.and(checked.map_err(CommandError::from)),
+            &self.parsed,
+        ) {
+            (Err(error), _) => evaluator.fail(id, error)?,
+            (Ok(()), Some(parsed)) => evaluator.change(id, &parsed.change, targets)?,
+            (Ok(()), None) => unreachable!("it is parsed"),
+        }
+        Ok(())
+    }
+
+    fn add_insert(
+        &mut self,
+        place: usize,
+        evaluator: &mut Evaluator<'_>,
+        environment: &mut Environment<'_>,
+    ) -> Result<(), QueryError> {
+        let id = self.statement_id(place);
+        if evaluator.add_if_recorded(id) {
+            return Ok(());
+        }
+        // The first statement has been validated already.
+        let document = match &self.work[place] {
+            Work::Insert(document) if place == self.first_open => Ok(document),
+            _ => self.prepare_insert(place, environment),
+        };
+        Ok(match document {
+            // Keep a copy: apply may end before it reaches this statement.
+            Ok(document) => evaluator.insert(id, document.clone()),
+            Err(error) => evaluator.fail(id, error),
+        }?)
+    }
+
+    /// Returns false if the statement must wait for the next entry. Without a `budget`, that is so for
+    /// every statement that needs a search.
+    fn add_later(
+        &mut self,
+        place: usize,
+        evaluator: &mut Evaluator<'_>,
+        budget: Option<&Arc<CheckBudget>>,
+        environment: &mut Environment<'_>,
+    ) -> Result<bool, QueryError> {
+        let id = self.statement_id(place);
+        evaluator.expect_reads(self.last_change > Some(place));
+        if !matches!(self.work[place], Work::Change(_)) {
+            return self
+                .add_insert(place, evaluator, environment)
+                .map(|()| true);
+        }
+        if evaluator.add_if_recorded(id) {
+            return Ok(true);
+        }
+        if evaluator
+            .collection()
+            .is_some_and(|it| it.time_series().is_some())
+        {
+            return Ok(false);
+        }
+        let parsed = match self.parse(place, evaluator.collection()) {
+            Ok(parsed) => parsed,
+            Err(error) => return Ok(evaluator.fail(id, error).map(|()| true)?),
+        };
+        let (change, mut targets) = (self.work[place].change(), Targets::default());
+        if !change.is_direct() {
+            let Some((budget, state)) = budget.zip(evaluator.searchable()) else {
+                return Ok(false);
+            };
+            budget.allow(LATCHED_CHECKS_MAX);
+            targets = match self.find_targets(place, &parsed, state, Interrupt::of(budget.clone()))
+            {
+                Ok(Some(targets)) => targets,
+                Ok(None) => return Ok(false),
+                Err(QueryError::Interrupted(_)) if budget.is_spent() => return Ok(false),
+                // The error may come from a document that the entry has changed or deleted.
+                Err(QueryError::Command(_))
+                    if evaluator.has_written() && change.may_fail_on_data() =>
+                {
+                    return Ok(false);
+                }
+                Err(QueryError::Command(error)) => {
+                    return Ok(evaluator.fail(id, error).map(|()| true)?);
+                }
+                Err(error) => return Err(error),
+            };
+            if !evaluator.reconcile(&parsed, &change.filter, &mut targets) {
+                return Ok(false);
+            }
+        }
+        if let Work::Change(change) = &mut self.work[place] {
+            targets.upsert = change.arm(&targets.ids, environment);
+        }
+        evaluator.change(id, &parsed, &targets)?;
+        Ok(true)
+    }
+
+    fn examined(&self) -> u64 {
+        self.examined.load(Ordering::Relaxed)
+    }
+
+    fn counted_interrupt(&self) -> Interrupt {
+        let interrupt = self.options.interrupt.clone();
+        interrupt.counted_in(self.examined.clone())
+    }
+}

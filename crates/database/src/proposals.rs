@@ -8,7 +8,6 @@
 mod catalog_gate;
 mod claim_queue;
 pub(crate) mod evaluation;
-mod gates;
 mod hinted;
 mod proposal;
 mod refusals;
@@ -16,7 +15,7 @@ mod subject;
 pub(crate) mod unevaluated;
 
 pub(crate) use catalog_gate::CatalogGate;
-pub(crate) use claim_queue::ClaimQueues;
+pub(crate) use claim_queue::{ClaimQueues, await_pause};
 pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
 pub(crate) use proposal::Proposal;
 pub(crate) use subject::Subject;
@@ -27,7 +26,9 @@ use std::time::Duration;
 use bson::RawBson;
 use node::ProposeOutcome;
 use parking_lot::Mutex;
-use state_machine::{Command, FEATURE_LEVEL_RESULTS, Operation, Reply, Window, WriteCommand};
+use state_machine::{
+    Command, FEATURE_LEVEL_RESULTS, Namespace, Operation, Reply, Window, WriteCommand, Writer,
+};
 
 use self::claim_queue::ClaimTurn;
 use self::unevaluated::{Attempt, OnLock};
@@ -174,6 +175,17 @@ pub(crate) async fn propose_as(
         }
     })
     .await
+}
+
+/// [`await_pause`] for a write to `namespace`, unless the request itself holds the pause.
+async fn await_pause_of_others(
+    database: &Database,
+    namespace: Option<&Namespace>,
+    context: Option<&OperationContext<'_>>,
+) -> Option<Writer> {
+    let namespace =
+        namespace.filter(|_| !context.is_some_and(|it| it.write.claim_turn.holds_pause()))?;
+    await_pause(&database.pending_writes, namespace).await
 }
 
 /// How long a request waits for a transaction before it checks its deadline and its documents again.

@@ -5,22 +5,25 @@
 //!
 //! At most [`RUNNING_MAX`] claims on one collection have a *turn* to run at a time, in arrival
 //! order. A claim that was stale [`STALE_ATTEMPTS_MAX`] times *pauses* the collection's other
-//! writers until it succeeds. Claims that wait for a pause at the same time share one pause. During
-//! the pause only these claims can make each other stale, so all of them finish. The waiting
+//! writers until it succeeds, by holding a key of the lock table. Claims that wait for a pause at the
+//! same time share one pause. Writers that were admitted before it add at most one entry each, and
+//! after that only these claims can make each other stale, so all of them finish. The waiting
 //! writers then run before the next pause.
 //!
 //! A claim gives up its turn before it waits for a transaction, because the pause would block that
 //! transaction's commit. The queues hold at most one waiter per connection.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use query::write::WritePlanner;
-use state_machine::Namespace;
-use tokio::sync::{
-    OnceCell, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePermit, RwLock, Semaphore,
-};
+use state_machine::{Namespace, PendingWrites, TransactionLocks, Writer};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+
+use crate::Database;
+use crate::runtime::wake_signal;
 
 /// The limit on concurrent claims per collection. A claim is checked against every concurrent
 /// write, so the total cost grows with the square of this limit.
@@ -31,67 +34,50 @@ const STALE_ATTEMPTS_MAX: u32 = 2;
 const ATTEMPTS_PER_TURN_MAX: u32 = 128;
 
 /// A pause of a collection's writers. It ends when the last claim that shares it drops it.
-type Pause = Arc<OnceCell<OwnedRwLockWriteGuard<()>>>;
-/// The guards that keep a pause from beginning while a proposal is in flight.
-pub(crate) type Admission = Vec<OwnedRwLockReadGuard<()>>;
+type Pause = Arc<OnceCell<TransactionLocks>>;
 
 /// The queues of the collections that have claims in progress.
-#[derive(Debug, Default)]
-pub(crate) struct ClaimQueues(parking_lot::RwLock<BTreeMap<Namespace, Weak<Queue>>>);
+#[derive(Default)]
+pub(crate) struct ClaimQueues(Mutex<BTreeMap<Namespace, Weak<Queue>>>);
 
-#[derive(Debug)]
 struct Queue {
     running: Arc<Semaphore>,
-    writers: Arc<RwLock<()>>,
+    /// The number of pauses so far, which tells their holders apart.
+    pauses: AtomicU64,
     /// The next pause, which claims can join until it begins.
     next_pause: Mutex<Pause>,
 }
 
 /// A request's turn among the running claims, if it has one.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ClaimTurn(Mutex<Option<Turn>>);
 
-#[derive(Debug)]
 struct Turn {
     queue: Arc<Queue>,
     pause: Option<Pause>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
+/// Waits while the collection is paused. A result keeps the next pause from beginning, so hold it around
+/// one proposal only.
+pub(crate) async fn await_pause(pending: &PendingWrites, namespace: &Namespace) -> Option<Writer> {
+    let key = pending.pause_of(namespace)?;
+    let (mut writer, (wake, ended)) = (pending.writer(), wake_signal());
+    writer.await_holder(key, wake);
+    let _ = ended.await;
+    Some(writer)
+}
+
 impl ClaimQueues {
-    /// Waits until none of the collections is paused. Hold the result around one proposal only.
-    pub(crate) async fn admit(&self, namespaces: &[Namespace]) -> Admission {
-        assert!(namespaces.is_sorted(), "a fixed order prevents deadlocks");
-        let mut admission = Vec::new();
-        for namespace in namespaces {
-            if let Some(queue) = self.existing(namespace) {
-                admission.push(queue.writers.clone().read_owned().await);
-            }
-        }
-        admission
-    }
-
-    /// Like [`ClaimQueues::admit`] for one collection, but returns `None` instead of waiting.
-    pub(crate) fn try_admit(&self, namespace: &Namespace) -> Option<Admission> {
-        match self.existing(namespace) {
-            Some(queue) => Some(vec![queue.writers.clone().try_read_owned().ok()?]),
-            None => Some(Admission::new()),
-        }
-    }
-
-    fn existing(&self, namespace: &Namespace) -> Option<Arc<Queue>> {
-        self.0.read().get(namespace)?.upgrade()
-    }
-
     fn queue(&self, namespace: &Namespace) -> Arc<Queue> {
-        let mut queues = self.0.write();
+        let mut queues = self.0.lock();
         if let Some(queue) = queues.get(namespace).and_then(Weak::upgrade) {
             return queue;
         }
         queues.retain(|_, queue| queue.strong_count() > 0);
         let queue = Arc::new(Queue {
             running: Arc::new(Semaphore::new(RUNNING_MAX)),
-            writers: Arc::default(),
+            pauses: AtomicU64::new(0),
             next_pause: Mutex::default(),
         });
         queues.insert(namespace.clone(), Arc::downgrade(&queue));
@@ -100,26 +86,40 @@ impl ClaimQueues {
 }
 
 impl Queue {
-    async fn pause(&self) -> Pause {
+    async fn pause(&self, pending: &PendingWrites, namespace: &Namespace) -> Pause {
         let pause = self.next_pause.lock().clone();
         let begin = || async {
-            let guard = self.writers.clone().write_owned().await;
+            let locks = pending.transaction_locks(self.pauses.fetch_add(1, Ordering::Relaxed));
+            let mut writer = pending.writer();
+            while let Err(obstacle) = locks.pause(namespace) {
+                let (wake, woken) = wake_signal();
+                writer.await_transactions(obstacle, wake);
+                let _ = woken.await;
+            }
             // Later claims must not prolong this pause.
             *self.next_pause.lock() = Pause::default();
-            guard
+            locks
         };
         pause.get_or_init(begin).await;
         pause
     }
 }
 
+impl std::fmt::Debug for ClaimTurn {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("ClaimTurn")
+    }
+}
+
 impl ClaimTurn {
     /// Waits for a turn if the planner's next statement is a claim. Call before taking the
     /// planner's snapshot. The request keeps its current turn only to retry a stale claim.
-    pub(crate) async fn wait(&self, queues: &ClaimQueues, planner: &mut WritePlanner) {
+    pub(crate) async fn wait(&self, database: &Database, planner: &mut WritePlanner) {
         if let Some(stale_attempts) = planner.stale_claim_attempts() {
             let namespace = planner.namespace().clone();
-            planner.set_competing_claims(self.acquire(queues, &namespace, stale_attempts).await);
+            let (queues, pending) = (&database.claims, &database.pending_writes);
+            let running = self.acquire(queues, pending, &namespace, stale_attempts);
+            planner.set_competing_claims(running.await);
         }
     }
 
@@ -136,7 +136,7 @@ impl ClaimTurn {
     }
 
     /// Whether this request has paused the other writers, and so must propose without
-    /// `ClaimQueues::admit`.
+    /// [`await_pause`].
     pub(crate) fn holds_pause(&self) -> bool {
         let turn = self.0.lock();
         turn.as_ref().is_some_and(|turn| turn.pause.is_some())
@@ -147,6 +147,7 @@ impl ClaimTurn {
     async fn acquire(
         &self,
         queues: &ClaimQueues,
+        pending: &PendingWrites,
         namespace: &Namespace,
         stale_attempts: u32,
     ) -> usize {
@@ -165,11 +166,11 @@ impl ClaimTurn {
         };
         if turn.pause.is_none() {
             if stale_attempts >= STALE_ATTEMPTS_MAX {
-                turn.pause = Some(turn.queue.pause().await);
+                turn.pause = Some(turn.queue.pause(pending, namespace).await);
             } else {
                 // Wait for the end of another claim's pause, because a plan made during the pause
                 // would be stale by then.
-                drop(turn.queue.writers.read().await);
+                drop(await_pause(pending, namespace).await);
             }
         }
         let running = RUNNING_MAX - turn.queue.running.available_permits();
@@ -190,39 +191,47 @@ mod tests {
         future.poll(&mut context).is_ready()
     }
 
-    #[tokio::test]
-    async fn starved_claims_share_a_pause_and_writers_run_between_pauses() {
-        let (queues, jobs) = (ClaimQueues::default(), [Namespace::new("test", "jobs")]);
-        let [first, second, late] = [(); 3].map(|()| ClaimTurn::default());
-        first.acquire(&queues, &jobs[0], 0).await;
-        let in_flight = queues.admit(&jobs).await;
-        let mut first_waits = pin!(first.acquire(&queues, &jobs[0], STALE_ATTEMPTS_MAX));
-        let mut second_waits = pin!(second.acquire(&queues, &jobs[0], STALE_ATTEMPTS_MAX));
-        assert!(!is_ready(first_waits.as_mut()) && !is_ready(second_waits.as_mut()));
-        drop(in_flight);
-        assert!(is_ready(first_waits) && is_ready(second_waits));
-        assert!(first.holds_pause() && second.holds_pause());
+    #[test]
+    fn starved_claims_share_a_pause_and_writers_run_between_pauses() {
+        let (queues, jobs) = (ClaimQueues::default(), Namespace::new("test", "jobs"));
+        let pending = PendingWrites::default();
+        let [first, second, third, late] = [(); 4].map(|()| ClaimTurn::default());
+        let starve = |turn| ClaimTurn::acquire(turn, &queues, &pending, &jobs, STALE_ATTEMPTS_MAX);
+        assert!(is_ready(pin!(starve(&first))) && first.holds_pause());
+        assert!(is_ready(pin!(await_pause(
+            &pending,
+            &Namespace::new("test", "other")
+        ))));
 
-        let other = [Namespace::new("test", "other")];
-        assert!(is_ready(pin!(queues.admit(&other))));
-        let mut writer = pin!(queues.admit(&jobs));
-        let mut late_waits = pin!(late.acquire(&queues, &jobs[0], STALE_ATTEMPTS_MAX));
+        let mut writer = pin!(await_pause(&pending, &jobs));
+        let (mut second_waits, mut third_waits) = (pin!(starve(&second)), pin!(starve(&third)));
+        assert!(!is_ready(writer.as_mut()));
+        assert!(!is_ready(second_waits.as_mut()) && !is_ready(third_waits.as_mut()));
         first.release();
-        assert!(!is_ready(writer.as_mut()) && !is_ready(late_waits.as_mut()));
+        assert!(!is_ready(second_waits.as_mut()), "the writer comes first");
+        assert!(is_ready(writer));
+        assert!(is_ready(second_waits) && is_ready(third_waits));
+        assert!(second.holds_pause() && third.holds_pause());
+
+        let mut late_waits = pin!(starve(&late));
         second.release();
         assert!(!is_ready(late_waits.as_mut()));
-        assert!(is_ready(writer) && is_ready(late_waits));
+        third.release();
+        assert!(is_ready(late_waits));
+        late.release();
+        assert!(pending.is_idle());
     }
 
     #[test]
     fn claims_beyond_the_limit_wait() {
         let (queues, jobs) = (ClaimQueues::default(), Namespace::new("test", "jobs"));
+        let pending = PendingWrites::default();
         let running = [(); RUNNING_MAX].map(|()| ClaimTurn::default());
         for turn in &running {
-            assert!(is_ready(pin!(turn.acquire(&queues, &jobs, 0))));
+            assert!(is_ready(pin!(turn.acquire(&queues, &pending, &jobs, 0))));
         }
         let next = ClaimTurn::default();
-        let mut waits = pin!(next.acquire(&queues, &jobs, 0));
+        let mut waits = pin!(next.acquire(&queues, &pending, &jobs, 0));
         assert!(!is_ready(waits.as_mut()));
         running[0].release();
         assert!(is_ready(waits));

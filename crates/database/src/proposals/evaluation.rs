@@ -1,5 +1,5 @@
 //! Evaluates a write on the leader until its results are applied. This is the retry loop of writes, in
-//! which they wait for the gates, for memory, for latches and for transactions.
+//! which they wait for `fsyncLock`, for memory, for pauses, for latches and for transactions.
 //! [`state_machine::Writer`] does the evaluation itself.
 
 use std::sync::OnceLock;
@@ -12,13 +12,13 @@ use state_machine::{
     Command, Evaluation, EvaluationOptions, LatchKey, Outcomes, Reply, Reservation,
     StatementResult, Watch, WriteSet, Writer,
 };
+use tokio::sync::RwLockReadGuard;
 
-use super::gates::{Gates, Passed};
 use super::proposal::{Proposal, Proposed};
 use super::refusals::{Refusals, Verdict};
 use super::{
-    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, Subject, apply_backpressure, ended_before,
-    lock_recheck_period, propose_in_time,
+    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, Subject, apply_backpressure, await_pause_of_others,
+    ended_before, lock_recheck_period, propose_in_time,
 };
 use crate::runtime::wake_signal;
 use crate::{Database, Error, ErrorKind, OperationContext, Runtime, cluster_time, read_point};
@@ -27,8 +27,8 @@ use crate::{Database, Error, ErrorKind, OperationContext, Runtime, cluster_time,
 /// claim is treated as stale. It is then planned again, which eventually pauses those writers.
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
-/// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
-/// is evaluated, or reserves its documents against transactions.
+/// After this many wasted evaluations, a write protects the next one: it keeps `fsyncLock` from
+/// beginning, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
 /// The minimum of the memory limit for pending writes: enough for two documents of the maximum
 /// size.
@@ -53,29 +53,33 @@ struct Attempts<'a> {
     writer: &'a mut Writer,
     /// The query memory that is used while latches are held.
     latched: LockedWork,
-    gates: Gates<'a>,
-    /// Whether the command has waited for the gates since it last released its latches.
+    /// Whether the write was admitted since it last released its latches.
     is_admitted: bool,
-    /// The gates, if they are held during the evaluation.
-    passed: Option<Passed<'a>>,
+    /// Set if it has waited for a pause, and so precedes the next one.
+    unpaused: Option<Writer>,
+    /// The admission by `fsyncLock`, if it is held during the evaluation.
+    unlocked: Option<Unlocked<'a>>,
     refusals: Refusals<'a>,
     /// The number of evaluations that other writes have invalidated.
     invalidated: u32,
-    /// The number of evaluations that were discarded because one of the `Gates` was closed
-    /// afterwards.
+    /// The number of evaluations that were discarded because of `fsyncLock`.
     denied: u32,
     /// The hashes of the documents that the last entry has read, if an earlier one was invalidated.
     documents: Vec<u64>,
 }
 
+/// Keeps `fsyncLock` from beginning; `None` on a locked member that no longer leads.
+type Unlocked<'a> = Option<RwLockReadGuard<'a, ()>>;
+
 /// The result of one evaluation.
 enum Step<'a> {
-    Queued(Proposed, Outcomes, Passed<'a>),
+    Queued(Proposed, Outcomes, Unlocked<'a>),
     Busy(LatchKey),
     Held(LatchKey),
     OutOfMemory(Shortage),
     Outdated,
-    Denied,
+    /// `fsyncLock` has begun during the evaluation.
+    Locked,
     /// Timestamps were taken before the entries of earlier leaders were applied.
     Behind,
 }
@@ -95,7 +99,6 @@ pub(crate) async fn propose(
         Subject::Command(_) => 0,
     };
     apply_backpressure(database, bytes).await;
-    let namespace = subject.namespace().cloned();
     let mut attempts = Attempts {
         database,
         subject,
@@ -103,12 +106,12 @@ pub(crate) async fn propose(
         basis,
         writer,
         latched: LockedWork::default(),
-        gates: Gates::of(database, namespace.as_ref(), context),
         is_admitted: false,
-        passed: None,
+        unpaused: None,
+        unlocked: None,
+        denied: 0,
         refusals: Refusals::of_evaluated_write(database),
         invalidated: 0,
-        denied: 0,
         documents: Vec::new(),
     };
     let reply = attempts.run().await;
@@ -131,12 +134,13 @@ impl<'a> Attempts<'a> {
             self.admit().await?;
             let asked_in = database.topology.view();
             match database.runtime.query(|| self.evaluate())? {
-                Step::Queued(proposed, outcomes, passed) => {
+                Step::Queued(proposed, outcomes, unlocked) => {
+                    let unpaused = self.unpaused.take();
                     self.release();
                     let outcome = proposed.start(database).wait();
                     self.end_watch();
                     let outcome = propose_in_time(self.context, outcome).await;
-                    drop(passed);
+                    drop((unpaused, unlocked));
                     if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.context) {
                         let mut window = context.write.window.lock();
                         *window = outcomes.window_after_rejection(*window);
@@ -169,10 +173,10 @@ impl<'a> Attempts<'a> {
                 }
                 Step::Busy(latch) => self.await_latch(latch).await?,
                 Step::Held(key) => self.await_holder(key).await,
-                // The operation that holds the memory may need these latches, or wait at a gate.
+                // The operation that holds the memory may need these latches, or wait for a pause.
                 Step::OutOfMemory(shortage) => {
                     self.writer.release();
-                    self.passed = None;
+                    (self.unpaused, self.unlocked) = (None, None);
                     self.release_claim_turn();
                     if let Err(error) = self.latched.wait(shortage) {
                         self.check_not_ended()?;
@@ -180,7 +184,7 @@ impl<'a> Attempts<'a> {
                     }
                 }
                 Step::Outdated => self.invalidated += 1,
-                Step::Denied => {
+                Step::Locked => {
                     self.release();
                     self.denied += 1;
                 }
@@ -197,11 +201,12 @@ impl<'a> Attempts<'a> {
         let database = self.database;
         self.check_not_ended()?;
         if !std::mem::replace(&mut self.is_admitted, true) {
-            let passed = self.gates.pass().await?;
+            let (namespace, context) = (self.subject.namespace(), self.context);
+            self.unpaused = await_pause_of_others(database, namespace, context).await;
+            let ended = || context.and_then(ended_before);
+            let unlocked = database.fsync_lock.admit(database, ended).await?;
             cluster_time::catch_up(database).await;
-            // Normally release the gates during the evaluation. A slow evaluation that held them would
-            // delay a claim's pause, and with it every writer that queues behind that pause.
-            self.passed = Some(passed).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
+            self.unlocked = Some(unlocked).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
         }
         while database.pending_writes.bytes() > pending_bytes_max(database.config.memory) {
             let _queued = database.queue.writer();
@@ -222,7 +227,8 @@ impl<'a> Attempts<'a> {
     /// Releases everything that others may wait for, except for a reservation.
     fn release(&mut self) {
         self.writer.release();
-        (self.latched, self.passed, self.is_admitted) = (LockedWork::default(), None, false);
+        (self.latched, self.is_admitted) = (LockedWork::default(), false);
+        (self.unpaused, self.unlocked) = (None, None);
     }
 
     fn evaluate(&mut self) -> Result<Step<'a>, Error> {
@@ -268,8 +274,9 @@ impl<'a> Attempts<'a> {
         }
         let is_named = database.node.has_open_transactions();
         let written = is_named.then(|| WriteSet::of(evaluated.command()));
-        let Some(passed) = self.passed.take().or_else(|| self.gates.try_pass()) else {
-            return Ok(Step::Denied);
+        let admit = || database.fsync_lock.try_admit().map(Some);
+        let Some(unlocked) = self.unlocked.take().or_else(admit) else {
+            return Ok(Step::Locked);
         };
         let term = self.basis.term.or(filled_in);
         let kind = ProposalKind::Write { term, written };
@@ -282,7 +289,7 @@ impl<'a> Attempts<'a> {
             context.inspect(|it| *it.write.window.lock() = smaller);
             return Ok(Step::Outdated);
         };
-        Ok(Step::Queued(proposed, outcomes, passed))
+        Ok(Step::Queued(proposed, outcomes, unlocked))
     }
 
     async fn await_latch(&mut self, latch: LatchKey) -> Result<(), Error> {

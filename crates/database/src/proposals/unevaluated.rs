@@ -9,11 +9,10 @@ use state_machine::{
     Writer,
 };
 
-use super::gates::Gates;
 use super::refusals::{Refusals, Verdict};
 use super::{
-    Subject, apply_backpressure, await_announcements, changes_catalog, ended_before, hinted,
-    lock_recheck_period, propose_in_time, refresh_current_date,
+    Subject, apply_backpressure, await_announcements, await_pause_of_others, changes_catalog,
+    ended_before, hinted, lock_recheck_period, propose_in_time, refresh_current_date,
 };
 use crate::runtime::ask;
 use crate::{Database, Error, OperationContext, cluster_time};
@@ -96,21 +95,29 @@ pub(crate) async fn attempt(
     let command = filled.as_ref().unwrap_or(command);
     let mut refusals = Refusals::new(database);
     let subject = Subject::Command(command);
-    let gates = Gates::of(database, subject.namespace(), context);
     loop {
         let encoded = command.encode_for(feature_level)?;
         context.and_then(ended_before).map_or(Ok(()), Err)?;
         apply_backpressure(database, encoded.len()).await;
-        let passed = match on_lock {
-            OnLock::Return { .. } => gates.pass().await?,
-            OnLock::Wait => gates.pass_to_wait_for_a_lock().await?,
+        let unpaused = match on_lock {
+            OnLock::Return { .. } => {
+                await_pause_of_others(database, subject.namespace(), context).await
+            }
+            // A write that waits for a lock must neither hold nor delay a pause, which would block the
+            // commit that releases the lock.
+            OnLock::Wait => {
+                context.inspect(|it| it.write.claim_turn.release());
+                None
+            }
         };
+        let ended = || context.and_then(ended_before);
+        let unlocked = database.fsync_lock.admit(database, ended).await?;
         cluster_time::catch_up(database).await;
         if changes_catalog(command) && feature_level < FEATURE_LEVEL_TIMING {
             cluster_time::mark(database).await;
         }
         let (asked_in, outcome) = {
-            let _passed = passed;
+            let _admitted = (unpaused, unlocked);
             let blocked = blocked_write(database, command, &encoded, context, on_lock)?;
             let gate = &database.catalog_gate;
             let _passage = match gate.enter(database, command, feature_level).await {

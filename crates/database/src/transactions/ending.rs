@@ -21,7 +21,7 @@ use super::{
 };
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
-    unexpected,
+    await_pause, unexpected,
 };
 use crate::{Database, Error, ErrorKind, OperationContext, Retry, cluster_time, read_point};
 
@@ -218,8 +218,7 @@ async fn write(
             return Ok(None);
         };
         let collections = written.collections.iter();
-        let mut namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
-        namespaces.sort();
+        let namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
         let command = Command::CommitTransaction(written);
         let encoded = command.encode_timed(feature_level, timing)?;
         let Command::CommitTransaction(written) = command else {
@@ -247,7 +246,12 @@ async fn write(
         apply_backpressure(database, encoded.len()).await;
         let asked_in = database.topology.view();
         let condition = reads.as_ref().map(Reads::condition);
-        let unpaused = database.claims.admit(&namespaces).await;
+        let mut unpaused = None;
+        for namespace in &namespaces {
+            // Keeping an earlier collection from its next pause meanwhile could deadlock.
+            drop(unpaused);
+            unpaused = await_pause(&database.pending_writes, namespace).await;
+        }
         // A requested commit cannot be interrupted.
         let admitted = database.fsync_lock.admit(database, || None).await?;
         cluster_time::catch_up(database).await;

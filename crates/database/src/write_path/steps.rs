@@ -93,7 +93,7 @@ async fn run_steps(
             Ok(Step::NeedSnapshot) => {
                 searching = true;
                 if lasts {
-                    claim_turn.wait(&database.claims, &mut planner).await;
+                    claim_turn.wait(database, &mut planner).await;
                     watch = planner
                         .needs_watch()
                         .then(|| start_watch(database, &planner))

@@ -7,13 +7,17 @@
 //! So that transactions cannot starve it, a write *reserves* the document whose holder it waits for,
 //! or the documents of an evaluation that was wasted repeatedly. A write that waits for a holder has
 //! no other reservation and no latch, so the wait for a reservation cannot deadlock.
+//!
+//! A starved claim holds its collection's *pause key* in the same way, for which every other writer of
+//! the collection waits.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use parking_lot::Mutex;
 
-use super::{LatchKey, PendingWrites, Ticket, Wake, Writer};
+use super::{LatchKey, PendingWrites, Target, Ticket, Wake, Writer};
+use crate::catalog::Namespace;
 
 /// A transaction releases this many documents at a time, so that other writers can continue.
 const RELEASE_BATCH: usize = 1_024;
@@ -92,7 +96,18 @@ impl Holders {
     }
 }
 
+fn pause_key(namespace: &Namespace) -> LatchKey {
+    LatchKey(!Target::new(namespace, None).place().0)
+}
+
 impl PendingWrites {
+    /// The key to [wait for](Writer::await_holder) if the collection's writers are paused.
+    pub fn pause_of(&self, namespace: &Namespace) -> Option<LatchKey> {
+        let held = &self.0.lock().holders.by_key;
+        let key = (!held.is_empty()).then(|| pause_key(namespace));
+        key.filter(|key| held.contains_key(key))
+    }
+
     /// The locks of the transaction with this id, which holds nothing yet.
     pub fn transaction_locks(&self, id: u64) -> TransactionLocks {
         TransactionLocks {
@@ -104,6 +119,11 @@ impl PendingWrites {
 }
 
 impl TransactionLocks {
+    /// Pauses the collection's writers, unless those that an earlier pause has delayed are still running.
+    pub fn pause(&self, namespace: &Namespace) -> Result<(), Obstacle> {
+        self.take(&[pause_key(namespace).0], Reservation::None)
+    }
+
     /// Takes all of these [`crate::WriteSet`] hashes, or none. Reservations up to `overridden` are no
     /// obstacle, and are cancelled.
     pub fn take(&self, hashes: &[u64], overridden: Reservation) -> Result<(), Obstacle> {

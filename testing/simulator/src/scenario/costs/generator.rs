@@ -31,6 +31,11 @@ pub(super) enum Operation {
     Retry(Vec<Statement>),
     /// Two ordered bulks at once. Each sets a flag and later searches for the other's.
     Handshake([Vec<Statement>; 2]),
+    /// A bulk whose searches each find one document, by a value that an earlier statement has stored.
+    Chain {
+        statements: Vec<Statement>,
+        is_ordered: bool,
+    },
     /// Sets this field of all counted documents to `$$NOW`.
     Stamp(String),
     /// Increments the documents with these `_id`s through `$merge`.
@@ -48,6 +53,7 @@ impl Operation {
             Operation::Transaction(..) => "a transaction",
             Operation::Retry(_) => "a retried write",
             Operation::Handshake(_) => "a pair of ordered bulks",
+            Operation::Chain { .. } => "a bulk of dependent statements",
             Operation::Stamp(_) => "an update with $$NOW",
             Operation::Merge(_) => "a $merge",
             Operation::Expire => "a TTL pass",
@@ -60,6 +66,7 @@ impl Operation {
         let sum = |statements: &[Statement]| statements.iter().map(|it| it.reach).sum::<u64>();
         match self {
             Operation::Bulk { statements, .. }
+            | Operation::Chain { statements, .. }
             | Operation::Transaction(statements, _)
             | Operation::Retry(statements) => sum(statements),
             Operation::Handshake([one, other]) => sum(one) + sum(other),
@@ -146,7 +153,7 @@ impl Generator {
         let affordable = REWRITTEN_BYTES_MAX / (self.shape.padding as u64 + 1);
         let reach = self.random.within(2..affordable.min(BULK_STATEMENTS_MAX));
         let is_capped = self.shape.is_capped;
-        match self.random.below(12) {
+        match self.random.below(13) {
             0 | 1 => self.update_many(0..self.shape.groups),
             2 => Operation::Stamp(format!("now{}x{}", self.client, self.issued)),
             3 => Operation::Merge((0..reach).map(|_| self.id()).collect()),
@@ -157,6 +164,7 @@ impl Generator {
             6 if !is_capped => self.handshake(),
             7 if self.random.chance(1, 2) => Operation::Expire,
             7 => Operation::Index(format!("field{}", self.client)),
+            8 if !is_capped => self.chain(reach),
             _ => self.bulk(reach),
         }
     }
@@ -202,6 +210,35 @@ impl Generator {
             let statements = [raise.into()].into_iter().chain(others);
             statements.chain([search.into()]).collect()
         }))
+    }
+
+    /// Increments of counted documents stand between the links. They meet other clients' locks, so
+    /// entries end at any link.
+    fn chain(&mut self, reach: u64) -> Operation {
+        let prefix = format!("{}/{}", self.client, self.issued);
+        let flag = |link: u64| rawdoc! { "flag": format!("{prefix}/{link}") };
+        let mut statements = vec![BulkStatement::Insert(flag(0)).into()];
+        for link in 0..reach / 2 {
+            let next = rawbson!({ "$set": flag(link + 1) });
+            statements.push(match self.random.below(4) {
+                0 => UpdateStatement {
+                    multi: true,
+                    ..update(flag(link), next)
+                }
+                .into(),
+                1 => UpdateStatement {
+                    upsert: true,
+                    ..update(flag(link), next)
+                }
+                .into(),
+                _ => update(flag(link), next).into(),
+            });
+            statements.extend(self.random.chance(1, 2).then(|| self.by_id()));
+        }
+        Operation::Chain {
+            statements,
+            is_ordered: self.random.chance(1, 2),
+        }
     }
 
     fn id(&mut self) -> i64 {

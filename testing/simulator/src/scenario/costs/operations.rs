@@ -92,12 +92,27 @@ impl Execution {
             Operation::Bulk {
                 statements,
                 is_ordered,
+            }
+            | Operation::Chain {
+                statements,
+                is_ordered,
             } => {
                 let options = WriteOptions {
                     ordered: *is_ordered,
                     ..options
                 };
-                work.add(statements, &self.write(statements, options).await?)?;
+                let outcome = self.write(statements, options).await?;
+                work.add(statements, &outcome)?;
+                let is_missed = |it: &StatementOutcome| {
+                    matches!(it, StatementOutcome::Updated { matched: 0, .. })
+                };
+                if matches!(operation, Operation::Chain { .. })
+                    && outcome.statements.iter().any(is_missed)
+                {
+                    return Err(finding(
+                        "a statement has missed the result of an earlier one",
+                    ));
+                }
             }
             Operation::Transaction(statements, pause) => {
                 let pause = self.database.runtime().sleep(Duration::from_micros(*pause));

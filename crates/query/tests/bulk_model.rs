@@ -80,22 +80,36 @@ fn modification() -> impl Strategy<Value = Bson> {
     ]
 }
 
+fn id_hint() -> query::Hint {
+    query::Hint::Name("_id_".to_owned())
+}
+
 fn statement(may_be_multi: bool) -> impl Strategy<Value = BulkStatement> {
     let order = prop::option::weighted(0.1, prop_oneof![Just(1), Just(-1)]);
-    let update = (filter(), modification(), any::<bool>(), 0..4u8, order);
-    let update = update.prop_map(move |(filter, modification, upsert, multi, order)| {
-        let modification = RawBson::try_from(modification).unwrap();
-        let is_replacement = matches!(&modification, RawBson::Document(one)
+    let update = (
+        filter(),
+        modification(),
+        any::<bool>(),
+        0..4u8,
+        order,
+        prop::bool::weighted(0.1),
+    );
+    let update = update.prop_map(
+        move |(filter, modification, upsert, multi, order, is_hinted)| {
+            let modification = RawBson::try_from(modification).unwrap();
+            let is_replacement = matches!(&modification, RawBson::Document(one)
             if !one.iter().next().unwrap().unwrap().0.as_str().starts_with('$'));
-        let multi = may_be_multi && multi == 0 && !is_replacement && order.is_none();
-        let statement = UpdateStatement {
-            multi,
-            upsert,
-            sort: order.map(|order| raw(&doc! {"n": order, "_id": 1})),
-            ..crate::support::update_one(&filter, modification)
-        };
-        BulkStatement::Update(statement, Default::default())
-    });
+            let multi = may_be_multi && multi == 0 && !is_replacement && order.is_none();
+            let statement = UpdateStatement {
+                multi,
+                upsert,
+                hint: is_hinted.then(id_hint),
+                sort: order.map(|order| raw(&doc! {"n": order, "_id": 1})),
+                ..crate::support::update_one(&filter, modification)
+            };
+            BulkStatement::Update(statement, Default::default())
+        },
+    );
     let delete = (filter(), 0..3u8).prop_map(move |(filter, multi)| {
         let multi = may_be_multi && multi == 0;
         BulkStatement::Delete(DeleteStatement {
@@ -115,10 +129,14 @@ enum Index {
     None,
     Plain,
     Unique,
+    /// Changes of `n` reorder the matches of a filter on `k`.
+    Compound,
 }
 
 #[derive(Clone)]
 struct Case {
+    /// Below level 9, the planner predicts which statements affect each other.
+    feature_level: u32,
     index: Index,
     has_collation: bool,
     /// The collection has two generated fields: the number `n`, and `s`, the time of the last
@@ -131,7 +149,12 @@ struct Case {
 }
 
 fn case() -> impl Strategy<Value = Case> {
-    let index = prop_oneof![Just(Index::None), Just(Index::Plain), Just(Index::Unique)];
+    let index = prop_oneof![
+        Just(Index::None),
+        Just(Index::Plain),
+        Just(Index::Unique),
+        Just(Index::Compound)
+    ];
     let documents = prop::collection::vec(document(), 0..8);
     let flags = (
         index,
@@ -140,10 +163,16 @@ fn case() -> impl Strategy<Value = Case> {
         any::<bool>(),
         any::<bool>(),
     );
-    (flags, documents).prop_flat_map(
-        |((index, has_collation, has_generated_fields, ordered, is_retryable), documents)| {
+    let level = prop_oneof![1 => Just(8), 2 => Just(u32::MAX)];
+    (flags, level, documents).prop_flat_map(
+        |(
+            (index, has_collation, has_generated_fields, ordered, is_retryable),
+            feature_level,
+            documents,
+        )| {
             prop::collection::vec(statement(!is_retryable), 1..14).prop_map(move |statements| {
                 Case {
+                    feature_level,
                     index,
                     has_collation,
                     has_generated_fields,
@@ -160,6 +189,7 @@ fn case() -> impl Strategy<Value = Case> {
 impl std::fmt::Debug for Case {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Case {
+            feature_level,
             index,
             has_collation,
             has_generated_fields,
@@ -169,7 +199,7 @@ impl std::fmt::Debug for Case {
         } = self;
         writeln!(
             f,
-            "index {index:?}, collation {has_collation}, generated {has_generated_fields}, \
+            "level {feature_level}, index {index:?}, collation {has_collation}, generated {has_generated_fields}, \
              ordered {ordered}, retryable {is_retryable}"
         )?;
         for document in &self.documents {
@@ -200,6 +230,7 @@ impl std::fmt::Debug for Case {
 impl Case {
     fn database(&self) -> Database {
         let mut database = Database::new();
+        database.feature_level = self.feature_level;
         let mut options = Document::new();
         if self.has_collation {
             options.insert("collation", doc! {"locale": "en", "strength": 2});
@@ -220,7 +251,11 @@ impl Case {
         }
         if self.index != Index::None {
             let unique = self.index == Index::Unique;
-            let spec = doc! {"key": {"k": 1}, "name": "k_1", "unique": unique};
+            let key = match self.index {
+                Index::Compound => doc! {"k": 1, "n": -1},
+                _ => doc! {"k": 1},
+            };
+            let spec = doc! {"key": key, "name": "k_1", "unique": unique};
             database.create_index(raw(&spec)).unwrap();
         }
         let documents = self.documents.iter().map(raw).map(BulkStatement::Insert);
@@ -313,9 +348,10 @@ fn upsert_three() -> BulkStatement {
 }
 
 /// Cases that run `statements` on two documents: ordered and unordered, with and without a
-/// collation, and with and without an index.
+/// collation, with and without an index, and at the current feature level and at 8.
 fn variants(statements: &[BulkStatement]) -> impl Iterator<Item = Case> {
-    (0..8).map(|bits| Case {
+    (0..16).map(|bits| Case {
+        feature_level: [u32::MAX, 8][bits >> 3],
         index: [Index::None, Index::Plain][bits & 1],
         has_collation: bits & 2 != 0,
         has_generated_fields: false,
@@ -481,15 +517,52 @@ fn a_search_sees_the_times_that_earlier_statements_stored() {
 #[test]
 fn upserts_whose_random_values_no_filter_reads_share_a_command() {
     let random = |k: i32| upsert(doc! {"k": k}, bson!([{"$set": {"r": {"$rand": {}}}}]));
-    for case in variants(&Vec::from_iter((10..20).map(random))) {
+    for case in variants(&Vec::from_iter((10..20).map(random))).filter(|it| it.feature_level > 8) {
         let mut database = case.database();
         assert_eq!(database.write(case.together()).unwrap().n(), 10);
         assert_eq!(database.entries.len(), 1, "{case:?}");
     }
 }
 
+#[test]
+fn statements_that_continue_each_other_share_an_entry() {
+    let again = (0..300).map(|n| upsert(doc! {"k": 10 + n % 7}, bson!({"$inc": {"n": 1}})));
+    let moved = (20..320).map(|k| upsert(doc! {"k": k}, bson!({"$set": {"k": k + 1}})));
+    for (statements, upserts) in [(Vec::from_iter(again), 7), (Vec::from_iter(moved), 1)] {
+        for case in variants(&statements).filter(|it| it.feature_level > 8) {
+            let mut database = case.database();
+            let outcome = database.write(case.together()).unwrap();
+            assert_eq!((outcome.n(), outcome.upserted().count()), (300, upserts));
+            assert_eq!(database.entries.len(), 1, "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn an_upsert_of_many_whose_match_was_deleted_precedes_later_statements() {
+    let set = |field: &str| {
+        crate::support::update_one(&doc! {"_id": 3}, raw(&doc! {"$set": {field: 1}}).into())
+    };
+    let again = UpdateStatement {
+        multi: true,
+        upsert: true,
+        hint: Some(id_hint()),
+        ..set("a")
+    };
+    let [again, last] = [again, set("b")].map(|it| BulkStatement::Update(it, Default::default()));
+    for case in variants(&[delete_one(doc! {"_id": 3}), again, last]) {
+        let mut database = case.database();
+        database.write(case.together()).unwrap();
+        assert_eq!(
+            contents(&database)[0],
+            doc! {"_id": 3, "a": 1, "b": 1}.to_string(),
+            "{case:?}"
+        );
+    }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn a_bulk_write_equals_running_its_statements_one_by_one(case in case()) {

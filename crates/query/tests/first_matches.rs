@@ -119,6 +119,29 @@ fn a_contended_write_scans_further_for_spare_candidates() {
     assert_eq!(database.entries.len(), 1);
 }
 
+/// Another writer begins to wait for the first statement's document during the second's scan.
+#[test]
+fn a_long_scan_gives_way_to_a_writer_that_waits_for_an_earlier_statement() {
+    for (waits, entries) in [(false, 1), (true, 2)] {
+        let mut database = with((0..10_000).map(|n| doc! { "_id": n, "n": n }));
+        let (latch, waiter) = (database.latcher(), std::sync::Mutex::new(None));
+        let interrupt = Interrupt::new(move || {
+            let mut waiter = waiter.lock().unwrap();
+            if waits && waiter.is_none() {
+                *waiter = Some(latch(0.into()));
+            }
+            None
+        });
+        let options = WriteOptions {
+            interrupt,
+            ..WriteOptions::new(namespace())
+        };
+        let statements = vec![mark(&doc! { "_id": 0 }), mark(&doc! { "n": 9_999 })];
+        let outcome = database.write(WritePlanner::update(options, statements));
+        assert_eq!((outcome.unwrap().n(), database.entries.len()), (2, entries));
+    }
+}
+
 #[test]
 fn a_claim_names_about_one_candidate_for_each_running_claim() {
     for (running, expected) in [(1, 4), (8, 13), (32, 43)] {

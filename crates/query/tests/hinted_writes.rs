@@ -230,3 +230,31 @@ fn an_unordered_statement_is_not_overtaken() {
         assert_eq!(outcome.unwrap().n(), 2);
     }
 }
+
+#[test]
+fn a_statement_keeps_its_index_when_it_continues_in_another_entry() {
+    for mut database in databases(FEATURE_LEVEL_RESULTS) {
+        let set = raw(&doc! { "$set": { "s": [1, 1] } });
+        database
+            .write(update(vec![update_one(&doc! { "_id": "a" }, set.into())]))
+            .unwrap();
+        let all = UpdateStatement {
+            multi: true,
+            ..hinted(doc! {}, doc! { "$inc": { "n": 1 } })
+        };
+        let statements = vec![
+            hinted(doc! { "_id": "a" }, doc! { "$set": { "first": 1 } }),
+            all,
+        ];
+        let mut latch = Some(database.latcher()("b".into()));
+        let outcome = database.write_with(update(statements), |database, entry| {
+            if entry == 1 {
+                latch = None;
+                database
+                    .write(update(vec![unset(doc! { "_id": "c" })]))
+                    .unwrap();
+            }
+        });
+        assert_eq!(outcome.unwrap().n(), 1 + 2);
+    }
+}

@@ -78,8 +78,8 @@ pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
     Chain, CommitWrites, Evaluated, Evaluation, EvaluationOptions, Evaluator, InFlight, LatchKey,
-    Obstacle, Outcomes, Outline, ParsedChange, PendingWrites, Reservation, StatementKind, Targets,
-    TransactionLocks, Watch, Window, WriteHeader, Writer,
+    LatchProbe, Obstacle, Outcomes, Outline, ParsedChange, PendingWrites, Reservation,
+    StatementKind, Targets, TransactionLocks, Watch, Window, WriteHeader, Writer,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

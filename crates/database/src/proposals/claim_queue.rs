@@ -53,8 +53,9 @@ struct Queue {
 pub(crate) struct ClaimTurn(Mutex<Option<Turn>>);
 
 struct Turn {
-    queue: Arc<Queue>,
+    /// Dropped before the queue, whose successor numbers its pauses from the start.
     pause: Option<Pause>,
+    queue: Arc<Queue>,
     _permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -98,10 +98,14 @@ async fn run_steps(
                         .needs_watch()
                         .then(|| start_watch(database, &planner))
                         .flatten();
+                }
+                // A snapshot that includes an entry of this request has every write that was acknowledged
+                // before the request began. Any other must be confirmed at once if results are owed,
+                // because a timeout would leave no time for that.
+                let is_confirmed = context.write.last_index().is_some();
+                if lasts && (is_confirmed || !anything_applied) {
                     let snapshot = unconfirmed.snapshot(database).await;
-                    // The snapshot includes an entry of this request, and hence every write that was
-                    // acknowledged before the request began.
-                    if anything_applied {
+                    if is_confirmed {
                         unconfirmed = Unconfirmed::default();
                     }
                     snapshot.map(|snapshot| planner.snapshot(&snapshot))

@@ -6,7 +6,8 @@
 //! committed entry of earlier terms in its log when it is elected (Raft §5.4).
 //!
 //! So the command is proposed for the snapshot's term only. Anything else that depends on the
-//! snapshot, such as a result without a command, first calls [`Unconfirmed::confirm`].
+//! snapshot, such as a result without a command, first calls [`Unconfirmed::confirm`], unless an
+//! entry of the same request is already applied.
 
 use node::Term;
 use state_machine::Snapshot;

@@ -6,7 +6,7 @@
 //! ```text
 //! loop {
 //!     match planner.next(&mut environment)? {
-//!         Step::NeedSnapshot => planner.snapshot(&a linearizable snapshot, taken now),
+//!         Step::NeedSnapshot => planner.snapshot(&a snapshot, taken now),
 //!         Step::Evaluate => {
 //!             writer.evaluate(planner.header(now), …, |it| planner.evaluate(it, …))?;
 //!             planner.applied(the reply to that entry)?

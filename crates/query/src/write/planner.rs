@@ -49,7 +49,7 @@ const DIRECT_STATEMENTS_MIN: usize = 100;
     reason = "returned once per command and never stored"
 )]
 pub enum Step {
-    /// Supply a linearizable snapshot taken after this step, then call `next` again.
+    /// Supply a snapshot with every write that has finished so far, then call `next` again.
     NeedSnapshot,
     /// Build an entry with [`WritePlanner::header`] and [`WritePlanner::evaluate`], propose it, supply
     /// the reply, then call `next` again.
@@ -70,6 +70,8 @@ pub struct WritePlanner {
     last_change: Option<usize>,
     /// Whether all statements are deletes that return no document.
     only_deletes: bool,
+    /// Whether each statement has a higher id than the one before.
+    ids_ascend: bool,
     /// The outcome of each statement, in order; `None` while the statement is open.
     outcomes: Vec<Option<StatementOutcome>>,
     /// The position of the first open statement.
@@ -93,6 +95,9 @@ pub struct WritePlanner {
     suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have examined.
     examined: Arc<AtomicU64>,
+    /// The number of statements that the next entry is expected to hold, judging by the last. Below
+    /// feature level 9 it is also the limit.
+    statements_max: usize,
     stopped: bool,
     /// Set for a time series, whose inserted documents get neither a generated `_id` nor
     /// timestamps.
@@ -120,9 +125,6 @@ pub struct WritePlanner {
     has_constants: bool,
     /// Paths that filters fix to a value; `None` until the statements are checked.
     fixed_paths: Option<Vec<String>>,
-    /// The current limit on statements per command. It drops below [`COMMAND_STATEMENTS_MAX`] after
-    /// a command leaves statements unfinished, which happens with conflicting writes.
-    statements_max: usize,
     /// The last search result of the first open statement, kept for a retry if that statement is a
     /// claim and its search was expensive.
     previous_search: Option<PreviousSearch>,
@@ -207,6 +209,7 @@ impl WritePlanner {
             first_open: 0,
             last_change: work.iter().rposition(|it| matches!(it, Work::Change(_))),
             only_deletes: work.iter().all(Work::is_plain_delete),
+            ids_ascend: true,
             has_constants: false,
             fixed_paths: None,
             collection: None,
@@ -235,6 +238,8 @@ impl WritePlanner {
             matched_by: None,
             value: None,
         };
+        planner.ids_ascend =
+            (0..planner.work.len()).is_sorted_by_key(|it| planner.statement_id(it));
         planner.seed_random_numbers(seed);
         planner
     }
@@ -268,6 +273,7 @@ impl WritePlanner {
             if let Some(step) = step {
                 // A transaction would otherwise have to copy its writes for every statement.
                 self.snapshot = None;
+                self.parsed.take_if(|it| !it.is_small());
                 return Ok(step);
             }
         }
@@ -323,9 +329,9 @@ impl WritePlanner {
         }
     }
 
-    /// Sets the edition (version of the query language) in which the statements will be evaluated.
-    /// It must not change between a frozen edition and the current one after the first step. The search must use the same edition: with different math functions, it could
-    /// keep proposing a candidate that evaluation rejects.
+    /// Sets the edition (version of the query language) in which the statements will be evaluated. The
+    /// search must use the same edition: with different math functions, it could keep proposing a
+    /// candidate that evaluation rejects. Once a write has begun, it keeps its edition.
     pub fn set_edition(&mut self, edition: Edition) {
         // Index scans do not implement the first edition. The second edition has the same math
         // functions, so it is used instead.

@@ -63,6 +63,14 @@ impl Work {
         }
     }
 
+    /// See [`Work::change`].
+    pub(super) fn change_mut(&mut self) -> &mut Change {
+        match self {
+            Work::Change(change) => change,
+            Work::Refused(_) | Work::Insert(_) => unreachable!("it is an update or a delete"),
+        }
+    }
+
     /// The statement, which must be an update or a delete.
     pub(super) fn change(&self) -> &Change {
         match self {
@@ -97,6 +105,8 @@ pub(super) struct Change {
     pub hint: Option<Hint>,
     /// Below feature level 9, the hinted index, if it may omit documents that the filter matches.
     pub restriction: Option<Restriction>,
+    /// From level 9 on, the id of that index, as of the last search.
+    pub index_id: Option<u32>,
     /// The constants for the update's pipeline; empty if there are none.
     pub constants: RawDocumentBuf,
     /// The collation as the client sent it; empty if there is none.
@@ -178,6 +188,7 @@ impl Change {
             random_seed: 0,
             races: 0,
             restriction: None,
+            index_id: None,
             multi: false,
             upsert: false,
             sort: None,

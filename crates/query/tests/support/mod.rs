@@ -157,6 +157,28 @@ impl Database {
         Ok(reply)
     }
 
+    /// A function that latches a document, or queues for its latch, until its result is dropped.
+    pub fn latcher(&self) -> impl Fn(Bson) -> Writer + use<> {
+        let (pending, reader) = (self.pending.clone(), self.reader());
+        move |id| {
+            let removal = vec![delete(&doc! { "_id": id }, false)];
+            let mut planner = WritePlanner::delete(WriteOptions::new(namespace()), removal);
+            let mut environment = Environment {
+                now_ms: NOW_MS,
+                generate_id: &mut || unreachable!("it deletes"),
+            };
+            planner.next(&mut environment).unwrap();
+            let (mut writer, header) = (pending.writer(), planner.header(NOW_MS));
+            let evaluation = writer.evaluate(header, &reader, Default::default(), |it| {
+                planner.evaluate(it, &mut environment)
+            });
+            if let Evaluation::Busy(key) = evaluation.unwrap() {
+                writer.await_latch(key, Box::new(|| {}));
+            }
+            writer
+        }
+    }
+
     /// Hands a planner the latest snapshot.
     pub fn give_snapshot(&mut self, planner: &mut WritePlanner) {
         let watch = self

@@ -89,8 +89,8 @@ impl WriteCommand {
         let is_chained = self.statements.len() > 1 && self.last_read().is_some();
         let mut header = WriteHeader::new(self.namespace.clone(), &self.terms, self.now_ms);
         (header.session, header.ordered) = (self.session.clone(), self.ordered);
+        header.lowest_id = statements().map(|it| it.statement_id).min().unwrap_or(0);
         header.chain = is_chained.then(|| Chain {
-            lowest_id: statements().map(|it| it.statement_id).min().unwrap_or(0),
             stores_documents: statements()
                 .any(|it| !matches!(it.operation, Operation::Delete { .. })),
             has_searches: false,

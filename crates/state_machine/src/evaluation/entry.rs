@@ -15,7 +15,7 @@ use super::own_writes::OwnWrites;
 use super::request::{ParsedChange, Targets, WriteHeader};
 use super::unique_keys::UniqueKeys;
 use super::view::{Source, View};
-use super::{Evaluated, Evaluation, EvaluationOptions, Halt, LatchKey};
+use super::{Evaluated, Evaluation, EvaluationOptions, Halt, LatchKey, LatchProbe};
 use crate::apply::RecordedStatements;
 use crate::catalog::CollectionEntry;
 use crate::command::{Command, Digest, Ending, EvaluatedStatement, WriteResults, WriteStep};
@@ -109,17 +109,16 @@ impl<'a> Evaluator<'a> {
         };
         // Apply checks the record in any case. Reading it here costs a lookup, and is needed only if a
         // wrong prediction could spoil later statements, or would wait for a lock.
-        if let Some(chain) = chain {
-            evaluator.read_record(chain.lowest_id)?;
-        } else if evaluator.view.was_blocked() {
-            evaluator.read_record(i32::MIN)?;
+        if chain.is_some() || evaluator.view.was_blocked() {
+            evaluator.read_record()?;
         }
         Ok(evaluator)
     }
 
-    fn read_record(&mut self, lowest_id: i32) -> Result<(), StorageFault> {
+    fn read_record(&mut self) -> Result<(), StorageFault> {
         if let Some(stamp) = &self.write.session {
-            self.recorded = RecordedStatements::read(self.view.applied(), stamp, lowest_id)?;
+            self.recorded =
+                RecordedStatements::read(self.view.applied(), stamp, self.write.lowest_id)?;
         }
         Ok(())
     }
@@ -129,18 +128,28 @@ impl<'a> Evaluator<'a> {
         self.view.collection.as_ref()
     }
 
-    /// The state in which to search for the next statement; `None` if the collection's definition has
-    /// changed. It lacks the entry's own writes: see [`Evaluator::reconcile`].
+    /// The state in which to search for the next statement; `None` if the collection's definition or
+    /// its indexes have changed. It lacks the entry's own writes: see [`Evaluator::reconcile`].
     pub fn searchable(&mut self) -> Option<&dyn ReadableState> {
         let (expected, state) = (self.view.collection.as_ref(), self.view.source.applied());
         let is_same = match (expected, state.catalog().collection(&self.write.namespace)) {
             (Some(one), Some(other)) => {
                 Arc::ptr_eq(one, other)
-                    || Digest::of_definition(one) == Digest::of_definition(other)
+                    || (Digest::of_definition(one) == Digest::of_definition(other)
+                        && (one.ready_indexes().map(|it| it.id))
+                            .eq(other.ready_indexes().map(|it| it.id)))
             }
             (one, other) => one.is_none() && other.is_none(),
         };
         is_same.then_some(state)
+    }
+
+    /// Shows whether others wait for the entry's latches; `None` in a transaction, which takes none.
+    pub fn latch_probe(&self) -> Option<LatchProbe> {
+        match &self.view.source {
+            Source::Leader { writer, .. } => Some(writer.latch_probe()),
+            Source::Isolated(_) => None,
+        }
     }
 
     /// Whether the entry changes any document so far.
@@ -274,7 +283,7 @@ impl<'a> Evaluator<'a> {
             && writer.has_found_held(key)
             && !std::mem::replace(&mut writer.was_blocked, true)
         {
-            self.read_record(id)?;
+            self.read_record()?;
             self.steps.clear();
         }
         self.blocked_by = (!self.add_if_recorded(id)).then_some(key);

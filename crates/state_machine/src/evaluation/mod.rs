@@ -52,8 +52,8 @@ pub use entry::Evaluator;
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{
-    CommitWrites, InFlight, LatchKey, Obstacle, PendingWrites, Reservation, TransactionLocks,
-    Watch, Writer,
+    CommitWrites, InFlight, LatchKey, LatchProbe, Obstacle, PendingWrites, Reservation,
+    TransactionLocks, Watch, Writer,
 };
 pub use request::{Chain, Outline, ParsedChange, StatementKind, Targets, WriteHeader};
 use view::{LatestState, Source};

@@ -56,6 +56,8 @@ pub(super) struct Ticket(u64);
 struct State {
     last_ticket: Ticket,
     latches: BTreeMap<LatchKey, Latch>,
+    /// The latches that may have waiters.
+    awaited: BTreeSet<LatchKey>,
     holders: Holders,
     latest: BTreeMap<LatchKey, Latest>,
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
@@ -176,6 +178,18 @@ pub struct Writer {
     charged_bytes: usize,
     /// The position from which early searches are stale, as an earlier evaluation has found.
     pub(super) stale_from: Option<usize>,
+}
+
+/// Lets work on another thread, or deep in a search, ask about one writer's latches.
+pub struct LatchProbe(PendingWrites, Ticket);
+
+impl LatchProbe {
+    /// Whether another writer waits for one of them.
+    pub fn is_awaited(&self) -> bool {
+        let state = self.0.0.lock();
+        let mut latches = state.awaited.iter().map(|key| &state.latches[key]);
+        latches.any(|it| it.owner == self.1 && !it.waiters.is_empty())
+    }
 }
 
 /// The result of [`Writer::latch`].
@@ -468,6 +482,10 @@ impl Drop for InFlight {
 }
 
 impl Writer {
+    pub(super) fn latch_probe(&self) -> LatchProbe {
+        LatchProbe(self.pending.clone(), self.ticket)
+    }
+
     /// Takes a latch if it is free and the document's version is known.
     pub(super) fn latch(&mut self, key: LatchKey) -> Latched {
         let state = &mut *self.pending.0.lock();
@@ -504,7 +522,9 @@ impl Writer {
         }
         self.keys.push(key);
         if let Some(latch) = state.latches.get_mut(&key) {
-            return latch.waiters.push_back((self.ticket, wake));
+            latch.waiters.push_back((self.ticket, wake));
+            state.awaited.insert(key);
+            return;
         }
         state.latches.insert(key, Latch::new(self.ticket));
         drop(state);
@@ -615,6 +635,7 @@ impl Writer {
                 woken.push(wake);
             } else {
                 slot.remove();
+                state.awaited.remove(&key);
             }
         }
         drop(state);

@@ -23,6 +23,8 @@ pub struct WriteHeader {
     pub now_ms: i64,
     /// If set, apply rejects the entry unless its collection has this id.
     pub collection_id: Option<u32>,
+    /// No statement has a lower id.
+    pub lowest_id: i32,
     /// Set if a statement may read what an earlier one writes.
     pub chain: Option<Chain>,
     pub(super) request_ms: i64,
@@ -34,8 +36,6 @@ pub struct WriteHeader {
 /// What is known in advance about statements that may depend on each other.
 #[derive(Clone, Copy)]
 pub struct Chain {
-    /// No statement has a lower id.
-    pub lowest_id: i32,
     /// Whether a statement may store a document, which can collide with another or evict it.
     pub stores_documents: bool,
     /// Whether a statement after the first may need a search.
@@ -51,6 +51,7 @@ impl WriteHeader {
             ordered: true,
             now_ms,
             collection_id: terms.collection_id,
+            lowest_id: i32::MIN,
             chain: None,
             request_ms: terms.request_ms.unwrap_or(now_ms),
             bypass_validation: terms.bypass_validation,

@@ -72,8 +72,8 @@ impl Evaluator<'_> {
     ) -> Result<Ending, Halt> {
         let (position, index_id) = (self.statements.len(), targets.index_id);
         let index = index_id.and_then(|id| self.view.collection.as_ref()?.index_by_id(id).cloned());
-        if index_id.is_some() && index.is_none() && (targets.ids.is_empty() || position > 0) {
-            // The search has seen other indexes, so the documents cannot be tested.
+        if index_id.is_some() && index.is_none() && targets.ids.is_empty() {
+            // The index was dropped since the search, so the listed `_id`s cannot be tested.
             return Ok(Ending::Rejected);
         }
         let change = Change {
@@ -106,7 +106,9 @@ impl Evaluator<'_> {
         let Some(matched) = self.change_matches(&change, candidates)? else {
             return Ok(Ending::Unfinished);
         };
-        if matched == 0 && may_be_stale && (parsed.is_upsert || !parsed.multi) {
+        // An upsert that has neither matched nor may insert must run again before later statements.
+        let is_unarmed = parsed.is_upsert && targets.upsert.is_none();
+        if matched == 0 && (is_unarmed || (may_be_stale && (parsed.is_upsert || !parsed.multi))) {
             return Ok(Ending::Rejected);
         }
         let Some(update) = &parsed.update else {

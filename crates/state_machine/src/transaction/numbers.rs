@@ -66,8 +66,8 @@ impl Transaction {
         }
     }
 
-    /// Checks `executed`, the result of a write of so many `statements`, against the `reserved` values that
-    /// [`Transaction::use_numbers`] has begun. Call before [`Transaction::keep`].
+    /// Checks `executed`, the result of a write of about so many `statements`, against the `reserved`
+    /// values that [`Transaction::use_numbers`] has begun. Call before [`Transaction::keep`].
     pub fn overrun(
         &self,
         namespace: &Namespace,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bson::{RawBson, rawdoc};
 use query::write::{UpdateStatement, WritePlanner};
 
-use crate::ErrorKind;
 use crate::tests_cluster::{depose, insert, options, with_cluster, write};
+use crate::{ErrorKind, OperationContext, Uninterrupted, write_path};
 
 /// Adds 10 to the field `k` of the documents in which it has this value.
 fn update(k: i32) -> WritePlanner {
@@ -57,6 +57,19 @@ fn a_deposed_leader_does_not_answer_from_its_stale_snapshot() {
             assert_eq!(members.write(successor, update(k + 10)), 0);
         });
     }
+}
+
+/// A request's earlier plans may all have failed without an entry.
+#[test]
+fn a_later_plan_of_a_request_confirms_its_snapshot() {
+    with_cluster(|members| {
+        let successor = depose(members);
+        assert_eq!(members.write(successor, insert(2)), 1);
+        let database = members.all[0].database.clone();
+        let context = OperationContext::new(&database, &Uninterrupted);
+        let stale = pin!(write_path::run_after(&context, update(2), true));
+        assert!(members.drive(stale).is_pending());
+    });
 }
 
 #[test]

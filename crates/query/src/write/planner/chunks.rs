@@ -32,8 +32,6 @@ pub(super) struct Search {
     pub read_at: Option<(u64, u32)>,
     /// The id of the collection on which the statement began.
     pub collection_id: Option<u32>,
-    /// The id of the hinted index, if it may omit matches.
-    pub index_id: Option<u32>,
     /// Candidates that the last command did not reach; they come before `rows`.
     pub remaining: Vec<RawBson>,
     /// Whether a command stopped before its last candidate, which may mean that `rows` are
@@ -102,7 +100,7 @@ impl WritePlanner {
                     is_searched: true,
                     documents,
                     read_at: read_at.map(|(index, _)| index),
-                    index_id: search.index_id,
+                    index_id: self.work[self.first_open].change().index_id,
                     ..Targets::default()
                 }))
             }
@@ -130,7 +128,7 @@ impl WritePlanner {
 
     /// The documents of the next command; `None` when there is nothing left to do.
     fn next_chunk(&mut self, environment: &Environment<'_>) -> Result<Option<Chunk>, QueryError> {
-        let change = self.work[self.first_open].change();
+        let change = self.work[self.first_open].change_mut();
         let search = self.search.as_mut().expect("begun before");
         search.collection_id = search.collection_id.or(self.collection_id);
         if !search.remaining.is_empty() {
@@ -149,7 +147,7 @@ impl WritePlanner {
                 let snapshot = self.snapshot.as_ref().expect("asked for before");
                 let mut request = change.search(&self.options, environment.now_ms);
                 request.parsed_filter = self.parsed.as_ref().map(|it| it.change.filter.clone());
-                search.index_id = Restriction::of(&**snapshot, &request).map(|it| it.index.id);
+                change.index_id = Restriction::of(&**snapshot, &request).map(|it| it.index.id);
                 // A time series is searched again for measurements that have moved, so check that
                 // the name still refers to the same collection.
                 if let Some(id) = search.collection_id {

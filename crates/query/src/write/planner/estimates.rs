@@ -2,19 +2,19 @@
 
 use state_machine::{Outline, StatementKind};
 
-use super::{COMMAND_BYTES_MAX, COMMAND_STATEMENTS_MAX, WritePlanner};
+use super::{COMMAND_BYTES_MAX, WritePlanner};
 use crate::write::statement::Work;
 
 /// The approximate size of a document's step in the log, besides the change itself.
 const STEP_BYTES: usize = 32;
 
 impl WritePlanner {
-    /// The positions of the statements that the next entry may hold.
+    /// The positions of the statements that the next entry is expected to hold.
     fn next_places(&self) -> impl Iterator<Item = usize> {
         let is_alone = self.first.as_ref().is_some_and(|it| it.is_alone);
         let open = (self.first_open..self.work.len()).filter(|it| self.outcomes[*it].is_none());
         let mut bytes = 0;
-        let open = open.take(if is_alone { 1 } else { COMMAND_STATEMENTS_MAX });
+        let open = open.take(if is_alone { 1 } else { self.statements_max });
         open.take_while(move |place| {
             let has_room = bytes < COMMAND_BYTES_MAX;
             bytes += self.work[*place].bytes();
@@ -26,7 +26,7 @@ impl WritePlanner {
         self.first.as_ref().map_or(0, |it| it.targets.ids.len())
     }
 
-    /// The statements that the next entry may hold.
+    /// The statements that the next entry is expected to hold.
     pub fn outlines(&self) -> impl Iterator<Item = Outline> {
         self.next_places().filter_map(|place| {
             let kind = match &self.work[place] {
@@ -45,14 +45,14 @@ impl WritePlanner {
 
     /// The approximate size of the next entry, without the statements that an earlier call has counted.
     pub fn take_new_bytes(&mut self) -> usize {
-        let (mut bytes, mut end) = (STEP_BYTES * self.first_candidates(), self.counted_to);
-        if end <= self.first_open {
-            for place in self.next_places() {
-                (bytes, end) = (bytes + STEP_BYTES + self.work[place].bytes(), place + 1);
-            }
-        }
-        self.counted_to = end;
-        bytes
+        let end = self
+            .next_places()
+            .last()
+            .map_or(0, |place| place + 1)
+            .max(self.counted_to);
+        let new = &self.work[std::mem::replace(&mut self.counted_to, end)..end];
+        STEP_BYTES * (new.len() + self.first_candidates())
+            + new.iter().map(Work::bytes).sum::<usize>()
     }
 
     /// The size of the documents that the next chunk of an update rewrites, judging by those that its

@@ -3,11 +3,12 @@
 //!
 //! The first statement of an entry is parsed and searched before the evaluation begins, because that
 //! may take long or wait for memory. The result is kept while the statement waits for a lock. The
-//! later ones run while the earlier ones hold latches, so their searches have a budget.
+//! later ones run while the earlier ones hold latches, so their searches give way to waiters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use query_language::resources::MemoryPool;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
     Chain, CollectionEntry, CommandError, Evaluator, ParsedChange, ReadableState, Targets,
@@ -23,18 +24,21 @@ use super::{
 use crate::write::outcome::StatementOutcome;
 use crate::write::request::Environment;
 use crate::write::restriction::Restriction;
-use crate::write::statement::Work;
+use crate::write::statement::{Change, Work};
 use crate::{Interrupt, QueryError};
 
-/// The interrupt checks that the search of a later statement may pass. If it needs more, it is
-/// repeated without latches. This is several times the work of [`COMMAND_EXAMINED_MAX`], so a write
-/// whose searches cost about the same repeats none.
-const LATCHED_CHECKS_MAX: u32 = 8_192;
+/// Once its later searches have examined this many index entries and documents, an entry ends if another
+/// writer waits for it.
+const LATCHED_EXAMINED_MAX: u64 = 4_096;
+/// See [`Parsed::is_small`].
+const KEPT_PARSED_BYTES_MAX: u64 = 256 << 10;
 
 /// The first open statement, parsed.
 #[derive(Debug)]
 pub(super) struct Parsed {
     pub change: ParsedChange,
+    /// The query memory that it holds, as for compiled patterns.
+    bytes: u64,
     /// The definition from which it has its collation and its text index.
     collection: Option<Arc<CollectionEntry>>,
 }
@@ -47,13 +51,42 @@ pub(super) struct FirstTargets {
     collection_id: Option<u32>,
     /// Index entries and documents that the search has examined.
     examined: u64,
-    /// Whether later statements may be searched: a linearizable snapshot has preceded this entry.
+    /// Whether later statements may be searched: a snapshot has preceded this entry.
     allows_searches: bool,
     /// Whether no other statement may join the entry.
     pub is_alone: bool,
 }
 
+/// What the searches of an entry's later statements share.
+struct LaterSearches {
+    interrupt: Interrupt,
+    /// `None` in a transaction.
+    budget: Option<Arc<CheckBudget>>,
+}
+
+impl LaterSearches {
+    fn new(owner: Interrupt, evaluator: &Evaluator<'_>) -> LaterSearches {
+        let budget = (evaluator.latch_probe()).map(|it| CheckBudget::new(owner.clone(), Some(it)));
+        let interrupt = budget.clone().map_or(owner, Interrupt::of);
+        LaterSearches { interrupt, budget }
+    }
+}
+
+impl Change {
+    /// Completes the targets of the next attempt, and keeps what a continuation of it needs.
+    fn aim(&mut self, targets: &mut Targets, environment: &mut Environment<'_>) {
+        targets.upsert = self.arm(&targets.ids, environment);
+        self.index_id = targets.index_id;
+    }
+}
+
 impl Parsed {
+    /// Whether it may be kept while the statement waits for a lock or for its entry. An operation
+    /// that holds much query memory can make others wait, among them the lock's holder.
+    pub(super) fn is_small(&self) -> bool {
+        self.bytes <= KEPT_PARSED_BYTES_MAX
+    }
+
     fn is_valid_for(&self, collection: Option<&Arc<CollectionEntry>>) -> bool {
         let (old, new) = (self.collection.as_deref(), collection.map(|it| &**it));
         let is_same = old
@@ -104,7 +137,7 @@ impl WritePlanner {
             first.allows_searches = !first.is_alone;
         }
         if let Work::Change(change) = &mut self.work[place] {
-            first.targets.upsert = change.arm(&first.targets.ids, environment);
+            change.aim(&mut first.targets, environment);
         }
         let is_searched = first.targets.is_searched;
         first.collection_id = self.expected_collection(&[place]).filter(|_| is_searched);
@@ -122,9 +155,12 @@ impl WritePlanner {
         collection: Option<&Arc<CollectionEntry>>,
     ) -> Result<(), CommandError> {
         if !(self.parsed.as_ref()).is_some_and(|it| it.is_valid_for(collection)) {
-            let change = self.parse(self.first_open, collection)?;
-            let collection = collection.cloned();
-            self.parsed = Some(Parsed { change, collection });
+            let (change, bytes) = MemoryPool::measure(|| self.parse(self.first_open, collection));
+            self.parsed = Some(Parsed {
+                change: change?,
+                bytes: u64::try_from(bytes).unwrap_or(0),
+                collection: collection.cloned(),
+            });
         }
         Ok(())
     }
@@ -135,9 +171,7 @@ impl WritePlanner {
         collection: Option<&Arc<CollectionEntry>>,
     ) -> Result<ParsedChange, CommandError> {
         self.parses += 1;
-        let Work::Change(change) = &mut self.work[place] else {
-            unreachable!("an insert needs no parsing");
-        };
+        let change = self.work[place].change_mut();
         change.parse_for(collection.map(|it| &**it), &self.options, self.parses)
     }
 
@@ -222,14 +256,15 @@ impl WritePlanner {
         let (options, first) = (&self.options, self.first.as_ref().expect("it is prepared"));
         let mut header = WriteHeader::new(options.namespace.clone(), &options.terms, now_ms);
         (header.session, header.ordered) = (options.session.clone(), options.ordered);
+        let open_ids = (self.first_open..self.work.len()).map(|it| self.statement_id(it));
+        let lowest_id = open_ids
+            .take(if self.ids_ascend { 1 } else { usize::MAX })
+            .min();
+        header.lowest_id = lowest_id.expect("a statement is open");
         header.collection_id = header.collection_id.or(first.collection_id);
         let has_followers = !first.is_alone && self.first_open + 1 < self.work.len();
         header.chain =
             (has_followers && self.last_change >= Some(self.first_open)).then(|| Chain {
-                lowest_id: match options.statement_ids.is_empty() {
-                    true => self.statement_id(self.first_open),
-                    false => i32::MIN,
-                },
                 stores_documents: !self.only_deletes,
                 has_searches: first.allows_searches,
             });
@@ -244,6 +279,7 @@ impl WritePlanner {
         environment: &mut Environment<'_>,
     ) -> Result<(), QueryError> {
         self.add_first(evaluator, environment)?;
+        self.parsed.take_if(|it| !it.is_small());
         if self.in_flight == InFlight::Chunk {
             return Ok(());
         }
@@ -251,22 +287,24 @@ impl WritePlanner {
         self.collection_id = evaluator.collection().map(|it| it.id);
         let first = self.first.as_ref().expect("it is prepared");
         let end = if first.is_alone { 0 } else { self.work.len() };
-        let examined_max = self.examined() + COMMAND_EXAMINED_MAX.saturating_sub(first.examined);
-        let is_costly = first.examined > COMMAND_EXAMINED_MAX;
-        let budget = (first.allows_searches && self.first_open + 1 < end)
-            .then(|| CheckBudget::new(self.counted_interrupt()));
+        let (examined_first, examined_before) = (first.examined, self.examined());
+        let searches = (first.allows_searches && self.first_open + 1 < end)
+            .then(|| LaterSearches::new(self.counted_interrupt(), evaluator));
         let (mut places, mut bytes) = (vec![self.first_open], self.work[self.first_open].bytes());
         for place in self.first_open + 1..end {
             if self.outcomes[place].is_some() {
                 continue;
             }
+            let examined = self.examined() - examined_before;
+            let budget = searches.as_ref().and_then(|it| it.budget.as_ref());
             let has_room = places.len() < COMMAND_STATEMENTS_MAX
                 && bytes < COMMAND_BYTES_MAX
-                && !is_costly
-                && self.examined() <= examined_max
+                && examined_first + examined <= COMMAND_EXAMINED_MAX
+                && !(examined > LATCHED_EXAMINED_MAX
+                    && budget.is_some_and(|it| it.delays_others()))
                 && !self.suspended.contains_key(&place)
                 && evaluator.has_room();
-            if !has_room || !self.add_later(place, evaluator, budget.as_ref(), environment)? {
+            if !has_room || !self.add_later(place, evaluator, searches.as_ref(), environment)? {
                 break;
             }
             places.push(place);
@@ -329,13 +367,13 @@ impl WritePlanner {
         }?)
     }
 
-    /// Returns false if the statement must wait for the next entry. Without a `budget`, that is so for
+    /// Returns false if the statement must wait for the next entry. Without `searches`, that is so for
     /// every statement that needs a search.
     fn add_later(
         &mut self,
         place: usize,
         evaluator: &mut Evaluator<'_>,
-        budget: Option<&Arc<CheckBudget>>,
+        searches: Option<&LaterSearches>,
         environment: &mut Environment<'_>,
     ) -> Result<bool, QueryError> {
         let id = self.statement_id(place);
@@ -360,15 +398,16 @@ impl WritePlanner {
         };
         let (change, mut targets) = (self.work[place].change(), Targets::default());
         if !change.is_direct() {
-            let Some((budget, state)) = budget.zip(evaluator.searchable()) else {
+            let Some((searches, state)) = searches.zip(evaluator.searchable()) else {
                 return Ok(false);
             };
-            budget.allow(LATCHED_CHECKS_MAX);
-            targets = match self.find_targets(place, &parsed, state, Interrupt::of(budget.clone()))
-            {
+            let budget = searches.budget.as_ref().inspect(|it| it.start());
+            targets = match self.find_targets(place, &parsed, state, searches.interrupt.clone()) {
                 Ok(Some(targets)) => targets,
                 Ok(None) => return Ok(false),
-                Err(QueryError::Interrupted(_)) if budget.is_spent() => return Ok(false),
+                Err(QueryError::Interrupted(_)) if budget.is_some_and(|it| it.is_spent()) => {
+                    return Ok(false);
+                }
                 // The error may come from a document that the entry has changed or deleted.
                 Err(QueryError::Command(_))
                     if evaluator.has_written() && change.may_fail_on_data() =>
@@ -384,9 +423,7 @@ impl WritePlanner {
                 return Ok(false);
             }
         }
-        if let Work::Change(change) = &mut self.work[place] {
-            targets.upsert = change.arm(&targets.ids, environment);
-        }
+        self.work[place].change_mut().aim(&mut targets, environment);
         evaluator.change(id, &parsed, &targets)?;
         Ok(true)
     }

@@ -9,17 +9,18 @@
 
 use std::sync::Arc;
 
+use document::Edition;
 use state_machine::{Catalog, CommandError};
 
 use super::{InFlight, Search, WritePlanner};
 use crate::write::outcome::StatementOutcome;
 
 impl WritePlanner {
-    /// Supplies the latest catalog before a step, so that statements that list their `_id`s, and
-    /// are planned without a snapshot, get a collection id. Do not call it in a transaction, which
-    /// has its own catalog.
+    /// Supplies the latest catalog before a step, so that below feature level 9 statements that list
+    /// their `_id`s, and are planned without a snapshot, get a collection id. Do not call it in a
+    /// transaction, which has its own catalog.
     pub fn note_latest_catalog(&mut self, catalog: impl FnOnce() -> Arc<Catalog>) {
-        if self.has_multi && self.snapshot.is_none() {
+        if self.has_multi && self.snapshot.is_none() && self.options.edition < Edition::Fourth {
             self.note_collection(&catalog());
         }
     }

@@ -2,6 +2,7 @@
 //! finished stays open.
 
 use bson::RawDocumentBuf;
+use document::Edition;
 use state_machine::{CommandError, Reply, StatementResult};
 
 use super::{COMMAND_STATEMENTS_MAX, InFlight, WritePlanner};
@@ -10,6 +11,8 @@ use crate::write::statement::Work;
 
 /// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
+/// Even after a short entry, the next is expected to hold this many statements.
+const EXPECTED_STATEMENTS_MIN: usize = 32;
 
 impl WritePlanner {
     /// Supplies the reply to the proposed command. A reply without results means that nothing was
@@ -45,6 +48,9 @@ impl WritePlanner {
                     }
                 }
                 self.statements_max = match open {
+                    _ if self.options.edition >= Edition::Fourth => {
+                        (2 * count).clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX)
+                    }
                     0 => COMMAND_STATEMENTS_MAX.min(self.statements_max * 2),
                     _ => (count - open).max(1),
                 };
@@ -107,9 +113,9 @@ impl WritePlanner {
         true
     }
 
-    /// Handles a stale statement. A direct statement is stale only if its collection has a collation
-    /// or is a time series. All later statements
-    /// are then searched too, so that each does not waste a command on the same discovery.
+    /// Handles a stale statement. A direct statement is stale only if its collection has a collation or
+    /// is a time series. All later statements are then searched too, so that each does not waste an
+    /// entry on the same discovery.
     pub(super) fn note_stale(&mut self, index: usize) {
         let Work::Change(change) = &self.work[index] else {
             return;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bson::RawBson;
 use document::work;
-use state_machine::ReadableState;
+use state_machine::{LatchProbe, ReadableState};
 
 use super::WritePlanner;
 use super::chunks::{CANDIDATE_ID_BYTES_MAX, document_id};
@@ -35,6 +35,8 @@ const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
 /// The number of interrupt checks that a scan may pass after its first match before it is stopped.
 /// A scan makes one check every few dozen steps.
 const SPARE_CHECKS_MAX: u32 = 1;
+/// The same for a scan that runs while others wait for the latches of its entry: about a millisecond.
+const LATCHED_CHECKS_MAX: u32 = 64;
 
 impl WritePlanner {
     /// The candidates of the statement at `place`.
@@ -86,7 +88,7 @@ impl WritePlanner {
     ) -> Result<SearchResult, QueryError> {
         request.limit = Some(limit as u64);
         let budget = (!self.expects_competition(place)).then(|| {
-            let budget = CheckBudget::new(std::mem::take(&mut request.interrupt));
+            let budget = CheckBudget::new(std::mem::take(&mut request.interrupt), None);
             request.interrupt = Interrupt::of(budget.clone());
             budget
         });
@@ -94,7 +96,7 @@ impl WritePlanner {
         let rows = find(state, request)?.map_while(|row| {
             let is_spent = || budget.as_ref().is_some_and(|it| it.is_spent());
             is_cut = matches!(row, Err(QueryError::Interrupted(_))) && is_spent();
-            spares.take().inspect(|it| it.allow(SPARE_CHECKS_MAX));
+            spares.take().inspect(|it| it.start());
             (!is_cut).then_some(row)
         });
         let mut found = collect(rows, limit)?;
@@ -117,27 +119,44 @@ pub(super) struct CheckBudget {
     owner: Interrupt,
     /// Checks that `owner` answers with a reason to stop do not count.
     checks_left: AtomicI64,
+    /// If set, the budget is renewed for as long as nobody waits for these latches.
+    latches: Option<LatchProbe>,
 }
 
 impl CheckBudget {
-    pub(super) fn new(owner: Interrupt) -> Arc<CheckBudget> {
-        let checks_left = AtomicI64::new(i64::MAX);
-        Arc::new(CheckBudget { owner, checks_left })
+    pub(super) fn new(owner: Interrupt, latches: Option<LatchProbe>) -> Arc<CheckBudget> {
+        Arc::new(CheckBudget {
+            owner,
+            checks_left: AtomicI64::new(i64::MAX),
+            latches,
+        })
     }
 
-    pub(super) fn allow(&self, checks: u32) {
+    /// Limits the scan from now on.
+    pub(super) fn start(&self) {
+        let checks = self
+            .latches
+            .as_ref()
+            .map_or(SPARE_CHECKS_MAX, |_| LATCHED_CHECKS_MAX);
         self.checks_left.store(checks.into(), Ordering::Relaxed);
     }
 
     pub(super) fn is_spent(&self) -> bool {
         self.checks_left.load(Ordering::Relaxed) < 0
     }
+
+    pub(super) fn delays_others(&self) -> bool {
+        self.latches.as_ref().is_some_and(LatchProbe::is_awaited)
+    }
 }
 
 impl Owner for CheckBudget {
     fn reason(&self) -> Option<InterruptReason> {
         self.owner.reason().or_else(|| {
-            self.checks_left.fetch_sub(1, Ordering::Relaxed);
+            let is_last = self.checks_left.fetch_sub(1, Ordering::Relaxed) == 0;
+            if is_last && self.latches.is_some() && !self.delays_others() {
+                self.start();
+            }
             self.is_spent().then_some(InterruptReason::Killed)
         })
     }

@@ -5,7 +5,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use node::{MemoryBudget, ProposalKind, ProposeOutcome, Term};
+use node::{MemoryBudget, ProposalKind, Term};
 use query_language::resources::{LockedWork, Shortage};
 use state_machine::limits::DOCUMENT_BYTES_MAX;
 use state_machine::{
@@ -141,10 +141,6 @@ impl<'a> Attempts<'a> {
                     self.end_watch();
                     let outcome = propose_in_time(self.context, outcome).await;
                     drop((unpaused, unlocked));
-                    if let (ProposeOutcome::HeldBy(_), Some(context)) = (&outcome, self.context) {
-                        let mut window = context.write.window.lock();
-                        *window = outcomes.window_after_rejection(*window);
-                    }
                     match self
                         .refusals
                         .judge(outcome, &asked_in, self.basis.term)
@@ -154,7 +150,8 @@ impl<'a> Attempts<'a> {
                             Some(reply) => return Ok(reply),
                             None => self.note_unapplied(),
                         },
-                        // A strict transaction is validating what it has read.
+                        // Only a write that began below feature level 9 holds documents outside the lock
+                        // table.
                         Verdict::HeldBy(holder) => {
                             let _queued = database.queue.writer();
                             self.release_claim_turn();

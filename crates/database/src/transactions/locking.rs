@@ -46,6 +46,11 @@ impl Locks {
         self.held.release();
     }
 
+    /// Keeps writes outside transactions from changing these documents.
+    pub(super) fn guard(&self, hashes: &[u64]) {
+        self.held.guard(hashes);
+    }
+
     /// Locks documents. Waits for pending writes to them, so it never returns [`HoldOutcome::Pending`].
     pub(super) async fn hold(
         &self,

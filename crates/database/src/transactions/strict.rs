@@ -61,6 +61,11 @@ impl Reads {
         mut log_end: u64,
     ) -> Result<(), Error> {
         self.looks += 1;
+        // A write in flight to one of these documents usually ends the transaction at its second
+        // attempt. Writes that keep failing in apply would instead delay it forever.
+        if self.looks > 1 {
+            open.locks.guard(&self.reads.documents);
+        }
         if self.looks > UNLOCKED_VALIDATIONS_MAX {
             let places = WriteSet {
                 documents: self.reads.places.clone(),

@@ -1,5 +1,8 @@
-//! The leader's lock table and conflict detection for transactions. Both act on writes before they
-//! get a log index, which is where their order is decided.
+//! Conflict detection for transactions. It acts on writes before they get a log index, which is where
+//! their order is decided.
+//!
+//! Evaluated writes wait in `state_machine::PendingWrites`, and the locks here only check that. They
+//! block the commands that take no lock there: catalog changes, and writes below feature level 9.
 //!
 //! Guarantees, for a transaction with a snapshot at one index: the documents that it has locked
 //! were not written since that index, and no other writer changes them until its commit has a log
@@ -49,8 +52,8 @@ pub(super) struct Transactions {
     written: NotedWrites,
     pending: PendingWrites,
     /// The read sets of strict transactions (those whose reads are validated at commit) that are
-    /// waiting for pending writes. New writes to these documents are blocked until the commit,
-    /// which could otherwise starve.
+    /// waiting for pending writes. New unevaluated writes to these documents are blocked until the
+    /// commit, which could otherwise starve.
     validating: BTreeMap<TransactionId, BTreeSet<u64>>,
     /// The write sets of commits that have no log index yet. They are kept even while no transaction is
     /// open, because the last entry of a commit in parts does not name its documents.
@@ -381,7 +384,14 @@ impl Core {
             return;
         }
         let written = written.unwrap_or_else(|| WriteSet::of_encoded(&payload));
-        match self.transactions.blocker(&written) {
+        // Evaluated writes have passed the leader's lock table, in which read sets are guarded too.
+        let blocker = match Command::has_results(&payload) {
+            true => self
+                .transactions
+                .holder(written.documents.iter().chain(&written.places), None),
+            false => self.transactions.blocker(&written),
+        };
+        match blocker {
             Some(holder) => out.answer(done, ProposeOutcome::HeldBy(holder)),
             None => self.admit_write(payload, written, done),
         }

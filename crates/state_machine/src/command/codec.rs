@@ -327,6 +327,11 @@ impl Command {
         matches!(bytes, [_, kind::WRITE, ..])
     }
 
+    /// Whether an encoded command is a [`Command::Results`].
+    pub fn has_results(bytes: &[u8]) -> bool {
+        matches!(Timing::split(bytes).1, [_, kind::RESULTS, ..])
+    }
+
     /// Whether an encoded command is a [`Command::time_mark`].
     pub fn is_time_mark(bytes: &[u8]) -> bool {
         matches!(Timing::split(bytes).1, [_, kind::EXPIRE_DOCUMENTS, index_id @ ..] if index_id.starts_with(&NO_INDEX.to_le_bytes()))

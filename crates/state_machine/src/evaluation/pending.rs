@@ -369,6 +369,12 @@ impl PendingWrites {
         self.0.lock().bytes
     }
 
+    /// [`PendingWrites::bytes`], plus the results that evaluations have reported.
+    pub fn charged_bytes(&self) -> usize {
+        let state = self.0.lock();
+        state.bytes + state.evaluating_bytes
+    }
+
     /// Registers a commit. `enqueue` runs under a lock, and must only queue the proposal.
     pub fn submit_commit(&self, writes: &CommitWrites, enqueue: impl FnOnce(InFlight)) {
         let mut state = self.0.lock();
@@ -501,7 +507,7 @@ impl Writer {
                 self.keys.push(key);
             }
         }
-        if state.holders.holder(key).is_some() {
+        if state.holders.blocks(key) {
             self.found_held.insert(key);
         }
         match latest {
@@ -559,7 +565,7 @@ impl Writer {
             latch.is_outdated = false;
         }
         let place = written.map(|it| Target::new(it, None).place());
-        (place.filter(|it| state.holders.holder(*it).is_some())).map_or(Ok(()), Err)
+        (place.filter(|it| state.holders.blocks(*it))).map_or(Ok(()), Err)
     }
 
     /// Registers an entry and enqueues its proposal under one lock, so that the registry's order is
@@ -581,7 +587,7 @@ impl Writer {
         }
         let mut needed = keys.iter().copied().chain(written.unlatched_keys());
         let may_be_held = self.writes_documents && !state.holders.is_empty();
-        if may_be_held && needed.any(|key| state.holders.holder(key).is_some()) {
+        if may_be_held && needed.any(|key| state.holders.blocks(key)) {
             self.was_blocked = true;
             return Err(NotSubmitted::Outdated);
         }

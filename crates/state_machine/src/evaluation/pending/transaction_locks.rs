@@ -8,6 +8,9 @@
 //! or the documents of an evaluation that was wasted repeatedly. A write that waits for a holder has
 //! no other reservation and no latch, so the wait for a reservation cannot deadlock.
 //!
+//! A strict transaction whose commit keeps meeting writes in flight *guards* the documents that it has
+//! read. That stops other writes as holding does, but no transaction.
+//!
 //! A starved claim holds its collection's *pause key* in the same way, for which every other writer of
 //! the collection waits.
 
@@ -39,6 +42,8 @@ type Place = (LatchKey, Reservation, Ticket);
 pub(super) struct Holders {
     /// The id of the transaction that holds each key.
     by_key: BTreeMap<LatchKey, u64>,
+    /// The number of transactions that guard each key.
+    guards: BTreeMap<LatchKey, usize>,
     /// The waiters and reservations. Bounded: the keys of at most one entry per connection.
     queue: BTreeMap<Place, Option<Wake>>,
 }
@@ -49,6 +54,7 @@ pub struct TransactionLocks {
     id: u64,
     /// `None` once they are released.
     keys: Mutex<Option<Vec<LatchKey>>>,
+    guarded: Mutex<Vec<LatchKey>>,
 }
 
 /// Why [`TransactionLocks::take`] took nothing. See [`Writer::await_transactions`].
@@ -68,10 +74,15 @@ fn places(key: LatchKey, up_to: Reservation) -> RangeInclusive<Place> {
 
 impl Holders {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_key.is_empty() && self.queue.is_empty()
+        self.by_key.is_empty() && self.guards.is_empty() && self.queue.is_empty()
     }
 
-    pub(super) fn holder(&self, key: LatchKey) -> Option<u64> {
+    /// Whether a write outside transactions must wait before it changes `key`.
+    pub(super) fn blocks(&self, key: LatchKey) -> bool {
+        self.by_key.contains_key(&key) || self.guards.contains_key(&key)
+    }
+
+    fn holder(&self, key: LatchKey) -> Option<u64> {
         self.by_key.get(&key).copied()
     }
 
@@ -114,6 +125,7 @@ impl PendingWrites {
             pending: self.clone(),
             id,
             keys: Mutex::new(Some(Vec::new())),
+            guarded: Mutex::default(),
         }
     }
 }
@@ -165,10 +177,38 @@ impl TransactionLocks {
         Ok(())
     }
 
+    /// Guards these [`crate::WriteSet`] hashes. Only the first call has an effect.
+    pub fn guard(&self, hashes: &[u64]) {
+        let (own, mut guarded) = (self.keys.lock(), self.guarded.lock());
+        if own.is_some() && guarded.is_empty() {
+            guarded.extend(hashes.iter().copied().map(LatchKey));
+            let guards = &mut self.pending.0.lock().holders.guards;
+            (guarded.iter()).for_each(|key| *guards.entry(*key).or_default() += 1);
+        }
+    }
+
+    fn release_guards(&self) {
+        let guarded = std::mem::take(&mut *self.guarded.lock());
+        for batch in guarded.chunks(RELEASE_BATCH) {
+            let (mut state, mut woken) = (self.pending.0.lock(), Vec::new());
+            for key in batch {
+                let count = state.holders.guards.get_mut(key).expect("it is guarded");
+                *count -= 1;
+                if *count == 0 {
+                    state.holders.guards.remove(key);
+                    state.holders.wake(*key, Reservation::Firm, &mut woken);
+                }
+            }
+            drop(state);
+            woken.into_iter().for_each(|wake| wake());
+        }
+    }
+
     /// Releases the documents, permanently. Call once the transaction's commit is applied, because
     /// the next writer reads the applied versions.
     pub fn release(&self) {
         let keys = self.keys.lock().take().unwrap_or_default();
+        self.release_guards();
         if keys.len() > RELEASE_BATCH {
             let mut state = self.pending.0.lock();
             if state.holders.by_key.len() == keys.len() && state.holders.queue.is_empty() {
@@ -206,7 +246,7 @@ impl Writer {
     /// For a write outside transactions: reserves `key`, releases all latches, and calls `wake` once
     /// no transaction holds the key.
     pub fn await_holder(&mut self, key: LatchKey, wake: Wake) {
-        let must_wait = |holders: &Holders| holders.holder(key).is_some();
+        let must_wait = |holders: &Holders| holders.blocks(key);
         self.queue(vec![key], Reservation::Firm, Some((wake, &must_wait)));
         self.release();
     }

@@ -222,3 +222,23 @@ fn the_retry_of_an_applied_write_does_not_wait() {
     assert_eq!(leader.run(&mut leader.pending.writer(), &command), first);
     assert_eq!(leader.host.documents()[0], doc! {"_id": 1, "n": 1});
 }
+
+#[test]
+fn a_guard_stops_writes_until_its_last_transaction_ends_but_stops_no_transaction() {
+    let mut leader = Leader::of_three();
+    let [first, second] = [1, 2].map(|id| leader.pending.transaction_locks(id));
+    for locks in [&first, &second, &second] {
+        locks.guard(&hashes(&[1]));
+    }
+    drop(leader.transaction(3, &hashes(&[1])));
+    let (mut writer, change) = (leader.pending.writer(), write(vec![increment(1)]));
+    let (key, (wake, is_woken)) = (held(leader.evaluate(&mut writer, &change, None)), signal());
+    writer.await_holder(key, wake);
+    drop(first);
+    assert!(!is_woken());
+    drop(second);
+    assert!(is_woken());
+    assert_eq!(leader.run(&mut writer, &change), [updated(1, 1)]);
+    drop(writer);
+    assert!(leader.pending.is_idle());
+}

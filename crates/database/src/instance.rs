@@ -270,6 +270,11 @@ impl Database {
         OperationMemory::new(self.overdraft.clone())
     }
 
+    /// The bytes that are charged for the evaluations and entries in flight.
+    pub fn write_memory_bytes(&self) -> usize {
+        self.pending_writes.charged_bytes()
+    }
+
     /// The numbers of waiting readers and writers.
     pub fn queue_lengths(&self) -> (usize, usize) {
         self.queue.lengths()

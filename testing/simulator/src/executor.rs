@@ -185,7 +185,7 @@ impl Executor for SimulatedExecutor {
     }
 
     fn block_in_place(&self, work: &mut dyn FnMut()) {
-        work();
+        preemption::blocking(work);
     }
 
     fn block_if_long(&self, work: &mut dyn FnMut()) {

@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 use database::Runtime;
 use state_machine::limits::STACK_BYTES;
 
+/// The simulated time of work that may block.
+const BLOCKING_TIME: Duration = Duration::from_millis(1);
+
 /// The simulated cost of evaluation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
@@ -76,6 +79,16 @@ pub(crate) fn query(work: &mut dyn FnMut()) {
     });
     work();
     with_running(|running| running.depth -= 1);
+}
+
+/// Runs work that may block. Other work comes before it, so a wait for query memory does not park the
+/// thread, but polls in simulated time.
+pub(crate) fn blocking(work: &mut dyn FnMut()) {
+    with_running(|running| {
+        running.pause(Pause::Preempted(BLOCKING_TIME));
+        thread::current().unpark();
+    });
+    work();
 }
 
 /// Reports a reading of the wall clock. An evaluation reads it once for each document that it updates.

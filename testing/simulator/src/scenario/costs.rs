@@ -35,6 +35,8 @@ use crate::{Random, preemption};
 const MEMORY_BUDGET_BYTES: u64 = 128 << 20;
 /// What all operations may hold together under that budget.
 const HELD_BYTES_MAX: u64 = 128 << 20;
+/// The limit of pending writes under that budget, 32 MiB, and the entries that may exceed it in a turn.
+const PENDING_BYTES_MAX: u64 = 64 << 20;
 /// One run in this many rewrites more than the budget at once. Such a run takes several seconds.
 const OVERSIZED_PERIOD: u64 = 64;
 const OVERSIZED_GROUPS: i64 = 12;
@@ -126,7 +128,7 @@ pub(super) fn stages(
     if plan.feature_levels[0] >= FEATURE_LEVEL_LARGE_COMMITS {
         ledger.check_log(log_bytes.load(Ordering::Relaxed));
     }
-    ledger.check_memory(HELD_BYTES_MAX);
+    ledger.check_memory(HELD_BYTES_MAX, PENDING_BYTES_MAX);
     world.trace.note(ledger.total.increments);
     (world.trace).say(world.now, || {
         format!("percent of limits: {:?}", ledger.highest)
@@ -222,12 +224,15 @@ async fn run_client(
 /// Returns the leader's final state. Meanwhile, checks that the times in the hot documents only rise.
 fn await_clients(world: &mut World, at: usize, ledger: &Mutex<Ledger>) -> Result<Snapshot, String> {
     let reader = world.machines[at].node.as_ref().expect("it leads").reader();
+    let database = world.database(at).expect("it leads");
     let (mut times, mut seen) = ([None; HOT_DOCUMENTS as usize], 0);
     let hot = rawdoc! { "_id": { "$gte": 0, "$lt": HOT_DOCUMENTS } };
     loop {
         let finished = ledger.lock().finished;
         let has_changed = |_: &World| {
             let mut ledger = ledger.lock();
+            ledger.pending_peak = (ledger.pending_peak).max(database.write_memory_bytes() as u64);
+            ledger.pool_peak = (ledger.pool_peak).max(database.query_memory().held_bytes() as u64);
             if std::mem::replace(&mut seen, reader.applied_index()) < seen {
                 for document in find(&reader.snapshot(), &namespace(), &hot).expect("no fault") {
                     let id = document.get_i32("_id").expect("it is counted") as usize;

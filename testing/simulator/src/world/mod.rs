@@ -411,6 +411,10 @@ impl World {
         Some(result)
     }
 
+    pub(crate) fn database(&self, at: usize) -> Option<Arc<Database>> {
+        Some(self.hosts[at].database.as_ref()?.0.clone())
+    }
+
     /// Plans the turns of a node that was told something.
     pub fn poke(&mut self, at: usize) {
         self.plan_workers(at);

@@ -141,7 +141,14 @@ impl Generator {
             return Operation::Transaction(statements, self.random.below(2_000));
         }
         let kind = self.random.index(KINDS);
-        let statement = Some(self.statement(kind, false)).filter(|it| it.reach <= 4);
+        let mut statement = Some(self.statement(kind, false)).filter(|it| it.reach <= 4);
+        if self.shape.is_short_of_memory && self.random.chance(1, 8) {
+            // Builds a string of 2 MiB.
+            let twice = rawdoc! { "$concat": ["$$value", "$$value"] };
+            let text = rawdoc! { "input": { "$range": [0, 21] }, "initialValue": "x", "in": twice };
+            let large = rawbson!([{ "$set": { "m": { "$strLenBytes": { "$reduce": text } } } }]);
+            statement = Some(update(rawdoc! { "_id": self.id() }, large).into());
+        }
         Operation::Bulk {
             statements: vec![statement.unwrap_or_else(|| self.by_id())],
             is_ordered: true,
@@ -154,9 +161,10 @@ impl Generator {
         let reach = self.random.within(2..affordable.min(BULK_STATEMENTS_MAX));
         let is_capped = self.shape.is_capped;
         match self.random.below(13) {
+            0..6 if self.shape.is_short_of_memory => self.merge(reach),
             0 | 1 => self.update_many(0..self.shape.groups),
             2 => Operation::Stamp(format!("now{}x{}", self.client, self.issued)),
-            3 => Operation::Merge((0..reach).map(|_| self.id()).collect()),
+            3 => self.merge(reach),
             4 if !is_capped => Operation::Retry((0..reach).map(|_| self.by_id()).collect()),
             5 if !is_capped => {
                 Operation::Transaction((0..reach.min(30)).map(|_| self.by_id()).collect(), 0)
@@ -198,6 +206,10 @@ impl Generator {
             statements,
             is_ordered,
         }
+    }
+
+    fn merge(&mut self, reach: u64) -> Operation {
+        Operation::Merge((0..reach).map(|_| self.id()).collect())
     }
 
     fn handshake(&mut self) -> Operation {

@@ -35,6 +35,14 @@ const LOG_BYTES: Limit = Limit {
     fixed: 5_000,
 };
 
+/// The allocated bytes, where a unit is a byte that the member has charged. An update also holds the
+/// versions that it has read, and its entry. The fixed part is for the documents not yet charged.
+const ALLOCATED_BYTES: Limit = Limit {
+    name: "allocated bytes",
+    per_unit: 3,
+    fixed: 16 << 20,
+};
+
 struct Limit {
     name: &'static str,
     per_unit: u64,
@@ -59,6 +67,9 @@ pub(super) struct Ledger {
     /// The number of operations that have finished.
     pub finished: u64,
     pub total: Work,
+    /// The most bytes that were charged at one time for pending writes, and in the query pool.
+    pub pending_peak: u64,
+    pub pool_peak: u64,
     pub finding: Option<String>,
     /// By limit, the highest count so far, in percent of what was allowed.
     pub highest: BTreeMap<&'static str, u64>,
@@ -104,8 +115,9 @@ impl Ledger {
         self.check("the run", &LOG_BYTES, bytes, self.total.units);
     }
 
-    /// Checks the most bytes that all operations have held at one time.
-    pub fn check_memory(&mut self, bytes_max: u64) {
+    /// Checks the most bytes that all operations have held at one time, and compares them with the
+    /// charged ones.
+    pub fn check_memory(&mut self, bytes_max: u64, pending_bytes_max: u64) {
         let totals = self.memory_changes.values().scan(0, |total, change| {
             *total += change;
             Some(*total)
@@ -117,6 +129,18 @@ impl Ledger {
             fixed: bytes_max,
         };
         self.check("the run", &limit, peak, 0);
+        let limit = Limit {
+            name: "charged bytes of pending writes",
+            per_unit: 0,
+            fixed: pending_bytes_max,
+        };
+        self.check("the run", &limit, self.pending_peak, 0);
+        self.check(
+            "the run",
+            &ALLOCATED_BYTES,
+            peak,
+            self.pending_peak + self.pool_peak,
+        );
     }
 
     fn check(&mut self, what: &str, limit: &Limit, count: u64, units: u64) {

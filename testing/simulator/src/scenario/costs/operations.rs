@@ -1,6 +1,8 @@
 //! Runs the operations of a cost run on the leader, and checks what each can tell by itself.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +18,15 @@ use query::write::{
     BulkStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
 };
 use query_language::Context;
+use query_language::resources::MemoryShare;
 use state_machine::{Command, CommandError, IndexSelection, Namespace, SessionStamp, Snapshot};
 
 use super::generator::{Operation, Statement, update};
 use super::shape::Shape;
 use crate::workload::{DATABASE, find};
+
+/// More than the query pool of a cost run.
+const STAGE_BYTES: usize = 24 << 20;
 
 /// The useful work of an operation.
 #[derive(Clone, Copy, Debug, Default)]
@@ -86,7 +92,14 @@ fn planner(statements: &[Statement], options: WriteOptions) -> WritePlanner {
 }
 
 impl Execution {
+    /// Runs the operation in a memory account, as the server does.
     pub async fn run(self, operation: Operation) -> Result<Work, Error> {
+        let mut memory = self.database.operation_memory();
+        let mut running = pin!(self.execute(operation));
+        poll_fn(|context| memory.during(|| running.as_mut().poll(context))).await
+    }
+
+    async fn execute(self, operation: Operation) -> Result<Work, Error> {
         let (mut work, options) = (Work::default(), WriteOptions::new(namespace()));
         match &operation {
             Operation::Bulk {
@@ -270,7 +283,16 @@ impl Execution {
         let evaluation = Context::at(self.database.runtime().wall_ms(), 0);
         let output = Output::parse(DATABASE, &[&stage], &evaluation)?.expect("it writes");
         let rows = Vec::from_iter(ids.iter().map(|id| Ok(Row::from(rawdoc! { "_id": *id }))));
-        let rows = |_: &Snapshot| Ok::<database::cursors::Rows, Error>(Box::new(rows.into_iter()));
+        let rows = |_: &Snapshot| {
+            // Stands for a stage that cannot spill. It stays charged until the last row is written.
+            let mut stage =
+                MemoryShare::new(Some(self.database.query_memory().clone()), usize::MAX);
+            stage.require(STAGE_BYTES * usize::from(self.shape.is_short_of_memory))?;
+            let rows = rows.into_iter().inspect(move |_| {
+                let _held = &stage;
+            });
+            Ok::<database::cursors::Rows, Error>(Box::new(rows))
+        };
         pipeline_output::run(&self.context(), output, &namespace(), &evaluation, rows).await
     }
 }

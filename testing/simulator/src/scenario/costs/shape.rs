@@ -27,6 +27,8 @@ pub(super) struct Shape {
     /// Whether all small operations are transactions on the first document.
     pub is_focused: bool,
     pub is_capped: bool,
+    /// Whether a `$merge` exceeds the query pool, and some updates need memory from it.
+    pub is_short_of_memory: bool,
     is_clustered: bool,
     is_unique: bool,
     is_collated: bool,
@@ -58,6 +60,7 @@ impl Shape {
             is_validated: random.chance(1, 4),
             is_numbered: random.chance(1, 5),
             expires: !is_capped && random.chance(1, 4),
+            is_short_of_memory: random.chance(1, 8),
         }
     }
 

@@ -47,6 +47,8 @@ pub enum ProposeOutcome {
     CheckAgain {
         /// The last log index. Every write that was admitted so far is at or before it.
         log_end: u64,
+        /// Whether one of those writes names a document that the transaction has looked up.
+        meets_document: bool,
     },
     /// For a commit: the transaction is no longer open, or a concurrent change has invalidated it;
     /// nothing was proposed.

@@ -561,6 +561,31 @@ fn an_upsert_of_many_whose_match_was_deleted_precedes_later_statements() {
     }
 }
 
+#[test]
+fn an_update_of_many_follows_the_index_as_earlier_statements_leave_it() {
+    let moved = crate::support::update_one(&doc! {"_id": 1}, raw(&doc! {"$set": {"k": 3}}).into());
+    let all = crate::support::update_one(
+        &doc! {"k": {"$gte": 0}},
+        raw(&doc! {"$inc": {"k": 1}}).into(),
+    );
+    let all = UpdateStatement { multi: true, ..all };
+    for mut case in variants(&[moved, all].map(|it| BulkStatement::Update(it, Default::default())))
+    {
+        (case.index, case.documents) = (
+            Index::Unique,
+            vec![doc! {"_id": 1, "k": 1}, doc! {"_id": 2, "k": 2}],
+        );
+        let outcome = case.database().write(case.together()).unwrap();
+        assert!(
+            matches!(
+                outcome.statements[1],
+                StatementOutcome::Failed(CommandError::DuplicateKey { .. })
+            ),
+            "{case:?}"
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -143,6 +143,33 @@ fn a_restart_after_the_first_chunk_does_not_count_matches_twice() {
     assert_eq!(outcomes, [updated(2_501, 1_501)]);
 }
 
+/// A transaction reserves auto-increment values for the outlined statements only.
+#[test]
+fn a_transaction_evaluates_no_more_statements_than_were_outlined() {
+    let mut database = with_documents((0..100).map(|id| doc! { "_id": id }));
+    let transaction = state_machine::Transaction::new(database.reader().snapshot());
+    let deletes = (0..100).map(|id| delete(&doc! { "_id": id }, false));
+    let mut planner = WritePlanner::delete(options(), deletes.collect());
+    database.plan(&mut planner).unwrap();
+    planner
+        .applied(Reply::Write(WriteReply::default()))
+        .unwrap();
+    database.plan(&mut planner).unwrap();
+    let outlined = planner.outlines().count();
+    let mut environment = query::write::Environment {
+        now_ms: 0,
+        generate_id: &mut || unreachable!("it deletes"),
+    };
+    let executed = transaction.evaluate(planner.header(0), |it| {
+        planner.evaluate(it, &mut environment)
+    });
+    let Reply::Write(reply) = executed.unwrap().reply else {
+        panic!("a write is answered as a write");
+    };
+    assert!(outlined < 100);
+    assert_eq!(reply.results.len(), outlined);
+}
+
 /// Wraps a snapshot in an `Arc`, whose reference count shows whether the planner still holds it.
 struct Watched(Arc<Snapshot>);
 

@@ -85,7 +85,10 @@ pub(crate) fn query(work: &mut dyn FnMut()) {
 /// thread, but polls in simulated time.
 pub(crate) fn blocking(work: &mut dyn FnMut()) {
     with_running(|running| {
-        running.pause(Pause::Preempted(BLOCKING_TIME));
+        // Simulated time stands still after a cancellation, so a wait would never end.
+        if running.pause(Pause::Preempted(BLOCKING_TIME)).is_none() {
+            panic::resume_unwind(Box::new("the operation is cancelled"));
+        }
         thread::current().unpark();
     });
     work();

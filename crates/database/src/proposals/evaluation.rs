@@ -243,6 +243,9 @@ impl<'a> Attempts<'a> {
                 .map(|it| *it.write.window.lock())
                 .unwrap_or_default(),
             bytes_max: (!has_turn).then(|| pending_bytes_max(database.config.memory)),
+            is_privileged: self.unpaused.is_some()
+                || self.unlocked.is_some()
+                || context.is_some_and(|it| it.write.claim_turn.holds_pause()),
         };
         let evaluated = match latched.run(|| subject.evaluate(database, writer, &reader, options)) {
             (Err(error), _) => {

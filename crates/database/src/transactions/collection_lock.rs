@@ -80,7 +80,7 @@ impl<'a> CollectionLock<'a> {
             drop(admitted);
             let failure = match outcome {
                 ProposeOutcome::Applied { reply, .. } => return Ok(reply),
-                ProposeOutcome::CheckAgain { log_end } => {
+                ProposeOutcome::CheckAgain { log_end, .. } => {
                     wait_applied_as_leader(database, log_end).await?;
                     continue;
                 }

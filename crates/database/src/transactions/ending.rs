@@ -286,7 +286,13 @@ async fn write(
                 let transactions = &database.transactions;
                 transactions.await_end(holder, LOCK_RECHECK_PERIOD).await;
             }
-            ProposeOutcome::CheckAgain { log_end } => {
+            ProposeOutcome::CheckAgain {
+                log_end,
+                meets_document,
+            } => {
+                if let Some(reads) = reads.as_ref().filter(|_| meets_document) {
+                    reads.guard(transaction);
+                }
                 if let Some(reads) = &mut reads
                     && let Err(failure) = reads
                         .check_again(database, transaction, &work.transaction, log_end)

@@ -52,6 +52,18 @@ impl Reads {
         }
     }
 
+    /// Call when a write in flight names a document that was read. The first such write usually ends
+    /// the transaction, but a series of writes that fail in apply could delay it forever.
+    pub(super) fn guard(&self, open: &SessionTransaction) {
+        if self.looks > 0 {
+            // A writer that waits for the guard of a scanned collection would block its lock.
+            let documents = self.reads.documents.iter().copied();
+            open.locks.guard(&Vec::from_iter(
+                documents.filter(|it| !self.reads.places.contains(it)),
+            ));
+        }
+    }
+
     /// Validates the reads against the changes up to `log_end`.
     pub(super) async fn check_again(
         &mut self,
@@ -61,11 +73,6 @@ impl Reads {
         mut log_end: u64,
     ) -> Result<(), Error> {
         self.looks += 1;
-        // A write in flight to one of these documents usually ends the transaction at its second
-        // attempt. Writes that keep failing in apply would instead delay it forever.
-        if self.looks > 1 {
-            open.locks.guard(&self.reads.documents);
-        }
         if self.looks > UNLOCKED_VALIDATIONS_MAX {
             let places = WriteSet {
                 documents: self.reads.places.clone(),

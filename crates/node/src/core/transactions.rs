@@ -419,8 +419,8 @@ impl Core {
             .refusal(&payload)
             .or_else(|| self.commit_rejection(transaction, condition.as_ref()));
         match commit_rejection {
-            Some(ProposeOutcome::CheckAgain { .. }) => {
-                return self.await_log_end(LogEndWaiter::CheckAgain(done), out);
+            Some(ProposeOutcome::CheckAgain { meets_document, .. }) => {
+                return self.await_log_end(LogEndWaiter::CheckAgain(done, meets_document), out);
             }
             Some(outcome) => return out.answer(done, outcome),
             None => {}
@@ -483,7 +483,10 @@ impl Core {
         let is_unchecked = is_pending
             || transactions.pending.contains_any(reads.places.iter())
             || transactions.is_newer(reads.places.iter(), LogIndex(condition.checked));
-        is_unchecked.then_some(ProposeOutcome::CheckAgain { log_end: log_end.0 })
+        is_unchecked.then_some(ProposeOutcome::CheckAgain {
+            log_end: log_end.0,
+            meets_document: is_pending,
+        })
     }
 
     fn wait_for_round(&mut self, mut payload: Payload, done: ProposeDone) -> ProposalId {

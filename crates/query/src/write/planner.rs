@@ -70,8 +70,8 @@ pub struct WritePlanner {
     last_change: Option<usize>,
     /// Whether all statements are deletes that return no document.
     only_deletes: bool,
-    /// Whether each statement has a higher id than the one before.
-    ids_ascend: bool,
+    /// For each position, the lowest statement id from there on; empty if the ids are the positions.
+    lowest_ids: Vec<i32>,
     /// The outcome of each statement, in order; `None` while the statement is open.
     outcomes: Vec<Option<StatementOutcome>>,
     /// The position of the first open statement.
@@ -95,8 +95,8 @@ pub struct WritePlanner {
     suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have examined.
     examined: Arc<AtomicU64>,
-    /// The number of statements that the next entry is expected to hold, judging by the last. Below
-    /// feature level 9 it is also the limit.
+    /// The number of statements that the next entry is expected to hold, judging by the last. In a
+    /// transaction, and below feature level 9, it is also the limit.
     statements_max: usize,
     stopped: bool,
     /// Set for a time series, whose inserted documents get neither a generated `_id` nor
@@ -209,7 +209,7 @@ impl WritePlanner {
             first_open: 0,
             last_change: work.iter().rposition(|it| matches!(it, Work::Change(_))),
             only_deletes: work.iter().all(Work::is_plain_delete),
-            ids_ascend: true,
+            lowest_ids: Vec::new(),
             has_constants: false,
             fixed_paths: None,
             collection: None,
@@ -238,8 +238,14 @@ impl WritePlanner {
             matched_by: None,
             value: None,
         };
-        planner.ids_ascend =
-            (0..planner.work.len()).is_sorted_by_key(|it| planner.statement_id(it));
+        if !planner.options.statement_ids.is_empty() {
+            let mut ids =
+                Vec::from_iter((0..planner.work.len()).map(|it| planner.statement_id(it)));
+            (1..ids.len())
+                .rev()
+                .for_each(|place| ids[place - 1] = ids[place - 1].min(ids[place]));
+            planner.lowest_ids = ids;
+        }
         planner.seed_random_numbers(seed);
         planner
     }

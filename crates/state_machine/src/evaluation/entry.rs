@@ -144,10 +144,15 @@ impl<'a> Evaluator<'a> {
         is_same.then_some(state)
     }
 
+    /// Whether the entry is a step of a transaction.
+    pub fn is_isolated(&self) -> bool {
+        matches!(self.view.source, Source::Isolated(_))
+    }
+
     /// Shows whether others wait for the entry's latches; `None` in a transaction, which takes none.
     pub fn latch_probe(&self) -> Option<LatchProbe> {
         match &self.view.source {
-            Source::Leader { writer, .. } => Some(writer.latch_probe()),
+            Source::Leader { writer, .. } => Some(writer.latch_probe(self.options.is_privileged)),
             Source::Isolated(_) => None,
         }
     }

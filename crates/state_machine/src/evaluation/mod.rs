@@ -77,6 +77,8 @@ pub struct EvaluationOptions<'a> {
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
     /// more bytes than this.
     pub bytes_max: Option<usize>,
+    /// Whether the write holds or delays a pause of other writers, and so must keep its entry short.
+    pub is_privileged: bool,
 }
 
 impl<'a> EvaluationOptions<'a> {

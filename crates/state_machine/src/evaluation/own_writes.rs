@@ -238,7 +238,7 @@ impl Evaluator<'_> {
         let has_order = targets.ids.len() > 1 || targets.is_cut;
         matches.iter().all(|position| {
             let is_inserted = own.documents[*position].origin == Origin::Insert;
-            let is_moved = is_inserted || (is_reordered && !change.multi);
+            let is_moved = is_inserted || is_reordered;
             found.contains(position) && !(has_order && is_moved)
         })
     }

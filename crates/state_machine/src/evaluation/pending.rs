@@ -181,14 +181,19 @@ pub struct Writer {
 }
 
 /// Lets work on another thread, or deep in a search, ask about one writer's latches.
-pub struct LatchProbe(PendingWrites, Ticket);
+pub struct LatchProbe {
+    pending: PendingWrites,
+    writer: Ticket,
+    /// Set if the writer holds something else that others may wait for.
+    is_privileged: bool,
+}
 
 impl LatchProbe {
-    /// Whether another writer waits for one of them.
+    /// Whether another writer waits for one of them, or may wait for the writer otherwise.
     pub fn is_awaited(&self) -> bool {
-        let state = self.0.0.lock();
+        let state = self.pending.0.lock();
         let mut latches = state.awaited.iter().map(|key| &state.latches[key]);
-        latches.any(|it| it.owner == self.1 && !it.waiters.is_empty())
+        self.is_privileged || latches.any(|it| it.owner == self.writer && !it.waiters.is_empty())
     }
 }
 
@@ -488,8 +493,12 @@ impl Drop for InFlight {
 }
 
 impl Writer {
-    pub(super) fn latch_probe(&self) -> LatchProbe {
-        LatchProbe(self.pending.clone(), self.ticket)
+    pub(super) fn latch_probe(&self, is_privileged: bool) -> LatchProbe {
+        LatchProbe {
+            pending: self.pending.clone(),
+            writer: self.ticket,
+            is_privileged: is_privileged || !self.queued.is_empty(),
+        }
     }
 
     /// Takes a latch if it is free and the document's version is known.

@@ -11,7 +11,8 @@ use crate::events::{HoldDone, HoldOutcome, ProposeDone, ProposeOutcome};
 pub(in crate::core) enum LogEndWaiter {
     Held(HoldDone),
     Pending(HoldDone),
-    CheckAgain(ProposeDone),
+    /// With the outcome's `meets_document`.
+    CheckAgain(ProposeDone, bool),
 }
 
 impl Core {
@@ -30,8 +31,14 @@ impl Core {
             match waiter {
                 LogEndWaiter::Held(done) => out.answer(done, HoldOutcome::Held { log_end }),
                 LogEndWaiter::Pending(done) => out.answer(done, HoldOutcome::Pending { log_end }),
-                LogEndWaiter::CheckAgain(done) => {
-                    out.answer(done, ProposeOutcome::CheckAgain { log_end });
+                LogEndWaiter::CheckAgain(done, meets_document) => {
+                    out.answer(
+                        done,
+                        ProposeOutcome::CheckAgain {
+                            log_end,
+                            meets_document,
+                        },
+                    );
                 }
             }
         }
@@ -44,7 +51,7 @@ impl Core {
                 LogEndWaiter::Held(done) | LogEndWaiter::Pending(done) => {
                     out.answer(done, HoldOutcome::Ended);
                 }
-                LogEndWaiter::CheckAgain(done) => out.answer(done, ProposeOutcome::Stopping),
+                LogEndWaiter::CheckAgain(done, _) => out.answer(done, ProposeOutcome::Stopping),
             }
         }
     }

@@ -254,7 +254,7 @@ fn a_lock_covers_a_waiting_write_that_a_membership_entry_overtakes() {
     assert_eq!(held.take(), Some(HoldOutcome::Held { log_end: first + 2 }));
     assert!(matches!(
         checked.take(),
-        Some(ProposeOutcome::CheckAgain { log_end }) if log_end == first + 2
+        Some(ProposeOutcome::CheckAgain { log_end, .. }) if log_end == first + 2
     ));
 }
 
@@ -454,7 +454,7 @@ fn the_read_set_of_a_strict_transaction_is_validated_at_commit() {
     // The collection was written to, and the core cannot tell whether that affects the scan.
     assert!(matches!(
         end(has_read(7, 100, read_index, read_index)),
-        Some(ProposeOutcome::CheckAgain { log_end }) if log_end == written_at
+        Some(ProposeOutcome::CheckAgain { log_end, .. }) if log_end == written_at
     ));
     assert!(end(has_read(7, 100, read_index, written_at)).is_none());
     begin(&mut core, TWO);

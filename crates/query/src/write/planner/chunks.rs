@@ -204,8 +204,8 @@ impl WritePlanner {
             }),
             StatementResult::Updated { .. } => {
                 search.add(result);
-                // The candidates no longer match. Search again: the upsert may insert only if no
-                // other document matches.
+                // Below feature level 9: the candidates no longer match. Search again: the upsert may
+                // insert only if no other document matches.
                 if search.matched == 0 && self.is_upsert_of_many(self.first_open) {
                     self.search = None;
                 }

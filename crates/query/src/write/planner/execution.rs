@@ -256,11 +256,8 @@ impl WritePlanner {
         let (options, first) = (&self.options, self.first.as_ref().expect("it is prepared"));
         let mut header = WriteHeader::new(options.namespace.clone(), &options.terms, now_ms);
         (header.session, header.ordered) = (options.session.clone(), options.ordered);
-        let open_ids = (self.first_open..self.work.len()).map(|it| self.statement_id(it));
-        let lowest_id = open_ids
-            .take(if self.ids_ascend { 1 } else { usize::MAX })
-            .min();
-        header.lowest_id = lowest_id.expect("a statement is open");
+        let lowest_id = self.lowest_ids.get(self.first_open).copied();
+        header.lowest_id = lowest_id.unwrap_or(self.statement_id(self.first_open));
         header.collection_id = header.collection_id.or(first.collection_id);
         let has_followers = !first.is_alone && self.first_open + 1 < self.work.len();
         header.chain =
@@ -290,6 +287,11 @@ impl WritePlanner {
         let (examined_first, examined_before) = (first.examined, self.examined());
         let searches = (first.allows_searches && self.first_open + 1 < end)
             .then(|| LaterSearches::new(self.counted_interrupt(), evaluator));
+        // A transaction has reserved auto-increment values for the expected statements only.
+        let statements_max = match evaluator.is_isolated() {
+            true => self.statements_max,
+            false => COMMAND_STATEMENTS_MAX,
+        };
         let (mut places, mut bytes) = (vec![self.first_open], self.work[self.first_open].bytes());
         for place in self.first_open + 1..end {
             if self.outcomes[place].is_some() {
@@ -297,7 +299,7 @@ impl WritePlanner {
             }
             let examined = self.examined() - examined_before;
             let budget = searches.as_ref().and_then(|it| it.budget.as_ref());
-            let has_room = places.len() < COMMAND_STATEMENTS_MAX
+            let has_room = places.len() < statements_max
                 && bytes < COMMAND_BYTES_MAX
                 && examined_first + examined <= COMMAND_EXAMINED_MAX
                 && !(examined > LATCHED_EXAMINED_MAX

@@ -471,10 +471,9 @@ impl WritePlanner {
         let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
         let keys = keys_of(found)?;
         let has_several = keys.len() > 1 || found.is_cut;
-        let has_choice = !change.multi && has_several;
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
         let is_hinted = change.hint.is_some();
-        let is_reordered = has_choice
+        let is_reordered = has_several
             && indexes.any(|index| draft.pending.reorders(index, &change.filter, is_hinted));
         let moved = change
             .restriction

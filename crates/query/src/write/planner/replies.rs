@@ -70,8 +70,8 @@ impl WritePlanner {
     fn absorb(&mut self, index: usize, result: StatementResult) -> bool {
         let outcome = match result {
             StatementResult::Inserted => StatementOutcome::Inserted,
-            // The candidates no longer match. Search again before inserting, since other documents
-            // may match.
+            // Below feature level 9: the candidates no longer match. Search again before inserting,
+            // since other documents may match.
             StatementResult::Updated {
                 matched: 0,
                 upserted: None,

@@ -9,7 +9,7 @@
 //! no other reservation and no latch, so the wait for a reservation cannot deadlock.
 //!
 //! A strict transaction whose commit keeps meeting writes in flight *guards* the documents that it has
-//! read. That stops other writes as holding does, but no transaction.
+//! read. Writes outside transactions then wait as they do for a holder.
 //!
 //! A starved claim holds its collection's *pause key* in the same way, for which every other writer of
 //! the collection waits.

@@ -555,7 +555,7 @@ impl Member {
             self.place_waiting_proposals();
             match self.take_ended() {
                 None => return,
-                Some((_, ProposeOutcome::CheckAgain { log_end })) => {
+                Some((_, ProposeOutcome::CheckAgain { log_end, .. })) => {
                     assert!(log_end > checked, "it was looked at up to there");
                     self.apply_to(log_end);
                     let mut since = self.models.range(read_index..=log_end);

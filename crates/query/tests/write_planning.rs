@@ -529,3 +529,28 @@ fn a_retry_is_answered_from_the_session_although_its_index_was_dropped() {
         assert_eq!(other.errors().count(), 1);
     }
 }
+
+#[test]
+fn each_statement_on_a_view_fails_by_itself() {
+    for (ordered, failed) in [(true, 1), (false, 3)] {
+        let mut database = Database::new();
+        database.apply(state_machine::Command::CreateCollection {
+            namespace: namespace(),
+            options: raw(&doc! {"viewOn": "others", "pipeline": []}),
+        });
+        let filters = [doc! {"_id": 1}, doc! {"a": {"$bad": 1}}, doc! {"a": 1}];
+        let statements = Vec::from(filters.map(|it| delete(it, false)));
+        let options = WriteOptions {
+            ordered,
+            ..options()
+        };
+        let outcome = database
+            .write(WritePlanner::delete(options, statements))
+            .unwrap();
+        assert!(matches!(
+            outcome.errors().next(),
+            Some((0, CommandError::NotOnView { .. }))
+        ));
+        assert_eq!(outcome.errors().count(), failed);
+    }
+}

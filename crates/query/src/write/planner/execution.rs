@@ -124,7 +124,10 @@ impl WritePlanner {
             };
             (first.targets, first.is_alone) = (targets, true);
         } else if let Some(snapshot) = snapshot.as_deref() {
-            self.check_not_a_view(snapshot)?;
+            if let Err(error) = self.check_not_a_view(snapshot) {
+                self.finish(place, StatementOutcome::Failed(error));
+                return Ok(None);
+            }
             self.bind_projection(snapshot, environment.now_ms);
             if matches!(&self.work[place], Work::Change(it) if !it.is_direct()) {
                 let Some(targets) = self.search_first(snapshot)? else {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bson::{RawBsonRef, RawDocumentBuf, rawbson, rawdoc};
 use database::pipeline_output::{self, Output};
 use database::{
-    Database, Error, ErrorKind, OperationContext, ReadLevel, Uninterrupted, catalog, index_build,
-    transactions, ttl, write_path,
+    Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, Uninterrupted, catalog,
+    index_build, transactions, ttl, write_path,
 };
 use document::raw::DocumentWriter;
 use query::Row;
@@ -184,7 +184,8 @@ impl Execution {
         write_path::run(&context, planner(statements, options)).await
     }
 
-    /// Runs `meanwhile` before the commit. Returns `None` after a write conflict.
+    /// Runs `meanwhile` before the commit. Returns `None` after a write conflict, or if a `$merge` has
+    /// exhausted the query pool.
     async fn transaction<T>(
         &self,
         statements: &[Statement],
@@ -211,13 +212,13 @@ impl Execution {
             transactions::commit(&self.context(), &session, number).await?;
             Ok::<T, Error>(result)
         };
+        let is_transient = |error: &Error| match error.kind() {
+            ErrorKind::WriteConflict | ErrorKind::ReadConflict(_) => true,
+            ErrorKind::Overloaded(Resource::TransactionMemory) => self.shape.is_short_of_memory,
+            _ => false,
+        };
         match attempt.await {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    ErrorKind::WriteConflict | ErrorKind::ReadConflict(_)
-                ) =>
-            {
+            Err(error) if is_transient(&error) => {
                 transactions::abort_quietly(database, &transaction);
                 Ok(None)
             }

@@ -155,7 +155,11 @@ fn case() -> impl Strategy<Value = Case> {
         Just(Index::Unique),
         Just(Index::Compound)
     ];
-    let documents = prop::collection::vec(document(), 0..8);
+    // With many documents, the searches of a bulk are scans, and are made in advance.
+    let documents = prop_oneof![
+        4 => prop::collection::vec(document(), 0..8),
+        1 => prop::collection::vec(document(), 0..8).prop_map(|it| [vec![doc! {"k": "other"}; 70], it].concat()),
+    ];
     let flags = (
         index,
         prop::bool::weighted(0.2),
@@ -172,7 +176,12 @@ fn case() -> impl Strategy<Value = Case> {
         )| {
             prop::collection::vec(statement(!is_retryable), 1..14).prop_map(move |statements| {
                 Case {
-                    feature_level,
+                    // At level 8, an update of many documents keeps the old order of this index.
+                    feature_level: if index == Index::Compound {
+                        u32::MAX
+                    } else {
+                        feature_level
+                    },
                     index,
                     has_collation,
                     has_generated_fields,
@@ -583,6 +592,26 @@ fn an_update_of_many_follows_the_index_as_earlier_statements_leave_it() {
             ),
             "{case:?}"
         );
+    }
+}
+
+#[test]
+fn an_update_of_many_that_fails_has_changed_the_documents_that_come_first_by_then() {
+    let update = |filter, change| crate::support::update_one(&filter, raw(&change).into());
+    let moved = update(doc! {"_id": 1}, doc! {"$set": {"k": 3, "s": "text"}});
+    let all = UpdateStatement {
+        multi: true,
+        ..update(doc! {"k": {"$gte": 0}}, doc! {"$inc": {"s": 1}})
+    };
+    let statements = [moved, all].map(|it| BulkStatement::Update(it, Default::default()));
+    for mut case in variants(&statements).filter(|it| it.feature_level > 8) {
+        case.documents = vec![doc! {"_id": 1, "k": 1}, doc! {"_id": 2, "k": 2}];
+        let (mut apart, mut whole) = (case.database(), case.database());
+        assert_eq!(
+            whole.write(case.together()).unwrap().statements,
+            case.one_by_one(&mut apart)
+        );
+        assert_eq!(contents(&whole), contents(&apart), "{case:?}");
     }
 }
 

@@ -6,6 +6,7 @@ mod execution;
 mod identity;
 mod legacy;
 mod replies;
+mod scans;
 mod search;
 
 use std::collections::BTreeMap;
@@ -98,6 +99,8 @@ pub struct WritePlanner {
     /// The number of statements that the next entry is expected to hold, judging by the last. In a
     /// transaction, and below feature level 9, it is also the limit.
     statements_max: usize,
+    /// The limit on the statements that are searched ahead, in proportion to the last entry.
+    scans_max: usize,
     stopped: bool,
     /// Set for a time series, whose inserted documents get neither a generated `_id` nor
     /// timestamps.
@@ -228,6 +231,7 @@ impl WritePlanner {
             suspended: BTreeMap::new(),
             examined: Arc::default(),
             statements_max: COMMAND_STATEMENTS_MAX,
+            scans_max: COMMAND_STATEMENTS_MAX,
             stopped: false,
             inserts_measurements: false,
             stale_attempts: 0,

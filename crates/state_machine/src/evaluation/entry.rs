@@ -218,7 +218,11 @@ impl<'a> Evaluator<'a> {
         change: &ParsedChange,
         targets: &Targets,
     ) -> Result<(), StorageFault> {
-        self.add(id, |it| it.evaluate_change(change, targets))
+        self.add(id, |it| match it.evaluate_change(change, targets) {
+            Err(Halt::Failed(_)) if targets.has_old_order => Ok(Ending::Rejected),
+            Ok(_) if targets.has_old_order && it.has_changed_unique_key() => Ok(Ending::Rejected),
+            outcome => outcome,
+        })
     }
 
     /// Adds a statement that has failed before its evaluation.

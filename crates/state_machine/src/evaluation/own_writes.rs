@@ -197,6 +197,13 @@ impl ByKey {
 }
 
 impl Evaluator<'_> {
+    /// Whether an update of the entry may fail in apply, because it changes a unique key.
+    pub(super) fn has_changed_unique_key(&self) -> bool {
+        let mut ids = self.own_writes.iter().flat_map(|it| &it.changed_indexes);
+        let index = |id: &u32| self.view.collection.as_ref()?.index_by_id(*id);
+        ids.any(|id| index(id).is_some_and(|it| it.unique || it.enforcing_shadow().is_some()))
+    }
+
     /// Adjusts the result of the next statement's search, whose filter is `query`, to the entry's own
     /// writes. Returns false if that is impossible, so that the statement must wait for the next entry.
     pub fn reconcile(
@@ -217,12 +224,20 @@ impl Evaluator<'_> {
         let mut indexes = indexes.filter_map(|id| collection?.index_by_id(*id));
         let is_reordered = indexes.any(|it| targets.is_hinted || may_scan(it, query));
         let has_changed = |name: &str| own.changed_fields.contains(name);
-        let among_all = is_reordered
+        // A complete search has found every match, even one that has moved in its index.
+        let among_all = (is_reordered && (targets.is_cut || targets.is_hinted))
             || own.has_changed_any_field
             || (!own.changed_fields.is_empty() && (is_ranked || may_read_any(query, &has_changed)));
-        let Some(matches) = own.matches(change, among_all) else {
+        let Some(mut matches) = own.matches(change, among_all) else {
             return false;
         };
+        let found = |own: &OwnWrites| {
+            let ids = targets.ids.iter().map(|id| IdKey::of(id.as_raw_bson_ref()));
+            BTreeSet::from_iter(ids.filter_map(|id| own.positions.get(&id).copied()))
+        };
+        if is_reordered && !among_all {
+            matches.extend(found(own));
+        }
         if matches.is_empty() {
             return collection.is_some() || !needs_index || !self.has_written();
         }
@@ -233,12 +248,11 @@ impl Evaluator<'_> {
             targets.ids.extend(own.id(*only));
             return !needs_index && !targets.is_cut && !targets.ids.is_empty();
         }
-        let ids = targets.ids.iter().map(|id| IdKey::of(id.as_raw_bson_ref()));
-        let found = BTreeSet::from_iter(ids.filter_map(|id| own.positions.get(&id).copied()));
-        let has_order = targets.ids.len() > 1 || targets.is_cut;
+        let (found, has_order) = (found(own), targets.ids.len() > 1 || targets.is_cut);
+        targets.has_old_order = has_order && is_reordered;
         matches.iter().all(|position| {
             let is_inserted = own.documents[*position].origin == Origin::Insert;
-            let is_moved = is_inserted || is_reordered;
+            let is_moved = is_inserted || (is_reordered && !change.multi);
             found.contains(position) && !(has_order && is_moved)
         })
     }

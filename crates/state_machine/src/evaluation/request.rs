@@ -103,7 +103,7 @@ impl ParsedChange {
 }
 
 /// The documents on which a statement is evaluated.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Targets {
     /// The *candidates*: the matches that a search has found, in its order. If there are none, the
     /// `_id`s that the filter lists are used.
@@ -121,6 +121,9 @@ pub struct Targets {
     pub is_hinted: bool,
     /// The id of the hinted index, if it may omit matches.
     pub index_id: Option<u32>,
+    /// Set if earlier statements may have changed the order of the candidates. That shows only if the
+    /// statement fails, so it is stale if it fails or may meet a duplicate key.
+    pub has_old_order: bool,
     /// Set if the statement inserts when none of these documents matches.
     pub upsert: Option<Upsert>,
 }

@@ -3,7 +3,8 @@
 //!
 //! The first statement of an entry is parsed and searched before the evaluation begins, because that
 //! may take long or wait for memory. The result is kept while the statement waits for a lock. The
-//! later ones run while the earlier ones hold latches, so their searches give way to waiters.
+//! later ones run while the earlier ones hold latches, so their searches give way to waiters,
+//! unless `scans` has made them in advance.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +17,7 @@ use state_machine::{
 };
 
 use super::chunks::{KEPT_BYTES_MAX, nothing_matched};
+use super::scans::{SCAN_EXAMINED_MIN, Scanned};
 use super::search::CheckBudget;
 use super::{
     COMMAND_BYTES_MAX, COMMAND_EXAMINED_MAX, COMMAND_STATEMENTS_MAX, InFlight, Search, Step,
@@ -53,6 +55,8 @@ pub(super) struct FirstTargets {
     examined: u64,
     /// Whether later statements may be searched: a snapshot has preceded this entry.
     allows_searches: bool,
+    /// The later statements that were searched in the same snapshot.
+    scanned: Scanned,
     /// Whether no other statement may join the entry.
     pub is_alone: bool,
 }
@@ -138,6 +142,9 @@ impl WritePlanner {
                 first.is_alone = snapshot.catalog().time_series(self.namespace()).is_some();
             }
             first.allows_searches = !first.is_alone;
+            if first.allows_searches && self.examined() - examined >= SCAN_EXAMINED_MIN {
+                first.scanned = self.scan_ahead(snapshot, examined)?;
+            }
         }
         if let Work::Change(change) = &mut self.work[place] {
             change.aim(&mut first.targets, environment);
@@ -168,7 +175,7 @@ impl WritePlanner {
         Ok(())
     }
 
-    fn parse(
+    pub(super) fn parse(
         &mut self,
         place: usize,
         collection: Option<&Arc<CollectionEntry>>,
@@ -228,7 +235,7 @@ impl WritePlanner {
     }
 
     /// Searches for a statement's documents; `None` if it affects too many to share an entry.
-    fn find_targets(
+    pub(super) fn find_targets(
         &self,
         place: usize,
         parsed: &ParsedChange,
@@ -250,7 +257,7 @@ impl WritePlanner {
             read_at: Some(state.as_of()),
             is_hinted: change.hint.is_some(),
             index_id: restriction.map(|it| it.index.id),
-            upsert: None,
+            ..Targets::default()
         }))
     }
 
@@ -278,6 +285,11 @@ impl WritePlanner {
         evaluator: &mut Evaluator<'_>,
         environment: &mut Environment<'_>,
     ) -> Result<(), QueryError> {
+        let first = self.first.as_mut().expect("it is prepared");
+        if evaluator.collection().map(Arc::as_ptr) != self.collection.as_ref().map(Arc::as_ptr) {
+            first.scanned.clear();
+        }
+        let last_scanned = first.scanned.keys().next_back().copied();
         self.add_first(evaluator, environment)?;
         self.parsed.take_if(|it| !it.is_small());
         if self.in_flight == InFlight::Chunk {
@@ -304,7 +316,8 @@ impl WritePlanner {
             let budget = searches.as_ref().and_then(|it| it.budget.as_ref());
             let has_room = places.len() < statements_max
                 && bytes < COMMAND_BYTES_MAX
-                && examined_first + examined <= COMMAND_EXAMINED_MAX
+                && (Some(place) <= last_scanned
+                    || examined_first + examined <= COMMAND_EXAMINED_MAX)
                 && !(examined > LATCHED_EXAMINED_MAX
                     && budget.is_some_and(|it| it.delays_others()))
                 && !self.suspended.contains_key(&place)
@@ -397,6 +410,15 @@ impl WritePlanner {
         {
             return Ok(false);
         }
+        if let Some((parsed, found)) = self.first.as_ref().and_then(|it| it.scanned.get(&place)) {
+            let (change, mut targets) = (self.work[place].change_mut(), found.clone());
+            let is_valid = evaluator.reconcile(parsed, &change.filter, &mut targets);
+            if is_valid {
+                change.aim(&mut targets, environment);
+                evaluator.change(id, parsed, &targets)?;
+            }
+            return Ok(is_valid);
+        }
         let parsed = match self.parse(place, evaluator.collection()) {
             Ok(parsed) => parsed,
             Err(error) => return Ok(evaluator.fail(id, error).map(|()| true)?),
@@ -433,11 +455,11 @@ impl WritePlanner {
         Ok(true)
     }
 
-    fn examined(&self) -> u64 {
+    pub(super) fn examined(&self) -> u64 {
         self.examined.load(Ordering::Relaxed)
     }
 
-    fn counted_interrupt(&self) -> Interrupt {
+    pub(super) fn counted_interrupt(&self) -> Interrupt {
         let interrupt = self.options.interrupt.clone();
         interrupt.counted_in(self.examined.clone())
     }

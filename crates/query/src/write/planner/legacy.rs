@@ -473,7 +473,9 @@ impl WritePlanner {
         let has_several = keys.len() > 1 || found.is_cut;
         let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
         let is_hinted = change.hint.is_some();
+        let needs_order = !change.multi || collection.is_some_and(|it| change.may_collide_in(it));
         let is_reordered = has_several
+            && needs_order
             && indexes.any(|index| draft.pending.reorders(index, &change.filter, is_hinted));
         let moved = change
             .restriction

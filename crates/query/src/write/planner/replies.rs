@@ -47,6 +47,7 @@ impl WritePlanner {
                         search.collection_id = collection_id;
                     }
                 }
+                self.scans_max = 2 * count;
                 self.statements_max = match open {
                     _ if self.options.edition >= Edition::Fourth => {
                         (2 * count).clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX)

@@ -5,9 +5,9 @@ use document::{Collation, DocumentError, work};
 use query_language::Context;
 use query_language::filter::{Filter, PathBounds, TextCondition};
 use query_language::update::{Update, UpdateContext};
-use state_machine::{CommandError, Operation};
+use state_machine::{CollectionEntry, CommandError, Operation};
 
-use super::field_changes::{FieldChanges, may_vary};
+use super::field_changes::{FieldChanges, Value, may_vary};
 use crate::write::request::{Environment, WriteOptions};
 use crate::write::statement::{Action, Change, Work, checking};
 
@@ -100,6 +100,19 @@ impl Change {
             Action::Update { update, .. } => Some(FieldChanges::by(update)),
             Action::Delete => None,
         }
+    }
+
+    /// Whether an update may change a unique key, so that the order of its documents matters.
+    pub(super) fn may_collide_in(&self, collection: &CollectionEntry) -> bool {
+        let Some(written) = self.written() else {
+            return false;
+        };
+        let unique = collection
+            .indexes
+            .iter()
+            .filter(|it| it.unique && !it.is_primary_key());
+        let mut paths = unique.flat_map(|it| it.fields.iter());
+        paths.any(|(path, _)| !matches!(written.value_at(path.as_str()), Value::Unchanged))
     }
 
     /// Whether evaluation may give this top-level field another value than [`Change::upserted`].

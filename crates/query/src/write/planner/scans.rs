@@ -1,0 +1,70 @@
+//! Searches ahead for the later statements of an entry whose first statement needs a scan. Their
+//! searches are probably scans too, and during the evaluation they would keep the latches of earlier
+//! statements from other writers.
+
+use std::collections::BTreeMap;
+
+use query_language::resources::MemoryPool;
+use state_machine::{ParsedChange, ReadableState, Targets};
+
+use super::{COMMAND_EXAMINED_MAX, WritePlanner};
+use crate::QueryError;
+use crate::write::statement::Work;
+
+/// A search that examines this many index entries and documents counts as a scan.
+pub(super) const SCAN_EXAMINED_MIN: u64 = 64;
+/// The size of the statements that are kept parsed. Parsed forms are up to 30 times as large, and no
+/// budget accounts for them.
+const SOURCE_BYTES_MAX: usize = 16 << 10;
+
+/// Statements and their search results, by position.
+pub(super) type Scanned = BTreeMap<usize, (ParsedChange, Targets)>;
+
+impl WritePlanner {
+    /// `examined_before` is the count from before the first statement's search. An error of a statement
+    /// only ends the list; the statement meets it again in its turn.
+    pub(super) fn scan_ahead(
+        &mut self,
+        state: &dyn ReadableState,
+        examined_before: u64,
+    ) -> Result<Scanned, QueryError> {
+        let (mut scanned, mut bytes, collection) = (Scanned::new(), 0, self.collection.clone());
+        for place in (self.first_open + 1..self.work.len()).take(self.scans_max) {
+            let needs_search = |work: &Work| matches!(work, Work::Change(it) if !it.is_direct());
+            if self.outcomes[place].is_some() || !needs_search(&self.work[place]) {
+                continue;
+            }
+            bytes += self.work[place].bytes();
+            if bytes > SOURCE_BYTES_MAX || self.examined() - examined_before > COMMAND_EXAMINED_MAX
+            {
+                break;
+            }
+            // Patterns that hold query memory must not be kept during a wait for a lock.
+            let (Ok(parsed), ..=0) = MemoryPool::measure(|| self.parse(place, collection.as_ref()))
+            else {
+                break;
+            };
+            if !needs_search(&self.work[place]) {
+                continue;
+            }
+            match self.find_targets(place, &parsed, state, self.counted_interrupt()) {
+                Ok(Some(targets)) => {
+                    let documents = Vec::new();
+                    scanned.insert(
+                        place,
+                        (
+                            parsed,
+                            Targets {
+                                documents,
+                                ..targets
+                            },
+                        ),
+                    );
+                }
+                Ok(None) | Err(QueryError::Command(_)) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(scanned)
+    }
+}

@@ -615,6 +615,35 @@ fn an_update_of_many_that_fails_has_changed_the_documents_that_come_first_by_the
     }
 }
 
+/// The second search is made in advance, before another client stores the same value as the bulk.
+#[test]
+fn a_scan_sees_a_value_that_the_bulk_has_set_without_changing_it() {
+    let set = |change| {
+        let update = crate::support::update_one(&doc! {"k": 5}, raw(&doc! {"$set": change}).into());
+        BulkStatement::Update(update, Default::default())
+    };
+    let statements = [set(doc! {"s": 1, "n": 1}), delete_one(doc! {"s": 1})];
+    for mut case in variants(&statements).filter(|it| it.feature_level > 8) {
+        case.documents = [vec![doc! {"k": 0}; 70], vec![doc! {"k": 5}]].concat();
+        let outcome = case
+            .database()
+            .write_with(case.together(), |database, entry| {
+                if entry == 0 {
+                    let other = WritePlanner::bulk(
+                        WriteOptions::new(namespace()),
+                        vec![set(doc! {"s": 1})],
+                    );
+                    database.write(other).unwrap();
+                }
+            });
+        assert_eq!(
+            outcome.unwrap().statements[1],
+            StatementOutcome::Deleted { count: 1 },
+            "{case:?}"
+        );
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 

@@ -365,11 +365,18 @@ impl Change {
     /// The approximate size of this statement in a command.
     pub(super) fn bytes(&self) -> usize {
         let action = match &self.action {
-            Action::Update { update, .. } => match update {
-                RawBson::Document(document) => document.as_bytes().len(),
-                RawBson::Array(stages) => stages.as_bytes().len(),
-                _ => 0,
-            },
+            Action::Update {
+                update,
+                array_filters,
+            } => {
+                let filters = array_filters.iter().map(|it| it.as_bytes().len());
+                filters.sum::<usize>()
+                    + match update {
+                        RawBson::Document(document) => document.as_bytes().len(),
+                        RawBson::Array(stages) => stages.as_bytes().len(),
+                        _ => 0,
+                    }
+            }
             Action::Delete => 0,
         };
         let sort = self.sort.as_ref().map_or(0, |sort| sort.as_bytes().len());

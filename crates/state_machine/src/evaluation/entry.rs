@@ -219,7 +219,9 @@ impl<'a> Evaluator<'a> {
         targets: &Targets,
     ) -> Result<(), StorageFault> {
         self.add(id, |it| match it.evaluate_change(change, targets) {
-            Err(Halt::Failed(_)) if targets.has_old_order => Ok(Ending::Rejected),
+            Err(Halt::Failed(_)) | Ok(Ending::Unfinished) if targets.has_old_order => {
+                Ok(Ending::Rejected)
+            }
             Ok(_) if targets.has_old_order && it.has_changed_unique_key() => Ok(Ending::Rejected),
             outcome => outcome,
         })

@@ -41,6 +41,8 @@ pub(super) struct OwnWrites {
     /// The paths that filters fix to values, and the documents by their keys there.
     paths: Vec<KeyPath>,
     by_key: Vec<ByKey>,
+    /// The highest log index at which one of the documents was read.
+    pub last_read_at: Option<u64>,
     statements: usize,
     tests: usize,
 }
@@ -224,8 +226,10 @@ impl Evaluator<'_> {
         let mut indexes = indexes.filter_map(|id| collection?.index_by_id(*id));
         let is_reordered = indexes.any(|it| targets.is_hinted || may_scan(it, query));
         let has_changed = |name: &str| own.changed_fields.contains(name);
-        // A complete search has found every match, even one that has moved in its index.
+        // A complete search has found every match, even one that has moved in its index. One that
+        // was made in advance has not seen the versions from which the entry continues.
         let among_all = (is_reordered && (targets.is_cut || targets.is_hinted))
+            || targets.read_at < own.last_read_at
             || own.has_changed_any_field
             || (!own.changed_fields.is_empty() && (is_ranked || may_read_any(query, &has_changed)));
         let Some(mut matches) = own.matches(change, among_all) else {

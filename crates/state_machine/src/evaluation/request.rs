@@ -121,8 +121,9 @@ pub struct Targets {
     pub is_hinted: bool,
     /// The id of the hinted index, if it may omit matches.
     pub index_id: Option<u32>,
-    /// Set if earlier statements may have changed the order of the candidates. That shows only if the
-    /// statement fails, so it is stale if it fails or may meet a duplicate key.
+    /// Set if earlier statements may have changed the order of the candidates. MongoDB leaves the order
+    /// of a `multi` statement open, but it decides about duplicate keys and about what precedes an
+    /// error. The statement is stale if it fails, may meet a duplicate key, or does not finish.
     pub has_old_order: bool,
     /// Set if the statement inserts when none of these documents matches.
     pub upsert: Option<Upsert>,

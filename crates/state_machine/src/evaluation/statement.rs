@@ -398,6 +398,7 @@ impl Evaluator<'_> {
         self.view.write(id, before, after.as_ref())?;
         if let Some((own, after)) = self.own_writes.as_mut().zip(after) {
             own.note_update(self.view.collection.as_deref(), before, raw(&after)?);
+            own.last_read_at = own.last_read_at.max(read_at);
             own.add(
                 id,
                 after,

@@ -142,7 +142,9 @@ impl WritePlanner {
                 first.is_alone = snapshot.catalog().time_series(self.namespace()).is_some();
             }
             first.allows_searches = !first.is_alone;
-            if first.allows_searches && self.examined() - examined >= SCAN_EXAMINED_MIN {
+            // A stale statement may hold a pause or a reservation, for which others wait.
+            let is_scan = self.examined() - examined >= SCAN_EXAMINED_MIN;
+            if first.allows_searches && is_scan && self.stale_attempts == 0 {
                 first.scanned = self.scan_ahead(snapshot, examined)?;
             }
         }
@@ -313,11 +315,11 @@ impl WritePlanner {
                 continue;
             }
             let examined = self.examined() - examined_before;
+            let examined_ahead = examined_first * u64::from(Some(place) > last_scanned);
             let budget = searches.as_ref().and_then(|it| it.budget.as_ref());
             let has_room = places.len() < statements_max
                 && bytes < COMMAND_BYTES_MAX
-                && (Some(place) <= last_scanned
-                    || examined_first + examined <= COMMAND_EXAMINED_MAX)
+                && examined_ahead + examined <= COMMAND_EXAMINED_MAX
                 && !(examined > LATCHED_EXAMINED_MAX
                     && budget.is_some_and(|it| it.delays_others()))
                 && !self.suspended.contains_key(&place)

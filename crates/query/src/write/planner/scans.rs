@@ -4,9 +4,11 @@
 
 use std::collections::BTreeMap;
 
+use document::work::value_bytes;
 use query_language::resources::MemoryPool;
 use state_machine::{ParsedChange, ReadableState, Targets};
 
+use super::chunks::KEPT_BYTES_MAX;
 use super::{COMMAND_EXAMINED_MAX, WritePlanner};
 use crate::QueryError;
 use crate::write::statement::Work;
@@ -29,13 +31,17 @@ impl WritePlanner {
         examined_before: u64,
     ) -> Result<Scanned, QueryError> {
         let (mut scanned, mut bytes, collection) = (Scanned::new(), 0, self.collection.clone());
+        let mut id_bytes = 0;
         for place in (self.first_open + 1..self.work.len()).take(self.scans_max) {
             let needs_search = |work: &Work| matches!(work, Work::Change(it) if !it.is_direct());
             if self.outcomes[place].is_some() || !needs_search(&self.work[place]) {
                 continue;
             }
-            bytes += self.work[place].bytes();
-            if bytes > SOURCE_BYTES_MAX || self.examined() - examined_before > COMMAND_EXAMINED_MAX
+            // A parsed statement may keep the values of the variables that it uses.
+            bytes += self.work[place].bytes() + self.options.terms.variables.as_bytes().len();
+            if bytes > SOURCE_BYTES_MAX
+                || id_bytes > KEPT_BYTES_MAX
+                || self.examined() - examined_before > COMMAND_EXAMINED_MAX
             {
                 break;
             }
@@ -49,6 +55,11 @@ impl WritePlanner {
             }
             match self.find_targets(place, &parsed, state, self.counted_interrupt()) {
                 Ok(Some(targets)) => {
+                    let ids = targets
+                        .ids
+                        .iter()
+                        .map(|id| value_bytes(id.as_raw_bson_ref()));
+                    id_bytes += ids.sum::<usize>();
                     let documents = Vec::new();
                     scanned.insert(
                         place,

@@ -503,7 +503,7 @@ fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
             panic!("the feature level is below 9");
         };
         let executed = transaction
-            .execute(Command::Write(command), Edition::Third)
+            .execute(Command::Write(*command), Edition::Third)
             .expect("readable");
         let reply = executed.reply.clone();
         transaction.keep(executed);

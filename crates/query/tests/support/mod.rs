@@ -49,7 +49,7 @@ pub struct Entry {
 /// The next entry of a write, whose first statement has been searched.
 pub enum Proposal {
     Evaluation,
-    Command(WriteCommand),
+    Command(Box<WriteCommand>),
 }
 
 pub fn namespace() -> Namespace {
@@ -132,9 +132,9 @@ impl Database {
                     .map(|it| it.statement_id)
                     .collect(),
                 candidates: Outline::of(&command.statements[0].operation).candidates,
-                command: Some(command.clone()),
+                command: Some((*command).clone()),
             });
-            return Ok(self.apply(Command::Write(command)));
+            return Ok(self.apply(Command::Write(*command)));
         }
         let candidates = planner.outlines().next().unwrap().candidates;
         let mut next_id = self.next_object_id;
@@ -235,7 +235,7 @@ impl Database {
             match self.next_step(planner)? {
                 Step::NeedSnapshot => self.give_snapshot(planner),
                 Step::Evaluate => return Ok(Some(Proposal::Evaluation)),
-                Step::Propose(command) => return Ok(Some(Proposal::Command(command))),
+                Step::Propose(command) => return Ok(Some(Proposal::Command(Box::new(command)))),
                 Step::Finished => return Ok(None),
             }
         }

@@ -192,7 +192,7 @@ impl MemoryShare {
     }
 
     /// Sets the reservation to `bytes` that cannot spill. If it has grown and the pool is
-    /// overdrawn, blocks until the operation is allowed to exceed the pool; see [`operation`].
+    /// overdrawn, blocks until the operation is allowed to exceed the pool.
     pub fn require(&mut self, bytes: usize) -> Result<(), DocumentError> {
         self.count(round_up(bytes));
         self.cover()

@@ -281,10 +281,6 @@ pub struct IndexChange {
 
 /// A replicated state change: the payload of one log entry.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most commands are writes, which a box would cost an allocation"
-)]
 pub enum Command {
     /// Insert, update or delete statements. (Up to version 6.)
     Write(WriteCommand),

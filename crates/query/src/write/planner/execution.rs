@@ -273,7 +273,7 @@ impl WritePlanner {
         header.collection_id = header.collection_id.or(first.collection_id);
         let has_followers = !first.is_alone && self.first_open + 1 < self.work.len();
         header.chain =
-            (has_followers && self.last_change >= Some(self.first_open)).then(|| Chain {
+            (has_followers && self.last_change >= Some(self.first_open)).then_some(Chain {
                 stores_documents: !self.only_deletes,
                 has_searches: first.allows_searches,
             });

@@ -6,12 +6,13 @@ use simulator::scenario::{Report, Settings, Workload, run};
 
 /// About six seeds reach these counts. Any change to the product gives other runs, so more may be
 /// needed.
-const REQUIRED: [(&str, u64); 12] = [
+const REQUIRED: [(&str, u64); 13] = [
     ("commits", 75),
     ("conflicts at commit", 40),
     ("sorted writes", 30),
     ("upserts", 20),
     ("multi-document updates", 4),
+    ("bulks with several changes", 10),
     ("deletions", 10),
     ("duplicate keys", 20),
     ("indexes built", 40),

@@ -135,6 +135,35 @@ impl Generator {
         self.single(statement)
     }
 
+    /// The next operations, which are updates of one collection, to be sent as an ordered bulk.
+    /// They share the epoch's searches, so most depend on earlier ones. Empty between epochs.
+    pub fn bulk(&mut self) -> Vec<Operation> {
+        if self.epoch.operations_left == 0 {
+            return Vec::new();
+        }
+        let count_max = pick(&mut self.random, &[4, 4, 8, 40]);
+        let count = self.random.within(2..count_max) as usize;
+        let is_retryable = self.epoch.is_queue || self.random.chance(3, 4);
+        let mut operations = Vec::new();
+        while operations.len() < count {
+            let search = self.search();
+            let modify = match self.random.below(6) {
+                0 => self.claim(&search),
+                1 => self.write(&search, !is_retryable),
+                _ => self.write(&search, false),
+            };
+            let scope = match modify.scope {
+                _ if modify.mutation == Mutation::Delete => continue,
+                Scope::Many => Scope::Many,
+                Scope::One | Scope::Returning(_) => Scope::One,
+            };
+            self.issued += 1;
+            let action = Action::Modify(Modify { scope, ..modify });
+            operations.push(self.single(self.epoch.statement(Role::Main, action)));
+        }
+        operations
+    }
+
     fn advance(&mut self) {
         let next = Epoch::draw(self.next_epoch.number + 1, &mut self.random);
         let current = std::mem::replace(&mut self.next_epoch, next);

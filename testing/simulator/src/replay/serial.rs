@@ -52,6 +52,7 @@ pub fn check(history: &History) -> Result<Coverage, String> {
         replay.states.push((position, state));
     }
     replay.check_deletes()?;
+    replay.check_bulks()?;
     for record in &history.records {
         let checked = replay.check_replies(record);
         checked.map_err(|why| format!("{why}: {record}"))?;
@@ -303,6 +304,18 @@ impl<'a> Replay<'a> {
         })
     }
 
+    fn check_bulks(&self) -> Result<(), String> {
+        for bulk in &self.history.bulks {
+            let markers = self.history.events.iter().filter_map(|it| it.marker);
+            let places = markers.filter_map(|marker| bulk.iter().position(|it| *it == marker));
+            if !places.is_sorted() {
+                let first = self.records[&bulk[0]];
+                return Err(format!("an ordered bulk runs out of order: {first}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the replies that no commit has been compared with.
     fn check_replies(&self, record: &Record) -> Result<(), String> {
         let changes = self.changes.get(&record.operation.number);
@@ -500,6 +513,10 @@ impl<'a> Replay<'a> {
             coverage.note("indexes dropped", matches!(kind, EventKind::DropIndex(_)));
             coverage.note("drops", matches!(kind, EventKind::Drop));
             coverage.note("renames", matches!(kind, EventKind::Rename(_)));
+        }
+        for bulk in &self.history.bulks {
+            let writers = bulk.iter().filter(|it| self.changes.contains_key(it));
+            coverage.note("bulks with several changes", writers.count() > 1);
         }
         coverage.0.insert("deletions", self.deletions.len() as u64);
         coverage

@@ -187,6 +187,19 @@ fn a_multi_document_update_changes_each_match_once() {
 }
 
 #[test]
+fn the_changes_of_an_ordered_bulk_keep_its_order() {
+    let mut history = seeded();
+    for id in [1, 2] {
+        let update = write(doc! { "_id": id }, increment(id.into()), Scope::One, None);
+        let events = vec![(2, EventKind::Update(id.into()))];
+        add(&mut history, [1, 2], vec![(update, updated(1))], events);
+    }
+    history.bulks.push(vec![1, 2]);
+    let history = ending(history, vec![stored(1, 2, 1), stored(2, 3, 2)]);
+    assert_found(&history, |it| it.events.swap(2, 3), "runs out of order");
+}
+
+#[test]
 fn deletions_are_matched_with_the_replies_that_count_them() {
     let mut history = seeded();
     // The first could have made either deletion, the second only the first one.

@@ -13,7 +13,7 @@ use crate::history::Outcome;
 use crate::machine::SimulatedNode;
 use crate::random::Random;
 use crate::replay::{
-    self, Coverage, Event, EventKind, Generator, History, MARKER, Position, Record,
+    self, Coverage, Event, EventKind, Generator, History, MARKER, Operation, Position, Record,
 };
 
 /// Not the database of the other workloads, whose change streams expect no DDL.
@@ -32,7 +32,8 @@ pub(super) struct Generated {
     applied: Position,
     /// The history has the events up to this index.
     followed: u64,
-    running: BTreeMap<u64, Record>,
+    /// The records of each job: one, or one for each statement of a bulk.
+    running: BTreeMap<u64, Vec<Record>>,
     /// The collection that each closing job reads.
     closing: Vec<String>,
     history: History,
@@ -50,6 +51,32 @@ impl Generated {
             history: History::default(),
             coverage: RefCell::default(),
         }
+    }
+
+    fn start(&mut self, operations: Vec<Operation>, request: Request, stamped: bool) -> Job {
+        let number = operations[0].number as u64;
+        let records = operations.into_iter().map(|operation| Record {
+            operation,
+            after: self.applied,
+            until: self.applied,
+            replies: Vec::new(),
+            outcome: Outcome::Unknown,
+        });
+        self.running.insert(number, records.collect());
+        Job {
+            number,
+            request,
+            stamped,
+        }
+    }
+
+    fn start_bulk(&mut self) -> Option<Job> {
+        let bulk = Some(self.generator.bulk()).filter(|it| !it.is_empty())?;
+        let statements: Vec<_> = bulk.iter().flat_map(|it| it.statements.clone()).collect();
+        let stamped = statements.iter().all(|it| it.is_retryable_write());
+        let numbers = bulk.iter().map(|it| it.number);
+        self.history.bulks.push(numbers.collect());
+        Some(self.start(bulk, Request::GeneratedBulk(statements), stamped))
     }
 }
 
@@ -95,6 +122,11 @@ impl Activity for Generated {
     }
 
     fn next(&mut self, _: u32, random: &mut Random, _: u64) -> Option<Job> {
+        if random.chance(1, 10)
+            && let Some(job) = self.start_bulk()
+        {
+            return Some(job);
+        }
         let operation = self.generator.operation();
         let statements = operation.statements.iter().cloned();
         let mut requests: Vec<Request> = statements.map(Request::Generated).collect();
@@ -110,29 +142,16 @@ impl Activity for Generated {
                 statements: requests,
             }),
         };
-        let number = operation.number as u64;
-        let record = Record {
-            operation,
-            after: self.applied,
-            until: self.applied,
-            replies: Vec::new(),
-            outcome: Outcome::Unknown,
-        };
-        self.running.insert(number, record);
-        Some(Job {
-            number,
-            request,
-            stamped,
-        })
+        Some(self.start(vec![operation], request, stamped))
     }
 
     fn undecided(&mut self, job: u64, answers: &[Answer]) {
-        let record = self.running.get_mut(&job).expect("it is running");
-        record.replies = replies(answers);
+        let records = self.running.get_mut(&job).expect("it is running");
+        records[0].replies = replies(answers);
     }
 
     fn completed(&mut self, job: u64, outcome: Outcome<Answer>, _: u64) -> Result<(), String> {
-        let Some(mut record) = self.running.remove(&job) else {
+        let Some(mut records) = self.running.remove(&job) else {
             let Outcome::Done(answer) = outcome else {
                 return Err(format!("a closing read ended as {outcome:?}"));
             };
@@ -141,26 +160,25 @@ impl Activity for Generated {
             self.history.documents.insert(collection, found);
             return Ok(());
         };
-        record.until = self.applied;
         match outcome {
             Outcome::Unknown => {}
-            Outcome::Failed => record.outcome = Outcome::Failed,
+            Outcome::Failed => (records.iter_mut()).for_each(|it| it.outcome = Outcome::Failed),
             Outcome::Done(Answer::Transaction {
                 is_committed,
                 answers,
             }) => {
-                record.replies = replies(&answers);
-                record.outcome = match is_committed {
+                records[0].replies = replies(&answers);
+                records[0].outcome = match is_committed {
                     true => Outcome::Done(()),
                     false => Outcome::Failed,
                 };
             }
-            Outcome::Done(Answer::Replied(reply)) => {
-                (record.replies, record.outcome) = (vec![reply], Outcome::Done(()));
-            }
-            Outcome::Done(other) => return Err(format!("{other:?} answers {record}")),
+            Outcome::Done(Answer::Replied(reply)) => record_replies(&mut records, vec![reply])?,
+            Outcome::Done(Answer::BulkReplied(replies)) => record_replies(&mut records, replies)?,
+            Outcome::Done(other) => return Err(format!("{other:?} answers {}", records[0])),
         }
-        self.history.records.push(record);
+        records.iter_mut().for_each(|it| it.until = self.applied);
+        self.history.records.extend(records);
         Ok(())
     }
 
@@ -192,6 +210,22 @@ impl Activity for Generated {
         [Outcome::Done(()), Outcome::Failed, Outcome::Unknown]
             .map(|outcome| records.iter().filter(|it| it.outcome == outcome).count())
     }
+}
+
+/// The statements run up to the first error, and those after it must have no effect.
+fn record_replies(records: &mut [Record], replies: Vec<replay::Reply>) -> Result<(), String> {
+    let first_error = replies.iter().position(replay::Reply::is_error);
+    if replies.len() != first_error.map_or(records.len(), |place| place + 1) {
+        return Err(format!("{replies:?} answers the bulk of {}", records[0]));
+    }
+    let mut replies = replies.into_iter();
+    for record in records {
+        (record.replies, record.outcome) = match replies.next() {
+            Some(reply) => (vec![reply], Outcome::Done(())),
+            None => (Vec::new(), Outcome::Failed),
+        };
+    }
+    Ok(())
 }
 
 fn replies(answers: &[Answer]) -> Vec<replay::Reply> {

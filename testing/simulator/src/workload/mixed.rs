@@ -13,7 +13,7 @@ use super::{Activity, Answer, Call, Request, find};
 use crate::history::Outcome;
 use crate::machine::SimulatedNode;
 use crate::random::Random;
-use crate::replay::Coverage;
+use crate::replay::{Coverage, Reply};
 
 /// How long a client tries one operation, in microseconds.
 const OPERATION_TIMEOUT: u64 = 8_000_000;
@@ -248,7 +248,7 @@ impl Mixed {
             Request::Generated(statement) => !statement.is_read(),
             request => matches!(
                 request,
-                Request::Write { .. } | Request::VerifiedWrite { .. }
+                Request::Write { .. } | Request::VerifiedWrite { .. } | Request::GeneratedBulk(_)
             ),
         };
         let repeatable = !is_write || operation.session.is_some() || !operation.maybe_done;
@@ -258,6 +258,11 @@ impl Mixed {
             // attempt can still apply the statement.
             Outcome::Done(Answer::Replied(reply))
                 if is_write && operation.maybe_done && reply.is_error() =>
+            {
+                Outcome::Unknown
+            }
+            Outcome::Done(Answer::BulkReplied(replies))
+                if operation.maybe_done && replies.iter().any(Reply::is_error) =>
             {
                 Outcome::Unknown
             }

@@ -103,6 +103,8 @@ pub enum Request {
     },
     /// A statement of the serial replay workload.
     Generated(Statement),
+    /// Updates of one collection by the serial replay workload, as an ordered bulk.
+    GeneratedBulk(Vec<Statement>),
     /// Several reads and writes that take effect together, or not at all.
     Transaction(TransactionRequest),
 }
@@ -170,6 +172,8 @@ pub enum Answer {
     Documents(Vec<RawDocumentBuf>),
     /// Of a generated statement.
     Replied(Reply),
+    /// Of a generated bulk, up to its first error.
+    BulkReplied(Vec<Reply>),
     /// Of a whole transaction.
     Transaction {
         /// Whether it took effect; if not, it never will.

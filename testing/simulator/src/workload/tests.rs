@@ -186,6 +186,7 @@ impl Lone {
                 return Outcome::Done(Answer::Created);
             }
             Request::Generated(_)
+            | Request::GeneratedBulk(_)
             | Request::VerifiedWrite { .. }
             | Request::Transaction(_)
             | Request::DefineSearchIndex { .. }

@@ -141,6 +141,12 @@ async fn run(
             let result = run_generated(context, statement, session, committed).await;
             result.or_else(rejection).map(Answer::Replied)
         }
+        Request::GeneratedBulk(bulk) => {
+            check_generated_level(context)?;
+            let results = statements::bulk(context, bulk, session).await?;
+            let replies = results.into_iter().map(|it| it.or_else(rejection));
+            replies.collect::<Result<_, _>>().map(Answer::BulkReplied)
+        }
         Request::Write {
             change: Change::FindAndModify(claim),
             ..
@@ -180,16 +186,21 @@ async fn run(
     }
 }
 
+fn check_generated_level(context: &OperationContext<'_>) -> Result<(), Error> {
+    // A member that is joining, or has just founded the cluster, does not know the level yet.
+    if context.database.feature_level() < CLAIMS_FEATURE_LEVEL {
+        return Err(ErrorKind::NotLeader.into());
+    }
+    Ok(())
+}
+
 async fn run_generated(
     context: &OperationContext<'_>,
     statement: &Statement,
     session: Option<SessionStamp>,
     committed: u64,
 ) -> Result<Reply, Error> {
-    // A member that is joining, or has just founded the cluster, does not know the level yet.
-    if context.database.feature_level() < CLAIMS_FEATURE_LEVEL {
-        return Err(ErrorKind::NotLeader.into());
-    }
+    check_generated_level(context)?;
     let namespace = generated_namespace(&statement.collection);
     match &statement.action {
         Action::Read(filter, read) => {

@@ -12,7 +12,7 @@ use state_machine::{
     Command, IndexSelection, Namespace, ReadableState, SessionStamp, check_index_specs,
 };
 
-use crate::replay::{Ddl, Image, Modify, Mutation, Read, Reply, Scope};
+use crate::replay::{Action, Ddl, Image, Modify, Mutation, Read, Reply, Scope, Statement};
 use crate::workload::{Change, clustered_options, generated_namespace};
 
 pub(super) fn read(
@@ -98,6 +98,35 @@ pub(super) async fn modify(
         },
         _ => Reply::Count(outcome.n()),
     })
+}
+
+/// The result of each update that ran.
+pub(super) async fn bulk(
+    context: &OperationContext<'_>,
+    statements: &[Statement],
+    session: Option<SessionStamp>,
+) -> Result<Vec<Result<Reply, Error>>, Error> {
+    let updates = statements.iter().flat_map(|it| match &it.action {
+        Action::Modify(modify) if let Change::Update(updates) = change_of(modify) => updates,
+        _ => unreachable!("a bulk consists of updates"),
+    });
+    let namespace = generated_namespace(&statements[0].collection);
+    let planner = Change::Update(updates.collect()).planner(&namespace, session);
+    let outcomes = write_path::run(context, planner).await?.statements;
+    let results = outcomes.into_iter().map(|outcome| match outcome {
+        StatementOutcome::Updated {
+            matched,
+            modified,
+            upserted,
+        } => Ok(Reply::Updated {
+            matched,
+            modified,
+            upserted,
+        }),
+        StatementOutcome::Failed(error) => Err(error.into()),
+        other => unreachable!("{other:?} answers an update"),
+    });
+    Ok(results.collect())
 }
 
 pub(super) async fn ddl(

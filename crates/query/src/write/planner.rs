@@ -5,6 +5,7 @@ mod estimates;
 mod execution;
 mod identity;
 mod legacy;
+mod prepared;
 mod replies;
 mod scans;
 mod search;
@@ -29,8 +30,8 @@ use super::statement::{Change, Work, checking, prepare_insert};
 use crate::QueryError;
 use crate::find::parse_find;
 use chunks::Search;
-use execution::{FirstTargets, Parsed};
 use legacy::PreviousSearch;
+use prepared::{FirstTargets, Parsed};
 
 /// Maximum statements per command.
 const COMMAND_STATEMENTS_MAX: usize = 10_000;

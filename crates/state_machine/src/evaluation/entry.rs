@@ -3,7 +3,7 @@
 //! The first statement always gets a place in the entry, unless it must wait for a lock. A later one
 //! that must wait, or that is stale, ends the entry instead. It is then the first of the next.
 
-use bson::RawDocumentBuf;
+use bson::{RawDocument, RawDocumentBuf};
 use query_language::filter::Filter;
 use std::sync::Arc;
 use storage_engine::StorageFault;
@@ -160,6 +160,24 @@ impl<'a> Evaluator<'a> {
     /// Whether the entry changes any document so far.
     pub fn has_written(&self) -> bool {
         !self.view.writes.versions.is_empty() || !self.unrecorded_inserts.is_empty()
+    }
+
+    /// Adjusts the result of the next statement's search, whose filter is `query`, to the entry's own
+    /// writes. Returns false if that is impossible, so that the statement must wait for the next entry.
+    pub fn reconcile(
+        &mut self,
+        change: &ParsedChange,
+        query: &RawDocument,
+        targets: &mut Targets,
+    ) -> bool {
+        let (has_written, collection) = (self.has_written(), self.view.collection.as_deref());
+        let own = self.own_writes.as_mut();
+        own.is_some_and(|it| it.reconcile(collection, has_written, change, query, targets))
+    }
+
+    fn has_changed_unique_key(&self) -> bool {
+        let collection = self.view.collection.as_deref();
+        (self.own_writes.as_ref()).is_some_and(|it| it.has_changed_unique_key(collection))
     }
 
     /// Whether another statement may be added.

@@ -11,7 +11,6 @@ use bson::{RawBson, RawDocument};
 use query_language::filter::may_read_any;
 
 use super::contents::Contents;
-use super::entry::Evaluator;
 use super::key_hashes::{KeyPath, conditions};
 use super::request::{ParsedChange, Targets};
 use crate::apply::id_of;
@@ -110,6 +109,66 @@ impl OwnWrites {
         self.changed_indexes.extend(indexes.map(|it| it.id));
     }
 
+    /// Whether an update of the entry may fail in apply, because it changes a unique key.
+    pub(super) fn has_changed_unique_key(&self, collection: Option<&CollectionEntry>) -> bool {
+        let mut ids = self.changed_indexes.iter();
+        let index = |id: &u32| collection?.index_by_id(*id);
+        ids.any(|id| index(id).is_some_and(|it| it.unique || it.enforcing_shadow().is_some()))
+    }
+
+    /// Implements `Evaluator::reconcile`. `has_written` tells whether the entry changes a document.
+    pub(super) fn reconcile(
+        &mut self,
+        collection: Option<&CollectionEntry>,
+        has_written: bool,
+        change: &ParsedChange,
+        query: &RawDocument,
+        targets: &mut Targets,
+    ) -> bool {
+        let is_ranked = change.sort.is_some() || change.filter.near().is_some();
+        // Such a search needs an index, and fails once the entry has created the collection.
+        let needs_index =
+            targets.is_hinted || change.filter.text().is_some() || change.filter.near().is_some();
+        let indexes = self.changed_indexes.iter();
+        let mut indexes = indexes.filter_map(|id| collection?.index_by_id(*id));
+        let is_reordered = indexes.any(|it| targets.is_hinted || may_scan(it, query));
+        let has_changed = |name: &str| self.changed_fields.contains(name);
+        // A complete search has found every match, even one that has moved in its index. One that
+        // was made in advance has not seen the versions from which the entry continues.
+        let among_all = (is_reordered && (targets.is_cut || targets.is_hinted))
+            || targets.read_at < self.last_read_at
+            || self.has_changed_any_field
+            || (!self.changed_fields.is_empty()
+                && (is_ranked || may_read_any(query, &has_changed)));
+        let Some(mut matches) = self.matches(change, among_all) else {
+            return false;
+        };
+        let found = |own: &OwnWrites| {
+            let ids = targets.ids.iter().map(|id| IdKey::of(id.as_raw_bson_ref()));
+            BTreeSet::from_iter(ids.filter_map(|id| own.positions.get(&id).copied()))
+        };
+        if is_reordered && !among_all {
+            matches.extend(found(self));
+        }
+        if matches.is_empty() {
+            return collection.is_some() || !needs_index || !has_written;
+        }
+        if is_ranked {
+            return false;
+        }
+        if let ([], [only]) = (&targets.ids[..], &matches[..]) {
+            targets.ids.extend(self.id(*only));
+            return !needs_index && !targets.is_cut && !targets.ids.is_empty();
+        }
+        let (found, has_order) = (found(self), targets.ids.len() > 1 || targets.is_cut);
+        targets.has_old_order = has_order && is_reordered;
+        matches.iter().all(|position| {
+            let is_inserted = self.documents[*position].origin == Origin::Insert;
+            let is_moved = is_inserted || (is_reordered && !change.multi);
+            found.contains(position) && !(has_order && is_moved)
+        })
+    }
+
     /// The positions of the documents that match in any version, and that a search may lack or
     /// misplace. `None` if that is too costly to tell, or if the filter fails on one.
     fn matches(&mut self, change: &ParsedChange, among_all: bool) -> Option<Vec<usize>> {
@@ -195,70 +254,6 @@ impl ByKey {
     fn lists(&self, hashes: &[u64]) -> impl Iterator<Item = &Vec<usize>> {
         let lists = hashes.iter().filter_map(|hash| self.documents.get(hash));
         lists.chain([&self.others])
-    }
-}
-
-impl Evaluator<'_> {
-    /// Whether an update of the entry may fail in apply, because it changes a unique key.
-    pub(super) fn has_changed_unique_key(&self) -> bool {
-        let mut ids = self.own_writes.iter().flat_map(|it| &it.changed_indexes);
-        let index = |id: &u32| self.view.collection.as_ref()?.index_by_id(*id);
-        ids.any(|id| index(id).is_some_and(|it| it.unique || it.enforcing_shadow().is_some()))
-    }
-
-    /// Adjusts the result of the next statement's search, whose filter is `query`, to the entry's own
-    /// writes. Returns false if that is impossible, so that the statement must wait for the next entry.
-    pub fn reconcile(
-        &mut self,
-        change: &ParsedChange,
-        query: &RawDocument,
-        targets: &mut Targets,
-    ) -> bool {
-        let Some(own) = &mut self.own_writes else {
-            return false;
-        };
-        let is_ranked = change.sort.is_some() || change.filter.near().is_some();
-        // Such a search needs an index, and fails once the entry has created the collection.
-        let needs_index =
-            targets.is_hinted || change.filter.text().is_some() || change.filter.near().is_some();
-        let collection = self.view.collection.as_deref();
-        let indexes = own.changed_indexes.iter();
-        let mut indexes = indexes.filter_map(|id| collection?.index_by_id(*id));
-        let is_reordered = indexes.any(|it| targets.is_hinted || may_scan(it, query));
-        let has_changed = |name: &str| own.changed_fields.contains(name);
-        // A complete search has found every match, even one that has moved in its index. One that
-        // was made in advance has not seen the versions from which the entry continues.
-        let among_all = (is_reordered && (targets.is_cut || targets.is_hinted))
-            || targets.read_at < own.last_read_at
-            || own.has_changed_any_field
-            || (!own.changed_fields.is_empty() && (is_ranked || may_read_any(query, &has_changed)));
-        let Some(mut matches) = own.matches(change, among_all) else {
-            return false;
-        };
-        let found = |own: &OwnWrites| {
-            let ids = targets.ids.iter().map(|id| IdKey::of(id.as_raw_bson_ref()));
-            BTreeSet::from_iter(ids.filter_map(|id| own.positions.get(&id).copied()))
-        };
-        if is_reordered && !among_all {
-            matches.extend(found(own));
-        }
-        if matches.is_empty() {
-            return collection.is_some() || !needs_index || !self.has_written();
-        }
-        if is_ranked {
-            return false;
-        }
-        if let ([], [only]) = (&targets.ids[..], &matches[..]) {
-            targets.ids.extend(own.id(*only));
-            return !needs_index && !targets.is_cut && !targets.ids.is_empty();
-        }
-        let (found, has_order) = (found(own), targets.ids.len() > 1 || targets.is_cut);
-        targets.has_old_order = has_order && is_reordered;
-        matches.iter().all(|position| {
-            let is_inserted = own.documents[*position].origin == Origin::Insert;
-            let is_moved = is_inserted || (is_reordered && !change.multi);
-            found.contains(position) && !(has_order && is_moved)
-        })
     }
 }
 

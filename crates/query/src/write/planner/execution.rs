@@ -17,7 +17,8 @@ use state_machine::{
 };
 
 use super::chunks::{KEPT_BYTES_MAX, nothing_matched};
-use super::scans::{SCAN_EXAMINED_MIN, Scanned};
+use super::prepared::{FirstTargets, Parsed};
+use super::scans::SCAN_EXAMINED_MIN;
 use super::search::CheckBudget;
 use super::{
     COMMAND_BYTES_MAX, COMMAND_EXAMINED_MAX, COMMAND_STATEMENTS_MAX, InFlight, Search, Step,
@@ -32,34 +33,6 @@ use crate::{Interrupt, QueryError};
 /// Once its later searches have examined this many index entries and documents, an entry ends if another
 /// writer waits for it.
 const LATCHED_EXAMINED_MAX: u64 = 4_096;
-/// See [`Parsed::is_small`].
-const KEPT_PARSED_BYTES_MAX: u64 = 256 << 10;
-
-/// The first open statement, parsed.
-#[derive(Debug)]
-pub(super) struct Parsed {
-    pub change: ParsedChange,
-    /// The query memory that it holds, as for compiled patterns.
-    bytes: u64,
-    /// The definition from which it has its collation and its text index.
-    collection: Option<Arc<CollectionEntry>>,
-}
-
-/// The search result of the first open statement.
-#[derive(Debug, Default)]
-pub(super) struct FirstTargets {
-    pub targets: Targets,
-    /// The collection id that the entry requires.
-    collection_id: Option<u32>,
-    /// Index entries and documents that the search has examined.
-    examined: u64,
-    /// Whether later statements may be searched: a snapshot has preceded this entry.
-    allows_searches: bool,
-    /// The later statements that were searched in the same snapshot.
-    scanned: Scanned,
-    /// Whether no other statement may join the entry.
-    pub is_alone: bool,
-}
 
 /// What the searches of an entry's later statements share.
 struct LaterSearches {
@@ -81,23 +54,6 @@ impl Change {
     fn aim(&mut self, targets: &mut Targets, environment: &mut Environment<'_>) {
         targets.upsert = self.arm(&targets.ids, environment);
         self.index_id = targets.index_id;
-    }
-}
-
-impl Parsed {
-    /// Whether it may be kept while the statement waits for a lock or for its entry. An operation
-    /// that holds much query memory can make others wait, among them the lock's holder.
-    pub(super) fn is_small(&self) -> bool {
-        self.bytes <= KEPT_PARSED_BYTES_MAX
-    }
-
-    fn is_valid_for(&self, collection: Option<&Arc<CollectionEntry>>) -> bool {
-        let (old, new) = (self.collection.as_deref(), collection.map(|it| &**it));
-        let is_same = old
-            .zip(new)
-            .is_some_and(|(old, new)| std::ptr::eq(old, new));
-        let [old_collation, new_collation] = [old, new].map(|it| it?.collation.as_ref());
-        is_same || (old_collation == new_collation && self.change.filter.text().is_none())
     }
 }
 

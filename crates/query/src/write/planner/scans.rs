@@ -2,13 +2,12 @@
 //! searches are probably scans too, and during the evaluation they would keep the latches of earlier
 //! statements from other writers.
 
-use std::collections::BTreeMap;
-
 use document::work::value_bytes;
 use query_language::resources::MemoryPool;
-use state_machine::{ParsedChange, ReadableState, Targets};
+use state_machine::{ReadableState, Targets};
 
 use super::chunks::KEPT_BYTES_MAX;
+use super::prepared::Scanned;
 use super::{COMMAND_EXAMINED_MAX, WritePlanner};
 use crate::QueryError;
 use crate::write::statement::Work;
@@ -18,9 +17,6 @@ pub(super) const SCAN_EXAMINED_MIN: u64 = 64;
 /// The size of the statements that are kept parsed. Parsed forms are up to 30 times as large, and no
 /// budget accounts for them.
 const SOURCE_BYTES_MAX: usize = 16 << 10;
-
-/// Statements and their search results, by position.
-pub(super) type Scanned = BTreeMap<usize, (ParsedChange, Targets)>;
 
 impl WritePlanner {
     /// `examined_before` is the count from before the first statement's search. An error of a statement

@@ -136,7 +136,7 @@ impl Generator {
     }
 
     /// The next operations, which are updates of one collection, to be sent as an ordered bulk.
-    /// They share the epoch's searches, so most depend on earlier ones. Empty between epochs.
+    /// They share the epoch's searches, so they can depend on earlier ones. Empty between epochs.
     pub fn bulk(&mut self) -> Vec<Operation> {
         if self.epoch.operations_left == 0 {
             return Vec::new();

@@ -210,7 +210,7 @@ pub enum EventKind {
 pub struct History {
     /// All operations, in any order.
     pub records: Vec<Record>,
-    /// The numbers of the operations that were sent as one ordered bulk, in its order.
+    /// The numbers of the operations that were sent as one ordered bulk. They ascend.
     pub bulks: Vec<Vec<i64>>,
     /// All changes of the database, in log order.
     pub events: Vec<Event>,

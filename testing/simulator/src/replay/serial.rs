@@ -1,7 +1,8 @@
 //! Replays a history: first the changes in log order, then the operations that changed nothing.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::AddAssign;
+use std::ops::{AddAssign, Range};
 use std::rc::Rc;
 use std::slice;
 
@@ -50,6 +51,7 @@ pub fn check(history: &History) -> Result<Coverage, String> {
         let state = replay.commit(position, events);
         let state = state.map_err(|why| format!("at position {}: {why}", position.0))?;
         replay.states.push((position, state));
+        replay.narrow_bulk(events[0].marker);
     }
     replay.check_deletes()?;
     replay.check_bulks()?;
@@ -69,6 +71,8 @@ struct Replay<'a> {
     requested: Vec<(String, Rc<Index>)>,
     /// The state after each commit so far, starting with the empty one.
     states: Vec<(Position, State)>,
+    /// The part of `states` that the other statements of its bulk leave to an operation.
+    bulk_windows: BTreeMap<i64, Range<usize>>,
     /// The changes of each operation, except `deletions`.
     changes: BTreeMap<i64, Vec<&'a Event>>,
     /// The deletions outside transactions, with their possible authors.
@@ -114,6 +118,7 @@ impl<'a> Replay<'a> {
             deletes: records.clone().filter(is_delete).collect(),
             records: records.map(|it| (it.operation.number, it)).collect(),
             states: vec![Default::default()],
+            bulk_windows: BTreeMap::new(),
             changes: BTreeMap::new(),
             deletions: Vec::new(),
         }
@@ -130,8 +135,30 @@ impl<'a> Replay<'a> {
             Outcome::Done(()) | Outcome::Failed => record.until.max(record.after),
         };
         let count = |end: Position| self.states.partition_point(|(at, _)| *at <= end);
-        let states = self.states[count(record.after) - 1..count(until)].iter();
-        states.map(|(_, state)| state)
+        let (mut start, mut end) = (count(record.after) - 1, count(until));
+        // The bounds are empty only if the bulk is out of order, which `check_bulks` reports.
+        if let Some(bounds) = self.bulk_windows.get(&record.operation.number)
+            && start.max(bounds.start) < end.min(bounds.end)
+        {
+            (start, end) = (start.max(bounds.start), end.min(bounds.end));
+        }
+        self.states[start..end].iter().map(|(_, state)| state)
+    }
+
+    /// The later statements of a bulk see the latest change, which has this marker, and the earlier
+    /// ones do not.
+    fn narrow_bulk(&mut self, marker: Option<i64>) {
+        let Some(marker) = marker else { return };
+        let latest = self.states.len() - 1;
+        let bulk = self.history.bulks.iter().find(|it| it.contains(&marker));
+        for &number in bulk.into_iter().flatten() {
+            let bounds = self.bulk_windows.entry(number).or_insert(0..usize::MAX);
+            match number.cmp(&marker) {
+                Ordering::Less => bounds.end = bounds.end.min(latest),
+                Ordering::Equal => {}
+                Ordering::Greater => bounds.start = latest,
+            }
+        }
     }
 
     fn execution<'b>(

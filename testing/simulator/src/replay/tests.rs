@@ -200,6 +200,25 @@ fn the_changes_of_an_ordered_bulk_keep_its_order() {
 }
 
 #[test]
+fn a_statement_of_a_bulk_sees_the_earlier_ones_and_no_later_one() {
+    let update = |filter, number| write(filter, increment(number), Scope::One, None);
+    let change = || vec![(2, EventKind::Update(2.into()))];
+    let mut history = seeded();
+    let steps = |filter, number, count| vec![(update(filter, number), updated(count))];
+    add(&mut history, [1, 2], steps(doc! { "n": 3 }, 1, 0), vec![]);
+    add(&mut history, [1, 2], steps(doc! { "n": 2 }, 2, 1), change());
+    add(&mut history, [1, 2], steps(doc! { "n": 2 }, 3, 0), vec![]);
+    history.bulks.push(vec![1, 2, 3]);
+    let history = ending(history, vec![stored(1, 1, 0), stored(2, 3, 2)]);
+    for (number, n) in [(1, 2), (3, 3)] {
+        let miss = |it: &mut History| {
+            it.records[number].operation.statements[0] = update(doc! { "n": n }, number as i64);
+        };
+        assert_found(&history, miss, "no state of its window");
+    }
+}
+
+#[test]
 fn deletions_are_matched_with_the_replies_that_count_them() {
     let mut history = seeded();
     // The first could have made either deletion, the second only the first one.

@@ -119,7 +119,7 @@ pub(super) struct CheckBudget {
     owner: Interrupt,
     /// Checks that `owner` answers with a reason to stop do not count.
     checks_left: AtomicI64,
-    /// If set, the budget is renewed for as long as nobody waits for these latches.
+    /// If set, the budget is renewed while these latches are uncontended.
     latches: Option<LatchProbe>,
 }
 

@@ -167,8 +167,9 @@ pub(crate) async fn propose_as(
     }
     Box::pin(async {
         let on_lock = OnLock::Return { term: None };
-        match unevaluated::attempt(database, command, context, on_lock).await? {
+        match unevaluated::attempt(database, command, context, on_lock, None).await? {
             Attempt::Applied(reply) => Ok(reply),
+            Attempt::StaleFrom(_) => unreachable!("it has no guard"),
             Attempt::HeldBy(_) => {
                 unevaluated::propose_blocked(database, command, context, writer).await
             }

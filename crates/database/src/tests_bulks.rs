@@ -18,7 +18,7 @@ use state_machine::{Command, Namespace, SessionStamp, Snapshot};
 
 use crate::cursors::Rows;
 use crate::pipeline_output::{self, Output};
-use crate::tests_cluster::{Members, with_cluster, write};
+use crate::tests_cluster::{Members, with_cluster, with_cluster_at, write};
 use crate::tests_concurrent_ddl::{complete, poll};
 use crate::{
     Database, Error, OperationContext, Uninterrupted, index_build, proposals, transactions,
@@ -153,6 +153,13 @@ fn has_matched(outcome: &WriteOutcome) -> bool {
     }
 }
 
+/// Runs a test where the log carries statements, and where it carries results.
+fn at_each_level(test: impl Fn(&mut Members)) {
+    for level in [7, 8, node::FEATURE_LEVEL] {
+        with_cluster_at(level, &test);
+    }
+}
+
 #[test]
 fn of_two_ordered_writes_that_flag_and_then_search_one_sees_the_other() {
     type Flag = fn(&str) -> (RawBson, RawDocumentBuf);
@@ -164,7 +171,7 @@ fn of_two_ordered_writes_that_flag_and_then_search_one_sees_the_other() {
         |it| (it.into(), rawdoc! { "f": { "$gte": it, "$lte": it } }),
         |it| (it.into(), rawdoc! { "f": { "$regex": it } }),
     ];
-    with_cluster(|members| {
+    at_each_level(|members| {
         let cases = flags.iter().flat_map(|flag| Kind::ALL.map(|it| (flag, it)));
         let cases = cases.flat_map(|case| [(case, 0), (case, 8)]);
         for (number, ((flag, kind), others)) in cases.enumerate() {
@@ -191,7 +198,7 @@ fn of_two_ordered_writes_that_flag_and_then_search_one_sees_the_other() {
 
 #[test]
 fn a_statement_sees_the_transaction_that_an_earlier_statement_has_waited_for() {
-    with_cluster(|members| {
+    at_each_level(|members| {
         for kind in Kind::ALL {
             let things = Collection::create(members, &format!("{kind:?}"), rawdoc! {});
             things.fill(members, [rawdoc! { "_id": 1 }].into_iter());
@@ -208,7 +215,7 @@ fn a_statement_sees_the_transaction_that_an_earlier_statement_has_waited_for() {
 
 #[test]
 fn a_short_bulk_that_is_blocked_midway_sees_what_is_written_meanwhile() {
-    with_cluster(|members| {
+    at_each_level(|members| {
         for kind in Kind::ALL {
             let things = Collection::create(members, &format!("{kind:?}"), rawdoc! {});
             things.fill(members, (0..2).map(|id| rawdoc! { "_id": id }));
@@ -227,7 +234,7 @@ fn a_short_bulk_that_is_blocked_midway_sees_what_is_written_meanwhile() {
 
 #[test]
 fn a_statement_finds_a_match_that_two_clients_have_made_together() {
-    with_cluster(|members| {
+    at_each_level(|members| {
         let things = Collection::create(members, "t", rawdoc! {});
         things.fill(members, [rawdoc! { "_id": 1 }].into_iter());
         let search = Kind::UpdateOne.increment(rawdoc! { "a": 1, "b": 1 });
@@ -240,7 +247,7 @@ fn a_statement_finds_a_match_that_two_clients_have_made_together() {
 
 #[test]
 fn a_later_statement_takes_a_nearer_document_after_another_client_s_write() {
-    with_cluster(|members| {
+    at_each_level(|members| {
         let things = Collection::create(members, "t", rawdoc! {});
         let context = OperationContext::new(&things.0, &Uninterrupted);
         let index = rawdoc! { "name": "at", "key": { "at": "2d" } };
@@ -266,7 +273,7 @@ fn a_later_statement_takes_a_nearer_document_after_another_client_s_write() {
 
 #[test]
 fn ordered_writes_of_different_documents_take_one_entry_each() {
-    with_cluster(|members| {
+    at_each_level(|members| {
         let things = Collection::create(members, "t", rawdoc! {});
         let upserts = |from: i32| {
             let filters = (from..from + 300).map(|key| rawdoc! { "tenant": 1, "key": key });
@@ -279,6 +286,40 @@ fn ordered_writes_of_different_documents_take_one_entry_each() {
         });
         assert_eq!(things.values("n").len(), 600);
         assert_eq!(things.0.applied_index(), before + 4);
+    });
+}
+
+#[test]
+fn a_later_statement_sees_each_kind_of_concurrent_write() {
+    at_each_level(|members| {
+        let update = |update| Kind::UpdateOne.of(rawdoc! { "_id": 1 }, update);
+        let upsert = |filter, update| Kind::Upsert.of(filter, update);
+        let others = [
+            update(rawbson!({ "k": 1, "b": 1 })),
+            update(rawbson!({ "$inc": { "k": 1 } })),
+            update(rawbson!({ "$rename": { "c": "k" } })),
+            update(rawbson!([{ "$set": { "k": "$c" } }])),
+            update(rawbson!([{ "$replaceWith": { "k": 1, "b": 1 } }])),
+            // The bulk's own first statement completes this match.
+            update(rawbson!({ "$set": { "k": 1, "b": 2 } })),
+            set(2, rawdoc! { "b": 1 }),
+            Kind::Upsert.increment(rawdoc! { "k": 1.0, "b": { "$eq": 1 } }),
+            Kind::Upsert.increment(rawdoc! { "$and": [{ "k": [2, 1] }, { "b": 1 }] }),
+            upsert(
+                rawdoc! { "k": 5, "b": 1 },
+                rawbson!({ "$setOnInsert": { "k": 1 } }),
+            ),
+            upsert(rawdoc! { "k": 5 }, rawbson!({ "k": 1, "b": 1 })),
+        ];
+        for (number, other) in others.into_iter().enumerate() {
+            let things = Collection::create(members, &format!("t{number}"), rawdoc! {});
+            let documents = [rawdoc! { "_id": 1, "c": 1 }, rawdoc! { "_id": 2, "k": 1 }];
+            things.fill(members, documents.into_iter());
+            let search = Kind::UpdateOne.increment(rawdoc! { "k": 1, "b": 1 });
+            let bulk = things.write([set(1, rawdoc! { "b": 1 }), search]);
+            let both = async { tokio::join!(things.write([other]), bulk) };
+            assert!(has_matched(&complete(members, both).1), "{number}");
+        }
     });
 }
 

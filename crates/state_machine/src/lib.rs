@@ -78,8 +78,9 @@ pub use document::Edition;
 pub use error::{ApplyError, CommandError};
 pub use evaluation::{
     Chain, CommitWrites, Evaluated, Evaluation, EvaluationOptions, Evaluator, InFlight, LatchKey,
-    LatchProbe, Obstacle, Outcomes, Outline, ParsedChange, PendingWrites, Reservation,
-    StatementKind, Targets, TransactionLocks, Watch, Window, WriteHeader, Writer,
+    LatchProbe, LegacySearches, Obstacle, Outcomes, Outline, ParsedChange, PendingWrites,
+    Reservation, StatementKind, Targets, TransactionLocks, Watch, Window, WriteHeader, Writer,
+    field_changes,
 };
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;

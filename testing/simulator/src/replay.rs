@@ -15,8 +15,7 @@
 //! - A multi-document write outside a transaction is not atomic. Each document matches when it is
 //!   changed, is changed once and is counted, and none that matches throughout the window is missed.
 //! - Each statement of an ordered bulk is a separate operation. Its changes and its window lie between
-//!   the changes of the earlier statements and those of the later ones. Below feature level 9, it has
-//!   the window of the whole bulk.
+//!   the changes of the earlier statements and those of the later ones.
 //! - Every change belongs to an operation and lies in its window, no state violates a unique index,
 //!   and the final states are equal.
 //!

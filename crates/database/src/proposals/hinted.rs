@@ -6,7 +6,7 @@
 
 use bson::raw::cstr;
 use bson::rawdoc;
-use node::{HoldOutcome, ProposeOutcome, ReadError, Term, TransactionId};
+use node::{HoldOutcome, ProposalKind, ProposeOutcome, ReadError, Term, TransactionId};
 use query::FindRequest;
 use state_machine::{Command, Operation, Snapshot, WriteCommand, WriteSet};
 
@@ -15,7 +15,15 @@ use crate::runtime::ask;
 use crate::{Database, Error};
 
 /// Releases the locks when dropped.
-struct Locks<'a>(&'a Database, TransactionId);
+pub(super) struct Locks<'a>(&'a Database, TransactionId);
+
+impl Locks<'_> {
+    /// The kind of proposal that ends the locks.
+    pub(super) fn commit(&self) -> ProposalKind {
+        let (id, condition) = (self.1, None);
+        ProposalKind::Commit { id, condition }
+    }
+}
 
 impl Drop for Locks<'_> {
     fn drop(&mut self) {
@@ -33,14 +41,14 @@ pub(super) fn restricted(command: &Command) -> Option<&WriteCommand> {
     }
 }
 
-/// Returns the proposal of `write` without the candidates that have left their index, or the reason
+/// Returns the encoding of `write` without the candidates that have left their index, or the reason
 /// why it cannot be proposed now. `Overloaded` asks for another attempt.
 pub(super) async fn prepare<'a>(
     database: &'a Database,
     write: &'a WriteCommand,
     feature_level: u32,
     term: Option<Term>,
-) -> Result<Result<impl Future<Output = ProposeOutcome> + 'a, ProposeOutcome>, Error> {
+) -> Result<Result<(Locks<'a>, Vec<u8>), ProposeOutcome>, Error> {
     let (node, id) = (&database.node, database.transactions.next_id());
     let locks = Locks(database, id);
     let read_index = match ask(|done| node.begin_transaction(id, done)).await {
@@ -66,16 +74,15 @@ pub(super) async fn prepare<'a>(
         .runtime
         .query(|| narrow(write.clone(), &snapshot))?;
     let encoded = Command::Write(narrowed).encode_for(feature_level)?;
-    Ok(Ok(async move {
-        let _locks = locks;
-        let _in_flight = database
-            .pending_writes
-            .register_statements(&write.namespace);
-        match ask(|done| node.propose_commit(id, encoded, None, done)).await {
-            Some(ProposeOutcome::TransactionOvertaken) => ProposeOutcome::Overloaded,
-            outcome => outcome.unwrap_or(ProposeOutcome::Unknown),
-        }
-    }))
+    Ok(Ok((locks, encoded)))
+}
+
+/// Converts the outcome of the commit into that of a write.
+pub(super) fn as_write(outcome: ProposeOutcome) -> ProposeOutcome {
+    match outcome {
+        ProposeOutcome::TransactionOvertaken => ProposeOutcome::Overloaded,
+        outcome => outcome,
+    }
 }
 
 fn narrow(mut write: WriteCommand, snapshot: &Snapshot) -> Result<WriteCommand, Error> {

@@ -3,16 +3,21 @@
 //! Such a command takes no locks. The node's core rejects it while a transaction holds a part of its
 //! write set.
 
-use node::{BlockedWrite, ProposeOutcome, Term, TransactionId};
+use std::ops::Range;
+use std::sync::Arc;
+
+use node::{BlockedWrite, ProposalKind, ProposeOutcome, Term, TransactionId};
 use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Reply, Reservation, WriteSet,
-    Writer,
+    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, LegacySearches, NoOp, Reply, Reservation,
+    Watch, WriteCommand, WriteSet, Writer,
 };
 
+use super::proposal::Outcome;
 use super::refusals::{Refusals, Verdict};
 use super::{
-    Subject, apply_backpressure, await_announcements, await_pause_of_others, changes_catalog,
-    ended_before, hinted, lock_recheck_period, propose_in_time, refresh_current_date,
+    Proposal, Subject, apply_backpressure, await_announcements, await_pause_of_others,
+    changes_catalog, ended_before, hinted, lock_recheck_period, propose_in_time,
+    refresh_current_date,
 };
 use crate::runtime::ask;
 use crate::{Database, Error, OperationContext, cluster_time};
@@ -21,6 +26,15 @@ use crate::{Database, Error, OperationContext, cluster_time};
 pub(crate) enum Attempt {
     Applied(Reply),
     HeldBy(TransactionId),
+    /// Nothing was proposed, because the search at this position of the [`Guard`] is stale.
+    StaleFrom(usize),
+}
+
+/// The searches that must still be valid when a write gets its place in the log.
+pub(crate) struct Guard<'a> {
+    pub searches: &'a mut LegacySearches,
+    pub watch: &'a Watch,
+    pub positions: Range<usize>,
 }
 
 /// The behavior of a proposal that touches a locked document.
@@ -46,7 +60,8 @@ pub(crate) async fn propose_blocked(
         if let Command::Write(write) = &mut command {
             refresh_current_date(write, database.runtime.wall_ms());
         }
-        match attempt(database, &command, context, OnLock::Wait).await? {
+        match attempt(database, &command, context, OnLock::Wait, None).await? {
+            Attempt::StaleFrom(_) => unreachable!("it has no guard"),
             Attempt::Applied(reply) => {
                 writer.weaken_reservations();
                 return Ok(reply);
@@ -71,6 +86,7 @@ pub(crate) async fn attempt(
     command: &Command,
     context: Option<&OperationContext<'_>>,
     on_lock: OnLock,
+    mut guard: Option<Guard<'_>>,
 ) -> Result<Attempt, Error> {
     let mut feature_level = await_announcements(database).await;
     let term = match on_lock {
@@ -125,15 +141,29 @@ pub(crate) async fn attempt(
                 Err(error) => return Ok(Attempt::Applied(Reply::Failed(error))),
             };
             let asked_in = database.topology.view();
-            if let Some(write) = hinted::restricted(command) {
+            let encoded = cluster_time::timed(database, encoded);
+            let proposed = if let Some(write) = hinted::restricted(command) {
                 match Box::pin(hinted::prepare(database, write, feature_level, term)).await? {
-                    Ok(proposing) => (asked_in, propose_in_time(context, proposing).await),
-                    Err(outcome) => (asked_in, outcome),
+                    Ok((locks, encoded)) => {
+                        let queued = enqueue(database, write, encoded, locks.commit(), &mut guard);
+                        await_outcome(context, queued).await.map(hinted::as_write)
+                    }
+                    Err(outcome) => Ok(outcome),
                 }
+            } else if let (Command::Write(write), None) = (command, &blocked) {
+                let written = database
+                    .node
+                    .has_open_transactions()
+                    .then(|| WriteSet::of(command));
+                let kind = ProposalKind::Write { term, written };
+                await_outcome(context, enqueue(database, write, encoded, kind, &mut guard)).await
             } else {
-                let encoded = cluster_time::timed(database, encoded);
                 let proposing = propose_once(database, command, encoded, blocked, term);
-                (asked_in, propose_in_time(context, proposing).await)
+                Ok(propose_in_time(context, proposing).await)
+            };
+            match proposed {
+                Ok(outcome) => (asked_in, outcome),
+                Err(position) => return Ok(Attempt::StaleFrom(position)),
             }
         };
         match refusals.judge(outcome, &asked_in, term).await? {
@@ -171,6 +201,32 @@ fn blocked_write(
     }))
 }
 
+/// Registers and proposes a write. Fails with the position of a stale search.
+fn enqueue(
+    database: &Database,
+    write: &WriteCommand,
+    encoded: Vec<u8>,
+    kind: ProposalKind,
+    guard: &mut Option<Guard<'_>>,
+) -> Result<Outcome, usize> {
+    let (encoded, pending) = (Arc::<[u8]>::from(encoded), &database.pending_writes);
+    let (proposal, proposed) = Proposal::new(encoded.clone(), kind);
+    let enqueue = |in_flight| proposal.enqueue(database, in_flight);
+    match guard {
+        Some(it) => (it.searches).submit(it.watch, it.positions.clone(), &encoded, enqueue)?,
+        None => enqueue(pending.register_statements(&write.namespace, encoded)),
+    }
+    Ok(proposed.start(database))
+}
+
+async fn await_outcome(
+    context: Option<&OperationContext<'_>>,
+    queued: Result<Outcome, usize>,
+) -> Result<ProposeOutcome, usize> {
+    Ok(propose_in_time(context, queued?.wait()).await)
+}
+
+/// Proposes a command that is not a write, or that is to wait for a lock in the node's core.
 async fn propose_once(
     database: &Database,
     command: &Command,
@@ -179,17 +235,22 @@ async fn propose_once(
     term: Option<Term>,
 ) -> ProposeOutcome {
     let node = &database.node;
-    let _in_flight = match command {
+    let in_flight = match command {
         Command::Write(write) => Some(
             database
                 .pending_writes
-                .register_statements(&write.namespace),
+                .register_statements(&write.namespace, encoded[..].into()),
         ),
         _ => None,
     };
     let outcome = ask(|done| {
         if let Some(write) = blocked {
-            return node.propose_blocked(encoded, write, done);
+            // The write stays registered even if its client stops waiting.
+            let done = move |outcome| {
+                drop(in_flight);
+                done(outcome);
+            };
+            return node.propose_blocked(encoded, write, Box::new(done));
         }
         let written = node.has_open_transactions().then(|| WriteSet::of(command));
         match (term, written) {

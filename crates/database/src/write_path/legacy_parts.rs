@@ -4,29 +4,34 @@
 //! As in MongoDB, such a write proceeds in order up to a locked document, waits for its lock and
 //! continues. It never needs all of its documents unlocked at once. Without contention the command
 //! is one log entry.
+//!
+//! An ordered command also ends before a statement whose search another client has invalidated.
 
 use std::sync::atomic::Ordering;
 
 use bson::RawBson;
+use node::Term;
 use query::write::WritePlanner;
 use state_machine::{
-    Command, CommandError, Operation, Reply, Reservation, Split, StatementResult, WriteCommand,
-    WriteReply, WriteSet, Writer,
+    Command, CommandError, LegacySearches, Operation, Reply, Reservation, Split, StatementResult,
+    Watch, WriteCommand, WriteReply, WriteSet, Writer,
 };
 
 use super::unconfirmed::Unconfirmed;
 use super::{check_access, propose_for};
-use crate::proposals::unevaluated::{Attempt, OnLock, attempt, propose_blocked};
+use crate::proposals::unevaluated::{Attempt, Guard, OnLock, attempt, propose_blocked};
 use crate::proposals::{refresh_current_date, unexpected};
 use crate::{Error, OperationContext};
 
 /// Returns the reply for the planner, unless nothing was applied, and the error that has ended the
-/// command early, if any. `unconfirmed` belongs to the snapshot on which the command was planned.
+/// command early, if any. `unconfirmed` belongs to the snapshot on which the command was planned,
+/// and `watch` began before it.
 pub(super) async fn apply(
     context: &OperationContext<'_>,
     planner: &mut WritePlanner,
     command: WriteCommand,
     unconfirmed: Unconfirmed,
+    watch: Option<(Term, Watch)>,
     writer: &mut Writer,
 ) -> (Option<Reply>, Result<(), Error>) {
     if context.transaction.is_some() {
@@ -35,7 +40,11 @@ pub(super) async fn apply(
             Err(failure) => (None, Err(failure)),
         };
     }
+    let searches = planner.take_legacy_searches();
+    let is_complete = |term: Term| unconfirmed.term().is_none_or(|it| it == term);
     let mut parts = Parts {
+        watch: watch.filter(|(term, _)| searches.is_some() && is_complete(*term)),
+        searches,
         remaining: Vec::new(),
         reply: None,
         gone: None,
@@ -56,6 +65,9 @@ struct Parts<'p> {
     gone: Option<CommandError>,
     /// The leadership confirmation that the command's planning snapshot may still need.
     unconfirmed: Unconfirmed,
+    searches: Option<Box<LegacySearches>>,
+    /// The writes that `searches` may have missed, and the term in which they are complete.
+    watch: Option<(Term, Watch)>,
     /// The reservation of a blocked statement. It outlasts a stale result.
     writer: &'p mut Writer,
 }
@@ -74,8 +86,9 @@ impl Parts<'_> {
         let mut earlier = None;
         loop {
             let first_id = part.statements[0].statement_id;
-            let Some((mut proposed, WriteReply { mut results })) =
-                self.propose_prefix(context, planner, part).await?
+            let Some((mut proposed, WriteReply { mut results })) = self
+                .propose_prefix(context, planner, part, earlier.is_some())
+                .await?
             else {
                 // If an earlier part of this statement was applied, give the statement an error
                 // result. The planner would repeat a statement that has no result.
@@ -156,20 +169,48 @@ impl Parts<'_> {
 
     /// Halves `part` until it is no longer blocked or cannot be split, and proposes that prefix.
     /// Returns the proposed statements and their results. Returns `None` if the planner must plan
-    /// the rest of the command again, or the collection is gone.
+    /// the rest of the command again, or the collection is gone. `has_begun` is true if a part of the
+    /// first statement is applied.
     async fn propose_prefix(
         &mut self,
         context: &OperationContext<'_>,
         planner: &mut WritePlanner,
         part: WriteCommand,
+        has_begun: bool,
     ) -> Result<Option<(WriteCommand, WriteReply)>, Error> {
         let (database, mut command) = (context.database, Command::Write(part));
         check_access(command.is_about_access())?;
+        let position = self.reply.as_ref().map_or(0, |it| it.results.len());
+        let mut stale = None;
         let reply = loop {
-            let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
-            let term = unconfirmed.term();
+            let Command::Write(part) = &mut command else {
+                unreachable!("it was built as a write");
+            };
+            let (watched_in, watch) = self.watch.as_ref().map(|it| (it.0, &it.1)).unzip();
+            let unbegun = position + usize::from(has_begun)..position + part.statements.len();
+            let find_stale = || self.searches.as_mut()?.first_stale(watch, unbegun);
+            if let Some(stale) = stale.take().or_else(find_stale) {
+                if stale == position {
+                    return Ok(None);
+                }
+                part.split_off(stale - position);
+                self.remaining.clear();
+            }
+            let guard = self.searches.as_deref_mut().zip(watch);
+            let guard = guard.map(|(searches, watch)| Guard {
+                searches,
+                watch,
+                // The first statement's predecessors are applied, so later writes do not concern it.
+                positions: position + 1..position + part.statements.len(),
+            });
+            let term = self.unconfirmed.term().or(watched_in);
             let on_lock = OnLock::Return { term };
-            let outcome = attempt(database, &command, Some(context), on_lock).await?;
+            let outcome = attempt(database, &command, Some(context), on_lock, guard).await?;
+            if let Attempt::StaleFrom(position) = outcome {
+                stale = Some(position);
+                continue;
+            }
+            let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
             if let Attempt::Applied(reply) = outcome {
                 // Below feature level 9 the leader rejects the command without a log entry, so no
                 // commit has confirmed the snapshot.
@@ -184,7 +225,6 @@ impl Parts<'_> {
             };
             match part.split() {
                 None => {
-                    let position = self.reply.as_ref().map_or(0, |it| it.results.len());
                     // A statement with candidates may be a later part of a statement that has
                     // begun, so it cannot be planned again.
                     if !has_candidates(&part.statements[0].operation)

@@ -133,8 +133,15 @@ async fn run_steps(
             }
             Ok(Step::Propose(command)) => {
                 let unconfirmed = std::mem::take(&mut unconfirmed);
-                let applying =
-                    legacy_parts::apply(context, &mut planner, command, unconfirmed, &mut writer);
+                let watch = watch.take();
+                let applying = legacy_parts::apply(
+                    context,
+                    &mut planner,
+                    command,
+                    unconfirmed,
+                    watch,
+                    &mut writer,
+                );
                 let (reply, proposed) = Box::pin(applying).await;
                 anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));
                 let reply = reply.unwrap_or_else(|| Reply::Write(WriteReply::default()));
@@ -180,10 +187,12 @@ async fn evaluate(
 fn start_watch(database: &Database, planner: &WritePlanner) -> Option<(Term, Watch)> {
     let (term, _) = database.node.leader_position()?;
     let pending = &database.pending_writes;
-    Some((
-        term,
-        pending.watch(planner.namespace(), &database.catalog()),
-    ))
+    let watch = if planner.is_legacy() {
+        pending.watch_statements(planner.namespace(), &database.catalog())
+    } else {
+        pending.watch(planner.namespace(), &database.catalog())
+    };
+    Some((term, watch))
 }
 
 /// Adjusts an error that occurred after part of the command was applied. A retry is safe only if

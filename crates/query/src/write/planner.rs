@@ -18,7 +18,8 @@ use bson::RawDocumentBuf;
 use document::{Edition, validate};
 use query_language::{filter::Filter, projection::Projection, resources::outside_operation};
 use state_machine::{
-    CollectionEntry, CommandError, Namespace, ReadableState, WriteCommand, is_statement_recorded,
+    CollectionEntry, CommandError, LegacySearches, Namespace, ReadableState, WriteCommand,
+    is_statement_recorded,
 };
 
 use super::outcome::{StatementOutcome, WriteOutcome};
@@ -132,6 +133,7 @@ pub struct WritePlanner {
     /// The last search result of the first open statement, kept for a retry if that statement is a
     /// claim and its search was expensive.
     previous_search: Option<PreviousSearch>,
+    legacy_searches: Option<Box<LegacySearches>>,
 }
 
 /// The contents of the command being replicated.
@@ -238,6 +240,7 @@ impl WritePlanner {
             stale_attempts: 0,
             competing_claims: 0,
             previous_search: None,
+            legacy_searches: None,
             projection: None,
             unbound_projection: None,
             matched_by: None,
@@ -326,7 +329,12 @@ impl WritePlanner {
     pub fn needs_watch(&self) -> bool {
         let is_alone = self.first.as_ref().is_some_and(|it| it.is_alone);
         let has_followers = self.options.ordered && self.first_open + 1 < self.work.len();
-        self.options.edition >= Edition::Fourth && !is_alone && (self.has_claims || has_followers)
+        !is_alone && (has_followers || (self.has_claims && !self.is_legacy()))
+    }
+
+    /// Whether the write proposes statements, as it does below feature level 9.
+    pub fn is_legacy(&self) -> bool {
+        self.options.edition < Edition::Fourth
     }
 
     /// Seeds `$rand`. Call before the first step, with a seed that is unique to this request.

@@ -173,7 +173,7 @@ impl Condition {
 }
 
 /// The documents that the writes store.
-fn documents(writes: &CollectionWrites) -> impl Iterator<Item = &[u8]> {
+pub(super) fn documents(writes: &CollectionWrites) -> impl Iterator<Item = &[u8]> {
     let versions = writes.versions.iter().filter(|it| it.id != sequence_id());
     let versions = versions.filter_map(|it| it.document.as_deref());
     versions.chain(writes.inserted.iter().map(|it| it.as_bytes()))

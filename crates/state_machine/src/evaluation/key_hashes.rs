@@ -4,7 +4,7 @@
 
 use std::sync::OnceLock;
 
-use bson::RawDocument;
+use bson::{RawBson, RawBsonRef, RawDocument, rawdoc};
 use document::Collation;
 use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
@@ -18,7 +18,7 @@ const PATHS_MAX: usize = 16;
 const CONDITION_PATHS_MAX: usize = 8;
 
 /// A path, and the collation by which its strings are compared.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct KeyPath {
     fields: [(Path, Direction); 1],
     collation: Option<Collation>,
@@ -81,8 +81,21 @@ impl KeyPath {
         }
     }
 
+    pub(super) fn as_str(&self) -> &str {
+        self.fields[0].0.as_str()
+    }
+
+    /// [`KeyPath::hashes`] of a document that has `value` at the path.
+    pub(super) fn value_hashes(
+        &self,
+        value: RawBsonRef<'_>,
+    ) -> Option<impl Iterator<Item = u64> + use<>> {
+        let wrapped = rawdoc! { "v": RawBson::from(value) };
+        KeyPath::new("v", self.collation.as_ref()).hashes(wrapped.as_bytes())
+    }
+
     pub(super) fn is(&self, path: &str, collation: Option<&Collation>) -> bool {
-        self.fields[0].0.as_str() == path && self.collation.as_ref() == collation
+        self.as_str() == path && self.collation.as_ref() == collation
     }
 
     /// The hashes of the keys that an index on the path would have for the document, if it can.
@@ -90,6 +103,12 @@ impl KeyPath {
         let document = RawDocument::from_bytes(document).ok()?;
         let keys = index_keys_in(document, &self.fields, false, self.collation.as_ref());
         Some(keys.ok()?.0.into_iter().map(|key| xxh3_64(&key)))
+    }
+}
+
+impl PartialEq for KeyPath {
+    fn eq(&self, other: &KeyPath) -> bool {
+        self.is(other.as_str(), other.collation.as_ref())
     }
 }
 

@@ -26,6 +26,7 @@ mod early_searches;
 mod entry;
 mod evictions;
 mod key_hashes;
+mod legacy;
 mod outcomes;
 mod own_writes;
 mod pending;
@@ -49,6 +50,8 @@ use crate::timestamps::LastTimestamp;
 use claim::Guard;
 use early_searches::{EarlySearch, SearchGuard};
 pub use entry::Evaluator;
+pub use legacy::field_changes;
+pub use legacy::searches::LegacySearches;
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 
 use super::contents::Contents;
 use super::key_hashes::KeyHashes;
+use super::legacy::effects::Statements;
 use crate::catalog::{IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::namespace::Hashes;
@@ -130,8 +131,10 @@ pub(super) struct CollectionWrites {
     /// Documents that were inserted without an `_id` lookup, so each may turn out to be a
     /// duplicate.
     pub inserted: Vec<RawDocumentBuf>,
-    /// Set if the writes are unknown, because the statements were proposed unevaluated.
+    /// Set if the documents are unknown.
     pub is_opaque: bool,
+    /// Set instead of the documents below feature level 9.
+    pub statements: Option<Box<Statements>>,
     /// Filled in by watchers, once the writes are registered.
     pub key_hashes: KeyHashes,
 }
@@ -244,8 +247,16 @@ impl CollectionWrites {
             versions: Vec::new(),
             inserted: Vec::new(),
             is_opaque: false,
+            statements: None,
             key_hashes: KeyHashes::default(),
         }
+    }
+
+    fn of_statements(target: Target, encoded: Arc<[u8]>) -> Arc<[CollectionWrites]> {
+        Arc::new([CollectionWrites {
+            statements: Some(Box::new(Statements::new(encoded))),
+            ..CollectionWrites::new(target)
+        }])
     }
 
     /// The keys that the writes need, and that the writer may not have latched.
@@ -256,7 +267,7 @@ impl CollectionWrites {
     }
 
     fn count(&self) -> usize {
-        self.versions.len() + self.inserted.len()
+        self.versions.len() + self.inserted.len() + usize::from(self.statements.is_some())
     }
 
     fn version_bytes(&self) -> usize {
@@ -292,7 +303,9 @@ impl PendingEntry {
         let charge = self.charge.get_or_init(|| {
             let inserted = self.writes.iter().flat_map(|writes| &writes.inserted);
             let count: usize = self.writes.iter().map(CollectionWrites::count).sum();
+            let statements = self.writes.iter().flat_map(|writes| &writes.statements);
             let bytes = self.version_bytes()
+                + statements.map(|it| it.encoded.len()).sum::<usize>()
                 + inserted.map(|it| it.as_bytes().len()).sum::<usize>()
                 + count * WRITE_OVERHEAD_BYTES;
             total.fetch_add(bytes, Ordering::Relaxed);
@@ -389,12 +402,9 @@ impl PendingWrites {
     /// Registers statements that are proposed unevaluated. While the feature level changes, they
     /// can be in flight together with evaluated writes. Their writes are unknown, so concurrent
     /// sorted writes become stale.
-    pub fn register_statements(&self, namespace: &Namespace) -> InFlight {
-        let writes = CollectionWrites {
-            is_opaque: true,
-            ..CollectionWrites::new(Target::new(namespace, None))
-        };
-        self.register(&mut self.0.lock(), Arc::new([writes]), Vec::new())
+    pub fn register_statements(&self, namespace: &Namespace, encoded: Arc<[u8]>) -> InFlight {
+        let writes = CollectionWrites::of_statements(Target::new(namespace, None), encoded);
+        self.register(&mut self.0.lock(), writes, Vec::new())
     }
 
     fn register(

@@ -212,9 +212,6 @@ pub struct History {
     pub records: Vec<Record>,
     /// The numbers of the operations that were sent as one ordered bulk. They ascend.
     pub bulks: Vec<Vec<i64>>,
-    /// The bulks up to the last that began below feature level 9. There, a statement may miss another
-    /// client's write that precedes an earlier statement, so it has the window of its whole bulk.
-    pub legacy_bulks: usize,
     /// All changes of the database, in log order.
     pub events: Vec<Event>,
     /// The documents of each collection after the last event.

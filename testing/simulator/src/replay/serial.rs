@@ -150,8 +150,7 @@ impl<'a> Replay<'a> {
     fn narrow_bulk(&mut self, marker: Option<i64>) {
         let Some(marker) = marker else { return };
         let latest = self.states.len() - 1;
-        let mut bulks = self.history.bulks.iter().skip(self.history.legacy_bulks);
-        let bulk = bulks.find(|it| it.contains(&marker));
+        let bulk = self.history.bulks.iter().find(|it| it.contains(&marker));
         for &number in bulk.into_iter().flatten() {
             let bounds = self.bulk_windows.entry(number).or_insert(0..usize::MAX);
             match number.cmp(&marker) {
@@ -542,7 +541,7 @@ impl<'a> Replay<'a> {
             coverage.note("drops", matches!(kind, EventKind::Drop));
             coverage.note("renames", matches!(kind, EventKind::Rename(_)));
         }
-        for bulk in self.history.bulks.iter().skip(self.history.legacy_bulks) {
+        for bulk in &self.history.bulks {
             let writers = bulk.iter().filter(|it| self.changes.contains_key(it));
             coverage.note("bulks with several changes", writers.count() > 1);
         }

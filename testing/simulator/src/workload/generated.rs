@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use bson::{Bson, Document, RawBson, RawDocument, RawDocumentBuf, doc};
-use state_machine::{Change, ChangeKind, ChangedEntry, FEATURE_LEVEL_RESULTS, Namespace};
+use state_machine::{Change, ChangeKind, ChangedEntry, Namespace};
 
 use super::documents::{documents, read};
 use super::{Activity, Answer, Job, Request, TransactionRequest};
@@ -32,8 +32,6 @@ pub(super) struct Generated {
     applied: Position,
     /// The history has the events up to this index.
     followed: u64,
-    /// Whether the cluster has reached the feature level from which ordered bulks are sequential.
-    is_sequential: bool,
     /// The records of each job: one, or one for each statement of a bulk.
     running: BTreeMap<u64, Vec<Record>>,
     /// The collection that each closing job reads.
@@ -48,7 +46,6 @@ impl Generated {
             generator: Generator::new(random.split("generator")),
             applied: Position(0),
             followed: 0,
-            is_sequential: false,
             running: BTreeMap::new(),
             closing: Vec::new(),
             history: History::default(),
@@ -79,9 +76,6 @@ impl Generated {
         let stamped = statements.iter().all(|it| it.is_retryable_write());
         let numbers = bulk.iter().map(|it| it.number);
         self.history.bulks.push(numbers.collect());
-        if !self.is_sequential {
-            self.history.legacy_bulks = self.history.bulks.len();
-        }
         Some(self.start(bulk, Request::GeneratedBulk(statements), stamped))
     }
 }
@@ -100,11 +94,6 @@ impl Activity for Generated {
     }
 
     fn observe(&mut self, node: &SimulatedNode) -> Result<(), String> {
-        let status = node.status();
-        // The level can still fall while the cluster is being formed.
-        if status.writable && status.settled {
-            self.is_sequential = status.feature_level >= FEATURE_LEVEL_RESULTS;
-        }
         let applied = node.reader().applied_index();
         self.applied = self.applied.max(Position(applied));
         if applied <= self.followed {

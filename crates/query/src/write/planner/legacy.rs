@@ -15,9 +15,11 @@
 //! `pending` predicts these cases, and the statement is then deferred to the next command and its
 //! newer snapshot. The first statement of a command is never deferred, so a write always makes
 //! progress.
+//!
+//! In an ordered write, another client can add a match too. The proposer checks that with the command's
+//! [`LegacySearches`].
 
 mod claims;
-mod field_changes;
 mod generated;
 mod pending;
 mod statement;
@@ -31,8 +33,8 @@ use document::DocumentError;
 use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
-    ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
-    keyspace,
+    ClaimOrder, Claims, CommandError, IdKey, LegacySearches, Operation, ReadableState, Statement,
+    WriteCommand, keyspace,
 };
 
 use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
@@ -114,6 +116,12 @@ impl WritePlanner {
         Ok(Some(Step::Propose(command)))
     }
 
+    /// The searches of the proposed command that other clients' writes can invalidate, if any. The
+    /// command must end before such a statement.
+    pub fn take_legacy_searches(&mut self) -> Option<Box<LegacySearches>> {
+        self.legacy_searches.take()
+    }
+
     /// Makes the checks that need no data, so that a malformed update never reaches the log, and
     /// collects the paths that the filters fix to a value.
     fn check_statements(&mut self) {
@@ -177,6 +185,8 @@ impl WritePlanner {
         let claims = self.claims_of(&mut draft)?;
         let mut command = self.command(&draft.places, draft.statements, environment.now_ms);
         command.terms.claims = claims;
+        let searches = draft.pending.searches;
+        self.legacy_searches = (!searches.is_empty()).then(|| Box::new(searches));
         self.in_flight = InFlight::Statements(draft.places);
         Ok(Some(command))
     }
@@ -485,7 +495,12 @@ impl WritePlanner {
         // statements would overtake this one while it is planned again.
         let is_reordered =
             is_reordered || moved.is_some_and(|it| !(it.is_exact && self.options.ordered));
+        // Apply checks a claim. Any other single match is valid as long as it still matches.
+        let needs_all_matches = change.multi || found.ids.is_empty() || filter.near().is_some();
+        let is_guarded = self.options.ordered && !draft.is_empty() && needs_all_matches;
         let question = Question {
+            guarded_at: is_guarded.then_some(draft.statements.len()),
+            is_restricted: change.restriction.is_some(),
             filter: &filter,
             filter_document: &change.filter,
             found: &keys,

@@ -52,6 +52,8 @@ impl WritePlanner {
                     _ if self.options.edition >= Edition::Fourth => {
                         (2 * count).clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX)
                     }
+                    // The searches of the remaining statements were wasted.
+                    0 if count < proposed.len() => (2 * count).clamp(1, self.statements_max),
                     0 => COMMAND_STATEMENTS_MAX.min(self.statements_max * 2),
                     _ => (count - open).max(1),
                 };

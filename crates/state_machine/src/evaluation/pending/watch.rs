@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{PendingEntry, PendingWrites, Target, Ticket};
+use super::{CollectionWrites, InFlight, PendingEntry, PendingWrites, Target, Ticket};
 use crate::catalog::{Catalog, Namespace};
 use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 
@@ -37,6 +37,8 @@ pub(super) struct Watched {
     /// The watched entries, in log order; `None` once they exceeded the limits or one of them had
     /// unknown writes.
     pub entries: Option<Arc<Vec<Arc<PendingEntry>>>>,
+    /// Whether the watcher can judge unevaluated statements.
+    accepts_statements: bool,
     writes: usize,
     bytes: usize,
 }
@@ -45,10 +47,25 @@ impl PendingWrites {
     /// Starts a watch for a write. Call it before taking the write's snapshot, and propose
     /// the write only in the same term, because the watch does not see other leaders' entries.
     pub fn watch(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
+        self.start_watch(namespace, catalog, false)
+    }
+
+    /// [`PendingWrites::watch`] for [`crate::LegacySearches`].
+    pub fn watch_statements(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
+        self.start_watch(namespace, catalog, true)
+    }
+
+    fn start_watch(
+        &self,
+        namespace: &Namespace,
+        catalog: &Catalog,
+        accepts_statements: bool,
+    ) -> Watch {
         let target = Target::new(namespace, catalog.collection(namespace).map(|it| it.id));
         let mut watched = Watched {
             target,
             entries: Some(Arc::default()),
+            accepts_statements,
             writes: 0,
             bytes: 0,
         };
@@ -83,6 +100,7 @@ impl Watched {
                 self.writes += count;
                 is_relevant |= count > 0;
                 is_opaque |= writes.is_opaque;
+                is_opaque |= writes.statements.is_some() && !self.accepts_statements;
             }
             if is_relevant {
                 // Count the whole entry: the watch also keeps its writes to other collections in
@@ -113,6 +131,25 @@ impl Watch {
     /// Like `entries`, for a claim, which looks up each written document and so accepts fewer.
     pub(in crate::evaluation) fn few_entries(&self, from: usize) -> Option<WatchedEntries> {
         self.entries_within(from, WATCHED_WRITES_MAX)
+    }
+
+    /// Registers unevaluated statements and calls `enqueue` under one lock, so that every proposal that
+    /// precedes them in the log is watched. Returns `enqueue` instead if the watch has more entries than
+    /// the caller has `considered`.
+    pub(in crate::evaluation) fn submit_statements<F: FnOnce(InFlight)>(
+        &self,
+        considered: Option<usize>,
+        encoded: &Arc<[u8]>,
+        enqueue: F,
+    ) -> Result<(), F> {
+        let writes = CollectionWrites::of_statements(self.target, encoded.clone());
+        let mut state = self.pending.0.lock();
+        let watched = state.watches[&self.ticket].entries.as_ref();
+        if considered.is_some() && considered != watched.map(|it| it.len()) {
+            return Err(enqueue);
+        }
+        enqueue(self.pending.register(&mut state, writes, Vec::new()));
+        Ok(())
     }
 
     fn entries_within(&self, from: usize, writes_max: usize) -> Option<WatchedEntries> {

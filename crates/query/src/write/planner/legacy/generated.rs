@@ -5,7 +5,7 @@ use bson::{RawBsonRef, RawDocument};
 use document::raw::field;
 use state_machine::catalog::Rules;
 
-use super::field_changes::Value;
+use state_machine::field_changes::Value;
 
 /// The names of a collection's generated fields.
 #[derive(Debug, Default)]
@@ -33,11 +33,15 @@ impl GeneratedFields {
         }
     }
 
+    pub(super) fn contains(&self, name: &str) -> bool {
+        let all = [&self.created_at, &self.updated_at, &self.number];
+        all.into_iter().flatten().any(|it| it == name)
+    }
+
     /// Whether the top-level field `name` may get a value when `document` is inserted.
     pub(super) fn fills(&self, name: &str, document: &RawDocument) -> bool {
-        let all = [&self.created_at, &self.updated_at, &self.number];
         match field(document, name) {
-            None | Some(RawBsonRef::Null) => all.into_iter().flatten().any(|it| it == name),
+            None | Some(RawBsonRef::Null) => self.contains(name),
             Some(value) => is_empty_timestamp(value),
         }
     }

@@ -15,11 +15,11 @@ use document::path::{Path, index_keys_in};
 use document::{Collation, DocumentError};
 use query_language::filter::{self, Filter};
 use state_machine::catalog::Rules;
-use state_machine::{IndexEntry, keyspace};
+use state_machine::{IndexEntry, LegacySearches, keyspace};
 
-use super::field_changes::{FieldChanges, Value, top_level};
 use super::generated::GeneratedFields;
 use crate::write::restriction::deciding_paths;
+use state_machine::field_changes::{FieldChanges, Value, top_level};
 
 /// Maximum paths tracked; a write rarely filters on more.
 pub(super) const PATHS_MAX: usize = 8;
@@ -49,6 +49,8 @@ pub(super) struct PendingChanges {
     fields: Option<BTreeSet<String>>,
     /// Documents that a statement may insert.
     inserted: BTreeSet<Id>,
+    /// The searches that other clients' writes can still invalidate.
+    pub searches: LegacySearches,
 }
 
 /// The index keys of a document at one path; `None` if they are unknown.
@@ -78,6 +80,10 @@ pub(super) struct Question<'q> {
     pub takes_all: bool,
     /// Whether earlier statements may have moved documents into or out of the hinted index.
     pub is_index_changed: bool,
+    /// The statement's position in the command, if it must not miss another client's new match.
+    pub guarded_at: Option<usize>,
+    /// Whether a hinted index, whose members any field may decide, restricts the matches.
+    pub is_restricted: bool,
 }
 
 /// An equality or `$in` condition: the position of its path in `PendingChanges::paths`, and the
@@ -105,6 +111,7 @@ impl PendingChanges {
             changed: BTreeMap::new(),
             fields: Some(BTreeSet::new()),
             inserted: BTreeSet::new(),
+            searches: LegacySearches::default(),
         }
     }
 
@@ -115,9 +122,9 @@ impl PendingChanges {
     /// The documents that the statement will write in the absence of concurrent writes. `None` if
     /// the snapshot is inconclusive, because an earlier statement may have added matches, reordered
     /// them or removed them all.
-    pub(super) fn predict_targets(&self, question: &Question<'_>) -> Option<Vec<Id>> {
+    pub(super) fn predict_targets(&mut self, question: &Question<'_>) -> Option<Vec<Id>> {
         let is_independent = !question.is_index_changed && self.is_independent(question);
-        let (points, are_all) = match is_independent {
+        let (points, are_all) = match is_independent && question.guarded_at.is_none() {
             true => (Vec::new(), false),
             false => self.points(question.filter),
         };
@@ -125,15 +132,12 @@ impl PendingChanges {
         let is_in_place = |id: &Id| {
             question.found.contains(id) && !(question.has_several && self.inserted.contains(id))
         };
-        let may_match_more = !is_independent
-            && !points.iter().any(|point| {
-                let mut hits = self.hits(point);
-                match question.is_sorted {
-                    true => hits.next().is_none(),
-                    false => hits.all(is_in_place),
-                }
-            });
-        if may_match_more {
+        let excludes_changes = |point: &&Point| {
+            let mut hits = self.hits(point);
+            is_independent || hits.all(|id| !question.is_sorted && is_in_place(id))
+        };
+        let witnesses: Vec<&Point> = points.iter().filter(excludes_changes).collect();
+        if !is_independent && witnesses.is_empty() {
             return None;
         }
         let still_matches = |id: &&Id| match self.changed.get(*id) {
@@ -148,7 +152,29 @@ impl PendingChanges {
             true => matching.collect(),
             false => matching.next().into_iter().collect(),
         };
-        (question.found.is_empty() || !taken.is_empty()).then_some(taken)
+        if !question.found.is_empty() && taken.is_empty() {
+            return None;
+        }
+        if let Some(position) = question.guarded_at {
+            self.guard(position, question, &witnesses);
+        }
+        Some(taken)
+    }
+
+    /// Records the conditions by which other clients' writes can be ruled out as new matches.
+    fn guard(&mut self, position: usize, question: &Question<'_>, points: &[&Point]) {
+        let mut conditions = points
+            .iter()
+            .map(|(place, keys)| (self.paths[*place].path[0].0.as_str(), &keys[..]))
+            .filter(|(path, _)| !self.generated.contains(top_level(path)));
+        let (filter, collation) = (question.filter_document, self.collation.as_ref());
+        // Any update may change a generated field.
+        let reads_any = question.is_restricted
+            || filter::may_read_any(filter, &|name| self.generated.contains(name));
+        for condition in [conditions.next()].into_iter().chain(conditions.map(Some)) {
+            let filter = (!reads_any).then_some(filter);
+            self.searches.add(position, filter, condition, collation);
+        }
     }
 
     /// Whether a search may scan this index, and earlier statements may have moved documents in it.

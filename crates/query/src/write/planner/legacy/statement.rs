@@ -7,9 +7,9 @@ use query_language::filter::{Filter, PathBounds, TextCondition};
 use query_language::update::{Update, UpdateContext};
 use state_machine::{CollectionEntry, CommandError, Operation};
 
-use super::field_changes::{FieldChanges, Value, may_vary};
 use crate::write::request::{Environment, WriteOptions};
 use crate::write::statement::{Action, Change, Work, checking};
+use state_machine::field_changes::{FieldChanges, Value, may_vary};
 
 impl Work {
     /// The statement's own collation; empty if it has none.

@@ -7,7 +7,7 @@ use document::raw::elements;
 
 /// The effect of an update on a document.
 #[derive(Debug)]
-pub(super) enum FieldChanges<'u> {
+pub enum FieldChanges<'u> {
     /// A replacement, which keeps the old `_id`.
     Document(&'u RawDocument),
     /// The paths that are written, each with its new value if that does not depend on the document.
@@ -17,7 +17,7 @@ pub(super) enum FieldChanges<'u> {
 }
 
 /// The value at a path after an update.
-pub(super) enum Value<'u> {
+pub enum Value<'u> {
     /// The previous value.
     Unchanged,
     /// The value at that path in this replacement.
@@ -30,7 +30,7 @@ pub(super) enum Value<'u> {
 
 impl<'u> FieldChanges<'u> {
     /// Analyzes an update that has been validated.
-    pub(super) fn by(update: &'u RawBson) -> Self {
+    pub fn by(update: &'u RawBson) -> Self {
         let fields = match update {
             RawBson::Document(update) => match first_name(update) {
                 Some(name) if name.starts_with('$') => by_modifiers(update),
@@ -43,7 +43,7 @@ impl<'u> FieldChanges<'u> {
     }
 
     /// The value at `path` after the update.
-    pub(super) fn value_at(&self, path: &str) -> Value<'u> {
+    pub fn value_at(&self, path: &str) -> Value<'u> {
         let fields = match self {
             _ if top_level(path) == "_id" => return Value::Unchanged,
             FieldChanges::Document(document) => return Value::In(document),
@@ -63,7 +63,7 @@ impl<'u> FieldChanges<'u> {
     }
 
     /// The top-level fields that may change; `None` for all.
-    pub(super) fn top_level_fields(&self) -> Option<impl Iterator<Item = &'u str>> {
+    pub fn top_level_fields(&self) -> Option<impl Iterator<Item = &'u str>> {
         match self {
             FieldChanges::Fields(fields) => Some(fields.iter().map(|(path, _)| top_level(path))),
             FieldChanges::Document(_) | FieldChanges::Anything => None,
@@ -72,7 +72,7 @@ impl<'u> FieldChanges<'u> {
 }
 
 /// Whether the top-level field `name` may differ each time that a validated update is applied.
-pub(super) fn may_vary(update: &RawBson, name: &str) -> bool {
+pub fn may_vary(update: &RawBson, name: &str) -> bool {
     match update {
         RawBson::Document(update) => (update.get_document("$currentDate"))
             .is_ok_and(|paths| elements(paths).any(|it| top_level(it.name) == name)),
@@ -88,7 +88,8 @@ fn first_name(document: &RawDocument) -> Option<&str> {
     Some(name.as_str())
 }
 
-pub(super) fn top_level(path: &str) -> &str {
+/// The first component of a dotted path.
+pub fn top_level(path: &str) -> &str {
     path.split('.').next().unwrap_or(path)
 }
 

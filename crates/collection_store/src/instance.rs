@@ -3,9 +3,12 @@
 //! Operations run on the caller's thread, through [`Instance::call`]. No call outlives the node:
 //! when the node exits, waiting calls return its exit reason.
 
+use std::future::poll_fn;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -118,13 +121,13 @@ impl Instance {
     /// which might close the database.
     pub fn call<T>(&self, work: impl AsyncFnOnce(OperationContext<'_>) -> Result<T>) -> Result<T> {
         self.call_ready(|| {
-            block_on(async {
-                tokio::select! {
-                    biased;
-                    result = work(OperationContext::new(&self.layer, self)) => result,
-                    () = self.ended() => Err(Error::Closed),
-                }
-            })
+            // Pinned here, so that they are not copied into other futures.
+            let mut working = pin!(work(OperationContext::new(&self.layer, self)));
+            let mut ending = pin!(self.ended());
+            block_on(poll_fn(|context| match working.as_mut().poll(context) {
+                Poll::Pending => ending.as_mut().poll(context).map(|()| Err(Error::Closed)),
+                done => done,
+            }))
         })
     }
 

@@ -18,7 +18,8 @@ use crate::{Collection, Cursor, Error, Result, TailCursor};
 #[must_use = "call `run`, `to_vec` or `first`"]
 pub struct Find<T> {
     collection: Collection<T>,
-    request: Result<FindRequest>,
+    /// Boxed, because it is moved by each option and into several futures.
+    request: Result<Box<FindRequest>>,
 }
 
 impl<T: DeserializeOwned> Collection<T> {
@@ -31,7 +32,7 @@ impl<T: DeserializeOwned> Collection<T> {
         let collection = self.clone();
         Find {
             collection,
-            request,
+            request: request.map(Box::new),
         }
     }
 
@@ -208,7 +209,7 @@ impl<T: DeserializeOwned> Find<T> {
     /// Follows a capped collection: returns the matching documents in insertion order, then waits
     /// for new ones. Not valid with a sort or a limit, or in a transaction.
     pub fn tail(self) -> Result<TailCursor<T>> {
-        TailCursor::open(&self.collection, self.request?)
+        TailCursor::open(&self.collection, *self.request?)
     }
 
     /// Runs the query and collects all results.
@@ -236,11 +237,11 @@ impl<T: DeserializeOwned> Find<T> {
     }
 }
 
-async fn open(context: &OperationContext<'_>, mut request: FindRequest) -> Result<Rows> {
+async fn open(context: &OperationContext<'_>, mut request: Box<FindRequest>) -> Result<Rows> {
     if request.limit == Some(0) {
         return Ok(Box::new(std::iter::empty()));
     }
     request.interrupt = context.interrupt();
     let view = read_point::view(context).await.translate()?;
-    Ok(Box::new(query::find(&*view, request).translate()?))
+    Ok(Box::new(query::find(&*view, *request).translate()?))
 }

@@ -170,7 +170,8 @@ impl<T> Collection<T> {
             async |context| {
                 let mut options = WriteOptions::new(self.namespace.clone());
                 options.interrupt = context.interrupt();
-                let outcome = write_path::run(context, plan(options)).await.translate()?;
+                let running = write_path::run(context, plan(options));
+                let outcome = running.await.translate()?;
                 if let Some((_, error)) = outcome.errors().next() {
                     return Err(Error::of_command(error.clone()));
                 }

@@ -162,7 +162,12 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
             self.0.unpark();
         }
     }
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    fn new_waker() -> Waker {
+        Waker::from(Arc::new(Unpark(thread::current())))
+    }
+    thread_local!(static WAKER: Waker = new_waker());
+    // The destructor of another thread-local value may call this.
+    let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| new_waker());
     // Disable tokio's cooperative budget. Inside a tokio task, channels would otherwise stay
     // pending until the task yields, which it never does here.
     let mut future = pin!(tokio::task::unconstrained(future));

@@ -324,6 +324,16 @@ fn a_later_statement_sees_each_kind_of_concurrent_write() {
 }
 
 #[test]
+fn the_future_of_a_write_is_cheap_to_move() {
+    with_cluster(|members| {
+        let things = Collection::create(members, "t", rawdoc! {});
+        let context = OperationContext::new(&things.0, &Uninterrupted);
+        let bytes = size_of_val(&write_path::run(&context, things.planner([])));
+        assert!(bytes <= 4 << 10, "{bytes}");
+    });
+}
+
+#[test]
 fn now_has_one_value_in_a_request() {
     with_cluster(|members| {
         let things = Collection::create(members, "t", rawdoc! {});

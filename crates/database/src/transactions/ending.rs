@@ -235,7 +235,7 @@ async fn write(
     part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
     if part_storage.is_some() {
         writes = writes.without_documents();
-        let last = parts::store(database, transaction.number, encoded).await;
+        let last = Box::pin(parts::store(database, transaction.number, encoded)).await;
         encoded =
             (last.and_then(|it| Ok(it.encode_timed(feature_level, timing)?))).inspect_err(end)?;
     }

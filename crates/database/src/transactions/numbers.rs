@@ -31,7 +31,7 @@ pub(super) async fn with_reserved(
             return execute(transaction, subject).map(Some);
         };
         // The collection or its counter was removed after the snapshot.
-        let Some(first) = reserve(database, draw).await? else {
+        let Some(first) = Box::pin(reserve(database, draw)).await? else {
             return execute(transaction, subject).map(Some);
         };
         transaction.use_numbers(namespace, first);
@@ -41,7 +41,7 @@ pub(super) async fn with_reserved(
             return Ok(Some(executed));
         };
         if let Some(extension) = &overrun.extension
-            && reserve(database, extension).await? == Some(overrun.end)
+            && Box::pin(reserve(database, extension)).await? == Some(overrun.end)
         {
             return Ok(Some(executed));
         }

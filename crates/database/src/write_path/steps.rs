@@ -17,18 +17,27 @@ use crate::{Database, Error, ErrorKind, OperationContext, read_point, transactio
 const MAX_TIME_EXPIRED: i32 = 50;
 
 /// Runs a plan to completion.
-pub async fn run(
+pub fn run(
     context: &OperationContext<'_>,
     planner: WritePlanner,
-) -> Result<WriteOutcome, Error> {
-    run_after(context, planner, false).await
+) -> impl Future<Output = Result<WriteOutcome, Error>> {
+    run_after(context, planner, false)
 }
 
 /// Runs a plan to completion. `anything_applied` is true if an earlier plan of the same request has
 /// already written.
-pub async fn run_after(
+pub fn run_after(
     context: &OperationContext<'_>,
-    mut planner: WritePlanner,
+    planner: WritePlanner,
+    anything_applied: bool,
+) -> impl Future<Output = Result<WriteOutcome, Error>> {
+    // A future is copied whole at each level of its callers, and holds each argument twice.
+    run_boxed(context, Box::new(planner), anything_applied)
+}
+
+async fn run_boxed(
+    context: &OperationContext<'_>,
+    mut planner: Box<WritePlanner>,
     anything_applied: bool,
 ) -> Result<WriteOutcome, Error> {
     let database = context.database;
@@ -42,7 +51,7 @@ pub async fn run_after(
 
 async fn run_steps(
     context: &OperationContext<'_>,
-    mut planner: WritePlanner,
+    mut planner: Box<WritePlanner>,
     mut anything_applied: bool,
 ) -> Result<WriteOutcome, Error> {
     let database = context.database;
@@ -134,15 +143,15 @@ async fn run_steps(
             Ok(Step::Propose(command)) => {
                 let unconfirmed = std::mem::take(&mut unconfirmed);
                 let watch = watch.take();
-                let applying = legacy_parts::apply(
+                let applying = Box::pin(legacy_parts::apply(
                     context,
                     &mut planner,
                     command,
                     unconfirmed,
                     watch,
                     &mut writer,
-                );
-                let (reply, proposed) = Box::pin(applying).await;
+                ));
+                let (reply, proposed) = applying.await;
                 anything_applied |= lasts && matches!(reply, Some(Reply::Write(_)));
                 let reply = reply.unwrap_or_else(|| Reply::Write(WriteReply::default()));
                 planner.applied(reply).map_err(Error::from).and(proposed)
@@ -177,7 +186,7 @@ async fn evaluate(
     let _turn = database.large_entries.admit(context, planner).await;
     let subject = Subject::Write(planner);
     match &context.transaction {
-        Some(transaction) => transactions::execute(context, transaction, subject).await,
+        Some(transaction) => Box::pin(transactions::execute(context, transaction, subject)).await,
         None => evaluation::propose(database, subject, Some(context), basis, writer).await,
     }
 }

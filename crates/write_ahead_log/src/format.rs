@@ -191,6 +191,13 @@ impl Mark {
     }
 }
 
+/// Whether `bytes` may start with a batch header or a mark. A search tests this at every offset.
+#[inline]
+pub(crate) fn has_magic(bytes: &[u8]) -> bool {
+    let magic = bytes.first_chunk().map(|it| u32::from_le_bytes(*it));
+    matches!(magic, Some(BATCH_MAGIC | MARK_MAGIC))
+}
+
 /// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]

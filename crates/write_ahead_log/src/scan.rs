@@ -8,7 +8,7 @@ use platform::{Disk, DiskFile};
 
 use crate::format::{
     BATCH_ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, FORMAT_VERSION, Mark, SEGMENT_HEADER_BYTES,
-    Seed, SegmentHeader,
+    Seed, SegmentHeader, has_magic,
 };
 use crate::segment::{self, READ_WRITE};
 use crate::{Damage, WalError};
@@ -122,6 +122,9 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         let seed = self.seed();
         offsets.find_map(|at| {
             let bytes = &self.bytes[at..];
+            if !has_magic(bytes) {
+                return None;
+            }
             if BatchHeader::decode(bytes, seed).is_some_and(|header| header.number > number) {
                 return Some((at, "a later batch exists"));
             }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use node::{BlockedWrite, ProposalKind, ProposeOutcome, Term, TransactionId};
+use node::{BlockedWrite, ProposalKind, ProposeDone, ProposeOutcome, Term, TransactionId};
 use state_machine::{
     Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, LegacySearches, NoOp, Reply, Reservation,
     Watch, WriteCommand, WriteSet, Writer,
@@ -235,22 +235,10 @@ async fn propose_once(
     term: Option<Term>,
 ) -> ProposeOutcome {
     let node = &database.node;
-    let in_flight = match command {
-        Command::Write(write) => Some(
-            database
-                .pending_writes
-                .register_statements(&write.namespace, encoded[..].into()),
-        ),
-        _ => None,
-    };
     let outcome = ask(|done| {
+        let done = registered(database, command, &encoded, done);
         if let Some(write) = blocked {
-            // The write stays registered even if its client stops waiting.
-            let done = move |outcome| {
-                drop(in_flight);
-                done(outcome);
-            };
-            return node.propose_blocked(encoded, write, Box::new(done));
+            return node.propose_blocked(encoded, write, done);
         }
         let written = node.has_open_transactions().then(|| WriteSet::of(command));
         match (term, written) {
@@ -260,4 +248,26 @@ async fn propose_once(
         }
     });
     outcome.await.unwrap_or(ProposeOutcome::Unknown)
+}
+
+/// Shows a command that can add documents to a collection to the writes that watch it, until `done` is
+/// called. Its client may stop waiting before that.
+pub(crate) fn registered(
+    database: &Database,
+    command: &Command,
+    encoded: &[u8],
+    done: ProposeDone,
+) -> ProposeDone {
+    let namespace = match command {
+        Command::Write(write) => &write.namespace,
+        Command::RenameCollection { to, .. } | Command::PublishCollection { to, .. } => to,
+        _ => return done,
+    };
+    let in_flight = database
+        .pending_writes
+        .register_statements(namespace, encoded.into());
+    Box::new(move |outcome| {
+        drop(in_flight);
+        done(outcome);
+    })
 }

@@ -10,6 +10,7 @@ use state_machine::{Command, Namespace, Reply, Snapshot, TransactionReads, Write
 
 use super::locking::{Locks, Purpose};
 use super::session_transaction::start;
+use crate::proposals::unevaluated::registered;
 use crate::proposals::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, ended_before};
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
@@ -71,11 +72,15 @@ impl<'a> CollectionLock<'a> {
             cluster_time::catch_up(database).await;
             let asked_in = database.topology.view();
             let snapshot = database.local_snapshot();
-            let encoded = prepare(&snapshot)?.encode_for(database.feature_level())?;
+            let command = prepare(&snapshot)?;
+            let encoded = command.encode_for(database.feature_level())?;
             let encoded = cluster_time::timed(database, encoded);
             let condition = Some(unchanged_since(snapshot, names));
             let node = &database.node;
-            let outcome = ask(|done| node.propose_commit(self.id, encoded, condition, done));
+            let outcome = ask(|done| {
+                let done = registered(database, &command, &encoded, done);
+                node.propose_commit(self.id, encoded, condition, done);
+            });
             let outcome = outcome.await.unwrap_or(ProposeOutcome::Unknown);
             drop(admitted);
             let failure = match outcome {

@@ -27,6 +27,7 @@ mod entry;
 mod evictions;
 mod key_hashes;
 mod legacy;
+mod legacy_searches;
 mod outcomes;
 mod own_writes;
 mod pending;
@@ -51,7 +52,7 @@ use claim::Guard;
 use early_searches::{EarlySearch, SearchGuard};
 pub use entry::Evaluator;
 pub use legacy::field_changes;
-pub use legacy::searches::LegacySearches;
+pub use legacy_searches::LegacySearches;
 pub use outcomes::Outcomes;
 use pending::{CollectionWrites, NotSubmitted};
 pub use pending::{

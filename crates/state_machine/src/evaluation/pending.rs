@@ -13,6 +13,7 @@
 //! and stays until its outcome is known (it is *settled*). As a result, the registry also empties
 //! itself when leadership is lost.
 
+mod commit_writes;
 mod transaction_locks;
 mod watch;
 
@@ -28,10 +29,10 @@ use super::contents::Contents;
 use super::key_hashes::KeyHashes;
 use super::legacy::effects::Statements;
 use crate::catalog::{IdKey, Namespace};
-use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
+pub use commit_writes::CommitWrites;
 use transaction_locks::Holders;
 pub use transaction_locks::{Obstacle, Reservation, TransactionLocks};
 pub use watch::Watch;
@@ -64,6 +65,8 @@ struct State {
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
     /// The size of the versions in `in_flight`.
     bytes: usize,
+    /// The same for all entries so far.
+    total_bytes: u64,
     /// The sum of `Writer::charged_bytes`.
     evaluating_bytes: usize,
     watches: BTreeMap<Ticket, Watched>,
@@ -147,9 +150,6 @@ pub(super) struct NewVersion {
     pub document: Option<Contents>,
     pub is_insert: bool,
 }
-
-/// The writes of a transaction, for [`PendingWrites::submit_commit`].
-pub struct CommitWrites(Arc<[CollectionWrites]>);
 
 /// Keeps a proposal registered as in flight. It must be kept until the proposal's outcome is known,
 /// and must not be dropped inside the `enqueue` callback, which runs under the registry's lock.
@@ -316,53 +316,6 @@ impl PendingEntry {
     }
 }
 
-impl CommitWrites {
-    /// Extracts the writes of a commit. It consumes the commit, so encode that first.
-    pub fn of(commit: TransactionCommit) -> CommitWrites {
-        let collections = commit.collections.into_iter().map(|changes| {
-            let id = match changes.collection {
-                KnownCollection::Present(id) => Some(id),
-                KnownCollection::Created { .. } => None,
-            };
-            let mut writes = CollectionWrites::new(Target::new(&changes.namespace, id));
-            for change in changes.documents {
-                let (id, document) = match change {
-                    DocumentChange::Insert(document) => {
-                        writes.inserted.push(document);
-                        continue;
-                    }
-                    DocumentChange::Replace(document) => {
-                        let bytes = document.into_bytes();
-                        (IdKey::of_document(&bytes), Some(Contents::from(bytes)))
-                    }
-                    DocumentChange::Delete(id) => (Some(IdKey::from_bytes(id)), None),
-                    DocumentChange::Update(update) => {
-                        let document = update.document.expect("the leader has built the commit");
-                        (Some(IdKey::from_bytes(update.id)), Some(document.into()))
-                    }
-                };
-                writes.versions.extend(id.map(|id| NewVersion {
-                    id,
-                    document,
-                    is_insert: false,
-                }));
-            }
-            writes
-        });
-        CommitWrites(collections.collect())
-    }
-
-    /// Keeps only the collections, to save the memory of a large commit. Concurrent sorted writes
-    /// then become stale.
-    pub fn without_documents(self) -> CommitWrites {
-        let opaque = |writes: &CollectionWrites| CollectionWrites {
-            is_opaque: true,
-            ..CollectionWrites::new(writes.target)
-        };
-        CommitWrites(self.0.iter().map(opaque).collect())
-    }
-}
-
 impl PendingWrites {
     /// Starts a write.
     pub fn writer(&self) -> Writer {
@@ -385,6 +338,11 @@ impl PendingWrites {
     /// before evaluating while it is too large.
     pub fn bytes(&self) -> usize {
         self.0.lock().bytes
+    }
+
+    /// The size of all document versions that have been in flight.
+    pub fn total_bytes(&self) -> u64 {
+        self.0.lock().total_bytes
     }
 
     /// [`PendingWrites::bytes`], plus the results that evaluations have reported.
@@ -423,7 +381,9 @@ impl PendingWrites {
             watched.add([&entry], &state.watched_bytes);
         }
         let ticket = state.next_ticket();
-        state.bytes += entry.version_bytes();
+        let bytes = entry.version_bytes();
+        state.bytes += bytes;
+        state.total_bytes += bytes as u64;
         state.in_flight.insert(ticket, entry.clone());
         InFlight {
             pending: self.clone(),

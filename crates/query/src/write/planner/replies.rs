@@ -53,7 +53,9 @@ impl WritePlanner {
                         (2 * count).clamp(EXPECTED_STATEMENTS_MIN, COMMAND_STATEMENTS_MAX)
                     }
                     // The searches of the remaining statements were wasted.
-                    0 if count < proposed.len() => (2 * count).clamp(1, self.statements_max),
+                    0 if count < proposed.len() && self.options.ordered => (2 * count)
+                        .max(proposed.len() / 4)
+                        .clamp(1, self.statements_max),
                     0 => COMMAND_STATEMENTS_MAX.min(self.statements_max * 2),
                     _ => (count - open).max(1),
                 };

@@ -32,6 +32,8 @@ const CANDIDATES_MARGIN: usize = 3;
 /// A claim gets extra candidates only while their total size, estimated from the average document
 /// size, stays within this limit.
 const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
+/// A search stops once it holds this many bytes of documents, whatever their number.
+const FOUND_BYTES_MAX: usize = 16 << 20;
 /// The number of interrupt checks that a scan may pass after its first match before it is stopped.
 /// A scan makes one check every few dozen steps.
 const SPARE_CHECKS_MAX: u32 = 1;
@@ -197,14 +199,19 @@ pub(super) fn collect(
         id_bytes: 0,
         is_cut: false,
     };
+    let mut bytes = 0;
     for row in rows {
-        if found.ids.len() == limit || found.id_bytes >= CANDIDATE_ID_BYTES_MAX {
+        if found.ids.len() == limit
+            || bytes >= FOUND_BYTES_MAX
+            || found.id_bytes >= CANDIDATE_ID_BYTES_MAX
+        {
             found.is_cut = true;
             break;
         }
         let row = row?;
         let id = document_id(&row)?;
         found.id_bytes += work::value_bytes(id.as_raw_bson_ref());
+        bytes += row.as_bytes().len();
         found.ids.push(id);
         found.documents.push(row);
     }

@@ -18,12 +18,14 @@ const PATHS_MAX: usize = 16;
 /// A command that is proposed unevaluated.
 pub(in crate::evaluation) struct Statements {
     pub encoded: Arc<[u8]>,
-    known: Mutex<Vec<(Option<KeyPath>, Option<Effects>)>>,
+    known: Mutex<Vec<PathEffects>>,
 }
+
+type PathEffects = (Option<KeyPath>, Option<Effects>);
 
 /// The effects at a path. Without a path, only updates of named fields have known effects.
 #[derive(Default)]
-pub(super) struct Effects {
+pub(in crate::evaluation) struct Effects {
     /// The hashes of the keys that documents may get at the path.
     pub hashes: Vec<u64>,
     /// The top-level fields that may change in documents whose value at the path stays.
@@ -37,7 +39,11 @@ impl Statements {
     }
 
     /// Passes the effects at `path` to `read`; `None` if a document may get any value there.
-    pub(super) fn read_effects(&self, path: Option<&KeyPath>, read: impl FnOnce(Option<&Effects>)) {
+    pub(in crate::evaluation) fn read_effects(
+        &self,
+        path: Option<&KeyPath>,
+        read: impl FnOnce(Option<&Effects>),
+    ) {
         let mut known = self.known.lock();
         if let Some((_, effects)) = known.iter().find(|(it, _)| it.as_ref() == path) {
             return read(effects.as_ref());
@@ -52,7 +58,7 @@ impl Statements {
 
 impl Effects {
     /// The effects of storing these documents.
-    pub(super) fn of_documents<'d>(
+    pub(in crate::evaluation) fn of_documents<'d>(
         documents: impl Iterator<Item = &'d [u8]>,
         path: Option<&KeyPath>,
     ) -> Option<Effects> {

@@ -2,4 +2,3 @@
 
 pub(super) mod effects;
 pub mod field_changes;
-pub(super) mod searches;

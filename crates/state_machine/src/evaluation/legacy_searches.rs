@@ -19,11 +19,11 @@ use document::Collation;
 use query_language::filter::may_read_any;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::effects::Effects;
-use crate::evaluation::CATCH_UPS_MAX;
-use crate::evaluation::early_searches::documents;
-use crate::evaluation::key_hashes::KeyPath;
-use crate::evaluation::pending::{InFlight, Watch};
+use super::CATCH_UPS_MAX;
+use super::early_searches::documents;
+use super::key_hashes::KeyPath;
+use super::legacy::effects::Effects;
+use super::pending::{InFlight, Watch};
 
 /// The searches of one command whose results depend on the absence of other matches.
 #[derive(Debug, Default)]
@@ -133,7 +133,11 @@ impl LegacySearches {
         let first = self.witnesses.first_in(&positions);
         for _ in 0..CATCH_UPS_MAX {
             match watch.submit_statements(first.map(|_| self.considered), encoded, enqueue) {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    // The next entry is this command, which the planner has allowed for.
+                    self.considered += usize::from(first.is_some());
+                    return Ok(());
+                }
                 Err(unused) => enqueue = unused,
             }
             if let Some(stale) = self.first_stale(Some(watch), positions.clone()) {

@@ -141,7 +141,9 @@ pub async fn flush(database: &Database) -> Result<(), Error> {
     let flushing = ask(|done| database.node.flush(done));
     let index = flushing.await.ok_or(ErrorKind::ShuttingDown)?;
     while database.node.metrics().engine.durable_version < Some(index) {
-        if let Some(what) = &database.node.status().disk_full {
+        if let Some(what) = &database.node.status().disk_full
+            && database.node.metrics().engine.is_full
+        {
             return Err(ErrorKind::DiskFull(what.clone()).into());
         }
         database.runtime.sleep(FLUSH_POLL_PERIOD).await;

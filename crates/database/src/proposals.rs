@@ -225,7 +225,10 @@ pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
 
 /// Applies backpressure: while the engine is behind, writes are delayed instead of rejected.
 pub(crate) async fn apply_backpressure(database: &Database, bytes: usize) {
-    let delay = database.node.write_delay(bytes, database.runtime.now());
+    let rewritten_bytes = || database.pending_writes.total_bytes();
+    let delay = database
+        .node
+        .write_delay(bytes, rewritten_bytes, database.runtime.now());
     if delay.is_zero() {
         return;
     }

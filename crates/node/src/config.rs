@@ -111,6 +111,8 @@ pub enum StartMode {
 pub const FEATURE_LEVEL: u32 = 10;
 /// From this level on, the storage engine writes table format 4.
 pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
+/// From this level on, it writes table format 5 where that saves space.
+pub const FEATURE_LEVEL_TABLE_DELTAS: u32 = 10;
 /// From this level on, a backup records the name of its replica set.
 pub const FEATURE_LEVEL_BACKUP_SET_NAME: u32 = 9;
 /// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
@@ -172,7 +174,7 @@ impl NodeConfig {
             log_retained_bytes: None,
             log_held_entries_max: budget.log_entries_max(),
             log_held_segments_max: 2048,
-            log_bytes_read_at_start: 64 << 20,
+            log_bytes_read_at_start: 48 << 20,
             snapshot_bytes_per_second: 96 << 20,
             peer_compression: peer_transport::Compression::default(),
             archive_dir: None,

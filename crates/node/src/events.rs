@@ -300,6 +300,8 @@ pub(crate) enum Event {
     LogRemoved(LogPosition),
     /// The answer to [`BackgroundWork::IndexOlderLog`]; `None` if those entries are unreadable.
     OlderLogIndexed(Option<OlderLog>),
+    /// The shortage of the data directory's file system has changed.
+    Shortage(Shortage),
     /// The answer to [`BackgroundWork::MeasureLogDisk`]; `None` if the system does not report it.
     LogDiskMeasured(Option<platform::FileSystemSpace>),
     /// Suspends (`true`) or resumes WAL truncation.
@@ -352,6 +354,17 @@ pub(crate) enum StoragePart {
     /// The preallocation of the WAL's next segment or reserve.
     Segments,
     Engine,
+}
+
+/// How short of space a file system is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Shortage {
+    #[default]
+    None,
+    /// Precautions are given up.
+    Tight,
+    /// Only the reserve is left.
+    Reserve,
 }
 
 /// The older part of the WAL, which startup did not read.
@@ -437,6 +450,10 @@ pub(crate) enum BackgroundWork {
     },
     /// The node has been idle for a while: release the old MVCC versions that no reader uses.
     ReleaseVersions,
+    /// Measure the free space, and give up what it does not allow.
+    KeepSpace {
+        now: std::time::Duration,
+    },
     /// Plan the slice of the data comparison that starts at this key.
     PlanComparison(Vec<u8>),
     /// The data is no longer an unconfirmed copy of another member's.

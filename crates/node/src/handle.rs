@@ -305,10 +305,20 @@ impl Node {
     }
 
     /// How long to wait before proposing a command of `bytes` bytes; nonzero only while compaction
-    /// is behind.
-    pub fn write_delay(&self, bytes: usize, now: Instant) -> Duration {
+    /// is behind. `rewritten_bytes` gives the running total of the documents that updates have stored.
+    pub fn write_delay(
+        &self,
+        bytes: usize,
+        rewritten_bytes: impl FnOnce() -> u64,
+        now: Instant,
+    ) -> Duration {
         let runs = self.parts.reader.read().runs_waiting();
-        self.parts.throttle.delay(bytes, runs, now)
+        let rewritten_bytes = if Throttle::slows(runs) {
+            rewritten_bytes()
+        } else {
+            0
+        };
+        self.parts.throttle.delay(bytes, rewritten_bytes, runs, now)
     }
 
     /// Whether [`Node::write_delay`] slows writers down.

@@ -58,8 +58,8 @@ pub use cluster::peers::{Peers, SnapshotDone};
 pub use config::tags::{TagCounts, TagError, Tags, WriteConcernModes};
 pub use config::{
     Addresses, FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION,
-    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, GROUP, HistoryLimits,
-    NodeConfig, POSITION_MAX, StartMode,
+    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING,
+    FEATURE_LEVEL_TABLE_DELTAS, GROUP, HistoryLimits, NodeConfig, POSITION_MAX, StartMode,
 };
 pub use consensus::{
     DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId,

@@ -99,7 +99,8 @@ pub use snapshot_transfer::{
     PIECE_BYTES, PieceJoiner, Progress, SnapshotImport, Survey, chunk_bytes, into_pieces,
 };
 pub use storage_engine::{
-    ColumnBlock, ColumnScan, EntryTest, ForwardScan, Lookup, Piece, Slice, StorageFault,
+    ColumnBlock, ColumnScan, EngineStats, EntryTest, ForwardScan, Lookup, Piece, Slice,
+    StorageFault,
 };
 pub use timestamps::LastTimestamp;
 pub use transaction::{

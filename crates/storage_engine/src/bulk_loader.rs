@@ -55,6 +55,7 @@ impl BulkLoader {
         let store = TableStore::new(Arc::new(disk), dir, 0, None);
         directory::prepare(&store, None).map_err(io)?;
         let style = TableStyle {
+            allows_deltas: false,
             format,
             codec: Codec::Zstd,
             is_partitioned: format == TableFormat::Current,

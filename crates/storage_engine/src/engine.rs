@@ -53,8 +53,43 @@ pub trait ColumnScan: Send {
 pub enum TableFormat {
     /// Format 3, which releases up to feature level 8 can open.
     Legacy,
-    /// Format 4.
+    /// Format 4, and after [`Engine::allow_deltas`] also format 5.
     Current,
+}
+
+/// How much work freeing space is worth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reclaim {
+    /// Writes need the machine, so the tables may take twice the space that their readers need.
+    #[default]
+    Busy,
+    /// There are few writes.
+    Idle,
+    /// The disk is nearly full. Compaction is not throttled, and needs little free space.
+    Urgent,
+}
+
+/// The estimated bytes of the tables that hold no current value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceUse {
+    /// No reader needs these.
+    pub reclaimable_bytes: u64,
+    /// Retained for the window of recent versions.
+    pub window_bytes: u64,
+    /// Retained only for snapshots before that window.
+    pub snapshot_bytes: u64,
+}
+
+impl SpaceUse {
+    /// The bytes that are retained for any reader.
+    pub fn retained_bytes(&self) -> u64 {
+        self.window_bytes + self.snapshot_bytes
+    }
+
+    /// The reclaimable and the retained bytes.
+    pub fn obsolete_bytes(&self) -> u64 {
+        self.reclaimable_bytes + self.retained_bytes()
+    }
 }
 
 /// An ordered map from keys to versioned values.
@@ -158,6 +193,19 @@ pub trait Engine: Send + Sync + 'static {
     /// next flush has completed.
     fn upgrade_format(&self) {}
 
+    /// Lets tables in [`TableFormat::Current`] store old versions of large values as deltas. Releases
+    /// below feature level 10 cannot open such tables.
+    fn allow_deltas(&self) {}
+
+    /// Sets how eagerly space is freed, and has [`EngineStats::space`] estimated again in the
+    /// background. The host calls this periodically.
+    fn reclaim(&self, _reclaim: Reclaim) {}
+
+    /// The bytes that the keys with `prefix` take in the tables, with their old versions.
+    fn disk_bytes(&self, _prefix: &[u8]) -> Result<u64, StorageFault> {
+        Ok(0)
+    }
+
     /// Declares which versions can still be read, so that the others can be garbage collected. Once
     /// a call omits a version, no later call may include it.
     fn set_readers(&self, readers: Readers);
@@ -226,8 +274,16 @@ pub struct EngineStats {
     pub entries_skipped: u64,
     /// Entries in tables, deletions included.
     pub entries: u64,
-    /// The estimated number of entries that no reader can see.
+    /// The estimated number of tombstones and superseded entries.
     pub garbage_entries: u64,
+    /// The part of `disk_bytes` that is not live.
+    pub space: SpaceUse,
+    /// The durable version up to which `space` covers the tables.
+    pub estimated_version: Option<Version>,
+    /// Whether the last flush has found the disk full.
+    pub is_full: bool,
+    /// Whether a table is in format 5.
+    pub has_deltas: bool,
     /// Flushes since the start.
     pub flushes: u64,
     /// Compactions completed since the start.

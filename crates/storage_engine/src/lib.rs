@@ -29,7 +29,7 @@ pub use bulk_loader::BulkLoader;
 pub use checkpoint::{Checkpoint, CheckpointChunks, CheckpointReceiver, ReceiveError};
 pub use engine::{
     Batch, ColumnBlock, ColumnScan, Engine, EngineStats, EntryTest, ForwardScan, Lookup, Piece,
-    RangeIterator, TableFormat, Version,
+    RangeIterator, Reclaim, SpaceUse, TableFormat, Version,
 };
 pub use engines::{
     BeforeWrite, BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,

@@ -6,7 +6,7 @@
 //! These rules keep garbage collection safe:
 //! - Flush and compaction drop a version only if a newer version hides it from every reader.
 //! - Compaction drops a tombstone only if no older entry of its key can remain.
-//! - Keys of a deleted prefix are dropped only once the deletion is durable and no reader is older.
+//! - Keys of a deleted prefix are dropped only once the deletion is durable and no reader sees them.
 //! - The engine's own key [`MARKER_KEY`] carries the durable version, so that it survives the
 //!   deletion and compaction of every other key.
 
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use platform::{DescriptorBudget, Disk, OsDisk};
 
 use crate::engine::{
-    Batch, ColumnScan, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version,
+    Batch, ColumnScan, Engine, EngineStats, Lookup, RangeIterator, Reclaim, TableFormat, Version,
 };
 use crate::fault::FaultContext;
 use crate::files::{Files, corrupt, is_disk_full};
@@ -29,7 +29,6 @@ use crate::lsm::compaction::Compactor;
 use crate::lsm::compaction::picker::{CompactionOptions, Picker};
 use crate::lsm::dead_ranges::DeadRanges;
 use crate::lsm::deletion::Deletions;
-use crate::lsm::garbage::Garbage;
 use crate::lsm::list::{Lists, TableList};
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
@@ -37,7 +36,7 @@ use crate::lsm::scan::MergeScan;
 use crate::lsm::table::TableStore;
 use crate::lsm::tables::{TableLookups, Tables};
 use crate::lsm::view::{Memtables, RetiredViews, SealedMemtable, View, Views};
-use crate::{Checkpoint, OnFull, Readers, Slice, StorageFault};
+use crate::{Checkpoint, Readers, Slice, StorageFault};
 
 pub(crate) mod arena;
 mod column_scan;
@@ -55,6 +54,7 @@ pub(crate) mod list;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod memtable;
+mod options;
 pub(crate) mod order;
 mod point_read;
 pub(crate) mod prefetch_cache;
@@ -68,65 +68,13 @@ pub(crate) mod verification;
 pub(crate) mod version_filter;
 pub(crate) mod view;
 
+pub use options::Options;
+
 /// The key reserved for the durable version; smaller than every key a caller may use.
 pub(crate) const MARKER_KEY: [u8; 1] = [0];
 /// The version of bulk-loaded entries: below every version written after the load, and above 0, the
 /// empty state.
 pub(crate) const BULK_VERSION: Version = 1;
-
-/// The configuration of an [`LsmEngine`].
-pub struct Options {
-    /// The memtable size at which `wants_rotation` returns true.
-    pub memtable_bytes: u64,
-    /// The capacity of the block cache, which is allocated on demand.
-    pub cache_bytes: u64,
-    /// The number of tables in level 0 that triggers a compaction.
-    pub level_0_tables_max: u8,
-    /// The target size of the tables that compaction writes. It grows once the tree is large.
-    pub table_bytes: u64,
-    /// Disables flushes, compactions and verification. No file in the directory is modified.
-    pub read_only: bool,
-    /// Called after the format of new files is chosen, and before they are written.
-    pub before_write: crate::BeforeWrite,
-    /// Called on the flush thread before a flush is installed, with the new durable version.
-    /// External state that belongs to that version must be on disk when this returns.
-    pub on_flushing: Box<dyn Fn(Version) + Send + Sync>,
-    /// Called on the flush thread after each flush with the new durable version.
-    pub on_flushed: Box<dyn Fn(Version) + Send + Sync>,
-    /// Called once, at the first fault: of a read, a flush, a compaction, or of the verification of
-    /// all tables that follows each start. Nothing becomes durable after that.
-    pub on_fault: Box<dyn Fn(StorageFault) + Send + Sync>,
-    /// Called when a flush finds the disk full, and with `None` once a flush succeeds again. No
-    /// data is lost meanwhile, but sealed memtables accumulate.
-    pub on_full: OnFull,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            memtable_bytes: 8 << 20,
-            cache_bytes: 32 << 20,
-            level_0_tables_max: 6,
-            table_bytes: 16 << 20,
-            read_only: false,
-            before_write: Box::new(|| Ok(())),
-            on_flushing: Box::new(|_| {}),
-            on_flushed: Box::new(|_| {}),
-            on_fault: Box::new(|_| {}),
-            on_full: Box::new(|_| {}),
-        }
-    }
-}
-
-impl Options {
-    pub(crate) fn compaction(&self, format: TableFormat) -> CompactionOptions {
-        CompactionOptions {
-            level_0_trigger: usize::from(self.level_0_tables_max).max(1),
-            table_bytes: self.table_bytes,
-            format,
-        }
-    }
-}
 
 /// An engine in a directory, with its own flush and compaction threads. Dropping it stops them
 /// without a flush, so unflushed writes must be replayed.
@@ -146,14 +94,14 @@ pub(crate) struct Shared {
     pub prefetched: PrefetchCache,
     pub maintenance: Maintenance,
     pub compactor: Mutex<Compactor>,
-    pub garbage: Mutex<Garbage>,
     pub options: Options,
     /// If false, the caller drives flushes and compactions, or the engine is read-only.
     pub has_threads: bool,
     /// The id of the table that the background verification has reached.
     pub verification_cursor: AtomicU64,
     is_upgraded: AtomicBool,
-    /// Set if a prefix deletion in the active memtable covers whole tables. It requests an early
+    allows_deltas: AtomicBool,
+    /// Set if the active memtable deletes or supersedes whole tables. It requests an early
     /// rotation, because their space is freed only after the flush.
     frees_tables: AtomicBool,
     writer: Mutex<Writer>,
@@ -169,6 +117,15 @@ impl Shared {
         }
     }
 
+    /// Whether new tables in `format` may have deltas. Call before `Options::before_write`.
+    pub fn allows_deltas(&self, format: TableFormat) -> bool {
+        format == TableFormat::Current && self.allows_deltas.load(Ordering::Acquire)
+    }
+
+    pub fn want_early_flush(&self) {
+        self.frees_tables.store(true, Ordering::Relaxed);
+    }
+
     /// The readers whose versions must be kept when writing tables in `format`.
     pub fn readers(&self, format: TableFormat) -> Readers {
         let readers = self.maintenance.state.lock().readers.clone();
@@ -181,7 +138,10 @@ impl Shared {
     }
 
     pub fn picker<'a>(&self, list: &'a TableList) -> Picker<'a> {
-        let options = self.options.compaction(self.format());
+        let options = CompactionOptions {
+            saves_space: self.maintenance.reclaim() == Reclaim::Urgent,
+            ..self.options.compaction(self.format())
+        };
         Picker { list, options }
     }
 
@@ -280,6 +240,7 @@ impl LsmEngine {
             store,
             verification_cursor: AtomicU64::new(list.verification_cursor),
             is_upgraded: AtomicBool::new(list.format == TableFormat::Current),
+            allows_deltas: AtomicBool::new(tables.has_deltas),
             frees_tables: AtomicBool::new(false),
             lists: Lists::new(list),
             dead_ranges: DeadRanges::default(),
@@ -288,7 +249,6 @@ impl LsmEngine {
             prefetched: PrefetchCache::default(),
             maintenance: Maintenance::default(),
             compactor: Mutex::default(),
-            garbage: Mutex::default(),
             options,
             has_threads,
             writer: Mutex::new(Writer {
@@ -589,7 +549,7 @@ impl Engine for LsmEngine {
             .flat_map(|run| run.overlap_prefix(prefix));
         if tables.any(|table| table.first().starts_with(prefix) && table.last().starts_with(prefix))
         {
-            self.shared.frees_tables.store(true, Ordering::Relaxed);
+            self.shared.want_early_flush();
         }
         // Drop our reference, so that `Arc::make_mut` can usually avoid cloning the view.
         drop(view);
@@ -598,6 +558,25 @@ impl Engine for LsmEngine {
 
     fn upgrade_format(&self) {
         self.shared.is_upgraded.store(true, Ordering::Release);
+    }
+
+    fn allow_deltas(&self) {
+        self.shared.allows_deltas.store(true, Ordering::Release);
+    }
+
+    fn reclaim(&self, reclaim: Reclaim) {
+        self.shared.maintenance.set_reclaim(reclaim);
+    }
+
+    fn disk_bytes(&self, prefix: &[u8]) -> Result<u64, StorageFault> {
+        let view = self.shared.views.current();
+        let tables = view
+            .tables
+            .runs
+            .iter()
+            .flat_map(|run| run.overlap_prefix(prefix));
+        let bytes: io::Result<u64> = tables.map(|table| table.prefix_bytes(prefix)).sum();
+        bytes.map_err(|error| maintenance::report(&self.shared, "measure", error))
     }
 
     fn set_readers(&self, readers: Readers) {
@@ -637,7 +616,8 @@ impl Engine for LsmEngine {
     }
 
     fn request_full_compaction(&self) -> u64 {
-        self.shared.maintenance.request_full_compaction()
+        let durable = self.durable_version().unwrap_or(0);
+        self.shared.maintenance.request_full_compaction(durable)
     }
 
     fn runs_waiting(&self) -> u64 {
@@ -648,7 +628,6 @@ impl Engine for LsmEngine {
     fn stats(&self) -> EngineStats {
         let view = self.shared.views.current();
         let (done, cache) = (self.shared.maintenance.counters(), &self.shared.store.cache);
-        let garbage = self.shared.garbage.lock().entries(&view.tables);
         EngineStats {
             memtable_bytes: view.active.size(),
             sealed_memtables: view.sealed.len() as u64,
@@ -666,7 +645,11 @@ impl Engine for LsmEngine {
             file_reads: cache.file_reads.load(Ordering::Relaxed),
             entries_skipped: self.shared.entries_skipped.load(Ordering::Relaxed),
             entries: view.tables.entries,
-            garbage_entries: garbage,
+            garbage_entries: done.garbage_entries,
+            space: done.space,
+            estimated_version: done.estimated_version,
+            is_full: self.shared.maintenance.is_full(),
+            has_deltas: view.tables.has_deltas,
             flushes: done.flushes,
             compactions: done.compactions,
             full_compactions: done.full_compactions,

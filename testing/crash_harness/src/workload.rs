@@ -21,7 +21,8 @@ pub const COUNTERS: &str = "counters";
 const GROUPS: i64 = 4;
 /// Documents of one client, roughly.
 const DOCUMENTS_MAX: usize = 40;
-const PAD_BYTES_MAX: u64 = 3_000;
+/// A third of the documents exceed a block, so that their old versions are stored as deltas.
+const PAD_BYTES_MAX: u64 = 6_000;
 /// Ids and unique values of different clients never meet.
 const IDS_PER_CLIENT: i64 = 1 << 40;
 /// Odd, so multiplying by it permutes a client's ids. `_id` order then differs from insertion order.

@@ -28,9 +28,9 @@ const OUT_OF_DISK_SPACE: i32 = 14031;
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(directory: &Path) -> Result<SmallDisk, String> {
+    fn mount(directory: &Path, mib: usize) -> Result<SmallDisk, String> {
         std::fs::create_dir_all(directory).map_err(|error| error.to_string())?;
-        let size = format!("size={DISK_MIB}m");
+        let size = format!("size={mib}m");
         let mount = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &size, "none"])
             .arg(directory)
@@ -82,11 +82,15 @@ impl Drop for SmallDisk {
 
 /// Starts `count` members, the first `small` of them on disks of their own; `None` where there can be none.
 async fn start(count: usize, small: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
+    start_with(count, small, DISK_MIB).await
+}
+
+async fn start_with(count: usize, small: usize, mib: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
     let disks = Mutex::new(Vec::new());
     let cluster = Cluster::start_prepared(count, &[], |member, directory| {
         if member < small {
             let mut disks = disks.lock().expect("one thread");
-            disks.push(SmallDisk::mount(directory));
+            disks.push(SmallDisk::mount(directory, mib));
         }
     })
     .await;
@@ -263,6 +267,83 @@ async fn a_lone_member_refuses_writes_is_stopped_started_and_goes_on() {
     cluster.kill(0);
 }
 
+/// Fills the disks with live data, so that nothing but deleting it makes room. Returns the next id.
+async fn fill_with_documents(things: &Collection<Document>, mut id: i32) -> i32 {
+    let deadline = Instant::now() + 4 * PATIENCE;
+    let database = things.client().database("test");
+    let mut is_compacted = false;
+    loop {
+        assert!(Instant::now() < deadline, "there was room for {id}");
+        match insert(things, id).await {
+            Err(error) if code(&error) == Some(OUT_OF_DISK_SPACE) => {
+                if is_compacted {
+                    return id;
+                }
+                let compact = doc! { "compact": "things", "force": true };
+                database
+                    .run_command(compact)
+                    .await
+                    .expect("compact works on the reserve");
+                is_compacted = true;
+            }
+            // Leadership moves as the members fill up.
+            Err(error) => assert!(error.contains_label("RetryableWriteError"), "{error}"),
+            Ok(()) => is_compacted = false,
+        }
+        id += 1;
+    }
+}
+
+async fn a_client_frees_full_disks(members: usize) {
+    let Some((mut cluster, _disks)) = start_with(members, members, 200).await else {
+        return;
+    };
+    let database = cluster.client().await.database("test");
+    let things = database.collection::<Document>("things");
+    let next = fill_with_documents(&things, 0).await;
+    let odd = doc! { "_id": { "$mod": [2, 1] } };
+    let kept = count(&things).await - things.count_documents(odd.clone()).await.expect("reads");
+    // A driver does not retry this after a change of leader.
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(error) = things.delete_many(odd.clone()).await {
+        assert!(
+            code(&error) != Some(OUT_OF_DISK_SPACE) && Instant::now() < deadline,
+            "{error}"
+        );
+    }
+    for id in next..next + 50 {
+        insert_when_there_is_room(&things, id).await;
+    }
+    assert_eq!(count(&things).await, kept + 50);
+
+    fill_with_documents(&things, next + 50).await;
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(error) = database.drop().await {
+        assert!(
+            code(&error) != Some(OUT_OF_DISK_SPACE) && Instant::now() < deadline,
+            "{error}"
+        );
+    }
+    for id in 0..200 {
+        insert_when_there_is_room(&things, id).await;
+    }
+    assert_eq!(count(&things).await, 200);
+    cluster.wait_until_whole().await;
+    let hashes = cluster.hashes().await;
+    assert!(hashes.iter().all(|it| *it == hashes[0]), "{hashes:#?}");
+    (0..members).for_each(|member| cluster.kill(member));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletes_drops_and_compact_free_the_full_disk_of_one_member() {
+    a_client_frees_full_disks(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletes_drops_and_compact_free_the_full_disks_of_three_members() {
+    a_client_frees_full_disks(3).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_only_file_system_is_named() {
     let Some((mut cluster, disks)) = start(1, 1).await else {
@@ -292,7 +373,7 @@ async fn a_read_only_file_system_is_named() {
 fn the_embedded_library_rejects_writes_until_there_is_space() {
     use collection_store::{Database, Error};
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let disk = match SmallDisk::mount(directory.path()) {
+    let disk = match SmallDisk::mount(directory.path(), DISK_MIB) {
         Ok(disk) => disk,
         Err(reason) => return test_support::skip(reason),
     };

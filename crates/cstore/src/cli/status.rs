@@ -437,7 +437,32 @@ fn space(document: &Document) -> String {
         1 => String::new(),
         _ => format!("\n{}", super::table(&rows)),
     };
-    members + &collections(document)
+    members + &table_space(document) + &collections(document)
+}
+
+/// Formats what the members' SSTables hold. Earlier releases do not report it.
+fn table_space(document: &Document) -> String {
+    const COLUMNS: [(&str, &str); 4] = [
+        ("live (est.)", "engine_live_bytes"),
+        ("reclaimable", "engine_reclaimable_bytes"),
+        ("retained for recent reads", "engine_window_bytes"),
+        ("for snapshots", "engine_snapshot_bytes"),
+    ];
+    let row = |member: &Document| {
+        let space = member.get_document("space").ok()?;
+        let sizes = COLUMNS.map(|(_, field)| integer(space, field).map(bytes_text));
+        [Some(or_dash(integer(member, "id")))]
+            .into_iter()
+            .chain(sizes)
+            .collect()
+    };
+    let mut rows = vec![vec!["id".to_owned()]];
+    rows[0].extend(COLUMNS.map(|(name, _)| name.to_owned()));
+    rows.extend(documents(document, "members").filter_map::<Vec<String>, _>(row));
+    match rows.len() {
+        1 => String::new(),
+        _ => format!("\n{}", super::table(&rows)),
+    }
 }
 
 /// Formats the table of the largest collections.

@@ -411,13 +411,26 @@ impl<D: Disk> ChangeHistory<D> {
 
     /// Deletes the oldest segments while they exceed the retention limits.
     fn trim(&self, state: &mut State<D>) {
+        self.trim_to(state, self.retention.limits().bytes);
+    }
+
+    /// Deletes the oldest segment, if `bytes` remain without it.
+    pub(crate) fn shrink_toward(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        let rest = state.segments.iter().skip(1).map(Segment::bytes).sum();
+        if rest >= bytes {
+            self.trim_to(&mut state, rest);
+        }
+    }
+
+    fn trim_to(&self, state: &mut State<D>, bytes_max: u64) {
         let newest_ms = state.segments.back().map_or(0, Segment::last_ms);
         let age_ms = i64::try_from(self.retention.limits().age.as_millis()).unwrap_or(i64::MAX);
         while state.segments.len() > 1 {
             let total: u64 = state.segments.iter().map(Segment::bytes).sum();
             let next = &state.segments[1];
             let is_old = next.first_ms() != 0 && newest_ms.saturating_sub(next.first_ms()) > age_ms;
-            if total <= self.retention.limits().bytes && !is_old {
+            if total <= bytes_max && !is_old {
                 return;
             }
             if self

@@ -6,17 +6,25 @@
 //! form a quorum. A follower with a full disk still accepts the entries of a leader change, but
 //! accepts commands only up to a fraction of the WAL's reserved space. That is enough for reads to
 //! continue under a new leader, and leaves room to persist votes.
+//!
+//! A member that has only its reserve left counts as full too, but still accepts every entry. As the
+//! leader, it admits the commands that free space.
 
-use consensus::{Entry, EntryKind, Envelope, Input, Message, RoleName};
+use consensus::{Entry, EntryKind, Envelope, Input, LogIndex, Message, RoleName};
+use state_machine::Command;
 
 use crate::core::{Core, Outputs};
-use crate::events::{LogWork, ProposeOutcome, StoragePart};
+use crate::events::{LogWork, ProposeOutcome, Shortage, StoragePart};
 
 /// Ticks between checks for free space: the initial and the maximum interval.
 const SPACE_CHECK_TICKS_MIN: u32 = 10;
 const SPACE_CHECK_TICKS_MAX: u32 = 200;
 /// A follower with a full disk accepts commands up to the WAL segment size divided by this.
 const FULL_DISK_SEGMENT_DIVISOR: u64 = 4;
+/// Ticks without a commit after which full followers are taken to have no reserve left.
+const STALLED_TICKS: u32 = 100;
+/// A longer command does not use the reserve, because decoding it would delay heartbeats.
+const REMOVAL_BYTES_MAX: usize = 8 << 20;
 
 /// The disk-full conditions that the WAL and the storage engine have reported.
 #[derive(Default)]
@@ -28,10 +36,13 @@ pub(crate) struct DiskSpace {
     log: Option<String>,
     segments: Option<String>,
     engine: Option<String>,
+    shortage: Shortage,
     /// Bytes of commands accepted since the disk became full.
     taken_bytes: usize,
     ticks_to_look: u32,
     look_ticks: u32,
+    /// The commit index, and the ticks for which later entries have waited at it.
+    stalled: (LogIndex, u32),
 }
 
 impl DiskSpace {
@@ -45,14 +56,26 @@ impl DiskSpace {
         }
     }
 
-    /// The error that reported the full disk, if any.
+    /// Why the disk counts as full, if it does.
     pub fn full(&self) -> Option<&str> {
+        let on_reserve = self.shortage == Shortage::Reserve;
+        self.failure()
+            .or(on_reserve.then_some("only the reserve for deletes, drops and compact is left"))
+    }
+
+    /// Whether nothing should be kept as a precaution.
+    pub fn is_tight(&self) -> bool {
+        self.shortage >= Shortage::Tight || self.failure().is_some()
+    }
+
+    /// The error of a write that found no space, if any.
+    fn failure(&self) -> Option<&str> {
         let parts = [&self.log, &self.segments, &self.engine];
         parts.into_iter().find_map(Option::as_deref)
     }
 
     fn reported(&mut self, part: StoragePart, what: Option<String>) {
-        let was_full = self.full().is_some();
+        let was_full = self.failure().is_some();
         match part {
             StoragePart::Log => self.log = what,
             StoragePart::Segments => self.segments = what,
@@ -67,14 +90,14 @@ impl DiskSpace {
 
     /// Returns whether a check for free space is due.
     fn tick(&mut self, ticks: u32) -> bool {
-        if self.full().is_none() {
+        if !self.is_tight() {
             return false;
         }
         self.ticks_to_look = self.ticks_to_look.saturating_sub(ticks);
         if self.ticks_to_look > 0 {
             return false;
         }
-        self.look_ticks = (self.look_ticks * 2).min(SPACE_CHECK_TICKS_MAX);
+        self.look_ticks = (self.look_ticks * 2).clamp(SPACE_CHECK_TICKS_MIN, SPACE_CHECK_TICKS_MAX);
         self.ticks_to_look = self.look_ticks;
         true
     }
@@ -86,7 +109,7 @@ impl DiskSpace {
             return true;
         };
         let is_command = |entry: &Entry| matches!(entry.kind, EntryKind::Command(_));
-        if self.full().is_none() || !entries.iter().all(is_command) {
+        if self.failure().is_none() || !entries.iter().all(is_command) {
             return true;
         }
         let bytes = self.taken_bytes + entries.iter().map(Entry::bytes).sum::<usize>();
@@ -118,6 +141,24 @@ impl Core {
     ) {
         let was_full = self.disk_space.full().is_some();
         self.disk_space.reported(part, what);
+        self.disk_space_changed(was_full, inputs, out);
+    }
+
+    pub(super) fn shortage_reported(
+        &mut self,
+        shortage: Shortage,
+        inputs: &mut Vec<Input>,
+        out: &mut Outputs,
+    ) {
+        let was_full = self.disk_space.full().is_some();
+        self.disk_space.shortage = shortage;
+        self.disk_space_changed(was_full, inputs, out);
+    }
+
+    fn disk_space_changed(&mut self, was_full: bool, inputs: &mut Vec<Input>, out: &mut Outputs) {
+        if self.disk_space.is_tight() {
+            self.remove_log_prefix(out);
+        }
         let full = self.disk_space.full().is_some();
         if full != was_full {
             inputs.push(Input::DiskFull(full));
@@ -126,13 +167,23 @@ impl Core {
     }
 
     pub(super) fn tick_disk_space(&mut self, ticks: u32, out: &mut Outputs) {
+        let (commit, (before, waited)) = (self.replica.commit(), self.disk_space.stalled);
+        let is_stalled = commit == before && commit < self.replica.last().index;
+        self.disk_space.stalled = (
+            commit,
+            if is_stalled {
+                waited.saturating_add(ticks)
+            } else {
+                0
+            },
+        );
         if self.disk_space.tick(ticks) {
             out.log.push(LogWork::LookForSpace);
         }
     }
 
     /// The rejection for a proposal, if a full disk prevents this leader from accepting it.
-    pub(super) fn refusal_for_full_disk(&self) -> Option<ProposeOutcome> {
+    pub(super) fn refusal_for_full_disk(&self, command: &[u8]) -> Option<ProposeOutcome> {
         if self.replica.role() != RoleName::Leader {
             return None;
         }
@@ -153,7 +204,12 @@ impl Core {
                     .to_owned()
             }
         };
-        Some(ProposeOutcome::DiskFull { what })
+        let is_admitted = self.disk_space.failure().is_none()
+            && self.disk_space.stalled.1 < STALLED_TICKS
+            && command.len() <= REMOVAL_BYTES_MAX
+            && !Command::is_time_mark(command)
+            && Command::decode(command).is_ok_and(|it| it.only_removes());
+        (!is_admitted).then_some(ProposeOutcome::DiskFull { what })
     }
 }
 

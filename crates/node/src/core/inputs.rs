@@ -107,6 +107,7 @@ impl Core {
             Event::Applied(index) => self.applied(index),
             Event::Sealed(index) => return self.sealed(index),
             Event::Flushed(index) => return self.flushed(index, out),
+            Event::Shortage(shortage) => return self.shortage_reported(shortage, inputs, out),
             Event::DiskFull { part, what } => return self.disk_reported(part, what, inputs, out),
 
             // Snapshots.
@@ -208,7 +209,7 @@ impl Core {
         let leads = self.replica.role() == RoleName::Leader;
         // Most disputes end with the next report, so the proposer should wait and retry.
         let is_overloaded = || leads && (self.is_disputed || self.backlog.is_full_for_a_leader());
-        self.refusal_for_full_disk()
+        self.refusal_for_full_disk(command)
             .or_else(|| is_overloaded().then_some(ProposeOutcome::Overloaded))
     }
 

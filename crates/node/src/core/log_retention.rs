@@ -1,6 +1,7 @@
 //! WAL retention: decides where the log is truncated.
 //!
-//! Unflushed entries are always kept, and so is a short *tail* of the most recently flushed ones.
+//! Unflushed entries are always kept, and so is a short *tail* of the most recently flushed ones,
+//! unless the disk is nearly full.
 //! Beyond that, the log is *held* only for a member that is behind, a snapshot transfer, the
 //! archive or continuous backup. A hold that exceeds its limits is released entirely, because a
 //! partial hold is useless.
@@ -253,6 +254,11 @@ impl Core {
             .saturating_sub(limits.entries.unwrap_or(TAIL_ENTRIES));
         let by_bytes = sizes.within(limits.bytes.unwrap_or(TAIL_BYTES));
         let tail = LogIndex(by_count).max(by_bytes).min(safe);
+        let tail = if self.disk_space.is_tight() {
+            safe
+        } else {
+            tail
+        };
 
         let mut needed = self.needed_by_members();
         let archived = self.archived.filter(|index| *index >= self.removed);

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use platform::Disk;
 use storage_engine::TableFormat;
 
-use crate::config::{FEATURE_LEVEL_TABLE_FORMAT, NodeConfig};
+use crate::config::{FEATURE_LEVEL_TABLE_DELTAS, FEATURE_LEVEL_TABLE_FORMAT, NodeConfig};
 use crate::directory::identity::Identity;
 use crate::error::StartError;
 use crate::membership::member_context::feature_level_of;
@@ -85,6 +85,11 @@ impl<D: Disk> FeatureFloor<D> {
             self.raise(level);
         }
         TableFormat::Current
+    }
+
+    /// Whether the floor that precedes any new table admits table format 5.
+    pub fn allows_deltas(&self) -> bool {
+        self.required.load(Ordering::Acquire).min(self.own_level) >= FEATURE_LEVEL_TABLE_DELTAS
     }
 
     /// Stores the floor for a received snapshot, and returns the format of its tables.

@@ -52,6 +52,7 @@ use crate::workers::core_worker::CoreWorker;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
 use crate::workers::replay::Replay;
+use crate::workers::space_keeper::SpaceKeeper;
 use crate::workers::threads::Workers;
 use crate::workers::verifications::Verifications;
 
@@ -157,7 +158,12 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let workers = Workers {
         archiver: wiring.archiver(log_reader.clone()),
         log: wiring.log_worker(log),
-        background: wiring.background_worker(log_reader.clone(), staging.clone(), pins),
+        background: wiring.background_worker(
+            log_reader.clone(),
+            staging.clone(),
+            pins,
+            history.clone(),
+        ),
         apply: wiring.apply_side(state, history.clone(), replay),
         core: wiring.core_worker(core, first_effects),
     };
@@ -245,6 +251,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         log: WalReader,
         staging: Arc<Staging<D>>,
         pins: Pins<D>,
+        history: Arc<ChangeHistory<D>>,
     ) -> BackgroundWorker<D> {
         let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
         BackgroundWorker {
@@ -262,6 +269,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             transfers: self.transfers.clone(),
             gauges: self.gauges.clone(),
             pins,
+            history,
+            space: SpaceKeeper::default(),
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
             // The file is only a hint and is rewritten at the next change, so a full disk must not

@@ -223,6 +223,9 @@ impl<D: Disk> ApplyWorker<D> {
         if membership.is_ok_and(|it| self.feature_floor.table_format(&it) == TableFormat::Current) {
             self.engine.upgrade_format();
         }
+        if self.feature_floor.allows_deltas() {
+            self.engine.allow_deltas();
+        }
         self.machine.before_rotate();
         self.engine.rotate();
     }

@@ -15,6 +15,7 @@ use platform::Disk;
 use state_machine::Reader;
 use write_ahead_log::WalReader;
 
+use crate::change_history::ChangeHistory;
 use crate::cluster::peers::Peers;
 use crate::cluster::pins::Pins;
 use crate::cluster::staging::Staging;
@@ -23,12 +24,13 @@ use crate::directory::engine_dirs;
 use crate::directory::entry_codec::decode_entry;
 use crate::directory::layout::{engine_root, log_dir};
 use crate::error::Fault;
-use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine};
+use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine, Shortage};
 use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::Transfers;
 use crate::notices::{Notices, Part};
 use crate::recovery::older_log;
+use crate::workers::space_keeper::SpaceKeeper;
 
 mod snapshots;
 
@@ -48,6 +50,8 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub transfers: Arc<Transfers>,
     pub gauges: Arc<Gauges>,
     pub pins: Pins<D>,
+    pub history: Arc<ChangeHistory<D>>,
+    pub space: SpaceKeeper,
     pub retired: Vec<RetiredEngine>,
     /// Set while cleanup is pending.
     pub upkeep: Arc<AtomicBool>,
@@ -98,6 +102,7 @@ impl<D: Disk> BackgroundWorker<D> {
                 self.upkeep.store(true, Ordering::Release);
             }
             BackgroundWork::Tidy { now } => self.tidy(now)?,
+            BackgroundWork::KeepSpace { now } => self.keep_space(now),
             BackgroundWork::ReleaseVersions => self.reader.read().close_window(),
             BackgroundWork::PlanComparison(from) => {
                 let reader = self.reader.read().clone();
@@ -112,6 +117,22 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::RaiseFeatureFloor(level) => (self.raise_feature_floor)(level),
         }
         Ok(())
+    }
+
+    fn keep_space(&mut self, now: Duration) {
+        let (reader, before) = (self.reader.read().clone(), self.space.shortage());
+        let space = self.disk.space(&engine_root(&self.data_dir)).ok();
+        if let Some(history_bytes) = self.space.check(now, space, &reader) {
+            self.history.shrink_toward(history_bytes);
+        }
+        if self.space.shortage() != before {
+            self.core.push(Event::Shortage(self.space.shortage()));
+        }
+        if self.space.shortage() > before && before == Shortage::None {
+            let sentence = "the disk is nearly full: this member gives up old WAL, old versions and \
+                            change history as needed; see docs/resources.md";
+            self.notices.warn(Part::Storage, sentence.to_owned());
+        }
     }
 
     /// Indexes one segment, so that other work can run in between.

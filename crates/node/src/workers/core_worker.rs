@@ -40,6 +40,8 @@ const HOUSEKEEPING_TICKS: u32 = 10;
 const SCHEDULINGS_PER_SAMPLE_MIN: u64 = 8;
 /// Housekeeping passes without a new command after which a node counts as idle: half a minute.
 const IDLE_PASSES: u32 = 300;
+/// Housekeeping passes between two measurements of the free space while no command is applied.
+const IDLE_SPACE_PASSES: u32 = 5;
 
 type RecordDamage = Box<dyn Fn(Marker, &str) + Send>;
 
@@ -243,6 +245,11 @@ impl<C: Clock> CoreWorker<C> {
                 let now = self.clock.monotonic();
                 self.inboxes.background.push(BackgroundWork::Tidy { now });
             }
+            if self.idle_at.1.is_multiple_of(IDLE_SPACE_PASSES) {
+                self.inboxes
+                    .background
+                    .push(BackgroundWork::KeepSpace { now });
+            }
         } else if self.housekeeping.continues_build() {
             events.extend(self.own_proposal());
         }
@@ -288,7 +295,7 @@ impl<C: Clock> CoreWorker<C> {
         let applied = self.gauges.worked.load(Ordering::Acquire);
         let (before, looks) = self.idle_at;
         let looks = if applied == before {
-            looks.saturating_add(1)
+            looks.wrapping_add(1)
         } else {
             0
         };

@@ -10,5 +10,6 @@ pub(crate) mod prefetch;
 pub(crate) mod replay;
 mod session_horizon;
 pub(crate) mod shared_core;
+pub(crate) mod space_keeper;
 pub(crate) mod threads;
 pub(crate) mod verifications;

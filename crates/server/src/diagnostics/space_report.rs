@@ -44,6 +44,7 @@ fn running(diagnostics: &Diagnostics) -> [(&'static str, u64); 7] {
 pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
     let space = diagnostics.node.space();
     let mut numbers = of_space(&space);
+    numbers.extend(of_tables(&diagnostics.node.metrics().engine));
     numbers.push(gauge(
         "spilled_bytes",
         "Size of the spill files of sorts and groups.",
@@ -76,6 +77,32 @@ pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
 
 fn gauge(name: &'static str, help: &'static str, value: u64) -> Gauge {
     Gauge { name, help, value }
+}
+
+fn of_tables(engine: &state_machine::EngineStats) -> [Gauge; 4] {
+    let space = engine.space;
+    [
+        gauge(
+            "engine_live_bytes",
+            "Estimated size of the current data in SSTables.",
+            engine.disk_bytes.saturating_sub(space.obsolete_bytes()),
+        ),
+        gauge(
+            "engine_reclaimable_bytes",
+            "Estimated size of the obsolete data that compaction can free now.",
+            space.reclaimable_bytes,
+        ),
+        gauge(
+            "engine_window_bytes",
+            "Estimated size of the old versions retained for reads at a recent cluster time.",
+            space.window_bytes,
+        ),
+        gauge(
+            "engine_snapshot_bytes",
+            "Estimated size of the old versions retained only for cursors, snapshot sessions and backups.",
+            space.snapshot_bytes,
+        ),
+    ]
 }
 
 fn of_space(space: &Space) -> Vec<Gauge> {

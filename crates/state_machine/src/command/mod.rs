@@ -13,6 +13,7 @@ mod delta;
 mod expectations;
 mod format;
 mod operations;
+mod removal;
 mod results;
 mod search_indexes;
 mod statements;

@@ -12,6 +12,23 @@ use crate::keyspace;
 const SAMPLE: usize = 100;
 
 impl Snapshot {
+    /// The space that a collection's documents and their old versions take in the SSTables. Until they
+    /// fill a block there, it is their uncompressed size.
+    ///
+    /// # Errors
+    /// Fails on a local storage fault.
+    pub fn storage_bytes(&self, collection: &CollectionEntry) -> Result<u64, StorageFault> {
+        Ok(
+            match self
+                .engine()
+                .disk_bytes(&keyspace::documents_prefix(collection.id))?
+            {
+                0 => self.counts(&collection.namespace).unwrap_or_default().bytes,
+                bytes => bytes,
+            },
+        )
+    }
+
     /// The estimated uncompressed size of each of a collection's indexes: the mean size of its
     /// first entries times the number of documents. Exact for small indexes; too high for sparse
     /// ones, too low for multikey ones. A clustered `_id_` has no entries.

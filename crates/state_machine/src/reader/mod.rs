@@ -131,13 +131,23 @@ impl Reader {
     /// Releases the window of recent readable versions, except for those that snapshots hold or
     /// snapshot reads have leased. Meant for idle periods, in which no write advances the window.
     pub fn close_window(&self) {
-        let applied = self.applied_index();
-        self.shared.release(|versions| versions.shorten(applied));
+        self.shorten_window(u64::MAX);
+    }
+
+    /// Like [`Reader::close_window`], for the versions before `start` only.
+    pub fn shorten_window(&self, start: u64) {
+        let start = start.min(self.applied_index());
+        self.shared.release(|versions| versions.shorten(start));
+    }
+
+    /// Lets the versions that snapshot reads have leased leave the window like any other.
+    pub fn end_leases(&self) {
+        self.shared.versions.lock().end_leases();
     }
 
     /// Releases every old version that no snapshot holds, even if a snapshot read has leased it.
     pub fn release_old_versions(&self) {
-        self.shared.versions.lock().end_leases();
+        self.end_leases();
         self.close_window();
     }
 

@@ -317,7 +317,7 @@ impl Snapshot {
         Some(collection.counters.get())
     }
 
-    fn engine(&self) -> &dyn Engine {
+    pub(super) fn engine(&self) -> &dyn Engine {
         &*self.pinned.registration.shared.engine
     }
 }

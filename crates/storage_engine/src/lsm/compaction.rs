@@ -1,22 +1,22 @@
-//! Schedules compactions on one low-priority thread, throttled to leave CPU time for clients.
+//! Schedules compactions at a low priority, throttled to leave CPU time for clients.
 //!
-//! The [`picker`] chooses the compactions. Merging into the last level of a large tree (a *sweep*)
-//! takes hours, so running compactions are time-sliced in proportion to their weights. When the
-//! garbage estimate is high, or on request, a *major compaction* merges everything into the last
-//! level and then rewrites that level: nothing else reclaims versions that were still readable when
-//! they reached the last level.
+//! The [`picker`] chooses the compactions that keep the tree in shape, and [`reclaim`] those that free
+//! space. Merging into the last level of a large tree (a *sweep*) takes hours, so running compactions
+//! are time-sliced in proportion to their weights.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::Version;
+use platform::IdleCores;
+
+use crate::engine::{Reclaim, Version};
 use crate::files::is_disk_full;
 use crate::lsm::Shared;
+use crate::lsm::garbage::{Garbage, Survey};
 use crate::lsm::invariants::check_compaction;
-use crate::lsm::list::{Edit, RunId, TableList, Tier};
+use crate::lsm::list::{Edit, Run, RunId, TableList, Tier};
 use crate::lsm::maintenance::report;
-use crate::lsm::order::successor;
 use crate::lsm::table::Table;
 use crate::lsm::throttle::Piece;
 use crate::lsm::view::RetiredViews;
@@ -24,9 +24,11 @@ use crate::lsm::view::RetiredViews;
 mod job;
 pub(crate) mod picker;
 mod purge;
+mod reclaim;
 
 use job::Job;
-use picker::{Compaction, Picker, Reason};
+use picker::{Compaction, Reason};
+use reclaim::Reclaimer;
 
 /// Level 0 compaction is deferred until the window of readable versions (`Readers::since`) passes
 /// the flushed versions, so that it can drop more of them. It stops waiting once level 0 has this
@@ -42,12 +44,18 @@ const NO_THROTTLE_FACTOR: usize = 5;
 /// The factor by which pauses are shortened when the upper runs (those between level 0 and the last
 /// level) are far over their size budget.
 const URGENT_PAUSE_FACTOR: f64 = 0.1;
+/// With a backlog that has shortened the pauses to this fraction, shortly before the write stall,
+/// compaction pauses only while other threads wait for a CPU.
+const IDLE_CORE_PAUSE_FRACTION: f64 = 0.5;
 /// The nice value of the compaction thread. It is small because reads slow down and writes stall
 /// when compaction falls behind. At 8, CPU-bound processes starve compaction, and with it the
 /// writers.
 pub(crate) const COMPACTION_NICENESS: i32 = 2;
 /// The backoff after a full disk: each attempt temporarily takes space that other writers need.
-const FULL_DISK_PAUSE: Duration = Duration::from_secs(20);
+const FULL_DISK_PAUSE_MIN: Duration = Duration::from_millis(500);
+const FULL_DISK_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The share of its table that a rewrite must free to precede other work on a nearly full disk.
+const FIRST_REWRITE_SHARE: f64 = 0.25;
 
 const _: () = assert!(
     FULL_THROTTLE_FACTOR < LEVEL_0_DEFERRAL_FACTOR && LEVEL_0_DEFERRAL_FACTOR < NO_THROTTLE_FACTOR
@@ -60,7 +68,10 @@ pub(crate) struct Compactor {
     /// Whether the table list has changed since compactions were last picked.
     is_outdated: bool,
     urgency: f64,
-    major: MajorCompaction,
+    survey: Survey,
+    /// Whether tables remain to be sampled.
+    is_surveying: bool,
+    reclaimer: Reclaimer,
 }
 
 struct Turn {
@@ -70,23 +81,14 @@ struct Turn {
     served: f64,
 }
 
-#[derive(Default)]
-struct MajorCompaction {
-    /// The key up to which the last level has been rewritten.
-    rewritten_to: Vec<u8>,
-    /// The value of `rewritten_to` once the rewrite in progress succeeds.
-    rewriting_to: Option<Vec<u8>>,
-    /// The latest full compaction request that this pass satisfies, or 0 if none. It is fixed when
-    /// the pass starts, so a later request needs another pass.
-    answers: Option<u64>,
-}
-
 /// The body of the compaction thread.
 pub(crate) fn run_compactions(shared: &Shared) {
     // If this fails, compaction runs at normal priority.
     let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
     let maintenance = &shared.maintenance;
     let (mut retired, mut is_urgent) = (RetiredViews::default(), false);
+    let cores = IdleCores::of_machine(0);
+    let mut full_disk_pause = FULL_DISK_PAUSE_MIN;
     while !maintenance.has_ended() {
         let piece = Piece::begin(is_urgent);
         let mut compactor = shared.compactor.lock();
@@ -99,16 +101,22 @@ pub(crate) fn run_compactions(shared: &Shared) {
         match outcome {
             Ok(true) => {
                 let part = pause_fraction(shared).min(1.0 - urgency * (1.0 - URGENT_PAUSE_FACTOR));
-                is_urgent = part == 0.0;
+                is_urgent = part == 0.0
+                    || maintenance.reclaim() == Reclaim::Urgent
+                    || (part <= IDLE_CORE_PAUSE_FRACTION && !cores.is_busy());
                 if !is_urgent {
                     maintenance.pause(piece.rest().mul_f64(part));
                 }
             }
             Ok(false) => {
+                full_disk_pause = FULL_DISK_PAUSE_MIN;
                 maintenance.wait_for(&mut retired, |state| &mut state.compaction_wanted);
                 shared.compactor.lock().is_outdated = true;
             }
-            Err(error) if is_disk_full(&error) => drop(maintenance.pause(FULL_DISK_PAUSE)),
+            Err(error) if is_disk_full(&error) => {
+                maintenance.pause(full_disk_pause);
+                full_disk_pause = FULL_DISK_PAUSE_MAX.min(full_disk_pause * 2);
+            }
             Err(error) => drop(report(shared, "compact", error)),
         }
     }
@@ -139,7 +147,9 @@ impl Compactor {
             while self.is_outdated {
                 self.is_outdated = self.start_one(shared, retired)?;
             }
-            self.take_turn(shared, bytes, retired)
+            let has_worked = self.take_turn(shared, bytes, retired)?;
+            self.is_outdated |= self.is_surveying;
+            Ok(has_worked || self.is_surveying)
         };
         work().inspect_err(|_| self.cancel())
     }
@@ -170,7 +180,7 @@ impl Compactor {
     /// manifest.
     pub fn cancel(&mut self) {
         self.turns.clear();
-        self.major.rewriting_to = None;
+        self.reclaimer.cancel();
         self.is_outdated = true;
     }
 
@@ -196,10 +206,9 @@ impl Compactor {
             shared.change_list(None, |list| list.apply(&outcome.edit))?,
             None,
         );
-        if let Some(end) = self.major.rewriting_to.take_if(|_| is_rewrite) {
-            self.major.rewritten_to = end;
+        if is_rewrite {
+            self.reclaimer.rewrite_done();
         }
-        shared.garbage.lock().dropped(outcome.dropped_entries);
         shared
             .maintenance
             .count_compaction(outcome.written_bytes, outcome.rest.is_none());
@@ -211,8 +220,11 @@ impl Compactor {
 
     /// Starts a compaction or changes the table list; false if there is nothing to do now.
     fn start_one(&mut self, shared: &Shared, retired: &mut RetiredViews) -> io::Result<bool> {
+        let flushed = shared.views.current().durable;
         let list = shared.lists.current();
         let picker = shared.picker(&list);
+        shared.store.cache.purge();
+        let garbage = self.estimate_garbage(shared, &list, flushed)?;
         self.urgency = picker.urgency();
         for turn in &mut self.turns {
             turn.weight = picker.weight(turn.job.plan.reason);
@@ -237,10 +249,21 @@ impl Compactor {
         // Rewrites that purge deleted prefixes have the lowest priority. Otherwise a stream of
         // prefix deletions could starve level 0 compaction.
         let picked = picker.pick(&running);
-        let is_idle = picked.is_none() && running.is_empty();
         let plan = picked.filter(|plan| !waits_for_window(plan));
-        let plan = plan.or_else(|| rewrites.into_iter().find(is_free));
-        let plan = plan.or_else(|| is_idle.then(|| self.major_step(shared, &picker))?);
+        let is_run_free = |run: &Run| is_free(&Compaction::rewrite(run, &[]));
+        let purging = rewrites.into_iter().find(is_free).map(|it| (it, 1.0));
+        let rewrite =
+            purging.or_else(|| reclaim::best_rewrite(shared, &picker, &garbage, is_run_free));
+        // On a nearly full disk, a rewrite that frees much makes room for the other compactions.
+        let is_first = |(_, share): &(Compaction, f64)| {
+            picker.options.saves_space && *share >= FIRST_REWRITE_SHARE
+        };
+        let plan = match rewrite {
+            Some(rewrite) if plan.is_none() || is_first(&rewrite) => Some(rewrite.0),
+            _ => plan,
+        };
+        let major_step = || self.reclaimer.major_step(shared, &picker, &garbage);
+        let plan = plan.or_else(|| running.is_empty().then(major_step)?);
         plan.map_or(Ok(false), |plan| {
             self.start(shared, &list, plan, retired).map(|()| true)
         })
@@ -303,10 +326,6 @@ impl Compactor {
             plans
                 .iter_mut()
                 .for_each(|plan| plan.inputs = &plan.inputs - &removed);
-            let dead = list.tables().filter(|table| removed.contains(&table.id()));
-            let entries = dead.map(|table| table.summary.entries).sum();
-            let all = shared.views.current().tables.entries;
-            shared.garbage.lock().removed(entries, all);
             let edit = Edit {
                 removed,
                 ..Edit::default()
@@ -335,37 +354,32 @@ impl Compactor {
         Ok(false)
     }
 
-    /// The next step of a major compaction, if one is requested or garbage is high.
-    fn major_step(&mut self, shared: &Shared, picker: &Picker<'_>) -> Option<Compaction> {
-        loop {
-            let wanted = shared.maintenance.wanted_full_compaction();
-            let tables = shared.views.current().tables.clone();
-            let is_due = wanted.is_some() || shared.garbage.lock().is_high(&tables);
-            // While readers older than the durable version remain, a major compaction would drop
-            // nothing but still reset the garbage estimate.
-            if !is_due || shared.maintenance.awaits_readers(durable(shared)) {
-                return None;
-            }
-            self.major.answers.get_or_insert(wanted.unwrap_or(0));
-            if let Some(step) = picker.major_step() {
-                return Some(step);
-            }
-            if let Some(rewrite) = picker.rewrite_from(&self.major.rewritten_to) {
-                let inputs = picker
-                    .list
-                    .tables()
-                    .filter(|it| rewrite.inputs.contains(&it.id()));
-                self.major.rewriting_to = Some(successor(inputs.last()?.last()).to_vec());
-                return Some(rewrite);
-            }
-            // The pass is complete. The remaining entries cannot be dropped, so reset the garbage
-            // estimate.
-            let done = std::mem::take(&mut self.major);
-            shared.garbage.lock().compacted_all(&tables);
-            shared
-                .maintenance
-                .full_compaction_done(done.answers.unwrap_or(0));
+    /// Brings the samples up to date with `list`, which has at least the version `flushed`, and
+    /// publishes what they show.
+    fn estimate_garbage(
+        &mut self,
+        shared: &Shared,
+        list: &TableList,
+        flushed: Option<Version>,
+    ) -> io::Result<Garbage> {
+        self.is_surveying = !self.survey.update(list)?;
+        let garbage = self.survey.garbage(list, &shared.readers(shared.format()));
+        if garbage.space.retained_bytes() > 0 {
+            shared.maintenance.awaits_readers(durable(shared));
         }
+        // A few deletes of large values would otherwise stay in the memtable indefinitely.
+        if shared.maintenance.reclaim() != Reclaim::Busy {
+            let bytes = self
+                .survey
+                .superseded_in_memory(list, &shared.views.current());
+            if bytes >= shared.picker(list).table_bytes() {
+                shared.want_early_flush();
+            }
+        }
+        let mut state = shared.maintenance.state.lock();
+        (state.counters.space, state.counters.garbage_entries) = (garbage.space, garbage.entries);
+        state.counters.estimated_version = flushed.filter(|_| !self.is_surveying);
+        Ok(garbage)
     }
 }
 

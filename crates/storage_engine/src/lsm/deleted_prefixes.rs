@@ -33,18 +33,19 @@ impl DeletedPrefixes {
         self.versions.contains_key(prefix)
     }
 
-    /// The prefixes that were deleted at or before `version`.
-    pub fn through(&self, version: Version) -> Self {
-        self.iter()
-            .filter(|(_, deleted)| *deleted <= version)
-            .collect()
-    }
-
     /// Returns a prefix of `key` that is deleted as of version `as_of`, if there is one.
     #[inline]
     pub fn covering<'k>(&self, key: &'k [u8], as_of: Version) -> Option<&'k [u8]> {
         let mut prefixes = self.lengths.iter().map_while(|length| key.get(..*length));
         prefixes.find(|prefix| self.versions.get(*prefix).is_some_and(|it| *it <= as_of))
+    }
+
+    /// The version at which a prefix of `key` was deleted, if any.
+    pub fn deleted_at(&self, key: &[u8]) -> Option<Version> {
+        let prefixes = self.lengths.iter().map_while(|length| key.get(..*length));
+        prefixes
+            .filter_map(|prefix| self.versions.get(prefix).copied())
+            .min()
     }
 
     /// False only if no key of the range has a deleted prefix.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use platform::OpenOptions;
 
+use crate::engine::Reclaim;
 use crate::files::{File, Files};
 use crate::lsm::Shared;
 
@@ -126,7 +127,8 @@ pub(crate) fn run_deletions(shared: &Shared) {
         return;
     };
     while deletions.wait() {
-        deletions.free_piece(shared.maintenance.is_full());
+        let is_urgent = shared.maintenance.reclaim() == Reclaim::Urgent;
+        deletions.free_piece(is_urgent || shared.maintenance.is_full());
     }
 }
 

@@ -7,11 +7,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::Version;
 use crate::fault::FaultContext;
 use crate::files::is_disk_full;
+use crate::lsm::Shared;
 use crate::lsm::extent::Extent;
-use crate::lsm::garbage::Sampler;
 use crate::lsm::invariants::check_flush;
 use crate::lsm::maintenance::report;
 use crate::lsm::manifest::format_3::RUNS_MAX;
@@ -19,7 +18,6 @@ use crate::lsm::table::{Codec, Table, TableBuilder, TableStyle};
 use crate::lsm::throttle::Piece;
 use crate::lsm::version_filter::VersionFilter;
 use crate::lsm::view::{RetiredViews, SealedMemtable};
-use crate::lsm::{MARKER_KEY, Shared};
 
 const FLUSH_NICENESS: i32 = 2;
 /// A flush divides the full throttling pause by this, because unflushed writes must be replayed
@@ -94,7 +92,7 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
 
 fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -> io::Result<()> {
     let _changing = shared.maintenance.change_files();
-    let (table, extent, superseded) = write_table(shared, sealed)?;
+    let (table, extent) = write_table(shared, sealed)?;
     let bytes = table.summary.file_bytes;
     (shared.options.on_flushing)(sealed.version);
     let replaced = shared.change_list(Some(sealed), |list| {
@@ -103,32 +101,28 @@ fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -
             Arc::make_mut(&mut list.deleted).extend(sealed.deleted.iter().cloned());
         }
     })?;
-    shared.garbage.lock().superseded(superseded);
     shared.maintenance.state.lock().counters.flushed_bytes += bytes;
     retired.add(replaced, Some(Arc::clone(&sealed.memtable)));
     Ok(())
 }
 
-/// Writes a sealed memtable as a synced table. Also returns the table's extent (its key ranges),
-/// and an estimate of how many older values it supersedes.
-fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent, u64)> {
+/// Writes a sealed memtable as a synced table. Also returns the table's extent (its key ranges).
+fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent)> {
     let format = shared.format();
+    let allows_deltas = shared.allows_deltas(format);
     (shared.options.before_write)()?;
     let style = TableStyle {
         format,
         codec: Codec::None,
         is_partitioned: false,
+        allows_deltas,
     };
     let mut builder = TableBuilder::create(&shared.store, style)?;
     let mut versions = VersionFilter::new(shared.readers(format));
-    let (mut sampler, mut extent) = (Sampler::default(), Extent::default());
-    let tables = shared.views.current().tables.clone();
+    let mut extent = Extent::default();
     let (mut piece, mut bytes) = (Piece::begin(false), 0);
     for (key, entries) in sealed.memtable.iter() {
         extent.push(key);
-        if key[..] != MARKER_KEY {
-            sampler.flushed(key, |key| tables.get(key, Version::MAX))?;
-        }
         versions.next_key();
         for entry in entries.filter(|entry| versions.keeps(entry.version)) {
             builder.add(key, entry.version, entry.value.as_deref())?;
@@ -150,5 +144,5 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, E
     let durable = shared.views.current().durable;
     check_flush(&table, &written, durable, sealed.version);
     shared.store.sync_names()?;
-    Ok((table, extent, sampler.superseded()))
+    Ok((table, extent))
 }

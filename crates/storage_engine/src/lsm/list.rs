@@ -139,6 +139,11 @@ impl TableList {
         self.tier(tier).iter().map(|run| run.bytes).sum()
     }
 
+    /// No run is newer than this.
+    pub fn newest_run(&self) -> RunId {
+        self.newest_run
+    }
+
     pub fn run(&self, id: RunId) -> Option<&Run> {
         self.runs.iter().find(|run| run.id == id)
     }

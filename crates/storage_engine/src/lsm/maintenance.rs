@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::Version;
+use crate::engine::{Reclaim, SpaceUse, Version};
 use crate::fault::FaultContext;
 use crate::lsm::Shared;
 use crate::lsm::compaction::run_compactions;
@@ -56,6 +56,9 @@ pub(super) struct State {
     changing: usize,
     /// The number of full compactions requested.
     full_compactions_wanted: u64,
+    /// The durable version at the last such request.
+    requested_at: Version,
+    reclaim: Reclaim,
 }
 
 /// A guard that permits its thread to change files.
@@ -72,7 +75,7 @@ impl Drop for FileChange<'_> {
     }
 }
 
-/// Counters of background work since the engine was opened.
+/// Counters of background work since the engine was opened, and its last estimate of garbage.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct WorkCounters {
     pub flushes: u64,
@@ -80,6 +83,9 @@ pub(crate) struct WorkCounters {
     pub flushed_bytes: u64,
     pub compacted_bytes: u64,
     pub full_compactions: u64,
+    pub estimated_version: Option<Version>,
+    pub space: SpaceUse,
+    pub garbage_entries: u64,
 }
 
 impl Maintenance {
@@ -125,6 +131,15 @@ impl Maintenance {
             state.awaited_reader = Some(state.awaited_reader.map_or(version, |it| it.min(version)));
         }
         awaits
+    }
+
+    pub fn set_reclaim(&self, reclaim: Reclaim) {
+        self.state.lock().reclaim = reclaim;
+        self.want_compaction();
+    }
+
+    pub fn reclaim(&self) -> Reclaim {
+        self.state.lock().reclaim
     }
 
     pub(super) fn want_compaction(&self) {
@@ -186,19 +201,20 @@ impl Maintenance {
     }
 
     /// Requests a full compaction; returns the request's number.
-    pub fn request_full_compaction(&self) -> u64 {
+    pub fn request_full_compaction(&self, durable: Version) -> u64 {
         let mut state = self.state.lock();
+        state.requested_at = durable;
         state.full_compactions_wanted += 1;
         state.compaction_wanted = true;
         self.changed.notify_all();
         state.full_compactions_wanted
     }
 
-    /// The number of the latest full compaction request, if it is still pending.
-    pub(super) fn wanted_full_compaction(&self) -> Option<u64> {
+    /// The number of the latest full compaction request and the durable version then, if it is pending.
+    pub(super) fn wanted_full_compaction(&self) -> Option<(u64, Version)> {
         let state = self.state.lock();
         let wanted = state.full_compactions_wanted;
-        (wanted > state.counters.full_compactions).then_some(wanted)
+        (wanted > state.counters.full_compactions).then_some((wanted, state.requested_at))
     }
 
     /// Marks all requests up to `number` as complete.

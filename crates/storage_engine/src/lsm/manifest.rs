@@ -21,6 +21,8 @@ const CURRENT: &str = "current";
 pub(crate) const CURRENT_NEW: &str = "current.new";
 const MAGIC: &[u8; 8] = b"CSTORMAN";
 const VERSION: u32 = 4;
+/// The version of a manifest that lists a table with deltas.
+const VERSION_DELTAS: u32 = 5;
 
 /// The contents of a manifest.
 #[derive(Debug)]
@@ -151,9 +153,11 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     Some((fields.u64()?, fields.u128()?)).filter(|_| fields.0 == [0])
 }
 
-/// Encodes the list in format 4.
+/// Encodes the list in format 4, or in format 5 if a table needs it.
 pub(crate) fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
-    let mut out = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
+    let has_deltas = list.tables().any(|it| it.summary.has_deltas);
+    let version = if has_deltas { VERSION_DELTAS } else { VERSION };
+    let mut out = [&MAGIC[..], &version.to_le_bytes()].concat();
     out.extend(next_table_id.to_le_bytes());
     out.extend(list.verification_cursor.to_le_bytes());
     out.extend((list.runs.len() as u32).to_le_bytes());
@@ -167,7 +171,7 @@ pub(crate) fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
             let format = if summary.format == TableFormat::Legacy {
                 3
             } else {
-                4
+                4 + u8::from(summary.has_deltas)
             };
             out.extend([format, u8::from(summary.is_truncated)]);
             for number in [
@@ -194,8 +198,8 @@ pub(crate) fn decode(number: u64, bytes: &[u8]) -> io::Result<Manifest> {
     let manifest = match bytes.strip_prefix(MAGIC).map(Fields) {
         None => format_3::decode(number, bytes),
         Some(mut fields) => match fields.u32() {
-            Some(VERSION) => decode_fields(number, fields),
-            Some(newer) if newer > VERSION => {
+            Some(VERSION | VERSION_DELTAS) => decode_fields(number, fields),
+            Some(newer) if newer > VERSION_DELTAS => {
                 let what = format!("a newer release wrote the manifest, in format {newer}");
                 return Err(io::Error::new(ErrorKind::Unsupported, what));
             }
@@ -236,10 +240,12 @@ fn decode_fields(number: u64, mut fields: Fields<'_>) -> Option<Manifest> {
 
 fn decode_table(fields: &mut Fields<'_>) -> Option<ListedTable> {
     let (id, checksum) = (fields.u64()?, fields.u128()?);
+    let format = fields.u8()?;
     let summary = Some(Summary {
-        format: match fields.u8()? {
+        has_deltas: format == 5,
+        format: match format {
             3 => TableFormat::Legacy,
-            4 => TableFormat::Current,
+            4 | 5 => TableFormat::Current,
             _ => return None,
         },
         is_truncated: fields.u8()? != 0,

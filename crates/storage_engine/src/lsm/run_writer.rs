@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::Slice;
 use crate::engine::Version;
 use crate::lsm::extent::kind;
-use crate::lsm::table::{Table, TableBuilder, TableStore, TableStyle};
+use crate::lsm::table::{Delta, Table, TableBuilder, TableStore, TableStyle};
 
 /// A kind is *small*, and may share a table with other kinds, if its size is below the table size
 /// divided by this.
@@ -104,6 +104,22 @@ impl RunWriter {
             self.append_held()?;
         }
         Ok(())
+    }
+
+    /// Like [`RunWriter::write`] for the value of a delta.
+    pub fn write_delta(
+        &mut self,
+        key: &[u8],
+        version: Version,
+        delta: &Delta<'_>,
+    ) -> io::Result<()> {
+        match &mut self.open {
+            Some(open) if self.held.is_none() && self.last_key == key => {
+                self.bytes += (key.len() + delta.stored_bytes()) as u64;
+                open.add_delta(key, version, delta)
+            }
+            _ => self.write(key, version, Some(&delta.value())),
+        }
     }
 
     /// The bytes of the tables that are complete.

@@ -281,6 +281,10 @@ impl TableKeys {
     ) -> io::Result<(Option<Versioned>, bool)> {
         let (mut visible, mut has_newer) = (None, false);
         for _ in 0..VERSION_STEPS_MAX {
+            // A seek costs less than building the value of each delta on the way.
+            if self.cursor.entry.delta().is_some() {
+                break;
+            }
             if self.cursor.entry.version() <= context.as_of {
                 visible = Some(self.cursor.entry.versioned());
             } else {

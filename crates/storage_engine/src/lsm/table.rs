@@ -1,4 +1,4 @@
-//! SSTables: immutable files of entries in [order](crate::lsm::order), in format 3 or 4
+//! SSTables: immutable files of entries in [order](crate::lsm::order), in format 3, 4 or 5
 //! (`docs/file_format.md`).
 //!
 //! The formats share the contents of their blocks, and differ in the framing of blocks and in the
@@ -13,7 +13,7 @@ use crate::Slice;
 use crate::engine::{TableFormat, Version};
 use crate::files::{corrupt, in_file};
 use crate::lsm::memtable;
-use crate::lsm::order::{Target, compare};
+use crate::lsm::order::{Target, compare, prefix_end};
 
 mod block;
 mod block_builder;
@@ -22,6 +22,7 @@ mod builder;
 mod cache;
 mod compression;
 mod cursor;
+mod delta;
 pub(crate) mod format_3;
 mod format_4;
 mod loading;
@@ -34,6 +35,7 @@ pub(crate) use builder::{TableBuilder, TableStyle};
 pub(crate) use cache::Allowance;
 pub(crate) use compression::Codec;
 pub(crate) use cursor::TableCursor;
+pub(crate) use delta::Delta;
 pub(crate) use store::TableStore;
 
 /// A table's number, which is also its file name.
@@ -43,6 +45,8 @@ pub(crate) type TableId = u64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub format: TableFormat,
+    /// Whether it is in format 5, which is format 4 with deltas.
+    pub has_deltas: bool,
     pub file_bytes: u64,
     pub first: Slice,
     pub last: Slice,
@@ -250,6 +254,19 @@ impl Table {
         };
         let filter = self.cached_block(partitions.handle(number), BlockKind::Filter)?;
         Ok(is_in(&filter))
+    }
+
+    /// The part of the file that the keys with `prefix` take, to within a block.
+    pub fn prefix_bytes(&self, prefix: &[u8]) -> io::Result<u64> {
+        if self.first().starts_with(prefix) && self.last().starts_with(prefix) {
+            return Ok(self.summary.file_bytes);
+        }
+        let mut cursor = self.cursor()?;
+        let end = match prefix_end(prefix) {
+            Some(end) => cursor.offset_of(self, &end)?,
+            None => self.layout()?.data_bytes,
+        };
+        Ok(end.saturating_sub(cursor.offset_of(self, prefix)?))
     }
 
     /// Whether any key starts with `prefix`.

@@ -25,7 +25,7 @@ pub(crate) struct Tables {
     pub level_0_runs: usize,
     pub disk_bytes: u64,
     pub entries: u64,
-    pub tombstones: u64,
+    pub has_deltas: bool,
 }
 
 impl Tables {
@@ -43,7 +43,7 @@ impl Tables {
             level_0_runs: list.tier(Tier::Level0).len(),
             disk_bytes: sum(|table| table.file_bytes),
             entries: sum(|table| table.entries),
-            tombstones: sum(|table| table.tombstones),
+            has_deltas: list.tables().any(|table| table.summary.has_deltas),
         }
     }
 
@@ -108,7 +108,8 @@ impl Run {
         Some((number, key))
     }
 
-    fn table_for(&self, key: &[u8]) -> Option<&Table> {
+    /// The table whose range contains the key.
+    pub fn table_for(&self, key: &[u8]) -> Option<&Table> {
         if let Some(extent) = &self.extent {
             return extent.may_contain(key).then(|| &self.tables[0]);
         }

@@ -9,8 +9,10 @@ use proptest::test_runner::Config as ProptestConfig;
 use super::*;
 use crate::MemoryEngine;
 
+mod ageing;
 mod column_blocks;
 mod crashes;
+mod deltas;
 mod files;
 mod merging;
 mod rollback;

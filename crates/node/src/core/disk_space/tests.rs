@@ -15,10 +15,14 @@ fn disk_report(part: StoragePart, what: Option<&str>) -> Event {
 }
 
 fn propose(core: &mut Core) -> Option<ProposeOutcome> {
+    propose_command(core, vec![0; 10])
+}
+
+fn propose_command(core: &mut Core, command: Vec<u8>) -> Option<ProposeOutcome> {
     let outcome = Arc::new(Mutex::new(None));
     let told = outcome.clone();
     let done: ProposeDone = Box::new(move |it| *told.lock().expect("one thread") = Some(it));
-    let payload = Payload::from(vec![0; 10]);
+    let payload = Payload::from(command);
     drop(step(core, Event::Propose { payload, done }, 0));
     outcome.lock().expect("one thread").take()
 }
@@ -73,6 +77,24 @@ fn leader_of_three() -> Core {
         }
     }
     core
+}
+
+#[test]
+fn the_reserve_admits_drops_while_they_commit() {
+    let mut core = leader_of_three();
+    let is_rejected = |it| matches!(it, Some(ProposeOutcome::DiskFull { .. }));
+    let namespace = state_machine::Namespace::new("test", "things");
+    let removal = Command::DropCollection { namespace }.encode();
+    for follower in [OTHER, THIRD] {
+        answers(&mut core, follower, true);
+    }
+    step(&mut core, Event::Shortage(Shortage::Reserve), 0);
+    assert!(is_rejected(propose(&mut core)));
+    assert!(propose_command(&mut core, removal.clone()).is_none());
+    for _ in 0..=STALLED_TICKS {
+        core.tick_disk_space(1, &mut Outputs::default());
+    }
+    assert!(is_rejected(propose_command(&mut core, removal)));
 }
 
 #[test]

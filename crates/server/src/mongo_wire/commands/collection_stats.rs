@@ -156,7 +156,10 @@ fn write_storage(
     }
     // Only a sharded collection can have orphaned documents.
     fields.i32("numOrphanDocs", 0);
-    write_count(fields, "storageSize", size);
+    let storage_bytes = snapshot
+        .collection(namespace)
+        .map_or(Ok(0), |it| snapshot.storage_bytes(it))?;
+    write_count(fields, "storageSize", storage_bytes / scale);
     let cap = snapshot.collection(namespace).and_then(|it| it.cap());
     fields.bool("capped", cap.is_some());
     if let Some(cap) = cap {
@@ -183,7 +186,7 @@ fn write_storage(
     }
     fields.close();
     write_count(fields, "totalIndexSize", index_bytes / scale);
-    write_count(fields, "totalSize", (counts.bytes + index_bytes) / scale);
+    write_count(fields, "totalSize", (storage_bytes + index_bytes) / scale);
     write_count(fields, "scaleFactor", scale);
     Ok(())
 }

@@ -23,6 +23,8 @@ use crate::security::{Needs, actions};
 
 /// The polling interval while the compaction runs.
 const POLL_PERIOD: Duration = Duration::from_millis(50);
+const ESTIMATE_POLL_PERIOD: Duration = Duration::from_millis(2);
+const ESTIMATE_POLLS_MAX: u32 = 1_000;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -68,7 +70,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // Flush first, because compaction sees only deletions that have reached the SSTables.
         flush(&server.database).await?;
         let mut fields = DocumentWriter::new();
-        let estimate = estimated_bytes_freed(server);
+        let estimate = if only_estimate || free_space_target_bytes.is_some() {
+            estimated_bytes_freed(server).await
+        } else {
+            0
+        };
         if only_estimate {
             write_count(&mut fields, "estimatedBytesFreed", estimate);
             return Ok(fields.into());
@@ -88,6 +94,7 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let server = invocation.server;
     let asked = Arc::downgrade(server.database.node().reader().engine());
     let wanted = server.database.node().request_full_compaction();
+    let flushed = server.database.node().metrics().engine.durable_version;
     let mut has_said = false;
     loop {
         let engine = server.database.node().metrics().engine;
@@ -105,11 +112,11 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
         if invocation.session.operation.is_killed() {
             return Err(Failure::interrupted());
         }
-        // The engine starts the compaction only once no version older than its SSTables is
+        // The engine starts the compaction only once no version older than the request is
         // readable. Under a low write rate, old versions stay readable after their last reader is
         // gone, so release them explicitly.
         let reader = server.database.node().reader();
-        let is_held_up = || Some(reader.readable_since().1) < engine.durable_version;
+        let is_held_up = || Some(reader.readable_since().1) < flushed;
         if is_held_up() {
             reader.release_old_versions();
         }
@@ -144,12 +151,16 @@ fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failur
     }
 }
 
-/// The bytes that a full compaction would free, estimated from the fraction of SSTable entries that
-/// are obsolete.
-fn estimated_bytes_freed(server: &Server) -> u64 {
-    let engine = server.database.node().metrics().engine;
-    let garbage = engine.garbage_entries.min(engine.entries);
-    let share = u128::from(engine.disk_bytes) * u128::from(garbage);
-    let bytes = share.checked_div(engine.entries.into()).unwrap_or(0);
-    u64::try_from(bytes).unwrap_or(u64::MAX)
+/// The bytes that a full compaction would free. The engine samples new SSTables in the background, so
+/// this waits briefly for it.
+async fn estimated_bytes_freed(server: &Server) -> u64 {
+    let engine = || server.database.node().metrics().engine;
+    let durable = engine().durable_version;
+    for _ in 0..ESTIMATE_POLLS_MAX {
+        if engine().estimated_version >= durable {
+            break;
+        }
+        sleep(ESTIMATE_POLL_PERIOD).await;
+    }
+    engine().space.obsolete_bytes()
 }

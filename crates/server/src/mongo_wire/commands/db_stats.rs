@@ -55,7 +55,7 @@ fn write(
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
     let (mut collections, mut views, mut objects, mut bytes) = (0, 0, 0, 0);
-    let (mut indexes, mut index_bytes) = (0, 0);
+    let (mut indexes, mut index_bytes, mut storage_bytes) = (0, 0, 0);
     for collection in snapshot.catalog().collections_of(database) {
         if collection.is_view() {
             views += 1;
@@ -65,11 +65,13 @@ fn write(
         collections += 1;
         indexes += collection.indexes.len() as u64;
         index_bytes += snapshot.estimated_index_bytes(collection)?;
+        storage_bytes += snapshot.storage_bytes(collection)?;
         objects += counts.documents;
         bytes += counts.bytes;
     }
     // The scaled sizes are not rounded, unlike those of `collStats`.
     let size = bytes as f64 / scale as f64;
+    let storage_size = storage_bytes as f64 / scale as f64;
     let index_size = index_bytes as f64 / scale as f64;
     fields.string("db", database);
     write_long(fields, "collections", collections);
@@ -78,10 +80,10 @@ fn write(
     let average = bytes as f64 / objects.max(1) as f64;
     fields.double("avgObjSize", average);
     fields.double("dataSize", size);
-    fields.double("storageSize", size);
+    fields.double("storageSize", storage_size);
     write_long(fields, "indexes", indexes);
     fields.double("indexSize", index_size);
-    fields.double("totalSize", size + index_size);
+    fields.double("totalSize", storage_size + index_size);
     write_long(fields, "scaleFactor", scale);
     Ok(())
 }

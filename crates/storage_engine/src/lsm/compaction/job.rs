@@ -38,16 +38,15 @@ pub(super) struct Job {
     sources: Vec<Box<Source>>,
     writer: RunWriter,
     versions: VersionFilter,
-    purged: DeletedPrefixes,
+    deleted: Arc<DeletedPrefixes>,
     older: Arc<KeyRanges>,
     checkpoint_bytes: u64,
     /// The key that is being merged.
     key: Vec<u8>,
-    is_key_purged: bool,
     /// The current key's pending tombstone. It is written when an older value follows, or at the
     /// end of the key if an older run may have the key.
     tombstone: Option<Version>,
-    /// The number of entries read, excluding those under deleted prefixes.
+    /// The number of entries read.
     merged: u64,
     /// The number of `merged` entries that were dropped instead of written.
     dropped: u64,
@@ -56,7 +55,6 @@ pub(super) struct Job {
 /// The result of a finished job.
 pub(super) struct Outcome {
     pub edit: Edit,
-    pub dropped_entries: u64,
     pub written_bytes: u64,
     /// The remainder of the compaction after the edit.
     pub rest: Option<Compaction>,
@@ -79,6 +77,7 @@ struct KeyRanges(Vec<Vec<(Slice, Slice)>>);
 impl Job {
     pub fn new(shared: &Shared, picker: &Picker<'_>, plan: Compaction) -> io::Result<Self> {
         let (list, format) = (picker.list, picker.options.format);
+        let allows_deltas = shared.allows_deltas(format);
         (shared.options.before_write)()?;
         let is_input = |table: &&Table| plan.inputs.contains(&table.id());
         let mut sources = Vec::new();
@@ -119,23 +118,27 @@ impl Job {
                 format,
                 codec: if stays { Codec::Zstd } else { Codec::Lz4 },
                 is_partitioned,
+                allows_deltas,
             }
         });
 
         let readers = shared.readers(format);
         let may_checkpoint = format == TableFormat::Current
             && matches!(plan.reason, Reason::TooManyRuns | Reason::Sweep);
-        let checkpoint_bytes =
-            may_checkpoint.then(|| table_bytes.saturating_mul(CHECKPOINT_TABLES));
+        let tables = if picker.options.saves_space {
+            1
+        } else {
+            CHECKPOINT_TABLES
+        };
+        let checkpoint_bytes = may_checkpoint.then(|| table_bytes.saturating_mul(tables));
         Ok(Self {
             sources,
             writer: RunWriter::new(&shared.store, table_bytes, fences, style_of),
-            purged: list.deleted.through(readers.oldest()),
+            deleted: Arc::clone(&list.deleted),
             versions: VersionFilter::new(readers),
             older,
             checkpoint_bytes: checkpoint_bytes.unwrap_or(u64::MAX),
             key: Vec::new(),
-            is_key_purged: false,
             tombstone: None,
             merged: 0,
             dropped: 0,
@@ -156,8 +159,11 @@ impl Job {
                     return Ok(true);
                 };
                 self.key.clone_from(&next.key);
-                self.is_key_purged = self.purged.covering(&self.key, Version::MAX).is_some();
                 self.versions.next_key();
+                // A prefix deletion supersedes the key like a newer version.
+                if let Some(version) = self.deleted.deleted_at(&self.key) {
+                    self.versions.keeps(version);
+                }
             }
             bytes = bytes.saturating_sub(self.merge_entry()? + ENTRY_OVERHEAD_BYTES);
             self.advance_first_source()?;
@@ -184,7 +190,6 @@ impl Job {
         let mut removed = &self.plan.inputs - &left;
         removed.extend(truncated.iter().map(Table::id));
         Ok(Outcome {
-            dropped_entries: self.dropped,
             written_bytes: outputs.iter().map(|table| table.summary.file_bytes).sum(),
             edit: Edit {
                 removed,
@@ -211,9 +216,6 @@ impl Job {
     fn merge_entry(&mut self) -> io::Result<u64> {
         let entry = &self.sources[0].cursor.entry;
         let (key, version, value) = (&self.key, entry.version(), entry.value());
-        if self.is_key_purged {
-            return Ok(bytes_of(key, value));
-        }
         self.merged += 1;
         if !self.versions.keeps(version) {
             self.dropped += 1;
@@ -225,7 +227,10 @@ impl Job {
             if let Some(deleted) = self.tombstone.take() {
                 self.writer.write(key, deleted, None)?;
             }
-            self.writer.write(key, version, value)?;
+            match entry.delta() {
+                Some(delta) => self.writer.write_delta(key, version, &delta)?,
+                None => self.writer.write(key, version, value)?,
+            }
         }
         Ok(bytes_of(key, value))
     }

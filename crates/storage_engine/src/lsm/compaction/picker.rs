@@ -31,6 +31,8 @@ const TABLE_GROWTH_MAX: u64 = 16;
 /// A table smaller than the target size divided by this is merged instead of moved, so that small
 /// tables do not accumulate.
 const MOVED_DIVISOR: u64 = 4;
+/// New tables are this much smaller while the disk is nearly full.
+const SPACE_SAVING_DIVISOR: u64 = 4;
 const UPPER_RUNS_MIN: usize = 3;
 /// The number of source tables in one step of a major compaction, or of a sweep in format 3.
 const STEP_TABLES: usize = 8;
@@ -48,6 +50,8 @@ pub(crate) struct CompactionOptions {
     /// The target table size in a small tree; see `table_bytes_at`.
     pub table_bytes: u64,
     pub format: TableFormat,
+    /// Set while the disk is nearly full. Compactions then take steps that need little free space.
+    pub saves_space: bool,
 }
 
 /// A planned compaction: the input tables, and the run into which they are merged.
@@ -119,7 +123,12 @@ impl Picker<'_> {
     }
 
     pub fn table_bytes(&self) -> u64 {
-        self.options.table_bytes_at(self.list.bytes(Tier::Last))
+        let bytes = self.options.table_bytes_at(self.list.bytes(Tier::Last));
+        if self.options.saves_space {
+            bytes / SPACE_SAVING_DIVISOR
+        } else {
+            bytes
+        }
     }
 
     /// How far the upper runs are over their budget: 0 within it, 1 at 150% or more.
@@ -165,13 +174,17 @@ impl Picker<'_> {
         (level_0.len() >= self.options.level_0_trigger).then(|| self.level_0(is_last_free))
     }
 
-    /// The next step toward a tree that has only the last level. Nothing may be in progress.
-    pub fn major_step(&self) -> Option<Compaction> {
-        if !self.list.tier(Tier::Level0).is_empty() {
+    /// The next step of merging the runs up to `newest` into the last level. Nothing may be in progress.
+    pub fn major_step(&self, newest: RunId) -> Option<Compaction> {
+        let is_included = |run: &Run| run.id <= newest;
+        if self.list.tier(Tier::Level0).iter().any(is_included) {
             return Some(self.level_0(true));
         }
         let upper = self.list.tier(Tier::Upper);
-        (!upper.is_empty()).then(|| self.merge_into_last(upper))
+        upper
+            .iter()
+            .any(is_included)
+            .then(|| self.merge_into_last(upper))
     }
 
     /// A rewrite of the first tables of the last level that start at or after `from`.
@@ -180,9 +193,13 @@ impl Picker<'_> {
         let rest = &run.tables[run
             .tables
             .partition_point(|table| table.first()[..] < *from)..];
-        rest.chunks(STEP_TABLES)
-            .next()
-            .map(|tables| Compaction::rewrite(run, tables))
+        rest.chunks(if self.options.saves_space {
+            1
+        } else {
+            STEP_TABLES
+        })
+        .next()
+        .map(|tables| Compaction::rewrite(run, tables))
     }
 
     fn budget(&self) -> u64 {
@@ -207,6 +224,12 @@ impl Picker<'_> {
 
     fn level_0(&self, is_last_free: bool) -> Compaction {
         let runs = self.list.tier(Tier::Level0);
+        if self.options.saves_space && self.options.format == TableFormat::Current {
+            // A table of level 0 spans all keys, so a merge frees nothing before its end. As an upper
+            // run it is divided into small tables, which a sweep frees one by one.
+            let oldest = &runs[runs.len() - 1..];
+            return self.merge(oldest, oldest[0].id, Tier::Upper, Reason::Level0);
+        }
         if is_last_free && self.is_small() && self.list.tier(Tier::Upper).is_empty() {
             return self.merge(runs, RunId::LAST, Tier::Last, Reason::Level0);
         }
@@ -217,7 +240,7 @@ impl Picker<'_> {
     /// half of the upper runs' bytes.
     fn sweep(&self, oldest: &[Run]) -> Option<Compaction> {
         let all = self.list.bytes(Tier::Upper);
-        let is_due = all > self.budget() || self.is_small();
+        let is_due = all > self.budget() || (self.is_small() && !self.options.saves_space);
         let bytes: u64 = oldest.iter().map(|run| run.bytes).sum();
         (is_due && bytes > all / 2).then(|| self.merge_into_last(oldest))
     }

@@ -22,6 +22,7 @@ fn write(fences: Fences, entries: &[Entry]) -> Vec<Table> {
     );
     store.files.create_directory(&store.tables_dir()).unwrap();
     let style = TableStyle {
+        allows_deltas: false,
         format: TableFormat::Current,
         codec: Codec::Lz4,
         is_partitioned: true,

@@ -16,6 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Handle;
+use super::delta::Delta;
 use crate::Slice;
 use crate::engine::Version;
 use crate::files::Fields;
@@ -29,6 +30,8 @@ const CACHE_LINE_BYTES: usize = 64;
 const PREFETCHED_LINES_MAX: usize = 72;
 /// The types of entries without a value.
 const TOMBSTONE_TYPES: [u8; 2] = [1, 2];
+/// The type of an entry that has a [`Delta`] in place of its value. It is never a key's newest.
+pub(super) const DELTA_TYPE: u8 = 8;
 
 /// A block's bytes and where its restart offsets are.
 #[derive(Clone, Default)]
@@ -72,13 +75,16 @@ pub(super) fn is_valid_data(bytes: &Slice) -> bool {
     all_restarts(bytes, |mut fields| {
         let mut restart_key_bytes = None;
         loop {
-            let is_tombstone = TOMBSTONE_TYPES.contains(&fields.u8()?);
+            let kind = fields.u8()?;
             let _version = fields.varint()?;
             if let Some(available) = restart_key_bytes {
                 fields.varint().filter(|shared| *shared <= available)?;
             }
             restart_key_bytes.get_or_insert(skip_counted(&mut fields)?);
-            if !is_tombstone {
+            if kind == DELTA_TYPE {
+                let length = usize::try_from(fields.varint()?).ok()?;
+                Delta::parse(bytes, fields.bytes(length)?)?.value_bytes()?;
+            } else if !TOMBSTONE_TYPES.contains(&kind) {
                 skip_counted(&mut fields)?;
             }
             if fields.0.is_empty() {
@@ -191,6 +197,11 @@ impl IndexBlock {
         number > 0 && !precedes(number) && precedes(number - 1)
     }
 
+    /// The number of the last block that starts at or before this offset of the file.
+    pub fn find_offset(&self, offset: u64) -> usize {
+        partition_point(1..self.len(), |number| self.handle(number).offset <= offset) - 1
+    }
+
     pub fn handle(&self, number: usize) -> Handle {
         let (bytes, mut at) = (&self.block.bytes[..], self.block.restart(number) + 1);
         let offset = read_varint(bytes, &mut at);
@@ -226,8 +237,9 @@ impl IndexBlock {
         first..first + words[first..].partition_point(|other| *other == word)
     }
 
+    /// The last key and version of a block.
     #[inline]
-    fn entry(&self, number: usize) -> (&[u8], Version) {
+    pub fn entry(&self, number: usize) -> (&[u8], Version) {
         let (bytes, mut at) = (&self.block.bytes[..], self.block.restart(number) + 1);
         let _offset = read_varint(bytes, &mut at);
         let _size = read_varint(bytes, &mut at);
@@ -254,6 +266,7 @@ struct Entry {
     /// The range of the value, whose end is the start of the next entry.
     value: Range<usize>,
     is_tombstone: bool,
+    is_delta: bool,
 }
 
 impl Entry {
@@ -281,6 +294,7 @@ impl Entry {
             suffix,
             value: at..at + value_length,
             is_tombstone,
+            is_delta: bytes[start] == DELTA_TYPE,
         }
     }
 }
@@ -364,6 +378,9 @@ impl DataCursor {
     /// The current entry, whose value keeps the block in memory.
     #[inline]
     pub fn versioned(&self) -> Versioned {
+        if self.entry.is_delta {
+            return self.built_version();
+        }
         let value = self.entry.value.clone();
         Versioned {
             version: self.entry.version,
@@ -371,7 +388,33 @@ impl DataCursor {
         }
     }
 
-    /// The current entry's value; `None` for a tombstone.
+    #[cold]
+    fn built_version(&self) -> Versioned {
+        Versioned {
+            version: self.entry.version,
+            value: self.delta().map(|it| it.value()),
+        }
+    }
+
+    /// The current entry's delta, if it is stored as one.
+    #[inline]
+    pub fn delta(&self) -> Option<Delta<'_>> {
+        let block = &self.block.bytes;
+        let parse = || Delta::parse(block, &block[self.entry.value.clone()]);
+        self.entry
+            .is_delta
+            .then(|| parse().expect("its block was validated"))
+    }
+
+    /// Moves to the entry that lies at this fraction of the block's bytes.
+    pub fn seek_fraction(&mut self, fraction: f64) {
+        let offset = (self.block.restarts_at as f64 * fraction) as usize;
+        self.enter(0);
+        while self.entry.value.end <= offset && self.next() {}
+    }
+
+    /// The current entry's stored bytes, which are its value unless it has a [`DataCursor::delta`];
+    /// `None` for a tombstone.
     #[inline]
     pub fn value(&self) -> Option<&[u8]> {
         (!self.entry.is_tombstone).then(|| &self.block.bytes[self.entry.value.clone()])

@@ -1,6 +1,6 @@
 //! Writes the index and data blocks that [`super::block`] describes.
 
-use super::block::{END_OF_ENTRIES, TRAILER_BYTES};
+use super::block::{DELTA_TYPE, END_OF_ENTRIES, TRAILER_BYTES};
 use super::{BlockKind, Handle};
 use crate::engine::Version;
 use crate::slice::COPY_BYTES;
@@ -38,11 +38,25 @@ impl BlockBuilder {
         self.bytes.len()
     }
 
+    /// The entries so far.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Adds a data entry; `None` is a tombstone.
     #[inline]
     pub fn add(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) {
+        self.add_typed(u8::from(value.is_none()), key, version, value);
+    }
+
+    pub fn add_delta(&mut self, key: &[u8], version: Version, delta: &[u8]) {
+        self.add_typed(DELTA_TYPE, key, version, Some(delta));
+    }
+
+    #[inline]
+    fn add_typed(&mut self, kind: u8, key: &[u8], version: Version, value: Option<&[u8]>) {
         let is_restart = self.begin_entry();
-        self.bytes.push(u8::from(value.is_none()));
+        self.bytes.push(kind);
         self.put(version);
         let mut shared = 0;
         if is_restart {
@@ -109,12 +123,8 @@ impl BlockBuilder {
     }
 
     #[inline]
-    fn put(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.bytes.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.bytes.push(number as u8);
+    fn put(&mut self, number: u64) {
+        put_varint(&mut self.bytes, number);
     }
 
     #[inline]
@@ -125,4 +135,13 @@ impl BlockBuilder {
             .chunks(COPY_BYTES)
             .for_each(|piece| self.bytes.extend_from_slice(piece));
     }
+}
+
+#[inline]
+pub(super) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
 }

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::block_builder::{BlockBuilder, RESTART_INTERVAL};
 use super::compression::{Codec, Compressor, TRAINING_BYTES};
+use super::delta::{Delta, DeltaEncoder};
 use super::format_3::{self, Statistics};
 use super::sections::Sections;
 use super::{BlockKind, Handle, Layout, Root, Summary, Table, TableFile, TableStore};
@@ -38,6 +39,8 @@ pub(crate) struct TableStyle {
     pub codec: Codec,
     /// Whether the index and the filter are split into blocks that are read on demand.
     pub is_partitioned: bool,
+    /// Whether old versions of large values may be stored as deltas, which makes it format 5.
+    pub allows_deltas: bool,
 }
 
 /// A table that is being written. Dropping it deletes the file.
@@ -47,6 +50,8 @@ pub(crate) struct TableBuilder {
     compressor: Compressor,
     block: BlockBuilder,
     block_bytes: usize,
+    /// Set while `block` is full, and stays open only for deltas of its last whole value.
+    deltas: Option<DeltaEncoder>,
     /// The key and version of the last entry added to `block` or to a column block.
     placed_key: Vec<u8>,
     placed_version: Version,
@@ -113,6 +118,7 @@ impl TableBuilder {
             compressor: Compressor::default(),
             block: BlockBuilder::new(RESTART_INTERVAL),
             block_bytes: 0,
+            deltas: None,
             placed_key: Vec::new(),
             placed_version: 0,
             placed_entries: 0,
@@ -133,6 +139,7 @@ impl TableBuilder {
                 first: Slice::empty(),
                 last: Slice::empty(),
                 is_truncated: false,
+                has_deltas: false,
                 bytes: 0,
                 entries: 0,
                 tombstones: 0,
@@ -151,7 +158,7 @@ impl TableBuilder {
 
     /// The length of the file so far.
     pub fn file_bytes(&self) -> u64 {
-        self.out.offset()
+        self.out.offset() + self.deltas.as_ref().map_or(0, |_| self.block_bytes as u64)
     }
 
     pub fn entries(&self) -> u64 {
@@ -166,6 +173,13 @@ impl TableBuilder {
     /// Adds the next entry; `None` is a tombstone.
     #[inline]
     pub fn add(&mut self, key: &[u8], version: Version, value: Option<&[u8]>) -> io::Result<()> {
+        if self.deltas.is_some() {
+            let encode = |it: &mut DeltaEncoder, block: &[u8]| it.encode(block, value?);
+            if self.place_delta(key, version, encode) {
+                return Ok(());
+            }
+            self.end_block()?;
+        }
         let order = crate::lsm::order::compare(&self.last_key, key);
         let is_in_order = order.then(version.cmp(&self.last_version)).is_lt();
         assert!(is_in_order, "keys ascend, and their versions descend");
@@ -193,9 +207,26 @@ impl TableBuilder {
         }
         match (&mut self.measurements, measurement) {
             (Some(rows), Some(value)) => rows.push(key, version, value),
-            _ => self.place(key, version, value, order.is_lt())?,
+            _ => {
+                self.place(key, version, value, order.is_lt());
+                match value.filter(|it| it.len() >= BLOCK_BYTES && self.style.allows_deltas) {
+                    Some(base) => {
+                        let end = self.block.len();
+                        self.deltas = Some(DeltaEncoder::new(end - base.len()..end));
+                    }
+                    None => self.end_full_block()?,
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Like [`TableBuilder::add`] for the value of a delta from another table.
+    pub fn add_delta(&mut self, key: &[u8], version: Version, delta: &Delta<'_>) -> io::Result<()> {
+        if self.place_delta(key, version, |it, block| it.rebase(block, delta)) {
+            return Ok(());
+        }
+        self.add(key, version, Some(&delta.value()))
     }
 
     /// Starts writeback of the data written so far, so that the final sync is short.
@@ -249,7 +280,8 @@ impl TableBuilder {
             index_codec: Codec::None,
         };
         if self.style.format == TableFormat::Current {
-            out.buffer.extend(format_4::footer(&layout));
+            out.buffer
+                .extend(format_4::footer(&layout, self.summary.has_deltas));
         } else {
             out.buffer.push(format_3::VERSION);
             out.end_section("table_version");
@@ -288,14 +320,29 @@ impl TableBuilder {
         );
     }
 
-    #[inline]
-    fn place(
+    /// Adds an older version of the last key, if it has a base and `encode` finds a small delta.
+    fn place_delta(
         &mut self,
         key: &[u8],
         version: Version,
-        value: Option<&[u8]>,
-        is_new_key: bool,
-    ) -> io::Result<()> {
+        encode: impl FnOnce(&mut DeltaEncoder, &[u8]) -> Option<Vec<u8>>,
+    ) -> bool {
+        let deltas = self.deltas.as_mut().filter(|_| self.last_key == key);
+        let Some(delta) = deltas.and_then(|it| encode(it, self.block.bytes())) else {
+            return false;
+        };
+        assert!(version < self.last_version, "versions descend");
+        self.block.add_delta(key, version, &delta);
+        (self.last_version, self.placed_version) = (version, version);
+        self.placed_entries += 1;
+        self.summary.entries += 1;
+        self.summary.has_deltas = true;
+        self.statistics.oldest = self.statistics.oldest.min(version);
+        true
+    }
+
+    #[inline]
+    fn place(&mut self, key: &[u8], version: Version, value: Option<&[u8]>, is_new_key: bool) {
         if is_new_key {
             self.add_to_filter(key);
             key.clone_into(&mut self.placed_key);
@@ -304,6 +351,10 @@ impl TableBuilder {
         self.placed_entries += 1;
         self.block.add(key, version, value);
         self.block_bytes += key.len() + value.map_or(0, <[u8]>::len);
+    }
+
+    #[inline]
+    fn end_full_block(&mut self) -> io::Result<()> {
         if self.block_bytes >= BLOCK_BYTES {
             self.end_block()?;
         }
@@ -326,7 +377,8 @@ impl TableBuilder {
             }
             None => {
                 for (key, version, value) in rows.entries() {
-                    self.place(key, version, Some(value), true)?;
+                    self.place(key, version, Some(value), true);
+                    self.end_full_block()?;
                 }
             }
         }
@@ -345,6 +397,7 @@ impl TableBuilder {
     }
 
     fn end_block(&mut self) -> io::Result<()> {
+        self.deltas = None;
         if std::mem::take(&mut self.block_bytes) == 0 {
             return Ok(());
         }

@@ -2,11 +2,15 @@
 //!
 //! The cache evicts blocks that were used once before those that were used again. In addition, a
 //! scan adds only its first blocks unless there is free space, so that large scans do not displace
-//! a working set even when they repeat or run concurrently.
+//! a working set even when they repeat or run concurrently. A block that was refused is admitted if
+//! it is read again soon, so that a repeated scan which fits the cache ends up in it.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use quick_cache::{OptionsBuilder, Weighter};
 use rustc_hash::FxBuildHasher;
@@ -38,12 +42,23 @@ const SHARDS_PER_CPU: usize = 4;
 /// The cache's bookkeeping overhead per block.
 const BLOCK_OVERHEAD_BYTES: usize = 96;
 const USUAL_BLOCK_BYTES: u64 = 4 << 10;
+/// A scan of up to this share of the capacity becomes cached if it is repeated before such scans have
+/// missed as much again.
+const REUSE_PERCENT: u64 = 40;
+/// A purge visits every cached block, so it waits for one deleted table per this many cached bytes.
+const PURGE_BYTES_PER_TABLE: u64 = 64 << 20;
 
 /// Decompressed and validated blocks, by table and offset.
 pub(crate) struct BlockCache {
     blocks: Cache<(TableId, u64), Cached, Weight, FxBuildHasher>,
     capacity: u64,
     pinned_bytes: AtomicU64,
+    /// The tables whose files are deleted, and whose blocks may still be cached.
+    deleted: Mutex<BTreeSet<TableId>>,
+    /// A hash table of refused blocks. A slot has 32 bits of the block's hash, and `missed_kib` at
+    /// its refusal. It is only a hint, so races are harmless.
+    refused: OnceLock<Box<[AtomicU64]>>,
+    missed_kib: AtomicU64,
     /// Cache misses since the start, excluding the data blocks that compaction reads.
     pub blocks_read: AtomicU64,
     /// The read system calls that served those misses.
@@ -73,6 +88,8 @@ impl Weighter<(TableId, u64), Cached> for Weight {
 /// the cache.
 pub(crate) struct Allowance {
     bytes: u64,
+    /// How many more bytes it may visit and still add the blocks that were refused recently.
+    reuse_bytes: u64,
     refusals: u32,
     pub(super) bypasses_cache: bool,
 }
@@ -94,6 +111,7 @@ impl Allowance {
     fn of(bytes: u64) -> Self {
         Self {
             bytes,
+            reuse_bytes: 0,
             refusals: 0,
             bypasses_cache: false,
         }
@@ -106,6 +124,7 @@ impl Allowance {
     #[inline]
     pub(super) fn spend(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes as u64);
+        self.reuse_bytes = self.reuse_bytes.saturating_sub(bytes as u64);
     }
 }
 
@@ -129,6 +148,9 @@ impl BlockCache {
             blocks: Cache::with_options(options, Weight, FxBuildHasher, Default::default()),
             capacity,
             pinned_bytes: AtomicU64::new(0),
+            deleted: Mutex::default(),
+            refused: OnceLock::new(),
+            missed_kib: AtomicU64::new(0),
             blocks_read: AtomicU64::new(0),
             file_reads: AtomicU64::new(0),
         }
@@ -140,7 +162,10 @@ impl BlockCache {
 
     /// The allowance of one scan or one series of lookups.
     pub fn allowance(&self) -> Allowance {
-        Allowance::of(self.capacity / SCAN_DIVISOR)
+        Allowance {
+            reuse_bytes: self.capacity / 100 * REUSE_PERCENT,
+            ..Allowance::of(self.capacity / SCAN_DIVISOR)
+        }
     }
 
     /// The allowance of one part of a scan of `scan_bytes` in total. If that total exceeds a normal
@@ -149,6 +174,9 @@ impl BlockCache {
         let mut allowance = self.allowance();
         if scan_bytes > allowance.bytes {
             allowance.bytes = 0;
+        }
+        if scan_bytes > allowance.reuse_bytes {
+            allowance.reuse_bytes = 0;
         }
         allowance
     }
@@ -180,8 +208,27 @@ impl BlockCache {
         self.blocks.insert((table, offset), cached);
     }
 
+    pub(super) fn note_deleted(&self, table: TableId) {
+        self.deleted.lock().insert(table);
+    }
+
+    /// Frees the blocks of deleted tables, if there are enough of those.
+    pub fn purge(&self) {
+        let mut noted = self.deleted.lock();
+        if noted.len() as u64 > self.bytes() / PURGE_BYTES_PER_TABLE {
+            let deleted = std::mem::take(&mut *noted);
+            drop(noted);
+            self.blocks.retain(|(table, _), _| !deleted.contains(table));
+        }
+    }
+
     /// Whether a data block that a reader has loaded is to be cached.
-    pub(super) fn admits(&self, allowance: &mut Allowance, bytes: usize) -> bool {
+    pub(super) fn admits(
+        &self,
+        allowance: &mut Allowance,
+        block: (TableId, u64),
+        bytes: usize,
+    ) -> bool {
         if allowance.bytes == 0 && allowance.refusals.is_multiple_of(FREE_SPACE_INTERVAL) {
             let usable = self.capacity - self.capacity / RESERVE_DIVISOR;
             let free = usable.saturating_sub(self.bytes());
@@ -189,10 +236,34 @@ impl BlockCache {
         }
         if allowance.bytes == 0 {
             allowance.refusals = allowance.refusals.wrapping_add(1);
-            return false;
+            allowance.spend(bytes);
+            return allowance.reuse_bytes > 0 && self.was_refused_recently(block, bytes);
         }
         allowance.spend(bytes);
         true
+    }
+
+    fn was_refused_recently(&self, block: (TableId, u64), bytes: usize) -> bool {
+        let count = (self.capacity / USUAL_BLOCK_BYTES).max(1);
+        let slots = self
+            .refused
+            .get_or_init(|| (0..count).map(|_| AtomicU64::new(0)).collect());
+        let hash = FxBuildHasher.hash_one(block);
+        let slot = &slots[(hash % count) as usize];
+        let now =
+            (self.missed_kib).fetch_add(bytes.div_ceil(1024) as u64, Ordering::Relaxed) as u32;
+        let known = slot.load(Ordering::Relaxed);
+        let age_bytes = u64::from(now.wrapping_sub(known as u32)) << 10;
+        // A recent refusal keeps its slot, or two blocks of one scan would displace each other forever.
+        if known == 0 || age_bytes > self.capacity / 100 * REUSE_PERCENT {
+            slot.store(hash >> 32 << 32 | u64::from(now), Ordering::Relaxed);
+            return false;
+        }
+        let is_same = known >> 32 == hash >> 32;
+        if is_same {
+            slot.store(0, Ordering::Relaxed);
+        }
+        is_same
     }
 }
 

@@ -207,6 +207,54 @@ impl TableCursor {
         self.index.last_key(rows.last().unwrap_or(self.sought))
     }
 
+    /// Moves to the entry that lies at this fraction of the file's data blocks, even if it is truncated.
+    pub fn seek_fraction(&mut self, table: &Table, fraction: f64) -> io::Result<()> {
+        let offset = (table.layout()?.data_bytes as f64 * fraction) as u64;
+        if let Some(partitions) = &self.partitions {
+            let (mut low, mut high) = (0, partitions.len());
+            while high - low > 1 {
+                let middle = low.midpoint(high);
+                self.load_partition(table, middle)?;
+                if self.index.handle(0).offset <= offset {
+                    low = middle;
+                } else {
+                    high = middle;
+                }
+            }
+            self.load_partition(table, low)?;
+        }
+        let number = self.index.find_offset(offset);
+        self.load_block(table, number, &mut Allowance::bypass())?;
+        let block = self.index.handle(number);
+        let within = offset.saturating_sub(block.offset) as f64 / f64::from(block.bytes);
+        self.entry.seek_fraction(within);
+        Ok(())
+    }
+
+    /// The version of the entry before the current one, if that has the same `key`. The position is
+    /// then unspecified.
+    pub fn newer_version(&mut self, table: &Table, key: &[u8]) -> io::Result<Option<Version>> {
+        if !self.entry.step(Direction::Backward) {
+            // The index has the last entry of the previous block, which may be large.
+            if let Some(previous) = self.block.and_then(|it| it.checked_sub(1)) {
+                let (last, version) = self.index.entry(previous);
+                return Ok((last == key).then_some(version));
+            }
+            if !self.step_block(table, Direction::Backward, &mut Allowance::bypass())? {
+                return Ok(None);
+            }
+        }
+        Ok(self.entry.has_key(key).then(|| self.entry.version()))
+    }
+
+    /// The offset of the block at which the keys from `key` on begin.
+    pub fn offset_of(&mut self, table: &Table, key: &[u8]) -> io::Result<u64> {
+        Ok(match self.locate(table, Target::start_of(key))? {
+            Some(number) => self.index.handle(number).offset,
+            None => table.layout()?.data_bytes,
+        })
+    }
+
     /// Moves to the last entry before `key`, or to the table's last entry if `key` is `None`.
     pub fn seek_before(
         &mut self,

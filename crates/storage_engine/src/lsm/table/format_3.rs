@@ -176,6 +176,7 @@ fn parse_footer(sections: &Sections, block: Slice, file_bytes: u64) -> Option<(L
         first: property("key#min")?,
         last: property("key#max")?,
         is_truncated: false,
+        has_deltas: false,
         bytes: file_bytes,
         entries: number("item_count")?,
         tombstones: number("tombstone_count")?,

@@ -1,4 +1,4 @@
-//! The framing of blocks and the footer in format 4 (`docs/file_format.md`, "SSTables").
+//! The framing of blocks and the footer in formats 4 and 5 (`docs/file_format.md`, "SSTables").
 
 use std::io;
 
@@ -16,6 +16,8 @@ const CHECKSUM_BYTES: usize = 8;
 const FOOTER_BYTES: u64 = 76;
 const MAGIC: &[u8; 8] = b"CSTORSST";
 const VERSION: u32 = 4;
+/// The version of a table that has deltas.
+const VERSION_DELTAS: u32 = 5;
 const PARTITIONED_INDEX: u32 = 1;
 const PARTITIONED_FILTER: u32 = 2;
 const COLUMNS: u32 = 4;
@@ -71,7 +73,7 @@ pub(super) fn read_frame(
     })
 }
 
-pub(super) fn footer(layout: &Layout) -> Vec<u8> {
+pub(super) fn footer(layout: &Layout, has_deltas: bool) -> Vec<u8> {
     let filter = layout.filter.unwrap_or_default();
     let mut footer = [layout.id, layout.data_bytes]
         .map(u64::to_le_bytes)
@@ -88,7 +90,8 @@ pub(super) fn footer(layout: &Layout) -> Vec<u8> {
         | (u32::from(filter.is_partitioned) * PARTITIONED_FILTER)
         | (u32::from(layout.has_columns) * COLUMNS);
     footer.extend(flags.to_le_bytes());
-    footer.extend(VERSION.to_le_bytes());
+    let version = if has_deltas { VERSION_DELTAS } else { VERSION };
+    footer.extend(version.to_le_bytes());
     footer.extend(MAGIC);
     footer.extend(xxh3_64(&footer).to_le_bytes());
     assert_eq!(footer.len() as u64, FOOTER_BYTES);
@@ -113,7 +116,7 @@ fn parse_footer(footer: &[u8]) -> Option<Layout> {
     let (index, filter, dictionary) = (handle()?, handle(), handle());
     let flags = fields.u32()?;
     let is_known = flags & !(PARTITIONED_INDEX | PARTITIONED_FILTER | COLUMNS) == 0
-        && fields.u32()? == VERSION
+        && matches!(fields.u32()?, VERSION | VERSION_DELTAS)
         && fields.0 == MAGIC;
     let root = |handle, flag| Root {
         handle,

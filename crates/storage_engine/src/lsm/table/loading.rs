@@ -159,7 +159,7 @@ impl Table {
             .for_each_entry(|key, version, value| rows.add(key, version, Some(value)))
             .ok_or_else(|| self.named(malformed(handle)))?;
         let bytes = Slice::from(rows.finish());
-        if uses_cache && cache.admits(allowance, bytes.len()) {
+        if uses_cache && cache.admits(allowance, (self.id(), expanded.offset), bytes.len()) {
             cache.insert(
                 self.id(),
                 expanded.offset,
@@ -210,7 +210,7 @@ impl Table {
         };
         let bytes = load().map_err(|error| self.named(error))?;
         cache.blocks_read.fetch_add(u64::from(uses_cache), Relaxed);
-        if uses_cache && cache.admits(allowance, bytes.len()) {
+        if uses_cache && cache.admits(allowance, (self.id(), handle.offset), bytes.len()) {
             let cached = Cached::Block(kind, bytes.clone());
             cache.insert(self.id(), handle.offset, cached);
         }

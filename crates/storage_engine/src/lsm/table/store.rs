@@ -99,6 +99,7 @@ impl TableStore {
 
     pub(super) fn delete(&self, id: TableId) {
         self.descriptors.remove(&id);
+        self.cache.note_deleted(id);
         if let Some(deletions) = &self.deletions {
             deletions.delete(&*self.files, &self.path(id));
         }

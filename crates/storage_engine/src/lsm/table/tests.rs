@@ -34,6 +34,7 @@ fn styles() -> Vec<TableStyle> {
     ];
     let styles = |format| {
         codecs.map(|(codec, is_partitioned)| TableStyle {
+            allows_deltas: false,
             format,
             codec,
             is_partitioned,

@@ -1,6 +1,6 @@
 //! Compares an engine without threads, on a simulated disk, with the in-memory model. Covers
-//! partial compactions, old snapshots, deleted prefixes, a format upgrade, and faults at any write
-//! or sync.
+//! partial compactions, old snapshots, deleted prefixes, deltas, a nearly full disk, a format upgrade,
+//! and faults at any write or sync.
 
 use platform::SimulatedDisk;
 
@@ -99,6 +99,17 @@ impl Run {
         }
     }
 
+    /// Changes a few bytes of a value that is large enough for deltas.
+    fn edit(&mut self) {
+        let key = vec![b'k', 0, 0, 0, self.kinds[1], 0xff];
+        let old = self.model.get(&key, self.newest()).unwrap();
+        let mut value =
+            old.map_or_else(|| space::long_noise(self.newest(), 4_200), |it| it.to_vec());
+        let at = self.below(4_000) as usize;
+        value.splice(at..at + self.below(9) as usize, self.newest().to_le_bytes());
+        self.log(Change::Write(vec![(key, Some(value))]));
+    }
+
     fn delete_kind(&mut self) {
         let (at, next) = (self.below(3) as usize, self.kinds[2] + 1);
         let kind = self.kinds.remove(at);
@@ -143,6 +154,7 @@ impl Run {
         }
         if self.is_upgraded {
             self.engine.upgrade_format();
+            self.engine.allow_deltas();
         }
         self.check();
     }
@@ -204,7 +216,7 @@ impl Run {
 #[test]
 fn reads_equal_the_model_through_faults_and_partial_compactions() {
     let seeds = std::env::var("ENGINE_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
-    let (mut truncated, mut deepest) = (0, 0);
+    let (mut truncated, mut deepest, mut has_deltas) = (0, 0, false);
     for seed in 0..seeds {
         println!("seed {seed}");
         let mut run = Run::new(seed);
@@ -212,6 +224,7 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
         for step in 0..2_500 {
             if step == upgrade_at {
                 run.engine.upgrade_format();
+                run.engine.allow_deltas();
                 run.is_upgraded = true;
             }
             match run.below(1_000) {
@@ -222,10 +235,17 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
                 422..425 => run.restart(),
                 425 if run.is_upgraded => run.delete_kind(),
                 426 => drop(run.engine.request_full_compaction()),
+                427..437 => (0..3).for_each(|_| run.edit()),
+                437..440 => {
+                    let reclaim =
+                        [Reclaim::Busy, Reclaim::Idle, Reclaim::Urgent][run.below(3) as usize];
+                    run.engine.reclaim(reclaim);
+                }
                 _ => run.maintain(),
             }
             let list = run.engine.shared.lists.current();
             truncated += usize::from(list.tables().any(|table| table.summary.is_truncated));
+            has_deltas |= run.engine.stats().has_deltas;
             deepest = deepest.max(list.tier(list::Tier::Upper).len());
         }
         run.restart();
@@ -244,5 +264,6 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
             list.tables().count()
         );
     }
+    assert!(has_deltas);
     assert!(truncated > 0 && deepest >= 4, "{truncated} {deepest}");
 }

@@ -4,7 +4,7 @@ use platform::SimulatedDisk;
 
 use super::*;
 
-fn stepped(disk: &SimulatedDisk, table_bytes: u64) -> Arc<LsmEngine> {
+pub(super) fn stepped(disk: &SimulatedDisk, table_bytes: u64) -> Arc<LsmEngine> {
     let options = Options {
         table_bytes,
         memtable_bytes: table_bytes,
@@ -15,7 +15,7 @@ fn stepped(disk: &SimulatedDisk, table_bytes: u64) -> Arc<LsmEngine> {
     engine
 }
 
-fn settle(engine: &LsmEngine) {
+pub(super) fn settle(engine: &LsmEngine) {
     engine.flush_all().unwrap();
     while engine.compaction_step(u64::MAX).unwrap() {}
 }
@@ -23,6 +23,11 @@ fn settle(engine: &LsmEngine) {
 fn noise(number: u64) -> Vec<u8> {
     let word = |word: u64| xxhash_rust::xxh3::xxh3_64(&(number << 8 | word).to_le_bytes());
     (0..12).flat_map(|it| word(it).to_le_bytes()).collect()
+}
+
+/// Incompressible bytes.
+pub(super) fn long_noise(number: u64, bytes: usize) -> Vec<u8> {
+    (number << 24..).flat_map(noise).take(bytes).collect()
 }
 
 fn batch(kind: &[u8], count: u64, value: impl Fn(u64) -> Vec<u8>) -> LoggedBatch {

@@ -14,6 +14,7 @@ use crate::lsm::table::{Summary, TableStore};
 mod amplification;
 
 const OPTIONS: CompactionOptions = CompactionOptions {
+    saves_space: false,
     level_0_trigger: 4,
     table_bytes: 100,
     format: TableFormat::Current,
@@ -35,6 +36,7 @@ impl Maker {
             first: first.to_be_bytes().into(),
             last: last.to_be_bytes().into(),
             is_truncated: false,
+            has_deltas: false,
             bytes,
             entries: bytes,
             tombstones: 0,
@@ -189,7 +191,7 @@ proptest! {
         prop_assert!(list.bytes(Tier::Upper) <= settled.budget());
         prop_assert!(list.tier(Tier::Upper).len() <= settled.upper_runs_max());
 
-        while let Some(step) = (Picker { list: &list, options }).major_step() {
+        while let Some(step) = (Picker { list: &list, options }).major_step(list.newest_run()) {
             apply(&mut maker, &mut list, &step);
         }
         prop_assert!(list.runs.iter().all(|run| run.tier == Tier::Last));

@@ -13,6 +13,7 @@ const FLUSH_BYTES: u64 = 8 * MIB;
 /// Writers stall while level 0 has this many runs.
 const STALL_RUNS: usize = 24;
 const PRODUCTION: CompactionOptions = CompactionOptions {
+    saves_space: false,
     level_0_trigger: 6,
     table_bytes: 16 * MIB,
     format: TableFormat::Current,

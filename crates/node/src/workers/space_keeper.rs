@@ -1,0 +1,176 @@
+//! Keeps disk space in proportion to the live data, and keeps a *reserve* for freeing it.
+//!
+//! As the free space shrinks, a member first gives up what it holds as a precaution: the WAL's tail,
+//! recent versions, and change history beyond a share of the disk. Once only the reserve is left, the
+//! core admits nothing but deletes and drops. They and compaction run on the reserve, and writes resume
+//! when it is restored.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use platform::FileSystemSpace;
+use state_machine::Reader;
+use state_machine::limits::SNAPSHOT_LEASE;
+use storage_engine::{EngineStats, Reclaim};
+
+use crate::events::Shortage;
+
+/// The reserve is this much, and a share of the tables, whose size grows with the tree.
+const RESERVE_BYTES: u64 = 128 << 20;
+const RESERVE_TABLES_DIVISOR: u64 = 256;
+/// It takes at most the file system's size divided by this.
+const RESERVE_DISK_DIVISOR: u64 = 4;
+/// Amounts below the reserve divided by this are not worth a reaction.
+const MARGIN_DIVISOR: u64 = 8;
+/// The change history keeps the file system's size divided by this, as MongoDB's oplog does.
+const HISTORY_DISK_DIVISOR: u64 = 20;
+/// Recent versions that take less space stay readable however old they are.
+const WINDOW_BYTES_FREE: u64 = 32 << 20;
+/// The time without a flush after which the engine counts as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// How long precautions stay given up after a shortage, which may be only a compaction's output.
+const TIGHT_LINGERS: Duration = Duration::from_secs(30);
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Decides, from periodic measurements, what a member gives up.
+#[derive(Default)]
+pub(crate) struct SpaceKeeper {
+    shortage: Shortage,
+    tight_until: Duration,
+    /// The applied index at each period of the last [`SNAPSHOT_LEASE`].
+    applied: VecDeque<(Duration, u64)>,
+    /// The engine's count of flushes, and when it was first seen.
+    last_flush: Option<(u64, Duration)>,
+}
+
+impl SpaceKeeper {
+    pub fn shortage(&self) -> Shortage {
+        self.shortage
+    }
+
+    /// Releases old versions and steers compaction. Returns the size to which the change history is to
+    /// shrink, if it must.
+    pub fn check(
+        &mut self,
+        now: Duration,
+        space: Option<FileSystemSpace>,
+        reader: &Reader,
+    ) -> Option<u64> {
+        let engine = reader.engine_stats();
+        // Some file systems report no size.
+        let space = space.filter(|it| it.total_bytes > 0);
+        let before = self.shortage;
+        self.shortage = space.map_or(Shortage::None, |it| shortage(it, &engine, before));
+        if self.shortage >= Shortage::Tight {
+            self.tight_until = now + TIGHT_LINGERS;
+        } else if now < self.tight_until {
+            self.shortage = Shortage::Tight;
+        }
+        let is_due = self
+            .applied
+            .back()
+            .is_none_or(|(at, _)| now >= *at + PERIOD);
+        if is_due || self.shortage != before {
+            let margin = space.map_or(0, |it| reserve(it, &engine) / MARGIN_DIVISOR);
+            self.release_versions(now, reader, &engine, margin);
+            reader.engine().reclaim(self.reclaim(now, &engine));
+        }
+        let is_nearly_full =
+            |it: &FileSystemSpace| it.available_bytes < reserve(*it, &engine) * 3 / 2;
+        space
+            .filter(is_nearly_full)
+            .map(|it| it.total_bytes / HISTORY_DISK_DIVISOR)
+    }
+
+    fn release_versions(
+        &mut self,
+        now: Duration,
+        reader: &Reader,
+        engine: &EngineStats,
+        margin: u64,
+    ) {
+        while let Some((_, index)) = self
+            .applied
+            .pop_front_if(|(at, _)| *at + SNAPSHOT_LEASE <= now)
+        {
+            if engine.space.window_bytes > WINDOW_BYTES_FREE {
+                reader.shorten_window(index);
+            }
+        }
+        if self.shortage >= Shortage::Tight && engine.space.retained_bytes() > margin {
+            if self.shortage == Shortage::Reserve {
+                reader.end_leases();
+            }
+            // The last period stays, for the operations that have only just chosen their version.
+            reader.shorten_window(self.applied.back().map_or(0, |(_, index)| *index));
+        }
+        self.applied.push_back((now, reader.applied_index()));
+    }
+
+    fn reclaim(&mut self, now: Duration, engine: &EngineStats) -> Reclaim {
+        self.last_flush
+            .take_if(|(count, _)| *count != engine.flushes);
+        let (_, since) = *self.last_flush.get_or_insert((engine.flushes, now));
+        match self.shortage {
+            Shortage::Tight | Shortage::Reserve => Reclaim::Urgent,
+            Shortage::None if now >= since + IDLE_AFTER => Reclaim::Idle,
+            Shortage::None => Reclaim::Busy,
+        }
+    }
+}
+
+fn reserve(space: FileSystemSpace, engine: &EngineStats) -> u64 {
+    let wanted = RESERVE_BYTES + engine.disk_bytes / RESERVE_TABLES_DIVISOR;
+    wanted.min(space.total_bytes / RESERVE_DISK_DIVISOR)
+}
+
+fn shortage(space: FileSystemSpace, engine: &EngineStats, before: Shortage) -> Shortage {
+    let reserve = reserve(space, engine);
+    let free = space.available_bytes.saturating_sub(engine.sealed_bytes);
+    // A state ends only with a margin, so that it does not alternate with each file.
+    let is_below =
+        |limit: u64, state| free < limit + u64::from(before >= state) * limit / MARGIN_DIVISOR;
+    // Little data needs little room to be deleted, and deleting it would not restore a larger reserve.
+    if is_below(reserve.min(engine.disk_bytes), Shortage::Reserve) {
+        Shortage::Reserve
+    } else if is_below(2 * reserve, Shortage::Tight) {
+        Shortage::Tight
+    } else {
+        Shortage::None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_follows_the_disk_and_the_data_and_ends_with_a_margin() {
+        use Shortage::{None, Reserve, Tight};
+        for (total, tables, free, before, expected) in [
+            (400, 100, 201, None, None),
+            (400, 100, 201, Tight, Tight),
+            (400, 200, 101, Tight, Tight),
+            (400, 200, 99, None, Reserve),
+            (400, 200, 110, Reserve, Reserve),
+            (400, 200, 115, Reserve, Tight),
+            (400, 5, 10, Reserve, Tight),
+            (1 << 20, 100, 300, None, None),
+            (1 << 20, 1 << 19, 2_000, None, Reserve),
+        ] {
+            let space = FileSystemSpace {
+                total_bytes: total << 20,
+                available_bytes: free << 20,
+            };
+            let engine = EngineStats {
+                disk_bytes: tables << 20,
+                ..EngineStats::default()
+            };
+            assert_eq!(
+                shortage(space, &engine, before),
+                expected,
+                "{total} {tables} {free}"
+            );
+        }
+    }
+}

@@ -144,12 +144,14 @@ def start(stack: ExitStack, name: str, program: Path, port: int, directory: Path
     process = subprocess.Popen([program, *flags.split(), directory], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     stack.callback(process.wait)
     stack.callback(process.kill)
-    client: MongoClient[Any] = stack.enter_context(MongoClient("127.0.0.1", port, directConnection=True, w="majority"))
-    if is_mongod:
-        client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": f"127.0.0.1:{port}"}]})
-    while not client.admin.command("hello")["isWritablePrimary"]:
-        time.sleep(0.05)
-    return System(name, directory, process, client)
+    uri = f"mongodb://127.0.0.1:{port}/?directConnection=true&w=majority"
+    # A connection from before replSetInitiate does not support sessions.
+    with MongoClient[Any](uri) as client:
+        if is_mongod:
+            client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": f"127.0.0.1:{port}"}]})
+        while not client.admin.command("hello")["isWritablePrimary"]:
+            time.sleep(0.05)
+    return System(name, directory, process, stack.enter_context(MongoClient(uri)))
 
 
 def plot(systems: list[System], minutes: list[float], path: Path) -> None:

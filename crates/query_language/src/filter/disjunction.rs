@@ -37,6 +37,22 @@ struct Beside<'a> {
 }
 
 impl Filter {
+    /// [`Filter::conjunct_bounds`] of each branch of the first `$or` among the conjuncts.
+    pub fn branch_bounds(&self) -> Option<Vec<Vec<super::PathBounds<'_>>>> {
+        let node = self
+            .conjuncts()
+            .into_iter()
+            .find(|it| matches!(it, Node::Or(_)))?;
+        let mut branches = Vec::new();
+        collect_branches(node, &mut branches);
+        Some(
+            branches
+                .into_iter()
+                .map(|it| it.into_iter().filter_map(Node::bounds).collect())
+                .collect(),
+        )
+    }
+
     /// The first of [`Filter::disjunctions`].
     pub fn disjuncts(&self) -> Option<Vec<Disjunct<'_>>> {
         self.disjunctions().next()

@@ -5,14 +5,15 @@
 //! client has written a match that the statement would miss, the entry ends before the statement.
 //!
 //! The documents in the [`Watch`] are tested against the filters of the early searches. Filters are
-//! looked up by the values that they require, so the cost is linear in documents and filters. An
-//! entry that has none of those values is skipped.
+//! looked up by the values or ranges that they require, so the cost is linear in documents and
+//! filters. An entry that has none of those values is skipped.
 
 use bson::RawDocument;
 use document::Collation;
 use query_language::filter::Filter;
 
 use super::key_hashes::{Condition, KeyPath, conditions, sorted};
+use super::key_ranges::{KeyRange, KeySpan, KeySpans, RANGE_PATHS_MAX, range_conditions};
 use super::pending::{CollectionWrites, Watch};
 use super::view::sequence_id;
 use crate::catalog::IdKey;
@@ -22,6 +23,8 @@ use crate::catalog::IdKey;
 const TESTS_PER_DOCUMENT_MAX: usize = 16;
 /// The number of further tests that each filter pays for, because its own search costs more.
 const TESTS_PER_FILTER_MAX: usize = 64;
+/// A test of a large document counts once for each part of this size.
+const TEST_BYTES: usize = 4 << 10;
 
 /// The search of a statement whose result depends on the absence of other matches.
 pub(super) struct EarlySearch {
@@ -45,7 +48,9 @@ pub(super) struct SearchGuard<'a> {
 
 struct Lookup<'a> {
     paths: Vec<(KeyPath, ByHash<&'a EarlySearch>)>,
-    /// The searches that require no value at any of `paths`.
+    /// The searches that require a range, in which no document has been so far.
+    ranged: Vec<(KeyPath, Vec<(KeyRange, &'a EarlySearch)>)>,
+    /// The searches that every document is tested against.
     unindexed: Vec<&'a EarlySearch>,
 }
 
@@ -75,15 +80,22 @@ impl<'a> SearchGuard<'a> {
         self.considered += entries.len();
         let entries = entries.iter().filter(|entry| !entry.is_rejected());
         let (searches, mut stale) = (self.searches, None);
-        for writes in entries.flat_map(|entry| entry.writes_to(watch.target)) {
-            let lookup = self.lookup.get_or_insert_with(|| Lookup::of(searches));
+        let all = Vec::from_iter(entries.flat_map(|entry| entry.writes_to(watch.target)));
+        if all.is_empty() {
+            return None;
+        }
+        let lookup = self.lookup.get_or_insert_with(|| Lookup::of(searches));
+        lookup.enter_ranges(&all);
+        for writes in all {
             if !lookup.may_match(writes) {
                 continue;
             }
             for document in documents(writes) {
+                let weight = 1 + document.len() / TEST_BYTES;
                 let (first, tests) = lookup.first_to_miss(document);
                 stale = earlier(stale, first);
-                self.tests_left = (self.tests_left + TESTS_PER_DOCUMENT_MAX).saturating_sub(tests);
+                self.tests_left = (self.tests_left + TESTS_PER_DOCUMENT_MAX * weight)
+                    .saturating_sub(tests * weight);
                 if self.tests_left == 0 {
                     // The remaining documents are tested after the next evaluation.
                     let beyond = searches.get(TESTS_PER_DOCUMENT_MAX);
@@ -113,9 +125,41 @@ impl<'a> Lookup<'a> {
             }
         }
         let paths = paths.into_iter().zip(indexed.into_iter().map(ByHash::new));
-        Lookup {
+        let mut lookup = Lookup {
             paths: paths.filter(|(_, it)| !it.hashes.is_empty()).collect(),
+            ranged: Vec::new(),
+            unindexed: Vec::new(),
+        };
+        if unindexed.len() > TESTS_PER_DOCUMENT_MAX {
+            unindexed.retain(|search| lookup.add_range(search).is_none());
+        }
+        Lookup {
             unindexed,
+            ..lookup
+        }
+    }
+
+    /// Indexes the search by its first range condition, if it has one.
+    fn add_range(&mut self, search: &'a EarlySearch) -> Option<()> {
+        let condition = range_conditions(&search.filter, search.collation.as_ref()).next();
+        for (path, range) in condition.filter(|_| self.ranged.len() < RANGE_PATHS_MAX)? {
+            match self.ranged.iter_mut().find(|it| it.0 == path) {
+                Some((_, searches)) => searches.push((range, search)),
+                None => self.ranged.push((path, vec![(range, search)])),
+            }
+        }
+        Some(())
+    }
+
+    /// Has the searches tested in whose ranges these writes store a document.
+    fn enter_ranges(&mut self, writes: &[&CollectionWrites]) {
+        for (path, searches) in self.ranged.iter_mut().filter(|it| !it.1.is_empty()) {
+            let documents = writes.iter().flat_map(|it| documents(it));
+            let spans: Option<_> = documents.map(|it| KeySpan::of(&path.keys(it)?)).collect();
+            let spans = spans.map(KeySpans::new);
+            let is_entered = |range: &KeyRange| spans.as_ref().is_none_or(|it| it.overlap(range));
+            let entered = searches.extract_if(.., |(range, _)| is_entered(range));
+            self.unindexed.extend(entered.map(|(_, search)| search));
         }
     }
 

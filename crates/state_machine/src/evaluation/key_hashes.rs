@@ -85,24 +85,26 @@ impl KeyPath {
         self.fields[0].0.as_str()
     }
 
-    /// [`KeyPath::hashes`] of a document that has `value` at the path.
-    pub(super) fn value_hashes(
-        &self,
-        value: RawBsonRef<'_>,
-    ) -> Option<impl Iterator<Item = u64> + use<>> {
+    /// [`KeyPath::keys`] of a document that has `value` at the path.
+    pub(super) fn value_keys(&self, value: RawBsonRef<'_>) -> Option<Vec<Vec<u8>>> {
         let wrapped = rawdoc! { "v": RawBson::from(value) };
-        KeyPath::new("v", self.collation.as_ref()).hashes(wrapped.as_bytes())
+        KeyPath::new("v", self.collation.as_ref()).keys(wrapped.as_bytes())
     }
 
     pub(super) fn is(&self, path: &str, collation: Option<&Collation>) -> bool {
         self.as_str() == path && self.collation.as_ref() == collation
     }
 
-    /// The hashes of the keys that an index on the path would have for the document, if it can.
+    /// The hashes of [`KeyPath::keys`].
     pub(super) fn hashes(&self, document: &[u8]) -> Option<impl Iterator<Item = u64> + use<>> {
+        Some(self.keys(document)?.into_iter().map(|key| xxh3_64(&key)))
+    }
+
+    /// The keys that an index on the path would have for the document, if it can.
+    pub(super) fn keys(&self, document: &[u8]) -> Option<Vec<Vec<u8>>> {
         let document = RawDocument::from_bytes(document).ok()?;
         let keys = index_keys_in(document, &self.fields, false, self.collation.as_ref());
-        Some(keys.ok()?.0.into_iter().map(|key| xxh3_64(&key)))
+        Some(keys.ok()?.0)
     }
 }
 

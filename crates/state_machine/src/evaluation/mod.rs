@@ -26,6 +26,7 @@ mod early_searches;
 mod entry;
 mod evictions;
 mod key_hashes;
+mod key_ranges;
 mod legacy;
 mod legacy_searches;
 mod outcomes;

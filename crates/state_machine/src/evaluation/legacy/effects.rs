@@ -7,10 +7,12 @@ use std::sync::Arc;
 use bson::{RawBson, RawBsonRef, RawDocument};
 use document::raw::{elements, field};
 use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::field_changes::{FieldChanges, Value, top_level};
 use crate::command::{Command, Operation};
 use crate::evaluation::key_hashes::KeyPath;
+use crate::evaluation::key_ranges::KeySpan;
 
 /// The number of paths whose effects a proposal keeps.
 const PATHS_MAX: usize = 16;
@@ -28,6 +30,8 @@ type PathEffects = (Option<KeyPath>, Option<Effects>);
 pub(in crate::evaluation) struct Effects {
     /// The hashes of the keys that documents may get at the path.
     pub hashes: Vec<u64>,
+    /// The spans of those keys, one for each document.
+    pub spans: Vec<KeySpan>,
     /// The top-level fields that may change in documents whose value at the path stays.
     pub fields: BTreeSet<String>,
 }
@@ -64,7 +68,7 @@ impl Effects {
     ) -> Option<Effects> {
         let mut effects = Effects::default();
         for document in documents {
-            effects.hashes.extend(path?.hashes(document)?);
+            effects.add_document(document, path)?;
         }
         Some(effects)
     }
@@ -78,7 +82,7 @@ impl Effects {
             match &statement.operation {
                 Operation::Delete { .. } => {}
                 Operation::Insert { document } => {
-                    effects.hashes.extend(path?.hashes(document.as_bytes())?);
+                    effects.add_document(document.as_bytes(), path)?;
                 }
                 Operation::Update {
                     upsert: Some(_), ..
@@ -96,6 +100,16 @@ impl Effects {
         Some(effects)
     }
 
+    fn add_document(&mut self, document: &[u8], path: Option<&KeyPath>) -> Option<()> {
+        self.add_keys(&path?.keys(document)?)
+    }
+
+    fn add_keys(&mut self, keys: &[Vec<u8>]) -> Option<()> {
+        self.hashes.extend(keys.iter().map(|key| xxh3_64(key)));
+        self.spans.push(KeySpan::of(keys)?);
+        Some(())
+    }
+
     fn add_update(
         &mut self,
         update: &RawBson,
@@ -105,8 +119,8 @@ impl Effects {
         let changes = FieldChanges::by(update);
         match path.map_or(Value::Unchanged, |it| changes.value_at(it.as_str())) {
             Value::Any => return None,
-            Value::In(replacement) => self.hashes.extend(path?.hashes(replacement.as_bytes())?),
-            Value::Is(value) => self.hashes.extend(path?.value_hashes(value)?),
+            Value::In(replacement) => self.add_document(replacement.as_bytes(), path)?,
+            Value::Is(value) => self.add_keys(&path?.value_keys(value)?)?,
             Value::Unchanged => {
                 for name in changes.top_level_fields()? {
                     if !self.fields.contains(name) {
@@ -115,7 +129,7 @@ impl Effects {
                 }
                 if let Some(filter) = upsert_filter {
                     let value = upserted_value(filter, update, path?.as_str())?;
-                    self.hashes.extend(path?.value_hashes(value)?);
+                    self.add_keys(&path?.value_keys(value)?)?;
                 }
             }
         }

@@ -156,24 +156,36 @@ impl PendingChanges {
             return None;
         }
         if let Some(position) = question.guarded_at {
-            self.guard(position, question, &witnesses);
+            self.guard(position, question, &witnesses, is_independent);
         }
         Some(taken)
     }
 
     /// Records the conditions by which other clients' writes can be ruled out as new matches.
-    fn guard(&mut self, position: usize, question: &Question<'_>, points: &[&Point]) {
+    fn guard(
+        &mut self,
+        position: usize,
+        question: &Question<'_>,
+        points: &[&Point],
+        is_independent: bool,
+    ) {
         let mut conditions = points
             .iter()
             .map(|(place, keys)| (self.paths[*place].path[0].0.as_str(), &keys[..]))
-            .filter(|(path, _)| !self.generated.contains(top_level(path)));
+            .filter(|(path, _)| !self.generated.contains(top_level(path)))
+            .peekable();
         let (filter, collation) = (question.filter_document, self.collation.as_ref());
         // Any update may change a generated field.
         let reads_any = question.is_restricted
             || filter::may_read_any(filter, &|name| self.generated.contains(name));
-        for condition in [conditions.next()].into_iter().chain(conditions.map(Some)) {
-            let filter = (!reads_any).then_some(filter);
-            self.searches.add(position, filter, condition, collation);
+        let text = (!reads_any).then_some(filter);
+        if conditions.peek().is_none() {
+            let filter = (is_independent && !reads_any).then_some(question.filter);
+            self.searches.add_filter(position, text, filter, collation);
+        }
+        for condition in conditions {
+            self.searches
+                .add_equality(position, text, condition, collation);
         }
     }
 

@@ -104,6 +104,10 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Extends the file to `len` bytes by writing zeros, so that later writes within it change no
     /// metadata. Existing bytes are kept.
     fn allocate(&self, len: u64) -> io::Result<()>;
+    /// Like [`DiskFile::allocate`] for bytes that are about to be written: it may skip the zeros.
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        self.allocate(len)
+    }
     /// Sets the length, truncating or extending with a hole.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// The length in bytes.
@@ -286,6 +290,13 @@ impl DiskFile for OsFile {
 
     fn sync_all(&self) -> io::Result<()> {
         self.file().sync_all()
+    }
+
+    #[cfg(target_os = "linux")]
+    fn reserve(&self, len: u64) -> io::Result<()> {
+        let flags = rustix::fs::FallocateFlags::empty();
+        let reserved = rustix::fs::fallocate(&*self.file_to_change()?, flags, 0, len);
+        reserved.or_else(|_| self.allocate(len))
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {

@@ -20,6 +20,7 @@ pub struct IdleCores {
     cores: usize,
     runnable_threads: fn() -> Option<usize>,
     stack_bytes: usize,
+    lowers_priority: bool,
     running: Arc<AtomicUsize>,
 }
 
@@ -30,7 +31,16 @@ impl IdleCores {
             cores: thread::available_parallelism().map_or(1, usize::from),
             runnable_threads: crate::runnable_threads,
             stack_bytes,
+            lowers_priority: true,
             running: Arc::default(),
+        }
+    }
+
+    /// Lets workers keep the priority of the thread that starts them.
+    pub fn at_own_priority(self) -> IdleCores {
+        IdleCores {
+            lowers_priority: false,
+            ..self
         }
     }
 
@@ -88,10 +98,11 @@ impl IdleCores {
     ) -> Option<(thread::Builder, impl FnOnce() + Send + use<W>)> {
         let others = self.running.fetch_add(1, Relaxed);
         let running = Running(Arc::clone(&self.running));
+        let lowers_priority = self.lowers_priority;
         let body = move || {
             let _running = running;
             // A failure is tolerable, because the worker still exits when the machine is busy.
-            let _ = crate::lower_thread_priority(NICENESS);
+            let _ = lowers_priority.then(|| crate::lower_thread_priority(NICENESS));
             let _ = panics::catch(work);
         };
         let thread = thread::Builder::new().name("scan".to_owned());

@@ -181,7 +181,9 @@ impl StateMachine {
         self.change_counts = changes.counts;
         let times = self.tick(planned);
         self.changes = changes.finish(self.planned_ms, times);
-        if !batch.is_empty() {
+        if is_build_step && !batch.is_empty() {
+            self.engine.write_sorted(index, &batch);
+        } else if !batch.is_empty() {
             self.engine.write(index, &batch);
         }
         for space in &reclaimed {

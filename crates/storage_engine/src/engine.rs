@@ -168,6 +168,11 @@ pub trait Engine: Send + Sync + 'static {
     /// `version` or later. Writing a key again at the same version replaces it.
     fn write(&self, version: Version, batch: &Batch);
 
+    /// A faster [`Engine::write`] for many new keys in ascending order, which are not read soon.
+    fn write_sorted(&self, version: Version, batch: &Batch) {
+        self.write(version, batch);
+    }
+
     /// The highest version that a restart would find. Everything after it must be replayed.
     fn durable_version(&self) -> Option<Version>;
 

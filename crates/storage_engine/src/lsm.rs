@@ -60,6 +60,7 @@ mod point_read;
 pub(crate) mod prefetch_cache;
 pub(crate) mod run_writer;
 pub(crate) mod scan;
+mod sorted_batch;
 pub(crate) mod source;
 pub(crate) mod table;
 pub(crate) mod tables;
@@ -67,6 +68,7 @@ pub(crate) mod throttle;
 pub(crate) mod verification;
 pub(crate) mod version_filter;
 pub(crate) mod view;
+mod write;
 
 pub use options::Options;
 
@@ -101,9 +103,9 @@ pub(crate) struct Shared {
     pub verification_cursor: AtomicU64,
     is_upgraded: AtomicBool,
     allows_deltas: AtomicBool,
-    /// Set if the active memtable deletes or supersedes whole tables. It requests an early
-    /// rotation, because their space is freed only after the flush.
-    frees_tables: AtomicBool,
+    /// Set if the active memtable deletes or supersedes whole tables, whose space is freed only
+    /// after the flush, or has many sorted batches.
+    wants_early_flush: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -123,7 +125,7 @@ impl Shared {
     }
 
     pub fn want_early_flush(&self) {
-        self.frees_tables.store(true, Ordering::Relaxed);
+        self.wants_early_flush.store(true, Ordering::Relaxed);
     }
 
     /// The readers whose versions must be kept when writing tables in `format`.
@@ -241,7 +243,7 @@ impl LsmEngine {
             verification_cursor: AtomicU64::new(list.verification_cursor),
             is_upgraded: AtomicBool::new(list.format == TableFormat::Current),
             allows_deltas: AtomicBool::new(tables.has_deltas),
-            frees_tables: AtomicBool::new(false),
+            wants_early_flush: AtomicBool::new(false),
             lists: Lists::new(list),
             dead_ranges: DeadRanges::default(),
             entries_skipped: AtomicU64::new(0),
@@ -291,10 +293,11 @@ impl LsmEngine {
         if !self.may_step() {
             return Ok(false);
         }
-        let worked = shared
-            .compactor
-            .lock()
-            .step(shared, bytes, &mut RetiredViews::default());
+        let worked =
+            shared
+                .compactor
+                .lock()
+                .step(shared, bytes, &|| false, &mut RetiredViews::default());
         worked.map_err(|error| self.step_fault("compact", error))
     }
 
@@ -466,28 +469,11 @@ impl Engine for LsmEngine {
     }
 
     fn write(&self, version: Version, batch: &Batch) {
-        let mut writer = self.shared.writer.lock();
-        writer.advance_to(version);
-        // Only `rotate` replaces the active memtable, and it takes the same lock.
-        let view = self.shared.views.current();
-        for (key, _) in batch {
-            assert!(
-                key[..] > MARKER_KEY[..],
-                "a key is not empty and not the engine's own"
-            );
-            assert!(
-                key_limit::can_be_stored(key),
-                "a key of {} bytes is longer than any may be",
-                key.len()
-            );
-        }
-        // Remove the keys from the cached tombstone ranges before inserting them. Otherwise a scan
-        // could skip a key that already has a value in the memtable.
-        let puts = batch.iter().filter(|(_, value)| value.is_some());
-        self.shared.dead_ranges.cut(puts.map(|(key, _)| &key[..]));
-        let entries = batch.iter();
-        let entries = entries.map(|(key, value)| (&key[..], value.as_deref()));
-        view.active.insert(version, entries);
+        self.write_to_memtable(version, batch);
+    }
+
+    fn write_sorted(&self, version: Version, batch: &Batch) {
+        self.write_beside_memtable(version, batch);
     }
 
     fn durable_version(&self) -> Option<Version> {
@@ -495,12 +481,12 @@ impl Engine for LsmEngine {
     }
 
     fn memtable_bytes(&self) -> u64 {
-        self.shared.views.current().active.size()
+        self.shared.views.current().active_bytes()
     }
 
     fn wants_rotation(&self) -> bool {
         self.memtable_bytes() >= self.shared.options.memtable_bytes
-            || self.shared.frees_tables.load(Ordering::Relaxed)
+            || self.shared.wants_early_flush.load(Ordering::Relaxed)
     }
 
     fn rotate(&self) {
@@ -510,7 +496,9 @@ impl Engine for LsmEngine {
             return;
         };
         write_marker(&view, version);
-        self.shared.frees_tables.store(false, Ordering::Relaxed);
+        self.shared
+            .wants_early_flush
+            .store(false, Ordering::Relaxed);
         self.shared.views.seal(writer.memtables.fresh(), version);
         drop(writer);
         self.shared.maintenance.sealed();
@@ -629,13 +617,9 @@ impl Engine for LsmEngine {
         let view = self.shared.views.current();
         let (done, cache) = (self.shared.maintenance.counters(), &self.shared.store.cache);
         EngineStats {
-            memtable_bytes: view.active.size(),
+            memtable_bytes: view.active_bytes(),
             sealed_memtables: view.sealed.len() as u64,
-            sealed_bytes: view
-                .sealed
-                .iter()
-                .map(|sealed| sealed.memtable.size())
-                .sum(),
+            sealed_bytes: view.sealed.iter().map(SealedMemtable::size).sum(),
             tables: view.tables.tables as u64,
             level_0_runs: view.tables.level_0_runs as u64,
             disk_bytes: view.tables.disk_bytes,

@@ -81,8 +81,10 @@ impl RunHeads {
         };
 
         let memtables = (0..view.memtable_count()).map(|number| view.memtable(number));
+        let batches = (0..view.memtable_count()).flat_map(|number| view.batches(number));
         let in_memory = memtables
             .filter_map(|it| Some(it.key(it.seek(from)?)))
+            .chain(batches.filter_map(|it| it.key(it.rank(from))))
             .min();
         let others = heads().filter(|(run, _)| *run != first_run);
         let end = others

@@ -2,13 +2,12 @@
 //!
 //! The [`picker`] chooses the compactions that keep the tree in shape, and [`reclaim`] those that free
 //! space. Merging into the last level of a large tree (a *sweep*) takes hours, so running compactions
-//! are time-sliced in proportion to their weights.
+//! are time-sliced in proportion to their weights. Unthrottled, they run in parallel on idle cores.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
-
-use platform::IdleCores;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use crate::engine::{Reclaim, Version};
 use crate::files::is_disk_full;
@@ -17,7 +16,7 @@ use crate::lsm::garbage::{Garbage, Survey};
 use crate::lsm::invariants::check_compaction;
 use crate::lsm::list::{Edit, Run, RunId, TableList, Tier};
 use crate::lsm::maintenance::report;
-use crate::lsm::table::Table;
+use crate::lsm::table::{CORES, Table};
 use crate::lsm::throttle::Piece;
 use crate::lsm::view::RetiredViews;
 
@@ -47,6 +46,8 @@ const URGENT_PAUSE_FACTOR: f64 = 0.1;
 /// With a backlog that has shortened the pauses to this fraction, shortly before the write stall,
 /// compaction pauses only while other threads wait for a CPU.
 const IDLE_CORE_PAUSE_FRACTION: f64 = 0.5;
+/// So it does after this long without a write.
+const WRITES_IDLE: Duration = Duration::from_millis(200);
 /// The nice value of the compaction thread. It is small because reads slow down and writes stall
 /// when compaction falls behind. At 8, CPU-bound processes starve compaction, and with it the
 /// writers.
@@ -87,13 +88,18 @@ pub(crate) fn run_compactions(shared: &Shared) {
     let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
     let maintenance = &shared.maintenance;
     let (mut retired, mut is_urgent) = (RetiredViews::default(), false);
-    let cores = IdleCores::of_machine(0);
+    let mut written = (0, Instant::now());
     let mut full_disk_pause = FULL_DISK_PAUSE_MIN;
     while !maintenance.has_ended() {
         let piece = Piece::begin(is_urgent);
         let mut compactor = shared.compactor.lock();
         let (outcome, urgency) = (
-            compactor.step(shared, piece.bytes, &mut retired),
+            compactor.step(
+                shared,
+                piece.bytes,
+                &|| is_urgent && CORES.has_idle_core(),
+                &mut retired,
+            ),
             compactor.urgency,
         );
         drop(compactor);
@@ -101,9 +107,15 @@ pub(crate) fn run_compactions(shared: &Shared) {
         match outcome {
             Ok(true) => {
                 let part = pause_fraction(shared).min(1.0 - urgency * (1.0 - URGENT_PAUSE_FACTOR));
+                let bytes = shared.views.current().active_bytes();
+                if bytes != written.0 {
+                    written = (bytes, Instant::now());
+                }
+                let takes_idle_cores =
+                    part <= IDLE_CORE_PAUSE_FRACTION || written.1.elapsed() >= WRITES_IDLE;
                 is_urgent = part == 0.0
                     || maintenance.reclaim() == Reclaim::Urgent
-                    || (part <= IDLE_CORE_PAUSE_FRACTION && !cores.is_busy());
+                    || (takes_idle_cores && !CORES.is_busy());
                 if !is_urgent {
                     maintenance.pause(piece.rest().mul_f64(part));
                 }
@@ -134,11 +146,12 @@ fn pause_fraction(shared: &Shared) -> f64 {
 
 impl Compactor {
     /// Compacts about `bytes` of entries; false if there is no work. An error cancels all
-    /// compactions.
+    /// compactions. While `has_idle_core`, further compactions advance as far on threads of their own.
     pub fn step(
         &mut self,
         shared: &Shared,
         bytes: u64,
+        has_idle_core: &dyn Fn() -> bool,
         retired: &mut RetiredViews,
     ) -> io::Result<bool> {
         let _changing = shared.maintenance.change_files();
@@ -147,7 +160,7 @@ impl Compactor {
             while self.is_outdated {
                 self.is_outdated = self.start_one(shared, retired)?;
             }
-            let has_worked = self.take_turn(shared, bytes, retired)?;
+            let has_worked = self.take_turn(shared, bytes, has_idle_core, retired)?;
             self.is_outdated |= self.is_surveying;
             Ok(has_worked || self.is_surveying)
         };
@@ -170,7 +183,7 @@ impl Compactor {
         };
         let started = self.start(shared, &list, all, retired);
         drop(list);
-        let done = started.and_then(|()| self.take_turn(shared, u64::MAX, retired));
+        let done = started.and_then(|()| self.take_turn(shared, u64::MAX, &|| false, retired));
         self.cancel();
         shared.maintenance.want_compaction();
         done.map(drop)
@@ -188,19 +201,24 @@ impl Compactor {
         &mut self,
         shared: &Shared,
         bytes: u64,
+        has_idle_core: &dyn Fn() -> bool,
         retired: &mut RetiredViews,
     ) -> io::Result<bool> {
-        let turns = self.turns.iter_mut().enumerate();
-        let Some((at, turn)) = turns.min_by(|left, right| left.1.served.total_cmp(&right.1.served))
-        else {
+        self.turns
+            .sort_by(|left, right| left.served.total_cmp(&right.served));
+        let Some((turn, others)) = self.turns.split_first_mut() else {
             return Ok(false);
         };
         turn.served += 1.0 / turn.weight;
-        if !turn.job.advance(bytes)? {
+        let others = others
+            .iter_mut()
+            .map(|it| &mut it.job)
+            .take_while(|_| has_idle_core());
+        if !advance_with(&mut turn.job, others, bytes)? {
             return Ok(true);
         }
         let is_rewrite = turn.job.plan.reason == Reason::Rewrite;
-        let outcome = self.turns.remove(at).job.finish()?;
+        let outcome = self.turns.remove(0).job.finish()?;
         self.is_outdated = true;
         retired.add(
             shared.change_list(None, |list| list.apply(&outcome.edit))?,
@@ -381,6 +399,29 @@ impl Compactor {
         state.counters.estimated_version = flushed.filter(|_| !self.is_surveying);
         Ok(garbage)
     }
+}
+
+/// Advances `job`, and each of the `others` on a new thread. Those are finished at their own turns.
+fn advance_with<'j>(
+    job: &mut Job,
+    others: impl Iterator<Item = &'j mut Job>,
+    bytes: u64,
+) -> io::Result<bool> {
+    thread::scope(|scope| {
+        let spawn = |job: &'j mut Job| {
+            thread::Builder::new()
+                .spawn_scoped(scope, move || job.advance(bytes))
+                .ok()
+        };
+        let threads = Vec::from_iter(others.filter_map(spawn));
+        let is_ready = job.advance(bytes);
+        for thread in threads {
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        }
+        is_ready
+    })
 }
 
 fn durable(shared: &Shared) -> Version {

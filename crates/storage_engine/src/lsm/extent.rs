@@ -61,6 +61,12 @@ impl Extent {
         after > 0 && compare(key, &kinds[after - 1].1).is_le()
     }
 
+    /// False only if no key from `first` to `last` was added.
+    pub fn overlaps(&self, first: &[u8], last: &[u8]) -> bool {
+        let reaching = self.kinds.iter().find(|it| *it.1 >= *first);
+        reaching.is_some_and(|it| *it.0 <= *last)
+    }
+
     /// First and last keys of each kind.
     pub fn kinds(&self) -> &[(Slice, Slice)] {
         &self.kinds

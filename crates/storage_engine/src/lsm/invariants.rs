@@ -108,7 +108,7 @@ pub(super) fn check_compaction<'a>(
             found += 1;
             let mut overlaps = passed
                 .iter()
-                .flat_map(|older| older.overlap(table.first(), table.last()));
+                .flat_map(|older| older.holders(table.first(), table.last()));
             assert!(
                 overlaps.all(|older| is_input(&older)),
                 "SSTable {} would move below older versions of its keys: {plan:?}",

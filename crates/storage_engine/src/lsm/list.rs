@@ -28,7 +28,7 @@ impl RunId {
 /// in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
-    /// One flushed memtable.
+    /// One table of a flush.
     Level0 = 0,
     Upper = 1,
     Last = 2,
@@ -69,6 +69,14 @@ impl Run {
     pub fn overlap(&self, first: &[u8], last: &[u8]) -> &[Table] {
         let rest = &self.tables[self.first_reaching(first)..];
         &rest[..rest.partition_point(|table| compare(table.first(), last).is_le())]
+    }
+
+    /// Those of [`Run::overlap`] that may hold a key from `first` to `last`.
+    pub fn holders(&self, first: &[u8], last: &[u8]) -> &[Table] {
+        match &self.extent {
+            Some(extent) if !extent.overlaps(first, last) => &[],
+            _ => self.overlap(first, last),
+        }
     }
 
     /// The tables whose ranges include keys with this prefix.

@@ -135,6 +135,10 @@ impl Memtable {
         self.bytes.load(Relaxed)
     }
 
+    pub fn keys(&self) -> u64 {
+        self.last_node.load(Acquire).into()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.last_node.load(Acquire) == HEAD
     }

@@ -185,7 +185,7 @@ impl Drop for MergeScan {
 /// The merge iterator for one end of a scan. It stays on the key that it returned last.
 struct Merge {
     context: ScanContext,
-    /// The sources that are not exhausted, with their numbers in the view, sorted by key and then
+    /// The sources that are not exhausted, with their ranks by age, sorted by key and then
     /// newest first. Boxed, because interleaved sources change places at every row.
     sources: Vec<(usize, Box<Source>)>,
     /// How many sources at the front of `sources` are on the current key.
@@ -206,10 +206,11 @@ impl Merge {
             skipped: 0,
         };
         let view = &origin.view;
-        let sources = (0..view.memtable_count() + view.tables.runs.len())
-            .filter_map(|number| Some((number, Source::new(view, number, &context)?.into())));
         let mut merge = Self {
-            sources: sources.collect(),
+            sources: Source::all(view, &context)
+                .map(Into::into)
+                .enumerate()
+                .collect(),
             context,
             on_key: 0,
         };
@@ -389,11 +390,11 @@ impl Merge {
             Direction::Forward => context.range.low = bound.clone(),
             Direction::Backward => context.range.high = Some(bound.clone()),
         }
-        self.sources.retain_mut(|(number, source)| {
+        self.sources.retain_mut(|(_, source)| {
             if (source.key[..] >= bound[..]) == (context.direction == Direction::Forward) {
                 return true;
             }
-            let moved = Source::new(view, *number, context);
+            let moved = source.restarted(view, context);
             moved.map(|moved| **source = moved).is_some()
         });
         self.on_key = 0;
@@ -433,8 +434,9 @@ impl Origin {
         let Some(_writer) = self.shared.writer.try_lock() else {
             return;
         };
-        let active = &self.view.active;
-        if !Arc::ptr_eq(active, &self.shared.views.current().active)
+        let (active, current) = (&self.view.active, self.shared.views.current());
+        if !Arc::ptr_eq(active, &current.active)
+            || self.view.active_batches.len() != current.active_batches.len()
             || active.entries_since(self.mark) > CHECKED_ENTRIES_MAX + trail.tombstones()
         {
             return;

@@ -1,16 +1,18 @@
-//! One input of a merging scan: a memtable or a run, iterated key by key in one direction, with the
-//! visible version of each key.
+//! One input of a merging scan: a memtable, a sorted batch or a run, iterated key by key in one
+//! direction, with the visible version of each key.
 //!
 //! A source reads nothing until the scan reaches the first key that the source may have. Skipping a
 //! key costs a bounded number of steps and seeks, however many versions the key has.
 
 use std::io;
+use std::sync::Arc;
 
 use crate::Slice;
 use crate::engine::{EntryTest, Version};
 use crate::files::{corrupt, in_file};
 use crate::lsm::memtable::Position;
 use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
+use crate::lsm::sorted_batch::SortedBatch;
 use crate::lsm::table::{Allowance, Table, TableCursor};
 use crate::lsm::view::View;
 
@@ -41,6 +43,10 @@ pub(crate) struct Source {
 }
 
 enum Place {
+    Batch {
+        batch: Arc<SortedBatch>,
+        at: usize,
+    },
     Memtable {
         number: usize,
         position: Option<Position>,
@@ -53,29 +59,72 @@ enum Place {
 }
 
 impl Source {
-    /// Creates the source for the view's `number`th memtable or run, counted from the newest;
-    /// `None` if it has no key in the range.
-    pub fn new(view: &View, number: usize, context: &ScanContext) -> Option<Self> {
-        let range = &context.range;
-        let Some(run) = number.checked_sub(view.memtable_count()) else {
-            let memtable = view.memtable(number);
-            let position = match context.direction {
-                Direction::Forward => memtable.seek(&range.low),
-                Direction::Backward => memtable.seek_before(range.high.as_deref()),
-            };
-            let key = memtable.key(position?);
-            if !context.reaches(key) {
-                return None;
-            }
-            let (visible, has_newer) = memtable.visible(position?, context.as_of);
-            return Some(Self {
-                key: key.to_vec(),
-                visible: visible.cloned(),
-                has_newer,
-                place: Place::Memtable { number, position },
-            });
+    /// The sources that have a key in the range, newest first.
+    pub fn all(view: &View, context: &ScanContext) -> impl Iterator<Item = Self> {
+        let in_memory = (0..view.memtable_count()).flat_map(|number| {
+            let batches = view
+                .batches(number)
+                .iter()
+                .filter_map(|it| Self::of_batch(it, context));
+            Self::of_memtable(view, number, context)
+                .into_iter()
+                .chain(batches)
+        });
+        in_memory
+            .chain((0..view.tables.runs.len()).filter_map(|run| Self::of_run(view, run, context)))
+    }
+
+    /// The same source at the start of a range that has shrunk; `None` if it has no key there.
+    pub fn restarted(&self, view: &View, context: &ScanContext) -> Option<Self> {
+        match &self.place {
+            Place::Batch { batch, .. } => Self::of_batch(batch, context),
+            Place::Memtable { number, .. } => Self::of_memtable(view, *number, context),
+            Place::Run { number, .. } => Self::of_run(view, *number, context),
+        }
+    }
+
+    fn of_batch(batch: &Arc<SortedBatch>, context: &ScanContext) -> Option<Self> {
+        let KeyRange { low, high } = &context.range;
+        let at = match context.direction {
+            Direction::Forward => batch.rank(low),
+            Direction::Backward => high
+                .as_ref()
+                .map_or(batch.len(), |it| batch.rank(it))
+                .checked_sub(1)?,
         };
-        let (table, key) = view.tables.runs[run].entrance(range, context.direction)?;
+        Some(Self {
+            key: batch.key(at).filter(|key| context.reaches(key))?.to_vec(),
+            visible: batch.visible(at, context.as_of),
+            has_newer: batch.version > context.as_of,
+            place: Place::Batch {
+                batch: Arc::clone(batch),
+                at,
+            },
+        })
+    }
+
+    fn of_memtable(view: &View, number: usize, context: &ScanContext) -> Option<Self> {
+        let range = &context.range;
+        let memtable = view.memtable(number);
+        let position = match context.direction {
+            Direction::Forward => memtable.seek(&range.low),
+            Direction::Backward => memtable.seek_before(range.high.as_deref()),
+        };
+        let key = memtable.key(position?);
+        if !context.reaches(key) {
+            return None;
+        }
+        let (visible, has_newer) = memtable.visible(position?, context.as_of);
+        Some(Self {
+            key: key.to_vec(),
+            visible: visible.cloned(),
+            has_newer,
+            place: Place::Memtable { number, position },
+        })
+    }
+
+    fn of_run(view: &View, run: usize, context: &ScanContext) -> Option<Self> {
+        let (table, key) = view.tables.runs[run].entrance(&context.range, context.direction)?;
         Some(Self {
             key: key.to_vec(),
             visible: None,
@@ -143,6 +192,18 @@ impl Source {
     #[inline]
     pub fn advance(&mut self, view: &View, context: &mut ScanContext) -> io::Result<bool> {
         let (run, table, keys) = match &mut self.place {
+            Place::Batch { batch, at } => {
+                let Some(next) = context.direction.step(*at, batch.len()) else {
+                    return Ok(false);
+                };
+                batch
+                    .key(next)
+                    .expect("it is in the batch")
+                    .clone_into(&mut self.key);
+                (*at, self.visible) = (next, batch.visible(next, context.as_of));
+                self.has_newer = self.visible.is_none();
+                return Ok(true);
+            }
             Place::Memtable { number, position } => {
                 let memtable = view.memtable(*number);
                 *position = position.and_then(|at| memtable.step(at, context.direction));

@@ -11,22 +11,33 @@ use crate::lsm::deleted_prefixes::DeletedPrefixes;
 use crate::lsm::list::TableList;
 use crate::lsm::memtable::Memtable;
 use crate::lsm::order::Versioned;
+use crate::lsm::sorted_batch::SortedBatch;
 use crate::lsm::tables::Tables;
 
 /// A memtable that takes no more writes.
 #[derive(Clone)]
 pub(crate) struct SealedMemtable {
     pub memtable: Arc<Memtable>,
+    /// Its sorted batches, newest first.
+    pub batches: Vec<Arc<SortedBatch>>,
     /// The highest version in the memtable, which becomes the durable version after its flush.
     pub version: Version,
     /// The prefixes that were deleted while this memtable was active.
     pub deleted: Arc<[(Slice, Version)]>,
 }
 
+impl SealedMemtable {
+    pub fn size(&self) -> u64 {
+        self.memtable.size() + self.batches.iter().map(|it| it.size()).sum::<u64>()
+    }
+}
+
 /// A consistent snapshot of the memtables, tables and deleted prefixes.
 #[derive(Clone)]
 pub(crate) struct View {
     pub active: Arc<Memtable>,
+    /// The sorted batches of `active`, newest first.
+    pub active_batches: Vec<Arc<SortedBatch>>,
     /// The sealed memtables, newest first.
     pub sealed: Vec<SealedMemtable>,
     pub tables: Tables,
@@ -51,6 +62,20 @@ impl View {
         }
     }
 
+    /// The sorted batches of [`View::memtable`].
+    #[inline]
+    pub fn batches(&self, number: usize) -> &[Arc<SortedBatch>] {
+        match number.checked_sub(1) {
+            None => &self.active_batches,
+            Some(sealed) => &self.sealed[sealed].batches,
+        }
+    }
+
+    /// The size of the active memtable with its batches.
+    pub fn active_bytes(&self) -> u64 {
+        self.active.size() + self.active_batches.iter().map(|it| it.size()).sum::<u64>()
+    }
+
     /// The newest entry of `key` in any memtable at or below `as_of`, tombstones included; `hash`
     /// is the key's hash. A key under a deleted prefix is returned as a tombstone.
     pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<Versioned> {
@@ -58,9 +83,14 @@ impl View {
             let (version, value) = (as_of, None);
             return Some(Versioned { version, value });
         }
-        (0..self.memtable_count())
-            .find_map(|number| self.memtable(number).get(key, hash, as_of))
-            .cloned()
+        (0..self.memtable_count()).find_map(|number| {
+            let found = self.memtable(number).get(key, hash, as_of).cloned();
+            found.or_else(|| {
+                self.batches(number)
+                    .iter()
+                    .find_map(|it| it.get(key, as_of))
+            })
+        })
     }
 }
 
@@ -74,6 +104,7 @@ impl Views {
     pub fn new(tables: Tables, durable: Option<Version>, active: Arc<Memtable>) -> Self {
         let view = View {
             active,
+            active_batches: Vec::new(),
             sealed: Vec::new(),
             durable,
             deleted: Arc::clone(&tables.deleted),
@@ -95,11 +126,19 @@ impl Views {
         let view = Arc::make_mut(&mut current);
         let sealed = SealedMemtable {
             memtable: std::mem::replace(&mut view.active, fresh),
+            batches: std::mem::take(&mut view.active_batches),
             version,
             deleted: std::mem::take(&mut view.deleted_in_active).into(),
         };
         view.sealed.insert(0, sealed);
         view.check_invariants();
+    }
+
+    pub fn add_batch(&self, batch: SortedBatch) {
+        let mut current = self.current.write();
+        Arc::make_mut(&mut current)
+            .active_batches
+            .insert(0, Arc::new(batch));
     }
 
     pub fn delete_prefix(&self, prefix: &[u8], version: Version) {

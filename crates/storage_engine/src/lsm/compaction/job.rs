@@ -146,7 +146,8 @@ impl Job {
         })
     }
 
-    /// Merges about `bytes` of entries; true if the job is ready for [`Job::finish`].
+    /// Merges about `bytes` of entries; true if the job is ready for [`Job::finish`], after which
+    /// a call changes nothing.
     pub fn advance(&mut self, mut bytes: u64) -> io::Result<bool> {
         while bytes > 0 {
             if self

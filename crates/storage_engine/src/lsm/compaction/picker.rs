@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::engine::TableFormat;
+use crate::lsm::MARKER_KEY;
 use crate::lsm::list::{Run, RunId, TableList, Tier};
 use crate::lsm::manifest::format_3::UPPER_LEVELS;
 use crate::lsm::table::{Table, TableId};
@@ -131,6 +132,10 @@ impl Picker<'_> {
         }
     }
 
+    pub fn moved_bytes_min(&self) -> u64 {
+        self.table_bytes() / MOVED_DIVISOR
+    }
+
     /// How far the upper runs are over their budget: 0 within it, 1 at 150% or more.
     pub fn urgency(&self) -> f64 {
         let excess = self.list.bytes(Tier::Upper) as f64 / self.budget() as f64 - 1.0;
@@ -153,7 +158,16 @@ impl Picker<'_> {
         let is_last_free = running.iter().all(|it| it.target() != RunId::LAST);
         let (level_0, upper) = (self.list.tier(Tier::Level0), self.list.tier(Tier::Upper));
         if is_last_free {
-            let free = upper.iter().filter(|run| is_free(run));
+            // Other flushed tables have the marker and further kinds of keys, and need compression.
+            let is_appended = |run: &&Run| {
+                let kinds = run.extent.as_ref().map(|it| it.kinds());
+                matches!(kinds, Some([(first, _)]) if **first != MARKER_KEY)
+            };
+            let free = level_0
+                .iter()
+                .filter(is_appended)
+                .chain(upper)
+                .filter(|run| is_free(run));
             let oldest = upper.iter().rev().take_while(|run| is_free(run)).count();
             let into_last = self.trivial_move(free, RunId::LAST, Tier::Last);
             let into_last = into_last.or_else(|| self.sweep(&upper[upper.len() - oldest..]));
@@ -296,7 +310,7 @@ impl Picker<'_> {
         target: RunId,
         tier: Tier,
     ) -> Option<Compaction> {
-        let bytes_min = self.table_bytes() / MOVED_DIVISOR;
+        let bytes_min = self.moved_bytes_min();
         let (mut inputs, mut newest) = (BTreeSet::new(), target);
         for run in runs {
             let passed = self.list.older_than(run.id);
@@ -312,7 +326,7 @@ impl Picker<'_> {
                     && passed
                         .iter()
                         .rev()
-                        .all(|run| run.overlap(table.first(), table.last()).is_empty());
+                        .all(|run| run.holders(table.first(), table.last()).is_empty());
                 if is_movable {
                     inputs.insert(table.id());
                     newest = newest.max(run.id);
@@ -354,7 +368,7 @@ impl Picker<'_> {
             inputs.extend(overlaps.map(Table::id));
         }
         if let Some(receiving) = receiving.filter(|run| run.tier != Tier::Last) {
-            let bytes_min = self.table_bytes() / MOVED_DIVISOR;
+            let bytes_min = self.moved_bytes_min();
             let is_taken =
                 |it: &&Table| receiving.tier == Tier::Level0 || it.summary.bytes < bytes_min;
             inputs.extend(receiving.tables.iter().filter(is_taken).map(Table::id));

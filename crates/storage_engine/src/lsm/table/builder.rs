@@ -7,7 +7,8 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::block_builder::{BlockBuilder, RESTART_INTERVAL};
-use super::compression::{Codec, Compressor, TRAINING_BYTES};
+use super::compression::{Codec, Compressor, TRAINING_BYTES, saves_little};
+use super::compression_queue::CompressionQueue;
 use super::delta::{Delta, DeltaEncoder};
 use super::format_3::{self, Statistics};
 use super::sections::Sections;
@@ -23,9 +24,6 @@ const BLOCK_BYTES: usize = 4 << 10;
 const PARTITION_BYTES: usize = 4 << 10;
 const KEYS_PER_FILTER_PARTITION: usize = PARTITION_BYTES * 8 / bloom::BITS_PER_KEY;
 const WRITE_BYTES: usize = 128 << 10;
-/// A format 4 block is stored uncompressed unless compression saves at least its size divided by
-/// this.
-const SAVING_DIVISOR: usize = 16;
 /// The size charged per column block row in [`Summary::bytes`]. A row takes only a few bytes on
 /// disk but costs as much to merge as any other entry, so its real size would make a large tree
 /// look small to the compaction policy.
@@ -48,6 +46,7 @@ pub(crate) struct TableBuilder {
     style: TableStyle,
     out: Output,
     compressor: Compressor,
+    queue: CompressionQueue<Finished>,
     block: BlockBuilder,
     block_bytes: usize,
     /// Set while `block` is full, and stays open only for deltas of its last whole value.
@@ -84,6 +83,12 @@ struct Finished {
     kind: BlockKind,
 }
 
+impl AsRef<[u8]> for Finished {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 /// The buffered output file.
 struct Output {
     format: TableFormat,
@@ -116,6 +121,7 @@ impl TableBuilder {
                 sections: Sections::default(),
             },
             compressor: Compressor::default(),
+            queue: CompressionQueue::new(),
             block: BlockBuilder::new(RESTART_INTERVAL),
             block_bytes: 0,
             deltas: None,
@@ -247,6 +253,7 @@ impl TableBuilder {
         self.place_measurements()?;
         self.end_block()?;
         self.end_training()?;
+        self.write_queued(true)?;
         self.check_complete();
         if self.index.len() > 0 {
             self.end_index_block();
@@ -305,7 +312,7 @@ impl TableBuilder {
         })
     }
 
-    /// Panics if any entry is still buffered in `measurements`, `block` or `training`.
+    /// Panics if any entry is still buffered in `measurements`, `block`, `training` or `queue`.
     fn check_complete(&self) {
         let id = self.out.table.id;
         assert_eq!(
@@ -429,23 +436,40 @@ impl TableBuilder {
     }
 
     fn write_data(&mut self, block: Finished) -> io::Result<()> {
-        let plain = &block.bytes[..];
-        let mut stored = self.compressor.compress(self.style.codec, plain);
-        let saves_little = stored.1.len() > plain.len() - plain.len() / SAVING_DIVISOR;
-        if saves_little && self.style.format == TableFormat::Current {
-            stored = (Codec::None, plain);
+        if self.style.codec == Codec::Zstd {
+            self.queue.push(block, &self.compressor);
+            return self.write_queued(false);
         }
-        let handle = self.out.block(stored, plain.len(), block.kind)?;
+        let stored = self.compressor.compress(self.style.codec, &block.bytes);
+        let handle = self.out.data_block(&block, stored)?;
+        self.add_to_index(&block, handle);
+        Ok(())
+    }
+
+    fn write_queued(&mut self, is_ending: bool) -> io::Result<()> {
+        while let Some(group) = self.queue.pop(is_ending, &mut self.compressor) {
+            for (block, (codec, payload)) in group
+                .blocks
+                .iter()
+                .zip(group.payloads(&mut self.compressor))
+            {
+                let handle = self.out.data_block(block, (*codec, payload))?;
+                self.add_to_index(block, handle);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_to_index(&mut self, block: &Finished, handle: Handle) {
         self.index
             .add_handle(&block.end.0, block.end.1, handle, block.kind);
-        self.index_end = block.end;
+        self.index_end = block.end.clone();
         // Scale the partition size with the key length. Otherwise long keys would give partitions
         // of one entry, and a top level as large as the whole index.
         let partition_bytes = PARTITION_BYTES.max(self.index_end.0.len() * 32);
         if self.style.is_partitioned && self.index.len() >= partition_bytes {
             self.end_index_block();
         }
-        Ok(())
     }
 
     fn end_index_block(&mut self) {
@@ -499,6 +523,13 @@ impl Output {
             handle,
             is_partitioned,
         })
+    }
+
+    fn data_block(&mut self, block: &Finished, stored: (Codec, &[u8])) -> io::Result<Handle> {
+        if saves_little(block.bytes.len(), stored.1.len()) && self.format == TableFormat::Current {
+            return self.plain_block(&block.bytes, block.kind);
+        }
+        self.block(stored, block.bytes.len(), block.kind)
     }
 
     fn plain_block(&mut self, bytes: &[u8], kind: BlockKind) -> io::Result<Handle> {

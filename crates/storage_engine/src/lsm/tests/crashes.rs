@@ -1,6 +1,6 @@
 //! Compares an engine without threads, on a simulated disk, with the in-memory model. Covers
-//! partial compactions, old snapshots, deleted prefixes, deltas, a nearly full disk, a format upgrade,
-//! and faults at any write or sync.
+//! partial and parallel compactions, old snapshots, deleted prefixes, deltas, sorted batches, appended
+//! tables, a nearly full disk, a format upgrade, and faults at any write or sync.
 
 use platform::SimulatedDisk;
 
@@ -33,10 +33,16 @@ struct Run {
     /// The last byte of each key prefix that is not deleted, oldest first.
     kinds: Vec<u8>,
     is_upgraded: bool,
+    /// Only a few seeds use threads, so that the others repeat exactly.
+    is_parallel: bool,
 }
 
 fn apply(engine: &dyn Engine, version: Version, change: &Change) {
     match change {
+        Change::Write(batch) if version % 16 < 5 => {
+            engine.write_sorted(version, &[(batch[0].0.clone(), Some(b"replaced".to_vec()))]);
+            engine.write_sorted(version, batch);
+        }
         Change::Write(batch) => engine.write(version, batch),
         Change::DeletePrefix(prefix) => engine.delete_prefix(version, prefix),
     }
@@ -55,6 +61,7 @@ impl Run {
             snapshots: Vec::new(),
             kinds: vec![1, 2, 3],
             is_upgraded: false,
+            is_parallel: seed % 4 == 3,
         }
     }
 
@@ -97,6 +104,18 @@ impl Run {
         if self.engine.wants_rotation() {
             self.engine.rotate();
         }
+    }
+
+    fn append_large(&mut self) {
+        let key = [
+            &[b'k', 0, 0, 0, self.kinds[0]][..],
+            &self.newest().to_be_bytes(),
+        ]
+        .concat();
+        self.log(Change::Write(vec![(
+            key,
+            Some(space::long_noise(self.newest(), 600)),
+        )]));
     }
 
     /// Changes a few bytes of a value that is large enough for deltas.
@@ -161,10 +180,14 @@ impl Run {
 
     fn maintain(&mut self) {
         let bytes = 1 + self.below(6_000);
-        let done = self
-            .engine
-            .flush_step()
-            .and_then(|_| self.engine.compaction_step(bytes));
+        let done = self.engine.flush_step().and_then(|_| {
+            let (shared, retired) = (&self.engine.shared, &mut RetiredViews::default());
+            let done = shared
+                .compactor
+                .lock()
+                .step(shared, bytes, &|| self.is_parallel, retired);
+            done.map_err(|error| self.engine.step_fault("compact", error))
+        });
         match done {
             Err(fault) if fault.is_disk_full() => self.disk.limit_capacity(None),
             Err(fault) => {
@@ -241,6 +264,7 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
                         [Reclaim::Busy, Reclaim::Idle, Reclaim::Urgent][run.below(3) as usize];
                     run.engine.reclaim(reclaim);
                 }
+                440..460 => run.append_large(),
                 _ => run.maintain(),
             }
             let list = run.engine.shared.lists.current();

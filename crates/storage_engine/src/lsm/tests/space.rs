@@ -137,3 +137,42 @@ fn a_dictionary_shrinks_similar_documents_and_a_start_opens_no_compacted_table()
     });
     assert!(current < legacy / 2, "{current} of {legacy}");
 }
+
+#[test]
+fn appended_large_values_are_rewritten_only_to_compress_them() {
+    for is_compressible in [false, true] {
+        let options = Options {
+            memtable_bytes: 128 << 10,
+            table_bytes: 256 << 10,
+            ..Options::default()
+        };
+        let engine =
+            LsmEngine::open_stepped(platform::SimulatedDisk::new(1), "/e".as_ref(), options)
+                .unwrap();
+        engine.upgrade_format();
+        let key = |kind: u8, version: Version| [&[kind; 5][..], &version.to_be_bytes()].concat();
+        let value = |version| {
+            if is_compressible {
+                vec![7; 20_000]
+            } else {
+                long_noise(version, 20_000)
+            }
+        };
+        for version in 1..=300 {
+            put(&*engine, version, &key(1, version), &value(version));
+            put(&*engine, version, &key(2, version), b"an index entry");
+            engine.set_oldest_reader(version);
+            if engine.wants_rotation() {
+                engine.flush_all().unwrap();
+                while engine.compaction_step(u64::MAX).unwrap() {}
+            }
+        }
+        let stats = engine.stats();
+        assert!(
+            stats.compacted_bytes < stats.flushed_bytes / 20,
+            "{stats:?}"
+        );
+        assert_eq!(stats.disk_bytes < stats.flushed_bytes / 4, is_compressible);
+        assert!((1..=300).all(|it| engine.get(&key(1, it), 300).unwrap().unwrap() == value(it)));
+    }
+}

@@ -1,0 +1,129 @@
+//! A large batch of sorted entries, such as a step of an index build, that bypasses the memtable.
+//!
+//! It is one flat array, which takes a third of a skip list's memory and needs no search to build.
+//! It belongs to the memtable that was active when it was written, and is merged into the same table.
+//!
+//! Invariant: a batch has no key that its memtable had at that time. So for any key, the memtable's
+//! entries are the newest, followed by those of its batches from the last to the first.
+
+use crate::engine::Version;
+use crate::lsm::order::{Versioned, compare};
+
+/// Values with distinct, ascending keys, all of one version.
+pub(crate) struct SortedBatch {
+    pub version: Version,
+    bytes: Vec<u8>,
+    /// The offsets at which each entry's key starts and ends. Its value extends to the next key.
+    keys: Vec<(u32, u32)>,
+}
+
+impl SortedBatch {
+    pub fn new(version: Version, entries: &[(&[u8], &[u8])]) -> Self {
+        assert!(
+            entries.is_sorted_by(|a, b| compare(a.0, b.0).is_lt()),
+            "the keys of a sorted batch ascend"
+        );
+        let length = entries
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
+        assert!(
+            u32::try_from(length).is_ok(),
+            "a batch is far smaller than 4 GiB"
+        );
+        let (mut bytes, mut keys) = (
+            Vec::with_capacity(length),
+            Vec::with_capacity(entries.len()),
+        );
+        for (key, value) in entries {
+            keys.push((bytes.len() as u32, (bytes.len() + key.len()) as u32));
+            bytes.extend_from_slice(key);
+            bytes.extend_from_slice(value);
+        }
+        Self {
+            version,
+            bytes,
+            keys,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// The bytes of memory in use.
+    pub fn size(&self) -> u64 {
+        (self.bytes.len() + size_of_val(&self.keys[..])) as u64
+    }
+
+    #[inline]
+    pub fn key(&self, at: usize) -> Option<&[u8]> {
+        self.keys
+            .get(at)
+            .map(|it| &self.bytes[it.0 as usize..it.1 as usize])
+    }
+
+    #[inline]
+    pub fn value(&self, at: usize) -> &[u8] {
+        let end = self
+            .keys
+            .get(at + 1)
+            .map_or(self.bytes.len(), |it| it.0 as usize);
+        &self.bytes[self.keys[at].1 as usize..end]
+    }
+
+    /// The number of keys below `key`.
+    pub fn rank(&self, key: &[u8]) -> usize {
+        self.keys
+            .partition_point(|it| compare(&self.bytes[it.0 as usize..it.1 as usize], key).is_lt())
+    }
+
+    /// The entry at a position, unless it is newer than `as_of`.
+    pub fn visible(&self, at: usize, as_of: Version) -> Option<Versioned> {
+        (self.version <= as_of).then(|| Versioned {
+            version: self.version,
+            value: Some(self.value(at).into()),
+        })
+    }
+
+    pub fn get(&self, key: &[u8], as_of: Version) -> Option<Versioned> {
+        let at = Some(self.rank(key)).filter(|at| self.key(*at) == Some(key))?;
+        self.visible(at, as_of)
+    }
+}
+
+/// The entries of several batches in table order.
+pub(crate) struct Merged<'a> {
+    /// The next key, age and position of each batch that has entries left, in descending order.
+    heads: Vec<(&'a [u8], usize, usize, &'a SortedBatch)>,
+}
+
+impl<'a> Merged<'a> {
+    /// Takes the batches from the newest to the oldest.
+    pub fn new(batches: impl Iterator<Item = &'a SortedBatch>) -> Self {
+        let mut heads = Vec::from_iter(
+            batches
+                .enumerate()
+                .filter_map(|(age, it)| Some((it.key(0)?, age, 0, it))),
+        );
+        heads.sort_by_key(|it| std::cmp::Reverse((it.0, it.1)));
+        Self { heads }
+    }
+
+    /// The next entry, if its key is below `end`.
+    #[inline]
+    pub fn next_before(&mut self, end: Option<&[u8]>) -> Option<(&'a [u8], Version, &'a [u8])> {
+        let (key, age, at, batch) = self
+            .heads
+            .pop_if(|it| end.is_none_or(|end| compare(it.0, end).is_lt()))?;
+        if let Some(next) = batch.key(at + 1) {
+            let later = self
+                .heads
+                .iter()
+                .rposition(|it| compare(it.0, next).then(it.1.cmp(&age)).is_gt());
+            self.heads
+                .insert(later.map_or(0, |it| it + 1), (next, age, at + 1, batch));
+        }
+        Some((key, batch.version, batch.value(at)))
+    }
+}

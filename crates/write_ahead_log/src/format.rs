@@ -306,7 +306,7 @@ pub(crate) fn append_record(
 /// Compresses the bytes from `start` in place, if that saves at least an eighth.
 fn compress_in_place(buffer: &mut Vec<u8>, start: usize) -> bool {
     let plain = buffer.len() - start;
-    if plain < COMPRESS_BYTES_MIN {
+    if plain < COMPRESS_BYTES_MIN || is_large_and_incompressible(&buffer[start..]) {
         return false;
     }
     let worth = plain - plain / 8;
@@ -324,6 +324,16 @@ fn compress_in_place(buffer: &mut Vec<u8>, start: usize) -> bool {
             false
         }
     }
+}
+
+/// Judges by samples, because an attempt would triple the memory that the payload touches.
+fn is_large_and_incompressible(payload: &[u8]) -> bool {
+    const SAMPLE_BYTES: usize = 128 << 10;
+    const DISTANCE: usize = 8 * SAMPLE_BYTES;
+    let stays = |part: &[u8]| {
+        lz4_flex::block::compress(&part[..SAMPLE_BYTES]).len() > SAMPLE_BYTES / 16 * 15
+    };
+    payload.len() >= 4 * DISTANCE && payload.chunks_exact(DISTANCE).all(stays)
 }
 
 /// Recomputes a record's checksum for another segment's seed, and returns its length.

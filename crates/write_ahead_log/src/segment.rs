@@ -119,7 +119,12 @@ impl<D: Disk> FreeSegments<D> {
     }
 
     /// Performs one short step of preparing segment `sequence`, and returns it once it is ready.
-    pub fn step(&mut self, sequence: u64) -> Result<Option<PreparedSegment<D::File>>, WalError> {
+    /// If a batch of `waiting_bytes` needs it now, this is the last step.
+    pub fn step(
+        &mut self,
+        sequence: u64,
+        waiting_bytes: Option<u64>,
+    ) -> Result<Option<PreparedSegment<D::File>>, WalError> {
         if let Some(spare) = self.spares.last().cloned() {
             let prepared = self.name(&spare, sequence)?;
             self.spares.pop();
@@ -127,7 +132,7 @@ impl<D: Disk> FreeSegments<D> {
         }
         let doublings = 2 * sequence.saturating_sub(1).min(16);
         let len = (FIRST_SEGMENT_BYTES << doublings).min(self.segment_bytes);
-        match self.zero(len)? {
+        match self.zero(len, waiting_bytes)? {
             Some(zeroed) => self.name(&zeroed, sequence).map(Some),
             None => Ok(None),
         }
@@ -138,7 +143,7 @@ impl<D: Disk> FreeSegments<D> {
         if self.has_reserve() {
             return Ok(());
         }
-        let Some(zeroed) = self.zero(self.segment_bytes)? else {
+        let Some(zeroed) = self.zero(self.segment_bytes, None)? else {
             return Ok(());
         };
         let spare = self.dir.join(RESERVE);
@@ -169,7 +174,7 @@ impl<D: Disk> FreeSegments<D> {
 
     /// Writes one step's worth of zeros to `prepare.tmp`. Returns the file's path once it is at
     /// least `len` bytes long.
-    fn zero(&mut self, len: u64) -> Result<Option<PathBuf>, WalError> {
+    fn zero(&mut self, len: u64, waiting_bytes: Option<u64>) -> Result<Option<PathBuf>, WalError> {
         let temporary = self.dir.join(PREPARING);
         let file = match self.preparing.take() {
             Some(file) => file,
@@ -183,8 +188,11 @@ impl<D: Disk> FreeSegments<D> {
             }
         };
         let written = file.len().map_err(WalError::io("measure", &temporary))?;
-        let next = (written + STEP_BYTES).min(len);
-        file.allocate(next)
+        let next = waiting_bytes.map_or((written + STEP_BYTES).min(len), |_| len);
+        // The waiting batch is about to overwrite the start of the file.
+        let reserved = waiting_bytes.map_or(Ok(()), |bytes| file.reserve(bytes.min(len)));
+        reserved
+            .and_then(|()| file.allocate(next))
             .map_err(WalError::io_or_disk_full("extend", &temporary))?;
         file.sync_all().map_err(WalError::io("sync", &temporary))?;
         if next < len {
@@ -241,7 +249,7 @@ impl<D: Disk> FreeSegments<D> {
 
 /// Makes a segment longer, for a batch that does not fit.
 pub(crate) fn extend<F: DiskFile>(file: &F, path: &Path, bytes: u64) -> Result<(), WalError> {
-    file.allocate(bytes)
+    file.reserve(bytes)
         .map_err(WalError::io_or_disk_full("extend", path))?;
     file.sync_all().map_err(WalError::io("sync", path))
 }

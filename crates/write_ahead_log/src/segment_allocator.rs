@@ -139,7 +139,7 @@ impl<D: Disk> SegmentAllocator<D> {
     /// Performs one short step, and returns whether more work remains.
     pub fn step(&self) -> Result<bool, WalError> {
         let mut free = self.free.lock();
-        self.step_with(&mut free)?;
+        self.step_with(&mut free, None)?;
         // Unlock fairly, so that a background thread that relocks at once cannot starve the writer.
         MutexGuard::unlock_fair(free);
         Ok(self.has_work())
@@ -148,7 +148,11 @@ impl<D: Disk> SegmentAllocator<D> {
     /// Performs one step. Preallocating the requested segment has priority, because the writer may
     /// be waiting for it. A freed segment is processed first only if there is no spare, since
     /// recycling it may satisfy the request.
-    fn step_with(&self, free: &mut FreeSegments<D>) -> Result<(), WalError> {
+    fn step_with(
+        &self,
+        free: &mut FreeSegments<D>,
+        waiting_bytes: Option<u64>,
+    ) -> Result<(), WalError> {
         let (wanted, freed, reserve_wanted) = {
             let mut handover = self.handover.lock();
             // Preallocation renames a file into place, which would replace a segment in use.
@@ -173,7 +177,7 @@ impl<D: Disk> SegmentAllocator<D> {
             let reusable = Arc::get_mut(&mut segment.file).is_some();
             free.put_freed(sequence, segment.len, reusable)?;
         } else if let Some(sequence) = wanted {
-            made = free.step(sequence)?;
+            made = free.step(sequence, waiting_bytes)?;
         } else if reserve_wanted {
             free.step_reserve()?;
         }
@@ -191,7 +195,7 @@ impl<D: Disk> SegmentAllocator<D> {
     pub fn take(&self, sequence: u64, bytes: u64) -> Result<PreparedSegment<D::File>, WalError> {
         let mut prepared = match self.take_prepared() {
             Some(prepared) => prepared,
-            None => self.make(sequence)?,
+            None => self.make(sequence, bytes)?,
         };
         assert_eq!(prepared.sequence, sequence, "segments are used in order");
         if prepared.len < bytes {
@@ -212,7 +216,7 @@ impl<D: Disk> SegmentAllocator<D> {
         self.handover.lock().prepared.take()
     }
 
-    fn make(&self, sequence: u64) -> Result<PreparedSegment<D::File>, WalError> {
+    fn make(&self, sequence: u64, bytes: u64) -> Result<PreparedSegment<D::File>, WalError> {
         let mut free = self.free.lock();
         self.want(sequence);
         loop {
@@ -221,7 +225,7 @@ impl<D: Disk> SegmentAllocator<D> {
             if let Some(prepared) = self.take_prepared() {
                 return Ok(prepared);
             }
-            self.step_with(&mut free)?;
+            self.step_with(&mut free, Some(bytes))?;
         }
     }
 }

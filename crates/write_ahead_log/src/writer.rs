@@ -24,6 +24,8 @@ use crate::{Options, Recovered, RecoveredGroup, Start, WalError, WalStats};
 
 /// After each sync, the write buffer shrinks to this capacity.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
+/// The capacity that is kept from one large batch to the next batch.
+const LARGE_BUFFER_BYTES_KEPT: usize = 40 << 20;
 
 /// The single writer of the log that all groups of a process share. Dropping it loses unsynced
 /// records.
@@ -423,7 +425,8 @@ impl<D: Disk> WriteAheadLog<D> {
         self.check_after_sync();
         self.records = 0;
         self.buffer.truncate(BATCH_HEADER_BYTES);
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT {
+        // A large batch is usually followed by another, for which fresh pages would cost more than the copy.
+        if unpadded < BUFFER_BYTES_KEPT || self.buffer.capacity() > LARGE_BUFFER_BYTES_KEPT {
             self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         }
         Ok(())
@@ -446,14 +449,14 @@ impl<D: Disk> WriteAheadLog<D> {
         buffer.resize(SEGMENT_HEADER_BYTES + BATCH_HEADER_BYTES, 0);
         let carried = carry_forward(&self.published.read().groups, &mut buffer, seed);
         let mut at = buffer.len();
-        buffer.extend_from_slice(&self.buffer[BATCH_HEADER_BYTES..]);
-        for _ in 0..self.records {
-            at += reseal_record(seed, &mut buffer[at..]);
-        }
-        assert_eq!(at, buffer.len(), "the buffer is nothing but records");
-        let needed = (buffer.len().next_multiple_of(BATCH_ALIGNMENT) + MARK_BYTES) as u64;
+        let length = at + self.buffer.len() - BATCH_HEADER_BYTES;
+        let needed = (length.next_multiple_of(BATCH_ALIGNMENT) + MARK_BYTES) as u64;
         let prepared = self.segments.take(sequence, needed)?;
-        self.buffer = buffer;
+        self.buffer.splice(..BATCH_HEADER_BYTES, buffer);
+        for _ in 0..self.records {
+            at += reseal_record(seed, &mut self.buffer[at..]);
+        }
+        assert_eq!(at, self.buffer.len(), "the buffer is nothing but records");
         self.records += carried;
         self.finished = self.tail.take().and_then(|tail| {
             // A segment written by a release without sync markers may have no room for a marker.

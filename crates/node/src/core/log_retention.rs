@@ -24,7 +24,7 @@ use crate::log_sizes::LogSizes;
 
 /// The default length of the tail, which is kept even if no member is behind.
 const TAIL_ENTRIES: u64 = 50_000;
-const TAIL_BYTES: u64 = 512 << 20;
+const TAIL_BYTES: u64 = 128 << 20;
 /// A hold may use the size of the WAL's file system divided by this.
 const DISK_SHARE_DIVISOR: u64 = 10;
 /// The lower bound of that share, for small disks. The archive may hold this much even if space is

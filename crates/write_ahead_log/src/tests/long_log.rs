@@ -114,3 +114,47 @@ proptest! {
         prop_assert_eq!(&texts(&log.reader().read(1, start + 1, usize::MAX).unwrap()), &model);
     }
 }
+
+#[test]
+fn large_batches_that_wait_for_segments_need_few_syncs_and_survive_the_failure_of_any() {
+    let mut state = 1_u64;
+    let large = Vec::from_iter((0..540_000).flat_map(|_| {
+        state = (state ^ state >> 29).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        state.to_le_bytes()
+    }));
+    let payloads = [b"first", &large[..], &large[1..], b"last"];
+    for syncs in 0.. {
+        let disk = SimulatedDisk::new(syncs);
+        let options = || Options {
+            segment_bytes: 5 << 20,
+            ..Options::default()
+        };
+        let open = || WriteAheadLog::open(disk.clone(), Path::new(DIR), options()).unwrap();
+        let (mut log, _) = open();
+        disk.fail_sync_after(syncs);
+        let write = |(index, payload): &(u64, &[u8])| {
+            log.append(1, *index, &[payload])
+                .and_then(|()| log.sync())
+                .is_ok()
+        };
+        let synced = (1..).zip(payloads).take_while(write).count();
+        disk.disarm();
+        disk.crash();
+        let entries = open()
+            .1
+            .groups
+            .remove(&1)
+            .map_or(Vec::new(), |it| it.entries);
+        assert!(
+            entries.len() >= synced
+                && entries
+                    .iter()
+                    .zip(payloads)
+                    .all(|(it, sent)| it.payload == sent)
+        );
+        if synced == payloads.len() {
+            assert!(syncs <= 16, "{syncs}");
+            break;
+        }
+    }
+}

@@ -153,17 +153,17 @@ fn split_entry(plain: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((key, value, rest))
 }
 
-/// Calls `take` for each of the `count` entries, with its key, its value and its whole encoding.
+/// Calls `take` for each of the `count` entries, with its key and value.
 pub(super) fn each_entry(
     count: u32,
     plain: &[u8],
-    mut take: impl FnMut(&[u8], &[u8], &[u8]) -> Result<(), ImportError>,
+    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), ImportError>,
 ) -> Result<(), ImportError> {
     let mut rest = plain;
     for _ in 0..count {
         let (key, value, after) =
             split_entry(rest).ok_or(ImportError::Incomplete("an entry is truncated"))?;
-        take(key, value, &rest[..rest.len() - after.len()])?;
+        take(key, value)?;
         rest = after;
     }
     match rest.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use storage_engine::StorageFault;
+use storage_engine::{EntryTest, ForwardScan, Slice, StorageFault};
 
 use super::chunk::{self, push_entry};
 use super::progress::Progress;
@@ -10,7 +10,7 @@ use crate::applied_position::{AppliedPosition, encode_applied};
 use crate::catalog::{CollectionCounts, encode_counts};
 use crate::keyspace::{self, KeySpace, MetaKey};
 use crate::limits::EXPORT_CHUNK_BYTES_MAX;
-use crate::reader::{EntryScan, Snapshot};
+use crate::reader::{EntryScan, ReadableState, Snapshot};
 
 /// An iterator over the chunks of a state, each about 256 KiB before compression. It keeps the
 /// snapshot's version readable while it lives.
@@ -18,7 +18,7 @@ pub struct Export {
     snapshot: Snapshot,
     applied: AppliedPosition,
     stage: Stage,
-    /// Covers all entries exported so far, including the current chunk.
+    /// Covers all entries exported so far. Its digest lacks the current chunk.
     progress: Progress,
     plain: Vec<u8>,
     /// Entries in `plain`.
@@ -32,7 +32,7 @@ enum Stage {
     /// These spaces are still to be exported.
     Before(&'static [KeySpace]),
     /// The rest of one space, and the spaces after it.
-    Within(EntryScan, &'static [KeySpace]),
+    Within(Box<dyn ForwardScan>, &'static [KeySpace]),
     End,
     Done,
 }
@@ -109,7 +109,7 @@ impl Export {
     }
 
     /// The entries of a space that the importer does not have yet.
-    fn entries_left(&self, space: KeySpace) -> Result<EntryScan, StorageFault> {
+    fn entries_left(&self, space: KeySpace) -> Result<Box<dyn ForwardScan>, StorageFault> {
         // No wildcard arm, here or in `meta`, so that a new key space or meta key does not compile
         // until the export handles it.
         let mut computed = match space {
@@ -128,19 +128,20 @@ impl Export {
         computed.retain(|(key, _)| *key > self.progress.after);
         computed.sort();
         let entries = computed.into_iter();
-        Ok(Box::new(
-            entries.map(|(key, value)| Ok((key.into(), value.into()))),
-        ))
+        Ok(scan_of(Box::new(entries.map(|(key, value)| Ok((key.into(), value.into()))))))
     }
 
-    fn stored(&self, space: KeySpace) -> EntryScan {
+    fn stored(&self, space: KeySpace) -> Box<dyn ForwardScan> {
         let (start, end) = ([space as u8], [space as u8 + 1]);
         let from = match self.progress.after.as_slice() {
-            after if after >= &end[..] => return Box::new(std::iter::empty()),
+            after if after >= &end[..] => return scan_of(Box::new(std::iter::empty())),
             after if after >= &start[..] => Bound::Excluded(after),
             _ => Bound::Included(&start[..]),
         };
-        self.snapshot.range(from, Bound::Excluded(&end))
+        let to = Bound::Excluded(&end[..]);
+        // As the part of an unbounded scan, it takes only free space in the block cache.
+        let in_place = self.snapshot.forward_scan(from, to, u64::MAX);
+        in_place.unwrap_or_else(|| scan_of(self.snapshot.range(from, to)))
     }
 
     /// Zero placeholders for the collections' counters. The stored counters may date from another
@@ -168,27 +169,24 @@ impl Export {
         Ok(entries)
     }
 
-    fn push(&mut self, key: &[u8], value: &[u8]) {
-        let start = self.plain.len();
-        push_entry(&mut self.plain, key, value);
-        self.progress.add(key, &self.plain[start..]);
-        self.count += 1;
-    }
-
-    /// Adds one entry to the chunk, or advances to the next stage.
+    /// Fills the chunk, or advances to the next stage.
     fn step(&mut self) -> Result<(), StorageFault> {
         match self.stage {
             Stage::Before([]) => self.stage = Stage::End,
             Stage::Before([space, rest @ ..]) => {
                 self.stage = Stage::Within(self.entries_left(*space)?, rest);
             }
-            Stage::Within(ref mut entries, rest) => match entries.next() {
-                Some(entry) => {
-                    let (key, value) = entry?;
-                    self.push(&key, &value);
+            Stage::Within(ref mut entries, rest) => {
+                let last = entries.next_where(&mut |key, value| {
+                    push_entry(&mut self.plain, key, value);
+                    self.progress.add(key);
+                    self.count += 1;
+                    self.plain.len() >= EXPORT_CHUNK_BYTES_MAX
+                });
+                if last.transpose()?.is_none() {
+                    self.stage = Stage::Before(rest);
                 }
-                None => self.stage = Stage::Before(rest),
-            },
+            }
             Stage::End | Stage::Done => {}
         }
         Ok(())
@@ -200,6 +198,16 @@ impl Export {
         } = self.progress;
         chunk::encode_last(self.applied.index, entries, digest)
     }
+}
+
+fn scan_of(entries: EntryScan) -> Box<dyn ForwardScan> {
+    struct Entries(EntryScan);
+    impl ForwardScan for Entries {
+        fn next_where(&mut self, is_wanted: EntryTest<'_>) -> Option<Result<(Slice, Slice), StorageFault>> {
+            self.0.find(|entry| entry.as_ref().map_or(true, |(key, value)| is_wanted(key, value)))
+        }
+    }
+    Box::new(Entries(entries))
 }
 
 impl Iterator for Export {
@@ -216,6 +224,7 @@ impl Iterator for Export {
             }
         }
         if !self.plain.is_empty() {
+            self.progress.add_body(&self.plain);
             let chunk = chunk::encode_entries(self.applied.index, self.count, &self.plain);
             self.plain.clear();
             self.count = 0;

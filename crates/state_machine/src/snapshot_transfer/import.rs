@@ -50,9 +50,10 @@ impl SnapshotImport {
             return Err(ImportError::Incomplete("data follows the end marker"));
         }
         match content {
-            Content::Entries { count, plain } => each_entry(count, &plain, |key, value, entry| {
-                self.take(key, value, entry)
-            }),
+            Content::Entries { count, plain } => {
+                self.progress.add_body(&plain);
+                each_entry(count, &plain, |key, value| self.take(key, value))
+            }
             Content::Last { entries, digest } => {
                 self.progress.check_totals(entries, digest)?;
                 self.ended = true;
@@ -74,8 +75,8 @@ impl SnapshotImport {
         Ok(applied)
     }
 
-    fn take(&mut self, key: &[u8], value: &[u8], entry: &[u8]) -> Result<(), ImportError> {
-        self.progress.add(key, entry);
+    fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
+        self.progress.add(key);
         let counters = match (key.first(), keyspace::catalog_id(key)) {
             (Some(&keyspace::DOCUMENTS), Some(id)) => {
                 let counts = self.counts.entry(id).or_default();
@@ -88,7 +89,8 @@ impl SnapshotImport {
             )),
             _ => None,
         };
-        if key == keyspace::applied_key() {
+        if key.first() == Some(&(keyspace::KeySpace::Meta as u8)) && key == keyspace::applied_key()
+        {
             self.applied = Some(decode_applied(value)?);
         }
         self.loader.add(key, counters.as_deref().unwrap_or(value))?;

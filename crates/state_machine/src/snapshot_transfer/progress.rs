@@ -38,11 +38,15 @@ impl Progress {
         Ok(())
     }
 
-    pub(super) fn add(&mut self, key: &[u8], entry: &[u8]) {
+    pub(super) fn add(&mut self, key: &[u8]) {
         self.after.clear();
         self.after.extend_from_slice(key);
         self.entries += 1;
-        self.digest = crc32c::crc32c_append(self.digest, entry);
+    }
+
+    /// Adds the entries of a chunk to the digest.
+    pub(super) fn add_body(&mut self, plain: &[u8]) {
+        self.digest = crc32c::crc32c_append(self.digest, plain);
     }
 
     /// Encodes version, index, entries, digest and key; empty if nothing was transferred.

@@ -62,9 +62,10 @@ impl Survey {
             return Err(ImportError::Incomplete("data follows the end marker"));
         }
         match content {
-            Content::Entries { count, plain } => each_entry(count, &plain, |key, value, entry| {
-                self.take(key, value, entry)
-            }),
+            Content::Entries { count, plain } => {
+                self.progress.add_body(&plain);
+                each_entry(count, &plain, |key, value| self.take(key, value))
+            }
             Content::Last { entries, digest } => {
                 self.progress.check_totals(entries, digest)?;
                 if !self.positioned {
@@ -104,11 +105,11 @@ impl Survey {
         Ok(summaries)
     }
 
-    fn take(&mut self, key: &[u8], value: &[u8], entry: &[u8]) -> Result<(), ImportError> {
+    fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), ImportError> {
         if key <= self.progress.after.as_slice() {
             return Err(ImportError::Order);
         }
-        self.progress.add(key, entry);
+        self.progress.add(key);
         match (key.first(), keyspace::catalog_id(key)) {
             (Some(&keyspace::CATALOG), Some(id)) => {
                 let collection = decode_collection(id, value, CollectionCounts::default())?;
@@ -132,7 +133,8 @@ impl Survey {
             }
             _ => {}
         }
-        if key == keyspace::applied_key() {
+        if key.first() == Some(&(keyspace::KeySpace::Meta as u8)) && key == keyspace::applied_key()
+        {
             if decode_applied(value)?.index != self.progress.index {
                 return Err(ImportError::Position);
             }

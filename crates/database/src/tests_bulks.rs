@@ -290,6 +290,38 @@ fn ordered_writes_of_different_documents_take_one_entry_each() {
 }
 
 #[test]
+fn without_an_equality_only_a_concurrent_match_takes_another_entry() {
+    let filters: [fn(i32) -> RawDocumentBuf; 2] = [
+        |n| rawdoc! { "k": { "$gte": n, "$lt": n + 1 } },
+        |n| rawdoc! { "$or": [{ "j": n }, { "k": n }] },
+    ];
+    let others: [fn(RawBson) -> BulkStatement; 2] = [
+        |k| BulkStatement::Insert(rawdoc! { "k": k }),
+        |k| Kind::UpdateOne.of(rawdoc! { "_id": 1 }, rawbson!({ "k": k })),
+    ];
+    at_each_level(|members| {
+        for number in 0..12 {
+            let (filter, other) = (filters[number % 2], others[number / 2 % 2]);
+            let value = [rawbson!(500), rawbson!(99), rawbson!(["a", 99])][number / 4].clone();
+            let things = Collection::create(members, &format!("t{number}"), rawdoc! {});
+            things.fill(members, [rawdoc! { "_id": 1 }].into_iter());
+            let unrelated = (1..2_000).map(|n| BulkStatement::Insert(rawdoc! { "k": -n }));
+            let searches = (0..100).map(|n| Kind::UpdateMany.increment(filter(n)));
+            let bulk = things.write([set(1, rawdoc! { "b": 1 })].into_iter().chain(searches));
+            let before = things.0.applied_index();
+            let all =
+                async { tokio::join!(things.write(unrelated), things.write([other(value)]), bulk) };
+            let is_matched = has_matched(&complete(members, all).2);
+            assert_eq!(is_matched, number >= 4, "{number}");
+            assert!(
+                is_matched || things.0.applied_index() == before + 3,
+                "{number}"
+            );
+        }
+    });
+}
+
+#[test]
 fn a_later_statement_sees_each_kind_of_concurrent_write() {
     at_each_level(|members| {
         let update = |update| Kind::UpdateOne.of(rawdoc! { "_id": 1 }, update);
@@ -511,5 +543,29 @@ fn a_retry_is_not_evaluated_and_does_not_wait_for_a_lock() {
             commit(members, &transaction);
             assert_eq!(things.values("n"), stored);
         }
+    });
+}
+
+#[test]
+fn the_errors_of_a_bulk_quote_a_bounded_number_of_bytes() {
+    with_cluster(|members| {
+        let options = rawdoc! { "validator": { "a": { "$size": 1 } } };
+        let things = Collection::create(members, "t", options);
+        things.fill(
+            members,
+            [rawdoc! { "_id": 1, "a": ["x".repeat(1 << 20)] }].into_iter(),
+        );
+        let push = Kind::UpdateOne.of(rawdoc! { "_id": 1 }, rawbson!({ "$push": { "a": 1 } }));
+        let options = WriteOptions {
+            ordered: false,
+            ..things.options()
+        };
+        let planner = WritePlanner::bulk(options, vec![push; 50]);
+        let outcome = complete(members, write(things.0.clone(), planner)).expect("it runs");
+        let mib = outcome.errors().map(|(_, error)| match error {
+            state_machine::CommandError::DocumentValidation { info } => info.as_bytes().len() >> 20,
+            other => panic!("{other}"),
+        });
+        assert_eq!(Vec::from_iter(mib), [&[1; 32][..], &[0; 18]].concat());
     });
 }

@@ -6,6 +6,7 @@ use document::DocumentError;
 use storage_engine::StorageFault;
 
 use crate::fields::DecodeError;
+use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::namespace::Namespace;
 
 /// A command, or one of its statements, was rejected. Identical on every member that applies it.
@@ -196,6 +197,37 @@ pub enum CommandError {
     /// The command's content is not valid, or needs a later format than the command declares.
     #[error("malformed command: {0}")]
     Malformed(#[from] DecodeError),
+}
+
+impl CommandError {
+    /// The values that the error quotes from a document, which may take megabytes.
+    fn details(&mut self) -> Option<&mut RawDocumentBuf> {
+        match self {
+            CommandError::DuplicateKey { key_value, .. } => Some(key_value),
+            CommandError::DocumentValidation { info } => Some(info),
+            _ => None,
+        }
+    }
+}
+
+/// Bounds the quoted values in the errors of one bulk, which can be far larger than its statements.
+#[derive(Debug, Default)]
+pub struct ErrorDetails {
+    bytes: usize,
+}
+
+impl ErrorDetails {
+    /// Counts the next error, and removes its details once they would fill two replies.
+    pub fn limit(&mut self, error: &mut CommandError) {
+        // Small details take no more memory than the error itself.
+        match error.details().filter(|it| it.as_bytes().len() > 512) {
+            Some(details) if self.bytes > 2 * DOCUMENT_BYTES_MAX => {
+                *details = RawDocumentBuf::new()
+            }
+            Some(details) => self.bytes += details.as_bytes().len(),
+            None => {}
+        }
+    }
 }
 
 /// Why this member cannot apply a log entry. Unlike a [`CommandError`] it may not occur on other

@@ -75,7 +75,7 @@ pub use command::{
     JoinedCommit, Timing,
 };
 pub use document::Edition;
-pub use error::{ApplyError, CommandError};
+pub use error::{ApplyError, CommandError, ErrorDetails};
 pub use evaluation::{
     Chain, CommitWrites, Evaluated, Evaluation, EvaluationOptions, Evaluator, InFlight, LatchKey,
     LatchProbe, LegacySearches, Obstacle, Outcomes, Outline, ParsedChange, PendingWrites,

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use consensus::EntryKind;
@@ -18,12 +18,11 @@ use super::session_horizon::SessionHorizon;
 use crate::core::Outputs;
 use crate::events::{Event, LogWork, ProposeOutcome};
 
-/// Sessions that one expiry command examines: the initial and the maximum number. An active
-/// session's record has thousands of old versions, and skipping them blocks apply on every member,
-/// so the number adapts to the command's latency.
-const SESSIONS_PER_COMMAND: u32 = 8;
+/// The most sessions that one expiry command examines. An active session's record has thousands of
+/// old versions, and skipping them blocks apply on every member, so the number starts low and adapts
+/// to the command's latency.
 const SESSIONS_PER_COMMAND_MAX: u32 = 1_000;
-/// The target latency of an expiry command, from proposal to apply.
+/// The target latency of an expiry command, beyond that of the fastest one.
 const EXPIRY_COMMAND_TAKES: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(20);
 /// The interval between scans for expired sessions.
@@ -50,11 +49,39 @@ pub(crate) struct Housekeeping<C: Clock> {
     build_steps: u32,
     /// The last session that the expiry scan has examined; `None` between scans.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
-    /// How many sessions the next command examines.
-    sessions_limit: Arc<AtomicU32>,
+    expiry: Arc<Mutex<ExpiryPace>>,
     /// The last write's planning time (the leader's wall clock when it planned the write), and the
     /// monotonic time when it was first observed.
     last_write: (Option<i64>, Duration),
+}
+
+/// The size of expiry commands.
+struct ExpiryPace {
+    /// How many sessions the next command examines.
+    limit: u32,
+    /// The latency of a command that does little. It is that of replication, which may well exceed
+    /// the target. It is measured again whenever the limit has fallen to 1.
+    fastest: Duration,
+}
+
+impl Default for ExpiryPace {
+    fn default() -> Self {
+        ExpiryPace {
+            limit: 8,
+            fastest: Duration::MAX,
+        }
+    }
+}
+
+impl ExpiryPace {
+    fn applied(&mut self, took: Duration) {
+        self.fastest = if self.limit == 1 {
+            took
+        } else {
+            took.min(self.fastest)
+        };
+        self.limit = next_limit(self.limit, took - self.fastest);
+    }
 }
 
 /// The limit for the next expiry command, given the previous command's limit and latency.
@@ -86,7 +113,7 @@ impl<C: Clock> Housekeeping<C> {
             has_built: Arc::default(),
             build_steps: 0,
             session_expiry_after: Arc::default(),
-            sessions_limit: Arc::new(AtomicU32::new(SESSIONS_PER_COMMAND)),
+            expiry: Arc::default(),
             last_write: (None, Duration::ZERO),
         }
     }
@@ -131,7 +158,7 @@ impl<C: Clock> Housekeeping<C> {
         let has_built = self.has_built.clone();
         let (under_way, session_expiry_after) =
             (self.under_way.clone(), self.session_expiry_after.clone());
-        let limit = self.sessions_limit.clone();
+        let expiry = self.expiry.clone();
         let (clock, began) = (self.clock.clone(), self.clock.monotonic());
         let done = Box::new(move |outcome| {
             if let ProposeOutcome::Applied {
@@ -147,8 +174,7 @@ impl<C: Clock> Housekeeping<C> {
             } = outcome
             {
                 let took = clock.monotonic().saturating_sub(began);
-                let next_limit = next_limit(limit.load(Ordering::Relaxed), took);
-                limit.store(next_limit, Ordering::Relaxed);
+                expiry.lock().applied(took);
                 *session_expiry_after.lock() = next;
             }
             under_way.store(false, Ordering::Release);
@@ -212,7 +238,7 @@ impl<C: Clock> Housekeeping<C> {
             return Some(Command::ExpireSessions {
                 last_used_before_ms,
                 after,
-                limit: self.sessions_limit.load(Ordering::Relaxed),
+                limit: self.expiry.lock().limit,
             });
         }
         if now < self.next_session_expiry {
@@ -222,7 +248,7 @@ impl<C: Clock> Housekeeping<C> {
         Some(Command::ExpireSessions {
             last_used_before_ms,
             after: Vec::new(),
-            limit: self.sessions_limit.load(Ordering::Relaxed),
+            limit: self.expiry.lock().limit,
         })
     }
 }
@@ -289,6 +315,19 @@ mod tests {
         assert_eq!(next_limit(8, ms(15)), 8);
         assert_eq!(next_limit(8, ms(3)), 16);
         assert_eq!(next_limit(900, ms(3)), SESSIONS_PER_COMMAND_MAX);
+    }
+
+    #[test]
+    fn slow_replication_does_not_shrink_expiry_commands() {
+        let mut pace = ExpiryPace::default();
+        for replication_ms in [80, 1, 300] {
+            for _ in 0..20 {
+                pace.applied(Duration::from_millis(
+                    replication_ms + u64::from(pace.limit) / 20,
+                ));
+            }
+            assert!((200..=512).contains(&pace.limit), "{replication_ms}");
+        }
     }
 
     #[test]

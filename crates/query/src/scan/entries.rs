@@ -1,6 +1,6 @@
 //! Iterates over the entries of an index scan and fetches their documents.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use query_language::resources::QueryResources;
 use state_machine::keyspace::{self, IndexEntryParts};
@@ -10,6 +10,7 @@ use super::fetch::Fetcher;
 use super::gaps::Gap;
 use super::long_keys::{self, RunSorter, Span};
 use super::range::{Entry, RangeScan};
+use super::seen::SeenIds;
 use super::step::ScanStep;
 use crate::error::QueryError;
 use crate::plan::IndexScan;
@@ -46,7 +47,7 @@ pub(crate) struct Entries {
     is_id: bool,
     unique: bool,
     /// Ids of the documents already returned; `None` if duplicates are impossible.
-    seen: Option<BTreeSet<Vec<u8>>>,
+    seen: Option<SeenIds>,
     /// For each document with long entries in `span`: the digest of the only entry that may still
     /// return the document, if any. Recomputing a full key generates all keys of its document, so
     /// doing that for every entry would take quadratic time.
@@ -76,7 +77,7 @@ impl Entries {
         let is_rechecked = scan.index.multikey && !scan.has_key_limits && !scan.gives_order;
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
-            seen: scan.may_repeat().then(BTreeSet::new),
+            seen: scan.may_repeat().then(SeenIds::default),
             awaited: BTreeMap::new(),
             ranges: scan.ranges.into(),
             current: None,
@@ -179,7 +180,7 @@ impl Entries {
         let awaited = self.awaited.last_key_value().map_or(0, |(id, _)| {
             self.awaited.len() * (AWAITED_ENTRY_BYTES + id.len())
         });
-        let seen = self.seen.as_ref().map_or(0, id_set_bytes);
+        let seen = self.seen.as_ref().map_or(0, SeenIds::bytes);
         self.ranges.capacity() * size_of::<KeyRange>() + seen + awaited
     }
 
@@ -221,7 +222,7 @@ impl Entries {
     pub fn is_first_of_document(&mut self, (key, value): &Entry) -> bool {
         self.seen.as_mut().is_none_or(|seen| {
             let parts = keyspace::index_entry_parts(self.unique, key, value);
-            parts.is_some_and(|parts| seen.insert(parts.id.to_vec()))
+            parts.is_some_and(|parts| seen.insert(parts.id))
         })
     }
 
@@ -348,17 +349,11 @@ impl Entries {
         };
         let id = parts.id.to_vec();
         if let Some(seen) = &mut self.seen
-            && !seen.insert(id.clone())
+            && !seen.insert(&id)
         {
             return Ok(None);
         }
         let document = self.fetcher.fetch(state, collection_id, &id)?;
         Ok(document.map(|document| FetchedDocument { id, document }))
     }
-}
-
-/// Estimates the memory of a set of ids, assuming that all are as long as the last.
-pub(super) fn id_set_bytes(ids: &BTreeSet<Vec<u8>>) -> usize {
-    // B-tree nodes are about half full.
-    ids.len() * (2 * size_of::<Vec<u8>>() + ids.last().map_or(0, Vec::len))
 }

@@ -15,6 +15,7 @@ pub(crate) mod parallel;
 pub(crate) mod range;
 pub(crate) mod returned_key;
 pub(crate) mod row_transform;
+mod seen;
 pub(crate) mod sorting;
 pub(crate) mod step;
 mod union;

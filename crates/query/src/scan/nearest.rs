@@ -8,7 +8,7 @@
 //! next result. The queue holds only the items on the ring.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use state_machine::catalog::IndexEntry;
 use state_machine::catalog::geo::{CELL_KEY_BYTES, decode_cell, encode_cell};
 use state_machine::{ReadableState, Slice, keyspace};
 
-use super::entries::{FetchedDocument, id_set_bytes};
+use super::entries::FetchedDocument;
+use super::seen::SeenIds;
 use super::step::{ScanCounts, ScanStep};
 use crate::error::QueryError;
 use crate::plan::{IndexScan, NearScan, geo_bounds};
@@ -45,7 +46,7 @@ pub(super) struct Nearest {
     /// Heap memory owned by the queued items.
     item_bytes: usize,
     /// The ids of the documents already read; `None` if no document can have several entries.
-    seen: Option<BTreeSet<Vec<u8>>>,
+    seen: Option<SeenIds>,
     memory: MemoryShare,
 }
 
@@ -88,7 +89,7 @@ impl Nearest {
             index: Arc::clone(&scan.index),
             space: geo_bounds::geo(&scan.index)?.space(),
             collection_id: scan.collection_id,
-            seen: scan.may_repeat().then(BTreeSet::new),
+            seen: scan.may_repeat().then(SeenIds::default),
             memory: resources.share(),
         })
     }
@@ -236,11 +237,7 @@ impl Nearest {
         id: Vec<u8>,
         counts: &mut ScanCounts,
     ) -> Result<Option<FetchedDocument>, QueryError> {
-        if self
-            .seen
-            .as_mut()
-            .is_some_and(|seen| !seen.insert(id.clone()))
-        {
+        if self.seen.as_mut().is_some_and(|seen| !seen.insert(&id)) {
             return Ok(None);
         }
         let Some(stored) = self.fetch(state, &id)? else {
@@ -366,7 +363,7 @@ impl Nearest {
     /// See [`crate::Suspend`]. No iterator outlives a step, and the queue is already charged to
     /// `memory`, so only `seen` is reported.
     pub fn suspend(&self) -> usize {
-        self.seen.as_ref().map_or(0, id_set_bytes)
+        self.seen.as_ref().map_or(0, SeenIds::bytes)
     }
 }
 

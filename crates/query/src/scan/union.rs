@@ -1,15 +1,16 @@
 //! The union of several index scans: concatenated, or merged if each is in the requested order.
 //! Documents are deduplicated and fetched only when they are returned.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::{ReadableState, Slice};
 
-use super::entries::{Entries, id_set_bytes};
+use super::entries::Entries;
 use super::entry_order::EntryOrder;
 use super::range::Entry;
+use super::seen::SeenIds;
 use super::step::{ScanCounts, ScanStep};
 use crate::error::QueryError;
 use crate::plan::{IndexScan, UnionScan};
@@ -24,7 +25,7 @@ pub(crate) struct Union {
     /// The state of the merge sort; `None` if the branches are concatenated.
     merge: Option<Merge>,
     /// Ids of the documents already returned.
-    seen: BTreeSet<Vec<u8>>,
+    seen: SeenIds,
 }
 
 struct Merge {
@@ -48,7 +49,7 @@ impl Union {
                 order: sort.clone(),
                 heads: BTreeMap::new(),
             }),
-            seen: BTreeSet::new(),
+            seen: SeenIds::default(),
         }
     }
 
@@ -121,12 +122,12 @@ impl Union {
         let branches: usize = branches.map(|(_, entries)| entries.suspend()).sum();
         let heads = self.merge.iter().flat_map(|merge| merge.heads.values());
         let heads: usize = heads.map(|(key, value)| 2 * key.len() + value.len()).sum();
-        size_of_val(&self.branches[..]) + branches + heads + id_set_bytes(&self.seen)
+        size_of_val(&self.branches[..]) + branches + heads + self.seen.bytes()
     }
 
     fn give(&mut self, position: usize, entry: Entry) -> ScanStep<(usize, Entry)> {
         let id = self.branches[position].0.id(&entry);
-        match id.is_some_and(|id| self.seen.insert(id.to_vec())) {
+        match id.is_some_and(|id| self.seen.insert(id)) {
             true => ScanStep::Item((position, entry)),
             false => ScanStep::Skipped,
         }

@@ -109,6 +109,7 @@ pub struct WritePlanner {
     inserts_measurements: bool,
     /// The number of consecutive commands after which the first open statement was still open.
     stale_attempts: u32,
+    error_details: state_machine::ErrorDetails,
     /// The number of claims in progress on the collection, including this write's; 0 if unknown.
     competing_claims: usize,
     /// Whether any statement changes all of its matches.
@@ -238,6 +239,7 @@ impl WritePlanner {
             stopped: false,
             inserts_measurements: false,
             stale_attempts: 0,
+            error_details: Default::default(),
             competing_claims: 0,
             previous_search: None,
             legacy_searches: None,
@@ -426,7 +428,10 @@ impl WritePlanner {
         false
     }
 
-    fn finish(&mut self, index: usize, outcome: StatementOutcome) {
+    fn finish(&mut self, index: usize, mut outcome: StatementOutcome) {
+        if let StatementOutcome::Failed(error) = &mut outcome {
+            self.error_details.limit(error);
+        }
         self.stopped = self.options.ordered && matches!(outcome, StatementOutcome::Failed(_));
         self.outcomes[index] = Some(outcome);
         while self

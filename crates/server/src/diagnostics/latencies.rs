@@ -222,8 +222,12 @@ impl Latencies {
     }
 
     fn forget(&self, database: &str, collection: &str) {
-        if let Some(of_database) = self.collections.write().get_mut(database) {
+        let mut collections = self.collections.write();
+        if let Some(of_database) = collections.get_mut(database) {
             of_database.remove(collection);
+            if of_database.is_empty() {
+                collections.remove(database);
+            }
         }
     }
 }

@@ -229,7 +229,7 @@ impl std::fmt::Debug for ProgramLog {
 impl Kept {
     fn line(&mut self, mut line: String) {
         if line.len() > LINE_BYTES_MAX {
-            line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
+            line = line[..line.floor_char_boundary(LINE_BYTES_MAX)].to_owned();
         }
         self.lines_total += 1;
         keep(&mut self.lines, line, LINES_MAX);

@@ -272,6 +272,9 @@ impl<'a> Evaluator<'a> {
         let (ending, is_last) = match outcome {
             Err(Halt::Fault(fault)) => return Err(fault),
             Err(Halt::Failed(error)) => {
+                if let CommandError::DocumentValidation { info } = &error {
+                    self.entry_bytes += info.as_bytes().len();
+                }
                 self.outcomes.errors.insert(position, error);
                 (Ending::Rejected, self.write.ordered)
             }

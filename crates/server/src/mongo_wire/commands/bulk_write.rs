@@ -326,6 +326,7 @@ fn deletion(operation: &RawDocument) -> Result<BulkStatement, Failure> {
 struct Totals {
     rows: Vec<RawDocumentBuf>,
     errors: u64,
+    error_details: state_machine::ErrorDetails,
     inserted: u64,
     matched: u64,
     modified: u64,
@@ -372,7 +373,8 @@ impl Totals {
                 self.deleted += count;
                 write_count(&mut row, "n", count);
             }
-            StatementOutcome::Failed(error) => {
+            StatementOutcome::Failed(mut error) => {
+                self.error_details.limit(&mut error);
                 self.errors += 1;
                 Failure::from(error).write_as_row(&mut row);
                 row.i32("n", 0);

@@ -27,6 +27,8 @@ from pymongo.database import Database
 MIB = 1 << 20
 POINTS = 60
 IDLE_SECONDS = 75
+# A fresh member gets this many rounds first, which fill its collections.
+WARM_UP_ROUNDS = 300
 
 # A workload loads its data, yields, and then yields after each operation.
 Workload = Callable[[Database[Any], random.Random], Iterator[object]]
@@ -122,6 +124,16 @@ class System:
                 total += path.stat().st_blocks * 512
         return total / MIB
 
+    def load(self, only: str | None) -> None:
+        for workload in (it for it in WORKLOADS if only in (None, it.__name__)):
+            steps = workload(self.client.ageing, random.Random(workload.__name__))
+            next(steps)
+            self.steps += [steps] * WORKLOADS[workload]
+
+    def cpu_ms(self) -> float:
+        # Linux derives the id of a process's CPU clock from its pid in this way.
+        return time.clock_gettime(~self.process.pid << 3 | 2) * 1e3
+
     def run_round(self) -> None:
         for step in self.steps:
             start = time.perf_counter()
@@ -173,18 +185,39 @@ def report(systems: list[System]) -> None:
         print(f"| {name} | " + " | ".join(f"{first:.1f}, {last:.1f}" for first, last in ends) + f" | {ends[0][1] / ends[1][1]:.2f} |")
 
 
-def report_tables(member: System) -> None:
-    def show(state: str) -> None:
-        space = member.client.admin.command("cstoreStatus")["members"][0]["space"]
-        parts = (f"{part} {space[f'engine_{part}_bytes'] / MIB:.0f}" for part in ("live", "reclaimable", "window", "snapshot"))
-        print(f"SSTables {state}: {member.disk_mib('engine/**/*'):.0f} MiB ({', '.join(parts)})", flush=True)
+def report_against_fresh(aged: System, fresh: System) -> None:
+    """Runs both without pauses, in turn. The scans omit the collections whose size depends on the rate."""
+    def measure(member: System) -> list[float]:
+        member.latencies.clear()
+        for _ in range(20):
+            member.run_round()
+        before = member.cpu_ms()
+        for name in ("pages", "feeds", "fs.chunks", "jobs", "log", "visits") * 20:
+            member.client.ageing[name].find_one({"absent": 1})
+        return [sum(member.latencies), statistics.quantiles(member.latencies, n=100)[98], member.cpu_ms() - before]
 
-    show("under load")
+    for _ in range(WARM_UP_ROUNDS):
+        fresh.run_round()
+    ratios = [[old / new for old, new in zip(measure(aged), measure(fresh))] for _ in range(15)]
+    for name, column in zip(("Time per write", "p99", "CPU time of scans"), zip(*ratios)):
+        print(f"{name}, relative to a fresh member: {statistics.median(column):.2f}")
+    aged.sample()
+    fresh.sample()
+    print("Resident memory, MiB:", " and ".join(f"{it.series['Resident memory, MiB'][-1]:.0f}" for it in (aged, fresh)))
+
+
+def show_tables(member: System, state: str) -> None:
+    space = member.client.admin.command("cstoreStatus")["members"][0]["space"]
+    parts = (f"{part} {space[f'engine_{part}_bytes'] / MIB:.0f}" for part in ("live", "reclaimable", "window", "snapshot"))
+    print(f"SSTables {state}: {member.disk_mib('engine/**/*'):.0f} MiB ({', '.join(parts)})", flush=True)
+
+
+def report_idle_tables(member: System) -> None:
     member.client.admin.command("killAllSessions", [])
     time.sleep(IDLE_SECONDS)
-    show("without cursors and writes")
+    show_tables(member, "without cursors and writes")
     member.client.ageing.command("compact", member.client.ageing.create_collection("compacted").name, force=True)
-    show("after compact")
+    show_tables(member, "after compact")
 
 
 def main() -> None:
@@ -192,20 +225,18 @@ def main() -> None:
     parser.add_argument("cstore", type=Path)
     parser.add_argument("mongod", type=Path)
     parser.add_argument("--minutes", type=float, default=60)
+    parser.add_argument("--rate", type=int, default=1, help="rounds per second")
     parser.add_argument("--only", choices=[it.__name__ for it in WORKLOADS])
     parser.add_argument("--plot", type=Path, default=Path("target/ageing.svg"))
-    parser.add_argument("--port", type=int, default=27450, help="the first of two client ports")
+    parser.add_argument("--port", type=int, default=27450, help="the first of three client ports")
     parser.add_argument("--work-dir", type=Path, default=Path("target"))
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=args.work_dir) as directory, ExitStack() as stack:
         programs = {"cstore": args.cstore, "MongoDB": args.mongod}
         systems = [start(stack, name, programs[name], args.port + n, Path(directory, name)) for n, name in enumerate(programs)]
         for system in systems:
-            for workload in (it for it in WORKLOADS if args.only in (None, it.__name__)):
-                steps = workload(system.client.ageing, random.Random(workload.__name__))
-                next(steps)
-                system.steps += [steps] * WORKLOADS[workload]
-        began, minutes, rounds = time.monotonic(), [], int(args.minutes * 60)
+            system.load(args.only)
+        began, minutes, rounds = time.monotonic(), [], int(args.minutes * 60 * args.rate)
         for number in range(1, rounds + 1):
             for system in systems[:: 1 if number % 2 else -1]:
                 system.run_round()
@@ -213,10 +244,15 @@ def main() -> None:
                 minutes.append((time.monotonic() - began) / 60)
                 for system in systems:
                     system.sample()
-            time.sleep(max(0, began + number - time.monotonic()))
+            time.sleep(max(0, began + number / args.rate - time.monotonic()))
         plot(systems, minutes, args.plot)
         report(systems)
-        report_tables(systems[0])
+        show_tables(systems[0], "under load")
+        if not args.only:
+            fresh = start(stack, "fresh", args.cstore, args.port + 2, Path(directory, "fresh"))
+            fresh.load(None)
+            report_against_fresh(systems[0], fresh)
+        report_idle_tables(systems[0])
 
 
 if __name__ == "__main__":

@@ -363,6 +363,25 @@ impl Collections for OtherCollections {
         index.map_err(|error| to_stage_error(&self.input_failure, error))
     }
 
+    fn has_index(&self, collection: &str, paths: [&str; 2], context: &Context) -> bool {
+        let collection = self
+            .state
+            .catalog()
+            .collection(&Namespace::new(&self.own.database, collection));
+        collection
+            .iter()
+            .flat_map(|it| it.ready_indexes())
+            .any(|index| {
+                let leads =
+                    |path: &&str| index.fields.iter().take(2).any(|it| it.0.as_str() == *path);
+                index.kind.is_ordered()
+                    && !(index.hidden || index.sparse || index.multikey || index.partial.is_some())
+                    && index.collation.as_ref() == context.collation()
+                    && paths[0] != paths[1]
+                    && paths.iter().all(leads)
+            })
+    }
+
     fn aggregate_own(
         &self,
         pipeline: &RawArray,

@@ -120,6 +120,12 @@ fn filter() -> impl Strategy<Value = Document> {
             .prop_map(|(left, right)| doc! { "m": { "$elemMatch": { "$and": [{ "x": left }, { "x": right }] } } }),
         1 => (operators(), operators())
             .prop_map(|(x, y)| doc! { "m": { "$elemMatch": { "x": { "$elemMatch": x }, "y": y } } }),
+        2 => (operators(), operators(), operators(), select(&["x", "y"][..])).prop_map(|(x, y, other, name)| {
+            doc! { "m": { "$elemMatch": { "$or": [{ "x": x, "y": y }, { name: other }] } } }
+        }),
+        2 => prop::collection::vec((select(&PATHS[..]), operators()), 1..3).prop_map(|tests| {
+            doc! { "$nor": Vec::from_iter(tests.into_iter().map(|(path, test)| doc! { path: test })) }
+        }),
         1 => Just(doc! { "m": { "$exists": true } }),
         3 => expression().prop_map(|expression| doc! { "$expr": expression }),
     ];

@@ -268,3 +268,20 @@ pub(crate) fn end_of(key: &[u8]) -> Option<Vec<u8>> {
         Bound::Unbounded => None,
     }
 }
+
+/// Whether the intervals hold no value that can contain a string, so that no collation affects their
+/// order.
+pub(crate) fn exclude_strings(intervals: &[Interval]) -> bool {
+    let subtype = bson::spec::BinarySubtype::Generic;
+    let strings_to_arrays = Interval {
+        lower: Bound::Included("".into()),
+        upper: Bound::Excluded(
+            bson::Binary {
+                subtype,
+                bytes: Vec::new(),
+            }
+            .into(),
+        ),
+    };
+    intersect(intervals, &[strings_to_arrays]).is_empty()
+}

@@ -115,7 +115,18 @@ impl Candidate {
         bounds: FieldBounds,
         sort: Option<&SortSpec>,
     ) -> Candidate {
-        let in_order = index.collation.as_ref() == conjunction.collation;
+        let has_no_strings = |path: &str| {
+            let mut fields = index.fields.iter().zip(&bounds.intervals);
+            fields.any(|(field, intervals)| {
+                field.0.as_str() == path && bounds::exclude_strings(intervals)
+            })
+        };
+        let in_order = index.collation.as_ref() == conjunction.collation
+            || index.kind.is_ordered()
+                && !index.multikey
+                && sort.is_some_and(|sort| {
+                    !sort.is_empty() && sort.fields().iter().all(|it| has_no_strings(&it.path))
+                });
         let sort = sort.filter(|sort| in_order && !sort.is_by_score());
         let mut scan = checked_scan(collection, index, bounds.intervals, &bounds.patterns);
         let used = &scan.bounds[..scan.seeking_fields];

@@ -35,7 +35,7 @@ fn value() -> impl Strategy<Value = Bson> {
     })
 }
 
-fn documents() -> impl Strategy<Value = Vec<Document>> {
+pub(super) fn documents() -> impl Strategy<Value = Vec<Document>> {
     let document = prop::collection::btree_map(select(vec!["k", "n"]), value(), 0..3);
     let document = document.prop_map(|it| it.into_iter().map(|(k, v)| (k.to_owned(), v)).collect());
     prop::collection::vec(document, 0..14)

@@ -6,6 +6,7 @@ mod group_model;
 mod join_model;
 mod rewrite_model;
 mod sampling;
+mod saved_work;
 
 use std::sync::{Arc, Mutex};
 

@@ -1,5 +1,6 @@
 //! The interface of pipeline stages, and stream combinators for implementing them.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -179,6 +180,17 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// arrays and missing values, so that a condition on one path can be rewritten for the other.
     /// `None` if no such path is known.
     fn origin(&self, _path: &str) -> Option<String> {
+        None
+    }
+
+    /// For a `$group`, the input path whose value is the key, or the part of it, at `path`.
+    fn key_origin(&self, _path: &str) -> Option<String> {
+        None
+    }
+
+    /// Like [`RunStage::needs`] for a document that follows one from which it differs only in the
+    /// top-level fields `varying`. `None` unless that needs fewer fields.
+    fn needs_of_repeats(&self, _varying: &BTreeSet<String>) -> Needs {
         None
     }
 

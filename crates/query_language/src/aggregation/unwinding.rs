@@ -1,28 +1,74 @@
 //! The documents that `$unwind` produces, from an array or directly from the matches of a join.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::spec::ElementType;
-use document::path::Path;
+use document::path::{Path, split_first};
 use document::{DocumentError, raw};
 
 use super::nested_field::with_field;
 use crate::context::DocumentStream;
+use crate::filter::Filter;
+
+/// The size of the fields beside the array from which it pays to leave them out of rows.
+const OMITTED_BYTES_MIN: usize = 4 << 10;
 
 /// The options of an `$unwind` stage.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Unwinding {
     pub path: Path,
     /// The option `includeArrayIndex`.
     pub index_path: Option<Path>,
     /// The option `preserveNullAndEmptyArrays`.
     pub preserve_empty: bool,
+    pub consumer: Option<Consumer>,
+}
+
+/// A next stage that lets `$unwind` avoid copying a large document for each member. `fields` include
+/// those that `$unwind` writes.
+#[derive(Debug, Clone)]
+pub(super) enum Consumer {
+    /// A `$match` that reads only `fields`. A member passes only if it matches each of `equalities`.
+    Filter {
+        filter: Filter,
+        fields: BTreeSet<String>,
+        equalities: Vec<RawDocumentBuf>,
+    },
+    /// A `$group` that reads only `fields`, except in the first row of each document.
+    Group { fields: BTreeSet<String> },
 }
 
 impl Unwinding {
+    /// The top-level fields in which the rows of one document differ.
+    pub fn written_fields(&self) -> BTreeSet<String> {
+        let paths = self.index_path.iter().chain([&self.path]);
+        paths
+            .map(|it| split_first(it.as_str()).0.to_owned())
+            .collect()
+    }
+
+    /// The consumer's fields of a document whose array is at `slot`, if they are much smaller.
+    fn narrow(&self, document: &RawDocument, slot: &Slot) -> Option<(RawDocumentBuf, Slot)> {
+        let (Consumer::Filter { fields, .. } | Consumer::Group { fields }) =
+            self.consumer.as_ref()?;
+        let beside = Some(document.as_bytes().len() - slot.value.len())
+            .filter(|it| *it >= OMITTED_BYTES_MIN)?;
+        let kept = || raw::elements(document).filter(|it| fields.contains(it.name));
+        let kept_bytes: usize = kept().map(|it| it.bytes.len()).sum();
+        if kept_bytes - slot.value.len() > beside / 4 {
+            return None;
+        }
+        let mut narrow = raw::DocumentWriter::with_capacity(kept_bytes + 8);
+        kept().for_each(|it| narrow.copy(&it));
+        let (narrow, mut slot) = (narrow.finish(), Slot::default());
+        slot.locate(&narrow, &self.path)?;
+        Some((narrow, slot))
+    }
+
     /// Lazily produces one document for each array member in each input document.
     pub fn of_arrays(self: &Arc<Self>, input: DocumentStream) -> DocumentStream {
         Box::new(Members {
@@ -30,6 +76,7 @@ impl Unwinding {
             input,
             document: RawDocumentBuf::new(),
             slot: Slot::default(),
+            narrow: None,
             remaining: Vec::new(),
             index: 0,
         })
@@ -81,6 +128,8 @@ struct Members {
     document: RawDocumentBuf,
     /// The position of the array in `document`.
     slot: Slot,
+    /// See [`Unwinding::narrow`].
+    narrow: Option<(RawDocumentBuf, Slot)>,
     /// The types and byte ranges of the members not yet returned, in reverse order.
     remaining: Vec<(ElementType, Range<usize>)>,
     index: i64,
@@ -107,6 +156,9 @@ impl Members {
                 .then(|| unwinding.without_array(&document));
         }
         self.remaining.reverse();
+        self.narrow = (self.remaining.len() > 4)
+            .then(|| unwinding.narrow(&document, &self.slot))
+            .flatten();
         self.document = document;
         self.index = 0;
         None
@@ -120,9 +172,26 @@ impl Iterator for Members {
         loop {
             if let Some((kind, member)) = self.remaining.pop() {
                 let member = &self.document.as_bytes()[member];
-                let row = self.slot.filled(&self.document, kind, member);
+                let (unwinding, index) = (&self.unwinding, self.index);
                 self.index += 1;
-                return Some(Ok(self.unwinding.with_index(row, Some(self.index - 1))));
+                let row = |slot: &Slot, document| {
+                    unwinding.with_index(slot.filled(document, kind, member), Some(index))
+                };
+                match (&self.narrow, &unwinding.consumer) {
+                    (Some((narrow, slot)), Some(Consumer::Group { .. })) if index > 0 => {
+                        return Some(Ok(row(slot, narrow)));
+                    }
+                    // The `$match` rejects the narrow row too, and reports any error itself. Returning
+                    // the row keeps the checks for interruption between stages.
+                    (Some((narrow, slot)), Some(Consumer::Filter { filter, .. })) => {
+                        let row = row(slot, narrow);
+                        if matches!(filter.try_matches(&row), Ok(false)) {
+                            return Some(Ok(row));
+                        }
+                    }
+                    _ => {}
+                }
+                return Some(Ok(row(&self.slot, &self.document)));
             }
             let row = self.input.next()?.map(|document| self.begin(document));
             if let Some(row) = row.transpose() {

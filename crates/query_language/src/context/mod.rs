@@ -96,6 +96,11 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
     fn search(&self, _request: &SearchRequest) -> Result<SearchResults, DocumentError> {
         Err(no_own_collection())
     }
+
+    /// Whether an index of `collection` serves equalities on both `paths`, whatever their values.
+    fn has_index(&self, _collection: &str, _paths: [&str; 2], _context: &Context) -> bool {
+        false
+    }
 }
 
 fn no_own_collection() -> DocumentError {

@@ -2,6 +2,7 @@
 
 use bson::raw::{RawBsonRef, RawDocument};
 
+use super::indexed_array::OffsetTables;
 use super::value::Value;
 
 /// The document and the variables bound around an expression.
@@ -12,6 +13,8 @@ pub(crate) struct Environment<'a> {
     /// `$$CURRENT`, where plain field paths start.
     pub current: RawBsonRef<'a>,
     innermost: Option<&'a Frame<'a>>,
+    /// For the arrays in the documents and in constants. The outermost loop provides them.
+    tables: Option<&'a OffsetTables>,
 }
 
 /// One bound variable, linked to the enclosing ones. A `value` of `None` means missing.
@@ -19,6 +22,7 @@ pub(crate) struct Environment<'a> {
 pub(crate) struct Frame<'a> {
     value: Option<Value<'a>>,
     around: Option<&'a Frame<'a>>,
+    tables: OffsetTables,
 }
 
 impl<'a> Environment<'a> {
@@ -28,6 +32,7 @@ impl<'a> Environment<'a> {
             root: document,
             current: RawBsonRef::Document(document),
             innermost: None,
+            tables: None,
         }
     }
 
@@ -36,6 +41,7 @@ impl<'a> Environment<'a> {
         Frame {
             value,
             around: self.innermost,
+            tables: OffsetTables::default(),
         }
     }
 
@@ -50,6 +56,14 @@ impl<'a> Environment<'a> {
         }
     }
 
+    /// The environment of a loop, which uses `tables` unless it is nested in another.
+    pub fn in_loop(self, tables: &'a OffsetTables) -> Environment<'a> {
+        Environment {
+            tables: self.tables.or(Some(tables)),
+            ..self
+        }
+    }
+
     /// The environment in which plain field paths begin at `current`.
     pub fn at(self, current: RawBsonRef<'a>) -> Environment<'a> {
         Environment { current, ..self }
@@ -57,10 +71,22 @@ impl<'a> Environment<'a> {
 
     /// The value of the variable that is `above` frames out from the innermost one.
     pub fn variable(self, above: usize) -> Option<RawBsonRef<'a>> {
+        self.frame(above)?.value.as_ref().map(Value::as_ref)
+    }
+
+    /// The offset tables of that variable, or else of the document. `None` outside loops.
+    pub fn tables(self, above: Option<usize>) -> Option<&'a OffsetTables> {
+        match above {
+            Some(above) => self.tables.and_then(|_| Some(&self.frame(above)?.tables)),
+            None => self.tables,
+        }
+    }
+
+    fn frame(self, above: usize) -> Option<&'a Frame<'a>> {
         let mut frame = self.innermost?;
         for _ in 0..above {
             frame = frame.around?;
         }
-        frame.value.as_ref().map(Value::as_ref)
+        Some(frame)
     }
 }

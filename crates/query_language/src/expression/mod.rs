@@ -14,6 +14,7 @@ pub(crate) mod budget;
 mod comparer;
 mod constants;
 mod environment;
+mod indexed_array;
 mod needs;
 mod operands;
 mod operators;

@@ -12,7 +12,8 @@ use document::{DocumentError, Edition, display};
 
 use super::comparer::Comparer;
 use super::environment::Environment;
-use super::tree::Expression;
+use super::indexed_array::IndexedArray;
+use super::tree::{Expression, Node};
 use super::value::{Computation, Value, is_nullish};
 use crate::math::Math;
 
@@ -52,6 +53,24 @@ impl<'a> Operands<'a> {
             edition,
             environment,
         }
+    }
+
+    /// The first operand, if it is an array, for access by position.
+    pub fn indexed_array(&self) -> Option<IndexedArray<'_>> {
+        let array = self.array(0)?;
+        let tables = match (&self.values[0], &self.expressions[0].node) {
+            (Some(Value::Owned(_)), _) => None,
+            (_, Node::Variable { above, .. }) => self.environment.tables(Some(*above)),
+            (_, Node::Constant(_) | Node::Folded(_)) => self.environment.tables(None),
+            // A path, or an operator such as `$ifNull` that has passed its value on.
+            _ => {
+                let root = self.environment.root.as_bytes().as_ptr_range();
+                self.environment
+                    .tables(None)
+                    .filter(|_| root.contains(&array.as_bytes().as_ptr()))
+            }
+        };
+        Some(IndexedArray { array, tables })
     }
 
     /// The floating-point functions to use.

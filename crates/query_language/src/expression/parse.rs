@@ -61,6 +61,16 @@ fn folded(items: Vec<Expression>) -> Node {
     }
 }
 
+fn is_constant(expression: &Expression) -> bool {
+    match &expression.node {
+        Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
+        Node::Path(_) | Node::RootPath(_) | Node::Variable { .. } | Node::Prepared(_) => false,
+        Node::Object(fields) => fields.iter().all(|(_, value)| is_constant(value)),
+        Node::Array(items) => items.iter().all(is_constant),
+        Node::Operator { folded, .. } => folded.is_some(),
+    }
+}
+
 fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let mut fields = Vec::new();
     for field in elements(document) {
@@ -87,7 +97,16 @@ fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, Docum
                     ),
                 ));
             }
-            return Ok(scope.parse_operator(field.name, field.value())?.node);
+            let mut node = scope.parse_operator(field.name, field.value())?.node;
+            if let Node::Operator {
+                operands, folded, ..
+            } = &mut node
+                && scope.context().edition() > Edition::LAST_FROZEN
+                && operands.iter().all(is_constant)
+            {
+                *folded = Some(Arc::default());
+            }
+            return Ok(node);
         }
         if field.name.is_empty() && scope.context().is_strict() {
             return Err(DocumentError::location(

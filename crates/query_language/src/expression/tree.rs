@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
@@ -21,6 +21,8 @@ use crate::resources::TransientMemory;
 const BYTES_PER_STEP: usize = 64;
 /// The number of operand values that are stored on the stack instead of the heap.
 const INLINE_OPERANDS: usize = 2;
+/// The size up to which the result of a constant operator is kept.
+const FOLDED_BYTES_MAX: usize = 256;
 /// Operators that read only part of their first operand, and so charge the [`work`] meter for that
 /// part themselves.
 const SHALLOW_OPERATORS: [&str; 7] = [
@@ -67,6 +69,9 @@ pub(super) enum Node {
         edition: Edition,
         /// Decides whether a NaN in the result is made canonical.
         math: Math,
+        /// Set if all operands are constant. The first evaluation stores a small result here, so an
+        /// error in a branch that is not taken stays unreported.
+        folded: Option<Arc<OnceLock<RawBson>>>,
     },
     /// An operator with its own precomputed state.
     Prepared(Arc<dyn Compute>),
@@ -220,12 +225,19 @@ impl Expression {
             Node::Object(fields) => object(fields, environment),
             Node::Array(items) => array(items, environment),
             Node::Operator {
+                folded: Some(folded),
+                ..
+            } if folded.get().is_some() => {
+                Ok(folded.get().map(|it| Value::Borrowed(it.as_raw_bson_ref())))
+            }
+            Node::Operator {
                 name,
                 operands,
                 evaluate,
                 comparer,
                 edition,
                 math,
+                folded,
             } => match evaluate {
                 Evaluate::Values(function)
                 | Evaluate::UntilNull(function)
@@ -273,7 +285,11 @@ impl Expression {
                     let values = &values[..count];
                     let operands =
                         Operands::new(name, values, operands, comparer, *edition, environment);
-                    Ok(function(&operands)?.map(|value| Value::Owned(math.canonical(value))))
+                    let result = function(&operands)?.map(|value| math.canonical(value));
+                    if let (Some(folded), Some(result)) = (folded, &result) {
+                        fold(folded, result);
+                    }
+                    Ok(result.map(Value::Owned))
                 }
                 Evaluate::Lazily(function) => function(operands, environment),
             },
@@ -298,6 +314,7 @@ impl Node {
             edition,
             // `Math::System` does not canonicalize a NaN that the operator passes through.
             math: Math::System,
+            folded: None,
         }
     }
 }
@@ -305,6 +322,13 @@ impl Node {
 impl From<Node> for Expression {
     fn from(node: Node) -> Expression {
         Expression { node }
+    }
+}
+
+#[cold]
+fn fold(folded: &OnceLock<RawBson>, result: &RawBson) {
+    if work::value_bytes(result.as_raw_bson_ref()) <= FOLDED_BYTES_MAX {
+        folded.get_or_init(|| result.clone());
     }
 }
 

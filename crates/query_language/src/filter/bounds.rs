@@ -51,7 +51,7 @@ impl<'a> FilterBounds<'a> {
         for node in conjuncts {
             match node {
                 Node::Test(path, predicate) => all.add_test(node, path, predicate.as_ref()),
-                Node::Not(negated) => all.add_negation(node, negated),
+                Node::Not(negated) => all.add_negation(negated),
                 Node::Or(branches) => {
                     let merged = on_one_path(branches);
                     all.has_disjunction |= merged
@@ -90,8 +90,12 @@ impl<'a> FilterBounds<'a> {
         self.add(bounds);
     }
 
-    fn add_negation(&mut self, node: &'a Node, negated: &'a Node) {
-        let mut bounds = node.bounds();
+    fn add_negation(&mut self, negated: &'a Node) {
+        // `$nor` negates each of its branches.
+        if let Node::Or(branches) = negated {
+            return branches.iter().for_each(|branch| self.add_negation(branch));
+        }
+        let mut bounds = negated.test_bounds(true);
         if let Node::Test(path, predicate) = negated
             && !path.has_positions()
         {
@@ -199,6 +203,9 @@ fn add_member<'a>(
     on_members.collect_conjuncts(&mut conjuncts);
     let mut all: Vec<PathBounds<'a>> = Vec::new();
     for node in conjuncts {
+        if let (Node::Or(branches), ValueForm::Fields) = (node, form) {
+            paths.extend(in_every_branch(outermost, path, branches));
+        }
         let Node::Test(below, predicate) = node else {
             continue;
         };
@@ -238,4 +245,39 @@ fn add_member<'a>(
         }
     }
     paths.append(&mut all);
+}
+
+/// The bounds of an `$or` in an `$elemMatch`: the union of those at each path that all branches bound.
+fn in_every_branch<'a>(
+    outermost: &'a Path,
+    path: &Path,
+    branches: &'a [Node],
+) -> Vec<PathBounds<'a>> {
+    /// Further bounds are ignored, which keeps the cost linear.
+    const PATHS_MAX: usize = 8;
+    let mut branches = branches.iter().map(|branch| {
+        let mut own = Vec::new();
+        add_member(
+            outermost,
+            path,
+            &MemberCondition(branch, ValueForm::Fields),
+            &mut own,
+        );
+        own.truncate(PATHS_MAX);
+        own
+    });
+    let mut common = branches.next().unwrap_or_default();
+    for mut own in branches {
+        common.retain_mut(|bounds| {
+            let same = own
+                .iter()
+                .position(|it| it.path == bounds.path && it.collated == bounds.collated);
+            same.map(|at| bounds.intervals.extend(own.remove(at).intervals))
+                .is_some()
+        });
+    }
+    for bounds in &mut common {
+        bounds.intervals = intervals::union(std::mem::take(&mut bounds.intervals), false).intervals;
+    }
+    common
 }

@@ -202,13 +202,16 @@ impl Node {
 
     /// The index bounds, if this is a test on one path or its negation.
     pub fn bounds(&self) -> Option<PathBounds<'_>> {
-        let (path, predicate, negated) = match self {
-            Node::Test(path, predicate) => (path, predicate, false),
-            Node::Not(node) => match node.as_ref() {
-                Node::Test(path, predicate) => (path, predicate, true),
-                _ => return None,
-            },
-            _ => return None,
+        match self {
+            Node::Not(node) => node.test_bounds(true),
+            _ => self.test_bounds(false),
+        }
+    }
+
+    /// The index bounds of this test, or of its negation.
+    pub fn test_bounds(&self, negated: bool) -> Option<PathBounds<'_>> {
+        let Node::Test(path, predicate) = self else {
+            return None;
         };
         // An index has no entry for a missing array position, but this condition matches such a
         // position, so an index scan would miss documents.

@@ -128,7 +128,9 @@ impl Export {
         computed.retain(|(key, _)| *key > self.progress.after);
         computed.sort();
         let entries = computed.into_iter();
-        Ok(scan_of(Box::new(entries.map(|(key, value)| Ok((key.into(), value.into()))))))
+        Ok(scan_of(Box::new(
+            entries.map(|(key, value)| Ok((key.into(), value.into()))),
+        )))
     }
 
     fn stored(&self, space: KeySpace) -> Box<dyn ForwardScan> {
@@ -203,8 +205,15 @@ impl Export {
 fn scan_of(entries: EntryScan) -> Box<dyn ForwardScan> {
     struct Entries(EntryScan);
     impl ForwardScan for Entries {
-        fn next_where(&mut self, is_wanted: EntryTest<'_>) -> Option<Result<(Slice, Slice), StorageFault>> {
-            self.0.find(|entry| entry.as_ref().map_or(true, |(key, value)| is_wanted(key, value)))
+        fn next_where(
+            &mut self,
+            is_wanted: EntryTest<'_>,
+        ) -> Option<Result<(Slice, Slice), StorageFault>> {
+            self.0.find(|entry| {
+                entry
+                    .as_ref()
+                    .map_or(true, |(key, value)| is_wanted(key, value))
+            })
         }
     }
     Box::new(Entries(entries))

@@ -6,6 +6,7 @@
 //! ([`RunStage::origin`](super::stage::RunStage::origin)). Other stages keep their order. As in
 //! MongoDB, a stage no longer fails on a document that a moved condition filters out.
 
+mod implied;
 mod slices;
 #[cfg(test)]
 mod tests;
@@ -60,16 +61,22 @@ pub(super) fn reorder(
                 let conditions = conditions(specification, context);
                 let moves = conditions.into_iter().map(|one| destination(one, &placed));
                 let moves: Vec<(usize, Condition)> = moves.collect();
+                let implied = moves
+                    .iter()
+                    .filter_map(|(place, it)| implied::before_group(it, &placed[..*place]));
+                let mut inserted = Vec::from_iter(implied);
                 if moves.iter().all(|(place, _)| *place == placed.len()) {
                     placed.push(stays);
                 } else {
-                    insert(&mut placed, moves, context)?;
+                    inserted.extend(moves);
                 }
+                insert(&mut placed, inserted, context)?;
             }
             _ => placed.push(stays),
         }
     }
     slices::move_forward(&mut placed);
+    implied::inform_unwinds(&mut placed, context);
     Ok(placed)
 }
 

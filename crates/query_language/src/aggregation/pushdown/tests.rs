@@ -25,6 +25,17 @@ fn conditions_move_before_stages_they_do_not_depend_on() {
     // Each case has the stages, the expected filter of the find, and the expected remaining stages.
     let cases = [
         (
+            vec![
+                doc! { "$group": { "_id": "$a" } },
+                doc! { "$match": { "_id": 5 } },
+            ],
+            doc! { "a": 5 },
+            vec![
+                doc! { "$group": { "_id": "$a" } },
+                doc! { "$match": { "_id": 5 } },
+            ],
+        ),
+        (
             vec![doc! { "$addFields": { "q": 5 } }, match_a()],
             doc! { "a": 3 },
             vec![doc! { "$addFields": { "q": 5 } }],
@@ -143,7 +154,7 @@ fn conditions_are_not_pushed_down_if_the_result_could_change() {
         [doc! { "$limit": 5 }, doc! { "$match": { "a": 5 } }],
         [
             doc! { "$group": { "_id": "$a" } },
-            doc! { "$match": { "_id": 5 } },
+            doc! { "$match": { "_id": { "$type": "int" } } },
         ],
         [
             doc! { "$replaceRoot": { "newRoot": "$a" } },

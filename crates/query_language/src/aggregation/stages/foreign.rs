@@ -14,6 +14,7 @@ use super::join_cache::{self, Cached, JoinCache};
 use super::join_index::{Correlation, JoinIndex};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
+use super::uncorrelated_start::UncorrelatedStart;
 use super::{nesting, placement};
 use crate::aggregation::nested_field::join_values;
 use crate::aggregation::pipeline::Pipeline;
@@ -57,6 +58,7 @@ struct Lookup {
     /// The index on the foreign field of `fields` or `correlation`.
     index: Option<JoinIndex>,
     cache: JoinCache,
+    start: Option<UncorrelatedStart>,
 }
 
 /// The values of an input document that its matches depend on.
@@ -149,6 +151,7 @@ pub(super) fn parse_lookup(
         (None, None) => None,
     };
     let lookup = Lookup {
+        start: UncorrelatedStart::of(&pipeline, &names).filter(|_| fields.is_none()),
         correlation,
         index,
         cache: JoinCache::new(context.resources()),
@@ -174,6 +177,24 @@ impl Matcher for Lookup {
                 Ok(self.recording(matches, key, drawn))
             }
         }
+    }
+
+    fn narrowed(&self, equalities: &[RawDocumentBuf]) -> Option<Arc<dyn Matcher>> {
+        let (_, foreign) = self.fields.as_ref().filter(|_| self.pipeline.is_empty())?;
+        let is_indexed =
+            |it: &&RawDocumentBuf| self.from.has_index([foreign, name_of(it)], &self.context);
+        let stage = bson::rawdoc! { "$match": equalities.iter().find(is_indexed)?.clone() };
+        Some(Arc::new(Lookup {
+            from: self.from.clone(),
+            context: self.context.clone(),
+            fields: self.fields.clone(),
+            variables: self.variables.clone(),
+            pipeline: RawArrayBuf::from_iter([stage]),
+            correlation: None,
+            index: None,
+            cache: JoinCache::new(self.context.resources()),
+            start: None,
+        }))
     }
 
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {
@@ -246,13 +267,15 @@ impl Lookup {
         local: &[RawBsonRef<'_>],
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
+        if let Some(start) = &self.start
+            && let Some(rows) = start.rows(&self.from, &self.context)?
+        {
+            return run_on(rows, &start.rest, context);
+        }
         match self.candidates(local, context)? {
             None => self.from.aggregate(&self.stages(local), context),
             Some(matches) if self.pipeline.is_empty() => Ok(matches),
-            Some(candidates) => {
-                let pipeline = Pipeline::parse(&self.pipeline, context)?;
-                Ok(nesting::bound_output(pipeline.reordered()?.run(candidates)))
-            }
+            Some(candidates) => run_on(candidates, &self.pipeline, context),
         }
     }
 
@@ -348,6 +371,16 @@ impl Lookup {
         }
         Ok(found)
     }
+}
+
+fn run_on(
+    rows: DocumentStream,
+    stages: &RawArrayBuf,
+    context: &Context,
+) -> Result<DocumentStream, DocumentError> {
+    Ok(nesting::bound_output(
+        Pipeline::parse(stages, context)?.reordered()?.run(rows),
+    ))
 }
 
 fn is_source_stage(stage: &RawBsonRef<'_>) -> bool {

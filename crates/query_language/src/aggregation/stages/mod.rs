@@ -30,8 +30,9 @@ mod search;
 mod skip_limit;
 mod sort_by_count;
 pub(super) mod sorting;
+mod uncorrelated_start;
 mod unset;
-mod unwind;
+pub(super) mod unwind;
 mod window;
 
 use std::sync::Arc;

@@ -61,11 +61,16 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
         }
         check_path(index_path)?;
     }
-    Ok(Stage::Other(Box::new(Unwind(Arc::new(Unwinding {
+    Ok(stage(Unwinding {
         path: Path::parse(path),
         index_path: options.index_path.map(Path::parse),
         preserve_empty: options.preserve_empty,
-    })))))
+        consumer: None,
+    }))
+}
+
+pub(in crate::aggregation) fn stage(unwinding: Unwinding) -> Stage {
+    Stage::Other(Box::new(Unwind(Arc::new(unwinding))))
 }
 
 fn parse_options(specification: &RawDocument) -> Result<Options<'_>, DocumentError> {

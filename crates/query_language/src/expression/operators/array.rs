@@ -1,10 +1,11 @@
 //! Array operators: element access, slicing and searching.
 
 use bson::RawArrayBuf;
-use bson::raw::{RawArray, RawBson, RawBsonRef};
+use bson::raw::RawBson;
 use document::number::Numeric;
-use document::{DocumentError, raw, work};
+use document::{DocumentError, raw};
 
+use crate::expression::indexed_array::IndexedArray;
 use crate::expression::operands::{Operands, boolean, count, fail, null};
 use crate::expression::value::Computation;
 
@@ -16,8 +17,8 @@ fn array_of(members: RawArrayBuf) -> Computation {
 }
 
 pub(super) fn size(operands: &Operands<'_>) -> Computation {
-    match operands.array(0) {
-        Some(array) => count(length(array)),
+    match operands.indexed_array() {
+        Some(array) => count(array.len()),
         None => fail(
             17124,
             format!(
@@ -53,7 +54,7 @@ pub(super) fn element_at(operands: &Operands<'_>) -> Computation {
     if operands.any_nullish() {
         return null();
     }
-    let Some(array) = operands.array(0) else {
+    let Some(array) = operands.indexed_array() else {
         return fail(
             28689,
             format!(
@@ -80,45 +81,21 @@ pub(super) fn element_at(operands: &Operands<'_>) -> Computation {
             ),
         );
     };
-    Ok(at(array, i64::from(index)).map(raw::owned))
+    Ok(at(array, i64::from(index)))
 }
 
 /// The member at `index`, from the end when negative.
-fn at(array: &RawArray, index: i64) -> Option<RawBsonRef<'_>> {
+fn at(array: IndexedArray<'_>, index: i64) -> Option<RawBson> {
     let position = match usize::try_from(index) {
         Ok(position) => position,
         Err(_) => {
             let back = usize::try_from(index.unsigned_abs()).ok()?;
-            length(array).checked_sub(back)?
+            array.len().checked_sub(back)?
         }
     };
-    members_from(array, position).next()
-}
-
-fn length(array: &RawArray) -> usize {
-    skip(
-        &mut raw::elements(raw::array_as_document(array)),
-        usize::MAX,
-    )
-}
-
-fn members_from(array: &RawArray, position: usize) -> impl Iterator<Item = RawBsonRef<'_>> {
-    let mut elements = raw::elements(raw::array_as_document(array));
-    skip(&mut elements, position);
-    elements.map(|element| element.value())
-}
-
-/// Skips up to `limit` elements without reading their values, and returns their number.
-fn skip(elements: &mut raw::Elements<'_>, limit: usize) -> usize {
-    /// The bytes charged to the [`work`] meter for each skipped element, in addition to its name.
-    const ELEMENT_BYTES: usize = 6;
-    let (mut skipped, mut bytes) = (0, 0);
-    for element in elements.take(limit) {
-        skipped += 1;
-        bytes += ELEMENT_BYTES + element.name.len();
-    }
-    work::charge(bytes).ok();
-    skipped
+    array.read(position..position + 1, |members| {
+        members.next().map(raw::owned)
+    })
 }
 
 pub(super) fn first(operands: &Operands<'_>) -> Computation {
@@ -133,8 +110,8 @@ fn end(operands: &Operands<'_>, index: i64) -> Computation {
     if operands.nullish(0) {
         return null();
     }
-    match operands.array(0) {
-        Some(array) => Ok(at(array, index).map(raw::owned)),
+    match operands.indexed_array() {
+        Some(array) => Ok(at(array, index)),
         None => fail(
             28689,
             format!(
@@ -274,7 +251,7 @@ pub(super) fn slice(operands: &Operands<'_>) -> Computation {
     if operands.any_nullish() {
         return null();
     }
-    let Some(array) = operands.array(0) else {
+    let Some(array) = operands.indexed_array() else {
         return fail(
             28724,
             format!(
@@ -284,7 +261,7 @@ pub(super) fn slice(operands: &Operands<'_>) -> Computation {
         );
     };
     let second = slice_number(operands, 1, "Second", (28725, 28726))?;
-    let length = length(array) as i64;
+    let length = array.len() as i64;
     let (start, taken) = match operands.len() {
         2 if second >= 0 => (0, second),
         2 => ((length + second).max(0), length.min(-second)),
@@ -304,8 +281,11 @@ pub(super) fn slice(operands: &Operands<'_>) -> Computation {
             (start, third)
         }
     };
-    let kept = members_from(array, start as usize).take(taken as usize);
-    array_of(raw::array_of(kept))
+    array_of(
+        array.read(start as usize..(start + taken) as usize, |kept| {
+            raw::array_of(kept)
+        }),
+    )
 }
 
 fn slice_number(

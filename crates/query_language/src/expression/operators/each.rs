@@ -12,6 +12,7 @@ use super::named::{NamedParameters, Wording};
 use crate::context::check_variable_name;
 use crate::expression::budget;
 use crate::expression::environment::Environment;
+use crate::expression::indexed_array::OffsetTables;
 use crate::expression::operands::{fail, null};
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
@@ -101,6 +102,8 @@ impl Compute for Map {
         };
         let (mut mapped, mut memory) = (RawArrayBuf::new(), TransientMemory::default());
         let held = work::held();
+        let tables = OffsetTables::default();
+        let environment = environment.in_loop(&tables);
         for member in raw::metered_members(array) {
             let before = mapped.as_bytes().len();
             work::release_to(held + before)?;
@@ -183,6 +186,8 @@ impl Compute for Filter {
         let mut kept = RawArrayBuf::new();
         let mut count = 0;
         let held = work::held();
+        let tables = OffsetTables::default();
+        let environment = environment.in_loop(&tables);
         for member in raw::metered_members(array) {
             if count == limit {
                 break;

@@ -124,6 +124,7 @@ pub(super) fn parse(
         evaluate: *evaluate,
         edition,
         math: Math::of(edition),
+        folded: None,
     }
     .into())
 }

@@ -18,6 +18,7 @@ use super::{array, each, sets};
 use crate::accumulators::MergedObject;
 use crate::expression::budget::{self, EXPRESSION_DEPTH_MAX, depth_limit_error};
 use crate::expression::environment::Environment;
+use crate::expression::indexed_array::OffsetTables;
 use crate::expression::operands::null;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
@@ -70,6 +71,8 @@ impl Compute for Reduce {
         let held = work::held();
         let initial = self.initial.evaluate_in(environment)?;
         let mut reduced = ReducedValue::new(initial.map(Value::into_owned));
+        let tables = OffsetTables::default();
+        let environment = environment.in_loop(&tables);
         for member in raw::metered_members(array) {
             budget::round()?;
             work::charge_steps(1)?;

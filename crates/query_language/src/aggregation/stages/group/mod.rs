@@ -19,6 +19,7 @@ use std::sync::Arc;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::{Bson, RawDocumentBuf};
 use document::number::Numeric;
+use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind};
@@ -196,6 +197,28 @@ impl RunStage for Group {
         let known = self.inner.id.expression.add_needs(&mut fields)
             && accumulators.all(|accumulator| accumulator.add_needs(&mut fields));
         known.then_some(fields)
+    }
+
+    fn key_origin(&self, path: &str) -> Option<String> {
+        let mut names = path.split('.');
+        let mut key = Some(&self.inner.id.expression).filter(|_| names.next() == Some("_id"))?;
+        for name in names {
+            let mut given = key.as_object()?.iter().filter(|it| it.0 == name);
+            key = &given.next().filter(|_| given.next().is_none())?.1;
+        }
+        let origin = key.as_path()?.join(".");
+        (!Path::parse(origin.as_str()).has_positions()).then_some(origin)
+    }
+
+    fn needs_of_repeats(&self, varying: &BTreeSet<String>) -> Needs {
+        let mut fields = BTreeSet::new();
+        let is_same_group =
+            self.inner.id.expression.add_needs(&mut fields) && fields.is_disjoint(varying);
+        let is_done =
+            |it: &AccumulatedField| it.name() == "$first" && it.argument().as_path().is_some();
+        let mut all = self.inner.fields.iter().map(|field| &field.specification);
+        let is_less = is_same_group && all.clone().any(is_done);
+        (is_less && all.all(|it| is_done(it) || it.add_needs(&mut fields))).then_some(fields)
     }
 
     fn group_ends(&self) -> Option<GroupEnds> {

@@ -1,0 +1,101 @@
+//! Runs the start of a `$lookup`'s sub-pipeline only once, if it uses no variable of `let`.
+//!
+//! The start must end in a stage that reads all of its input. Otherwise a later `$match` might have
+//! used an index. Like the join cache, it takes only memory that the pool can spare.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bson::RawArrayBuf;
+use bson::raw::{RawArray, RawBsonRef};
+use document::{DocumentError, raw};
+
+use super::join_cache;
+use super::other_collections::ForeignCollection;
+use crate::aggregation::stage::name_of;
+use crate::context::{Context, DocumentStream};
+use crate::resources::MemoryShare;
+
+const GROUPING_STAGES: [&str; 6] = [
+    "$bucket",
+    "$bucketAuto",
+    "$count",
+    "$facet",
+    "$group",
+    "$sortByCount",
+];
+const ROWS_BYTES_MAX: usize = 32 << 20;
+
+/// A sub-pipeline, divided into its start and the rest.
+#[derive(Debug)]
+pub(super) struct UncorrelatedStart {
+    start: RawArrayBuf,
+    pub rest: RawArrayBuf,
+    has_run: AtomicBool,
+    /// `None` if the rows are too large or random.
+    rows: OnceLock<Option<(Arc<RawArrayBuf>, MemoryShare)>>,
+}
+
+impl UncorrelatedStart {
+    pub fn of(pipeline: &RawArray, variables: &[&str]) -> Option<Self> {
+        let stages = Vec::from_iter(raw::members(pipeline));
+        let is_variable = |text: &str| {
+            text.strip_prefix("$$")
+                .and_then(|it| it.split('.').next())
+                .is_some_and(|it| variables.contains(&it))
+        };
+        let correlated = stages.iter().position(|it| mentions(*it, &is_variable))?;
+        let groups = |it: &RawBsonRef<'_>| {
+            it.as_document()
+                .is_some_and(|it| GROUPING_STAGES.contains(&name_of(it)))
+        };
+        let (start, rest) = stages.split_at(stages[..correlated].iter().rposition(groups)? + 1);
+        let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
+        (!rest.iter().any(|it| mentions(*it, &is_metadata))).then(|| UncorrelatedStart {
+            start: raw::array_of(start.iter().copied()),
+            rest: raw::array_of(rest.iter().copied()),
+            has_run: AtomicBool::new(false),
+            rows: OnceLock::new(),
+        })
+    }
+
+    /// The output of the start. `None` if the caller must run the whole sub-pipeline, as it does for the
+    /// first document, which may be the only one.
+    pub fn rows(
+        &self,
+        from: &ForeignCollection,
+        context: &Context,
+    ) -> Result<Option<DocumentStream>, DocumentError> {
+        if self.has_run.swap(true, Ordering::Relaxed) && self.rows.get().is_none() {
+            let rows = self.collect(from, context)?;
+            self.rows.get_or_init(|| rows);
+        }
+        let rows = self.rows.get().and_then(Option::as_ref);
+        Ok(rows.map(|(rows, _)| join_cache::replay(Arc::clone(rows))))
+    }
+
+    fn collect(
+        &self,
+        from: &ForeignCollection,
+        context: &Context,
+    ) -> Result<Option<(Arc<RawArrayBuf>, MemoryShare)>, DocumentError> {
+        let drawn = || context.random_numbers().map(|it| it.drawn());
+        let (before, mut rows) = (drawn(), RawArrayBuf::new());
+        let mut share = context.resources().optional_share(ROWS_BYTES_MAX);
+        for row in from.aggregate(&self.start, context)? {
+            let row = row?;
+            if !share.hold(rows.as_bytes().len() + row.as_bytes().len()) {
+                return Ok(None);
+            }
+            rows.push(row);
+        }
+        Ok((drawn() == before).then(|| (Arc::new(rows), share)))
+    }
+}
+
+/// Whether a string or field name at any depth passes `test`. The nesting of requests is limited.
+fn mentions(value: RawBsonRef<'_>, test: &impl Fn(&str) -> bool) -> bool {
+    let mut elements = raw::as_container(value).into_iter().flat_map(raw::elements);
+    value.as_str().is_some_and(test)
+        || elements.any(|it| test(it.name) || mentions(it.value(), test))
+}

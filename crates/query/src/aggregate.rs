@@ -22,12 +22,16 @@ use crate::find::{ParsedFind, with_default_collation, with_text_index_rules};
 use crate::interrupt::Interrupt;
 use crate::pipeline_input::{Demand, PipelineInput};
 use crate::pipeline_rows::{InputFailure, PipelineRows, to_stage_error};
-use crate::planner::near_search;
+use crate::plan::Access;
+use crate::planner::{near_search, probe};
 use crate::read_source::ReadSource;
 use crate::request::AggregateRequest;
 use crate::row::Row;
 use crate::scan::row_transform::RowOptions;
 use crate::{join, parallel_pipeline, search};
+
+/// The cost of fetching a document through an index, relative to that of scanning it.
+const FETCH_COST: u64 = 8;
 
 /// Starts an aggregation. A missing collection is treated as empty.
 pub fn aggregate(
@@ -182,6 +186,7 @@ impl ParsedPipeline {
             collation,
             needed,
             stored_fields: None,
+            takes_columns: column_demand.is_some(),
             group_ends,
             resources: request.context.resources().clone(),
             interrupt: request.interrupt,
@@ -363,23 +368,20 @@ impl Collections for OtherCollections {
         index.map_err(|error| to_stage_error(&self.input_failure, error))
     }
 
-    fn has_index(&self, collection: &str, paths: [&str; 2], context: &Context) -> bool {
-        let collection = self
-            .state
-            .catalog()
-            .collection(&Namespace::new(&self.own.database, collection));
-        collection
-            .iter()
-            .flat_map(|it| it.ready_indexes())
-            .any(|index| {
-                let leads =
-                    |path: &&str| index.fields.iter().take(2).any(|it| it.0.as_str() == *path);
-                index.kind.is_ordered()
-                    && !(index.hidden || index.sparse || index.multikey || index.partial.is_some())
-                    && index.collation.as_ref() == context.collation()
-                    && paths[0] != paths[1]
-                    && paths.iter().all(leads)
-            })
+    fn fetches_too_much(&self, filter: &RawDocument, context: &Context) -> bool {
+        let state = &*self.state;
+        let stages = bson::RawArrayBuf::from_iter([bson::rawdoc! { "$match": filter.to_owned() }]);
+        let probe = || {
+            let parsed =
+                ParsedPipeline::parse(self.request(&self.own.collection, &stages, context))?;
+            let Access::Index(scan) = &parsed.find.plan(state)?.plan.access else {
+                return Ok(false);
+            };
+            let keys_max = state.counts(&self.own).map_or(0, |it| it.documents) / FETCH_COST;
+            Ok::<_, QueryError>(probe::count_entries(state, scan, keys_max + 1)? > keys_max)
+        };
+        // Without the filter, the query reports any error that concerns it.
+        probe().unwrap_or(true)
     }
 
     fn aggregate_own(

@@ -66,6 +66,8 @@ pub(crate) struct ParsedFind {
     pub stored_fields: Option<BTreeSet<String>>,
     /// Set if the consumer needs only the first or last row of each group.
     pub group_ends: Option<GroupEnds>,
+    /// Whether the consumer groups all rows, and can take them as columns.
+    pub takes_columns: bool,
     /// Memory and disk that a sort may use.
     pub resources: QueryResources,
     pub interrupt: Interrupt,
@@ -118,6 +120,7 @@ impl ParsedFind {
             needed: None,
             stored_fields: None,
             group_ends: None,
+            takes_columns: false,
             resources: context.resources().clone(),
             interrupt: request.interrupt,
         })
@@ -195,6 +198,7 @@ impl ParsedFind {
                 .group_ends
                 .as_ref()
                 .filter(|_| (self.skip, self.limit) == (0, None)),
+            takes_columns: self.takes_columns,
             resources: &self.resources,
             interrupt: &self.interrupt,
             hint: self.hint.as_ref(),

@@ -14,7 +14,7 @@ pub(crate) mod key_limits;
 pub(crate) mod near_search;
 pub(crate) mod plan_cache;
 mod point_read;
-mod probe;
+pub(crate) mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
 pub(crate) mod text_search;

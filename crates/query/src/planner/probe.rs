@@ -5,6 +5,7 @@ use state_machine::ReadableState;
 
 use super::candidate::Candidate;
 use crate::error::QueryError;
+use crate::plan::IndexScan;
 use crate::scan::entries::Entries;
 use crate::scan::step::ScanStep;
 
@@ -25,7 +26,7 @@ pub(crate) fn prefer_shortest(
             continue;
         }
         let most = shortest.map_or(PROBED_KEYS_MAX, |(keys, _)| keys / 2);
-        let keys = count_keys(state, candidate, most)?;
+        let keys = count_entries(state, &candidate.scan, most)?;
         if keys < most {
             shortest = Some((keys, position));
         }
@@ -43,7 +44,7 @@ pub(crate) fn ends_within(
     keys_max: u64,
 ) -> Result<bool, QueryError> {
     let most = PROBED_KEYS_MAX.min(keys_max.saturating_add(1));
-    Ok(count_keys(state, candidate, most)? < most)
+    Ok(count_entries(state, &candidate.scan, most)? < most)
 }
 
 /// Whether probing can change the choice, which needs a bounded candidate other than the first.
@@ -55,16 +56,17 @@ fn is_probed(candidate: &Candidate) -> bool {
     candidate.is_bounded() && !candidate.is_dominated
 }
 
-/// Counts the candidate's keys, up to `most`.
-fn count_keys(
+/// Counts the scan's keys, up to `most`.
+pub(crate) fn count_entries(
     state: &dyn ReadableState,
-    candidate: &Candidate,
+    scan: &IndexScan,
     most: u64,
 ) -> Result<u64, QueryError> {
-    let mut entries = Entries::new(candidate.scan.clone(), None);
+    let mut entries = Entries::new(scan.clone(), None);
     let mut keys = 0;
     while keys < most && !matches!(entries.next(state)?, ScanStep::End) {
         keys += 1;
+        query_language::interruption::count(1)?;
     }
     Ok(keys)
 }

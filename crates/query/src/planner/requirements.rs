@@ -27,6 +27,8 @@ pub(crate) struct Requirements<'a> {
     pub skip: u64,
     /// Set if the consumer groups all rows, and needs only the first or last row of each group.
     pub group_ends: Option<&'a GroupEnds>,
+    /// Whether the consumer groups all rows, and can take them as columns.
+    pub takes_columns: bool,
     /// The resources for trial runs.
     pub resources: &'a QueryResources,
     pub interrupt: &'a Interrupt,

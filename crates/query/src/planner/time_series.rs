@@ -19,8 +19,8 @@ use crate::scan::step::ScanStep;
 
 /// The maximum keys that the planner reads to determine whether only one series matches.
 const PROBED_KEYS_MAX: usize = 20_000;
-/// The number of measurements whose fetches cost at least as much as one step from series to series.
-const FETCHES_PER_STEP: usize = 16;
+/// The number of measurements whose fetches cost much more than one step from series to series.
+const FETCHES_PER_STEP: usize = 64;
 /// An index scan with fewer keys is kept without a comparison.
 const COMPARED_KEYS_MIN: usize = 256;
 
@@ -58,8 +58,10 @@ pub(crate) fn choose(
             Access::Index(index) => {
                 let is_whole = bounds::is_everything(&index.bounds[0]);
                 let has_rival = scan.names_series || is_grouped && is_whole;
-                let is_replaceable =
-                    !is_grouped && reads_no_more(series, &plan, index, &conjunction, wanted);
+                let is_replaceable = wanted.takes_columns
+                    && scan.decides_by_series
+                    && !is_grouped
+                    && reads_no_more(series, &plan, index, &conjunction, wanted);
                 wanted.hint.is_some()
                     || adds_bounds(series, index)
                     || !(has_rival || is_replaceable && has_long_series(state, &scan, index)?)
@@ -192,6 +194,7 @@ fn has_long_series(
     let mut entries = Entries::new(index.clone(), None);
     let mut measurements = Measurements::new(scan.without_value_bounds());
     for key in 0..PROBED_KEYS_MAX * FETCHES_PER_STEP {
+        query_language::interruption::count(1)?;
         if matches!(entries.next(state)?, ScanStep::End) {
             break;
         }

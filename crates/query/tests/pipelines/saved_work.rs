@@ -108,7 +108,7 @@ fn unwinding_copies_a_large_document_only_for_the_rows_that_need_it() {
 }
 
 #[test]
-fn filters_reach_the_indexes_of_grouped_and_joined_collections() {
+fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
     let order =
         |n| doc! { "_id": n, "user": n % 20, "state": n / 20, "old": n > 9, "m": [{ "x": n }] };
     let mut database = database(&doc! {}, (0..1_000).map(order));
@@ -120,16 +120,8 @@ fn filters_reach_the_indexes_of_grouped_and_joined_collections() {
         index(&mut database, key);
     }
     let totals = doc! { "$group": { "_id": "$user", "n": { "$sum": "$state" } } };
-    let join = doc! { "$lookup": { "from": "things", "localField": "_id", "foreignField": "user", "as": "o" } };
-    let unwind = doc! { "$unwind": { "path": "$o", "preserveNullAndEmptyArrays": true } };
     for stages in [
         vec![totals.clone(), doc! { "$match": { "_id": 4 } }],
-        vec![
-            doc! { "$limit": 25 },
-            join,
-            unwind,
-            doc! { "$match": { "o.state": 5 } },
-        ],
         vec![doc! { "$match": { "$nor": [{ "old": true }] } }],
         vec![doc! { "$match": { "m": { "$elemMatch": { "$or": [{ "x": 3 }, { "x": 9 }] } } } }],
     ] {
@@ -139,6 +131,15 @@ fn filters_reach_the_indexes_of_grouped_and_joined_collections() {
             "{stages:?}"
         );
         assert!(work.documents < 100, "{work:?}: {stages:?}");
+    }
+
+    for (first, users, plan) in [
+        (doc! { "$match": {} }, 10, "COLLSCAN"),
+        (doc! { "$sort": { "_id": 1 } }, 1, "IXSCAN { _id"),
+    ] {
+        let filter = doc! { "$match": { "_id": { "$in": Vec::from_iter(0..users) } } };
+        let (_, work) = measure(&database, pipeline(&[first, totals.clone(), filter]));
+        assert!(work.plans[0].starts_with(plan), "{work:?}");
     }
 
     for (start, scans) in [
@@ -200,12 +201,32 @@ fn a_time_series_uses_a_secondary_index_only_if_its_series_are_short() {
         let options = doc! { "timeseries": { "timeField": "at", "metaField": "m" } };
         let mut database = database(&options, (0..2_000).map(reading));
         index(&mut database, doc! { "m.site": 1, "at": 1 });
-        let (found, work) = measure(&database, pipeline(&[doc! { "$match": { "m.site": 1 } }]));
+        let (found, work) = measure(
+            &database,
+            pipeline(&[
+                doc! { "$match": { "m.site": 1 } },
+                doc! { "$group": { "_id": "$at", "n": { "$sum": "$v" } } },
+            ]),
+        );
         assert!(
             found.len() == 1_000 && work.plans[0].starts_with(plan),
             "{work:?}"
         );
     }
+}
+
+/// The expected values are those of MongoDB 8.0.
+#[test]
+fn field_paths_start_at_a_variable_named_current_except_in_redact() {
+    let database = database(&doc! {}, [doc! { "_id": 1, "a": 1, "s": { "a": 2 } }]);
+    let inner = bson!([
+        { "$match": { "$expr": { "$eq": ["$a", 2] } } },
+        { "$redact": { "$cond": [{ "$eq": ["$a", 1] }, "$$KEEP", "$$PRUNE"] } },
+        { "$project": { "a": 1, "x": "$a", "y": "$$CURRENT.a", "z": "$$ROOT.a", "g": { "$getField": "a" } } },
+    ]);
+    let join = doc! { "$lookup": { "from": "things", "let": { "CURRENT": "$s" }, "pipeline": inner, "as": "j" } };
+    let expected = bson!([{ "_id": 1, "a": 1, "x": 2, "y": 2, "z": 1, "g": 2 }]);
+    assert_eq!(run(&database, &[join])[0].get("j"), Some(&expected));
 }
 
 proptest! {

@@ -56,7 +56,7 @@ impl Pipeline {
     /// The pipeline after predicate pushdown: all stages, in the order in which they would run
     /// after [`Pipeline::split_leading`].
     pub(super) fn reordered(self) -> Result<Pipeline, DocumentError> {
-        let placed = pushdown::reorder(&self.stages, &self.written, &self.context)?;
+        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, &|_| true)?;
         let (stages, written) = placed.into_iter().unzip();
         Ok(Pipeline {
             stages,
@@ -69,7 +69,14 @@ impl Pipeline {
 /// Takes the leading `$match`, `$sort`, `$skip` and `$limit` stages that one find can replace, and
 /// a count that follows them.
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
-    let mut placed = pushdown::reorder(&pipeline.stages, &pipeline.written, &pipeline.context)?;
+    let context = &pipeline.context;
+    let is_worthwhile = |filter: &_| {
+        !context
+            .collections()
+            .is_some_and(|it| it.fetches_too_much(filter, context))
+    };
+    let mut placed =
+        pushdown::reorder(&pipeline.stages, &pipeline.written, context, &is_worthwhile)?;
     let mut filters: Vec<&RawDocumentBuf> = Vec::new();
     let mut sort = None;
     let mut skip = 0u64;

@@ -13,7 +13,7 @@ use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
 use super::needs::Needs;
-use super::unwinding::Unwinding;
+use super::unwinding::{Consumer, Unwinding};
 use crate::context::{Available, Context, DocumentStream, NearSource, TextScores};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
@@ -216,6 +216,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
 
     /// The options of an `$unwind` stage.
     fn unwinding(&self) -> Option<&Arc<Unwinding>> {
+        None
+    }
+
+    /// An `$unwind` stage that relies on being followed by `consumer`.
+    fn with_consumer(&self, _consumer: Consumer) -> Option<Stage> {
         None
     }
 

@@ -16,6 +16,8 @@ use crate::filter::Filter;
 
 /// The size of the fields beside the array from which it pays to leave them out of rows.
 const OMITTED_BYTES_MIN: usize = 4 << 10;
+/// The cost of testing a row twice, in copies of that size.
+const PASSING_COST: usize = 4;
 
 /// The options of an `$unwind` stage.
 #[derive(Debug, Clone)]
@@ -32,11 +34,10 @@ pub(super) struct Unwinding {
 /// those that `$unwind` writes.
 #[derive(Debug, Clone)]
 pub(super) enum Consumer {
-    /// A `$match` that reads only `fields`. A member passes only if it matches each of `equalities`.
+    /// A `$match` that reads only `fields`.
     Filter {
         filter: Filter,
         fields: BTreeSet<String>,
-        equalities: Vec<RawDocumentBuf>,
     },
     /// A `$group` that reads only `fields`, except in the first row of each document.
     Group { fields: BTreeSet<String> },
@@ -77,6 +78,7 @@ impl Unwinding {
             document: RawDocumentBuf::new(),
             slot: Slot::default(),
             narrow: None,
+            credit: 4 * PASSING_COST,
             remaining: Vec::new(),
             index: 0,
         })
@@ -130,6 +132,8 @@ struct Members {
     slot: Slot,
     /// See [`Unwinding::narrow`].
     narrow: Option<(RawDocumentBuf, Slot)>,
+    /// The copies that a filter has saved, less the cost of the rows that it passed. At 0, rows stay whole.
+    credit: usize,
     /// The types and byte ranges of the members not yet returned, in reverse order.
     remaining: Vec<(ElementType, Range<usize>)>,
     index: i64,
@@ -156,7 +160,7 @@ impl Members {
                 .then(|| unwinding.without_array(&document));
         }
         self.remaining.reverse();
-        self.narrow = (self.remaining.len() > 4)
+        self.narrow = (self.remaining.len() > 4 && self.credit > 0)
             .then(|| unwinding.narrow(&document, &self.slot))
             .flatten();
         self.document = document;
@@ -181,13 +185,16 @@ impl Iterator for Members {
                     (Some((narrow, slot)), Some(Consumer::Group { .. })) if index > 0 => {
                         return Some(Ok(row(slot, narrow)));
                     }
-                    // The `$match` rejects the narrow row too, and reports any error itself. Returning
-                    // the row keeps the checks for interruption between stages.
-                    (Some((narrow, slot)), Some(Consumer::Filter { filter, .. })) => {
+                    // The `$match` tests the other rows again, and reports any error itself.
+                    (Some((narrow, slot)), Some(Consumer::Filter { filter, .. }))
+                        if self.credit > 0 =>
+                    {
                         let row = row(slot, narrow);
                         if matches!(filter.try_matches(&row), Ok(false)) {
-                            return Some(Ok(row));
+                            self.credit += self.document.as_bytes().len() / OMITTED_BYTES_MIN;
+                            continue;
                         }
+                        self.credit = self.credit.saturating_sub(PASSING_COST);
                     }
                     _ => {}
                 }

@@ -19,6 +19,8 @@ pub(super) struct Constants {
     pub random_numbers: Option<Arc<RandomSequence>>,
     /// The variables by name; `None` stands for a missing value.
     variables: Arc<Vec<(String, Option<RawBson>)>>,
+    /// Whether one of them is `CURRENT`, and in effect.
+    pub binds_current: bool,
 }
 
 /// A deterministic sequence of random numbers, defined by the seed and the order of draws.
@@ -39,6 +41,7 @@ impl Constants {
             user_roles: None,
             random_numbers: Some(RandomSequence::new(random_seed, false)),
             variables: Arc::default(),
+            binds_current: false,
         }
     }
 
@@ -48,6 +51,9 @@ impl Constants {
             let value = value.as_ref().map(RawBson::as_raw_bson_ref);
             work::charge(name.len() + value.map_or(0, work::value_bytes)).ok();
         }
+        let more = more
+            .into_iter()
+            .inspect(|it| self.binds_current |= it.0 == "CURRENT");
         Arc::make_mut(&mut self.variables).extend(more);
     }
 

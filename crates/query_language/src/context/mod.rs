@@ -97,8 +97,9 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
         Err(no_own_collection())
     }
 
-    /// Whether an index of `collection` serves equalities on both `paths`, whatever their values.
-    fn has_index(&self, _collection: &str, _paths: [&str; 2], _context: &Context) -> bool {
+    /// Whether this filter would have an index scan fetch so much of the pipeline's own collection that
+    /// reading all of it is faster.
+    fn fetches_too_much(&self, _filter: &bson::RawDocument, _context: &Context) -> bool {
         false
     }
 }
@@ -312,6 +313,17 @@ impl Context {
     /// The value of a `let` variable; `Some(None)` if it is defined but missing.
     pub(crate) fn variable(&self, name: &str) -> Option<Option<RawBsonRef<'_>>> {
         self.constants.variable(name)
+    }
+
+    /// Whether field paths start at a `let` variable named `CURRENT`. The frozen editions ignore it.
+    pub(crate) fn binds_current(&self) -> bool {
+        self.edition() > Edition::LAST_FROZEN && self.constants.binds_current
+    }
+
+    /// Lets field paths start at the document again.
+    pub(crate) fn without_bound_current(mut self) -> Context {
+        self.constants.binds_current = false;
+        self
     }
 
     /// The time of `$$NOW`.

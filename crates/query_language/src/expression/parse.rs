@@ -142,6 +142,9 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         // A plain path starts at `$$CURRENT`, which `$let` may have rebound.
         return Ok(match scope.position("CURRENT") {
             Some(above) => Node::Variable { above, names },
+            None if scope.context().binds_current() => {
+                parse_path(&format!("$CURRENT.{path}"), scope)?
+            }
             None => Node::Path(names),
         });
     };
@@ -174,9 +177,11 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let hides_metadata = names.is_empty() && context.metadata().is_carried;
     match name {
         "ROOT" if hides_metadata => Ok(Node::Prepared(Arc::new(WithoutMetadata::Root))),
-        "CURRENT" if hides_metadata => Ok(Node::Prepared(Arc::new(WithoutMetadata::Current))),
+        "CURRENT" if hides_metadata && !context.binds_current() => {
+            Ok(Node::Prepared(Arc::new(WithoutMetadata::Current)))
+        }
         "ROOT" => Ok(Node::RootPath(names)),
-        "CURRENT" => Ok(Node::Path(names)),
+        "CURRENT" if !context.binds_current() => Ok(Node::Path(names)),
         "REMOVE" => Ok(missing()),
         "NOW" => {
             let now = context.now().ok_or_else(|| unavailable(name))?;

@@ -37,6 +37,9 @@ pub struct Presence<'a> {
     pub holds_below_arrays: bool,
 }
 
+/// A longer `$nor` gets no bounds, because intersecting them would cost more than many queries.
+const NEGATED_BRANCHES_MAX: usize = 32;
+
 impl<'a> FilterBounds<'a> {
     pub(super) fn of(
         conjuncts: impl IntoIterator<Item = &'a Node>,
@@ -92,7 +95,9 @@ impl<'a> FilterBounds<'a> {
 
     fn add_negation(&mut self, negated: &'a Node) {
         // `$nor` negates each of its branches.
-        if let Node::Or(branches) = negated {
+        if let Node::Or(branches) = negated
+            && branches.len() <= NEGATED_BRANCHES_MAX
+        {
             return branches.iter().for_each(|branch| self.add_negation(branch));
         }
         let mut bounds = negated.test_bounds(true);
@@ -247,7 +252,7 @@ fn add_member<'a>(
     paths.append(&mut all);
 }
 
-/// The bounds of an `$or` in an `$elemMatch`: the union of those at each path that all branches bound.
+/// The bounds of an `$or` in an `$elemMatch`: the union of those at each path that all branches fix.
 fn in_every_branch<'a>(
     outermost: &'a Path,
     path: &Path,
@@ -263,6 +268,8 @@ fn in_every_branch<'a>(
             &MemberCondition(branch, ValueForm::Fields),
             &mut own,
         );
+        // Ranges could add up to most of the index, which costs more than a collection scan.
+        own.retain(|it| it.intervals.iter().all(|it| it.as_point().is_some()));
         own.truncate(PATHS_MAX);
         own
     });

@@ -8,9 +8,8 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
 
-use super::{Condition, Dependence, PlacedStage, add_needs, conditions, destination};
+use super::{Condition, Dependence, PlacedStage, add_needs, destination};
 use crate::aggregation::stage::Stage;
-use crate::aggregation::stages::unwind;
 use crate::aggregation::unwinding::{Consumer, Unwinding};
 use crate::context::Context;
 
@@ -19,6 +18,7 @@ use crate::context::Context;
 pub(super) fn before_group(
     condition: &Condition,
     placed: &[PlacedStage],
+    is_worthwhile: &dyn Fn(&RawDocument) -> bool,
 ) -> Option<(usize, Condition)> {
     let at = placed
         .iter()
@@ -26,12 +26,18 @@ pub(super) fn before_group(
     let (Stage::Other(stage), (path, operand)) = (&*placed[at].0, equality(condition)?) else {
         return None;
     };
-    let origin = stage.key_origin(path)?;
+    // A filter could displace the plan that provides an order, or reads only the ends of each group.
+    let is_sorted = placed[..at]
+        .iter()
+        .any(|it| matches!(*it.0, Stage::Sort(_)));
+    let origin = stage
+        .key_origin(path)
+        .filter(|_| !is_sorted && stage.group_ends().is_none())?;
     let implied = Condition {
         document: single(&origin, operand),
         looks_at: Dependence::Paths([origin].into()),
     };
-    Some(destination(implied, &placed[..at]))
+    Some(destination(implied, &placed[..at])).filter(|(_, it)| is_worthwhile(&it.document))
 }
 
 /// Tells each `$unwind` what the next stage needs.
@@ -39,12 +45,10 @@ pub(super) fn inform_unwinds(placed: &mut [PlacedStage], context: &Context) {
     for at in 1..placed.len() {
         if let Stage::Other(stage) = &*placed[at - 1].0
             && let Some(unwinding) = stage.unwinding()
-            && let consumer @ Some(_) = consumer(unwinding, &placed[at].0, context)
+            && let Some(consumer) = consumer(unwinding, &placed[at].0, context)
+            && let Some(informed) = stage.with_consumer(consumer)
         {
-            placed[at - 1].0 = Arc::new(unwind::stage(Unwinding {
-                consumer,
-                ..Unwinding::clone(unwinding)
-            }));
+            placed[at - 1].0 = Arc::new(informed);
         }
     }
 }
@@ -55,40 +59,15 @@ fn consumer(unwinding: &Unwinding, next: &Stage, context: &Context) -> Option<Co
         Stage::Match {
             filter,
             specification,
-        } if add_needs(specification, context, &mut fields) => {
-            let equalities = on_members(unwinding, specification, context);
-            Some(Consumer::Filter {
-                filter: filter.clone(),
-                fields,
-                equalities,
-            })
-        }
+        } if add_needs(specification, context, &mut fields) => Some(Consumer::Filter {
+            filter: filter.clone(),
+            fields,
+        }),
         Stage::Other(next) => Some(Consumer::Group {
             fields: &next.needs_of_repeats(&fields)? | &fields,
         }),
         _ => None,
     }
-}
-
-/// The equalities on fields of the members, if members that fail them may be left out of the array.
-fn on_members(
-    unwinding: &Unwinding,
-    filter: &RawDocument,
-    context: &Context,
-) -> Vec<RawDocumentBuf> {
-    // A preserved empty array fails these equalities too, but the positions of members would change.
-    let on_member = |condition: &Condition| {
-        let (path, operand) = equality(condition).filter(|_| unwinding.index_path.is_none())?;
-        Some(single(
-            path.strip_prefix(unwinding.path.as_str())?
-                .strip_prefix('.')?,
-            operand,
-        ))
-    };
-    conditions(filter, context)
-        .iter()
-        .filter_map(on_member)
-        .collect()
 }
 
 /// The path and operand of a test for equality with scalars. It treats equal values alike, and fails

@@ -47,11 +47,12 @@ enum Dependence {
 }
 
 /// Moves every condition, and then every [slice](slices) (`$skip`, `$limit`, or `$sort` with a
-/// limit), as early as possible.
+/// limit), as early as possible. A filter that is only implied is added if it `is_worthwhile`.
 pub(super) fn reorder(
     stages: &[Arc<Stage>],
     written: &[Option<usize>],
     context: &Context,
+    is_worthwhile: &dyn Fn(&RawDocument) -> bool,
 ) -> Result<Vec<PlacedStage>, DocumentError> {
     let mut placed: Vec<PlacedStage> = Vec::with_capacity(stages.len());
     for (stage, written) in stages.iter().zip(written) {
@@ -61,9 +62,9 @@ pub(super) fn reorder(
                 let conditions = conditions(specification, context);
                 let moves = conditions.into_iter().map(|one| destination(one, &placed));
                 let moves: Vec<(usize, Condition)> = moves.collect();
-                let implied = moves
-                    .iter()
-                    .filter_map(|(place, it)| implied::before_group(it, &placed[..*place]));
+                let implied = moves.iter().filter_map(|(place, it)| {
+                    implied::before_group(it, &placed[..*place], is_worthwhile)
+                });
                 let mut inserted = Vec::from_iter(implied);
                 if moves.iter().all(|(place, _)| *place == placed.len()) {
                     placed.push(stays);

@@ -26,12 +26,12 @@ fn conditions_move_before_stages_they_do_not_depend_on() {
     let cases = [
         (
             vec![
-                doc! { "$group": { "_id": "$a" } },
+                doc! { "$group": { "_id": "$a", "n": { "$sum": 1 } } },
                 doc! { "$match": { "_id": 5 } },
             ],
             doc! { "a": 5 },
             vec![
-                doc! { "$group": { "_id": "$a" } },
+                doc! { "$group": { "_id": "$a", "n": { "$sum": 1 } } },
                 doc! { "$match": { "_id": 5 } },
             ],
         ),
@@ -154,6 +154,10 @@ fn conditions_are_not_pushed_down_if_the_result_could_change() {
         [doc! { "$limit": 5 }, doc! { "$match": { "a": 5 } }],
         [
             doc! { "$group": { "_id": "$a" } },
+            doc! { "$match": { "_id": 5 } },
+        ],
+        [
+            doc! { "$group": { "_id": "$a", "n": { "$sum": 1 } } },
             doc! { "$match": { "_id": { "$type": "int" } } },
         ],
         [

@@ -144,14 +144,16 @@ pub(super) fn parse_lookup(
         &pipeline,
         &context.clone().with_placeholders(names.iter().copied()),
     )?;
-    let correlation = Correlation::find(&pipeline, &names).filter(|_| fields.is_none());
+    // If `let` binds `CURRENT`, field paths read that variable.
+    let is_analyzable = fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
+    let correlation = Correlation::find(&pipeline, &names).filter(|_| is_analyzable);
     let index = match (&fields, &correlation) {
         (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
         (None, Some(correlation)) => Some(JoinIndex::new(&correlation.field, false)),
         (None, None) => None,
     };
     let lookup = Lookup {
-        start: UncorrelatedStart::of(&pipeline, &names).filter(|_| fields.is_none()),
+        start: UncorrelatedStart::of(&pipeline, &names).filter(|_| is_analyzable),
         correlation,
         index,
         cache: JoinCache::new(context.resources()),
@@ -177,24 +179,6 @@ impl Matcher for Lookup {
                 Ok(self.recording(matches, key, drawn))
             }
         }
-    }
-
-    fn narrowed(&self, equalities: &[RawDocumentBuf]) -> Option<Arc<dyn Matcher>> {
-        let (_, foreign) = self.fields.as_ref().filter(|_| self.pipeline.is_empty())?;
-        let is_indexed =
-            |it: &&RawDocumentBuf| self.from.has_index([foreign, name_of(it)], &self.context);
-        let stage = bson::rawdoc! { "$match": equalities.iter().find(is_indexed)?.clone() };
-        Some(Arc::new(Lookup {
-            from: self.from.clone(),
-            context: self.context.clone(),
-            fields: self.fields.clone(),
-            variables: self.variables.clone(),
-            pipeline: RawArrayBuf::from_iter([stage]),
-            correlation: None,
-            index: None,
-            cache: JoinCache::new(self.context.resources()),
-            start: None,
-        }))
     }
 
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {

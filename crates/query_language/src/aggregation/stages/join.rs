@@ -4,31 +4,22 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use bson::RawArrayBuf;
 use bson::raw::{RawBsonRef, RawDocument};
-use bson::{RawArrayBuf, RawDocumentBuf};
 use document::DocumentError;
 use document::path::{Path, split_first};
 
 use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
-use crate::aggregation::unwinding::{Consumer, Unwinding};
+use crate::aggregation::unwinding::Unwinding;
 use crate::context::DocumentStream;
-
-/// The mean number of matches from which a query for each document costs less than reading them all.
-const NARROWED_MATCHES_MIN: usize = 32;
 
 /// Finds the documents that are joined to an input document.
 pub(super) trait Matcher: Debug + Send + Sync {
     /// The matches of `document`, as a lazy stream.
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError>;
-
-    /// A matcher that omits the matches that fail one of `equalities`, if an index can skip them.
-    fn narrowed(&self, _equalities: &[RawDocumentBuf]) -> Option<Arc<dyn Matcher>> {
-        None
-    }
 
     /// All matches; fails if they exceed the stage's size limit.
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError>;
@@ -97,26 +88,8 @@ struct UnwoundJoin {
 impl RunStage for UnwoundJoin {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let UnwoundJoin { matcher, unwinding } = self.clone();
-        let narrowed = match &unwinding.consumer {
-            Some(Consumer::Filter { equalities, .. }) => matcher.narrowed(equalities),
-            _ => None,
-        };
-        let (inputs, found) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
         flat_map(input, move |document| {
-            let matches = match &narrowed {
-                None => Arc::clone(&matcher).stream(&document)?,
-                Some(narrowed)
-                    if found.load(Relaxed) > inputs.load(Relaxed) * NARROWED_MATCHES_MIN =>
-                {
-                    Arc::clone(narrowed).stream(&document)?
-                }
-                Some(_) => {
-                    inputs.fetch_add(1, Relaxed);
-                    let (found, all) =
-                        (Arc::clone(&found), Arc::clone(&matcher).stream(&document)?);
-                    Box::new(all.inspect(move |_| _ = found.fetch_add(1, Relaxed)))
-                }
-            };
+            let matches = Arc::clone(&matcher).stream(&document)?;
             Ok(unwinding.of_matches(&document, matches))
         })
     }

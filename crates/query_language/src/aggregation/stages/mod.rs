@@ -32,7 +32,7 @@ mod sort_by_count;
 pub(super) mod sorting;
 mod uncorrelated_start;
 mod unset;
-pub(super) mod unwind;
+mod unwind;
 mod window;
 
 use std::sync::Arc;

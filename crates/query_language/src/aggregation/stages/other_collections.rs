@@ -50,11 +50,6 @@ impl ForeignCollection {
         Ok(nesting::bound_output(rows))
     }
 
-    pub(super) fn has_index(&self, paths: [&str; 2], context: &Context) -> bool {
-        self.name()
-            .is_some_and(|name| self.collections.has_index(name, paths, context))
-    }
-
     pub(super) fn equality_index(
         &self,
         query: &JoinQuery<'_>,

@@ -21,7 +21,10 @@ const DECISIONS: [&str; 3] = ["DESCEND", "PRUNE", "KEEP"];
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let variables = DECISIONS.map(|name| (name.to_owned(), RawBson::String(name.to_lowercase())));
-    let context = context.clone().with_variables(variables.to_vec());
+    let context = context
+        .clone()
+        .with_variables(variables.to_vec())
+        .without_bound_current();
     Ok(Stage::Other(Box::new(Redact {
         expression: Arc::new(Expression::parse(argument, &context)?),
     })))

@@ -8,7 +8,7 @@ use document::{DocumentError, display, raw};
 
 use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage};
-use crate::aggregation::unwinding::Unwinding;
+use crate::aggregation::unwinding::{Consumer, Unwinding};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path;
 
@@ -69,7 +69,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
     }))
 }
 
-pub(in crate::aggregation) fn stage(unwinding: Unwinding) -> Stage {
+fn stage(unwinding: Unwinding) -> Stage {
     Stage::Other(Box::new(Unwind(Arc::new(unwinding))))
 }
 
@@ -141,6 +141,13 @@ impl RunStage for Unwind {
 
     fn is_stateless(&self) -> bool {
         true
+    }
+
+    fn with_consumer(&self, consumer: Consumer) -> Option<Stage> {
+        Some(stage(Unwinding {
+            consumer: Some(consumer),
+            ..Unwinding::clone(&self.0)
+        }))
     }
 
     fn unwinding(&self) -> Option<&Arc<Unwinding>> {

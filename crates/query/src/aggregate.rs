@@ -225,6 +225,11 @@ pub(crate) fn expand_view(
             let message = "Cannot override a view's default collation";
             return Err(DocumentError::location(167, message).into());
         }
+        // So would this variable, and it could reveal the documents that the view hides.
+        if request.context.binds_current() {
+            let message = "a variable named CURRENT is not supported in a read of a view";
+            return Err(DocumentError::location(167, message).into());
+        }
         // Parse leniently: an earlier release may have accepted syntax in the view's definition
         // that is rejected now.
         request.context = request.context.with_strict_syntax(false);

@@ -20,7 +20,7 @@ use crate::scan::step::ScanStep;
 /// The maximum keys that the planner reads to determine whether only one series matches.
 const PROBED_KEYS_MAX: usize = 20_000;
 /// The number of measurements whose fetches cost much more than one step from series to series.
-const FETCHES_PER_STEP: usize = 64;
+const FETCHES_PER_STEP: usize = 32;
 /// An index scan with fewer keys is kept without a comparison.
 const COMPARED_KEYS_MIN: usize = 256;
 

@@ -229,6 +229,19 @@ fn field_paths_start_at_a_variable_named_current_except_in_redact() {
     assert_eq!(run(&database, &[join])[0].get("j"), Some(&expected));
 }
 
+#[test]
+fn a_variable_named_current_cannot_change_what_a_view_selects() {
+    let mut database = database(&doc! {}, [doc! { "public": false }]);
+    let view = doc! { "viewOn": "things", "pipeline": [{ "$match": { "$expr": "$public" } }] };
+    super::create(&mut database, "view", &view);
+    let join = doc! { "from": "view", "let": { "CURRENT": { "public": true } }, "pipeline": [], "as": "j" };
+    let found = rows(query::aggregate(
+        &database.reader().snapshot(),
+        pipeline(&[doc! { "$lookup": join }]),
+    ));
+    assert!(found.unwrap_err().to_string().contains("CURRENT"));
+}
+
 proptest! {
     #[test]
     fn a_filter_on_a_key_keeps_whole_groups(

@@ -316,7 +316,7 @@ impl Context {
     }
 
     /// Whether field paths start at a `let` variable named `CURRENT`. The frozen editions ignore it.
-    pub(crate) fn binds_current(&self) -> bool {
+    pub fn binds_current(&self) -> bool {
         self.edition() > Edition::LAST_FROZEN && self.constants.binds_current
     }
 

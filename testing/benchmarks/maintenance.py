@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures index builds, backups, large files, catching up and busy CPUs, on several programs in turn.
+"""Measures index builds, backups, large files, restarts, catching up and busy CPUs, on several programs in turn.
 
 Needs `pymongo`. Each round starts new members. A figure is the median of the rounds, followed by the first program's ratio to it.
 """
@@ -157,6 +157,26 @@ def backup(run: Run) -> None:
     run.figures["100 random reads beyond the cache, ms"] = statistics.median(send_all(run.port, 1, finds)) * 1e3
 
 
+def restart(run: Run) -> None:
+    member, db = run.member("data")
+    run.load(db)
+    times = []
+    for number in range(7):
+        send_all(run.port, 64, [{"insert": "recent", "documents": [{"text": random.randbytes(256)}]}] * (9_000 + 2_000 * number))
+        member.kill()
+        member.wait()
+        began = time.perf_counter()
+        assert isinstance(member.args, list)
+        member = run.spawn(*member.args)
+        while member.poll() is None:
+            with suppress(ConnectionError, RuntimeError):
+                send_all(run.port, 1, [{"insert": "recent", "documents": [{}]}])
+                times.append(time.perf_counter() - began)
+                break
+            time.sleep(0.002)
+    run.figures["From a restart to the first insert, ms"] = statistics.median(times) * 1e3
+
+
 def paced_p99(db: Database[Any], is_done: Callable[[], bool]) -> float:
     """The p99 in milliseconds of 200 inserts per second, from their scheduled starts."""
     latencies: list[float] = []
@@ -233,7 +253,7 @@ def busy_capped(run: Run) -> None:
     run.figures["Its SSTables at most, MiB"] = max(sizes)
 
 
-CASES = {it.__name__: it for it in (index_build, files, backup, catch_up, catch_up_apart, busy_elections, busy_capped)}
+CASES = {it.__name__: it for it in (index_build, files, backup, restart, catch_up, catch_up_apart, busy_elections, busy_capped)}
 MONGOD_CASES = ("index_build", "files")
 
 

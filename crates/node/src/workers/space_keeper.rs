@@ -148,7 +148,7 @@ mod tests {
     fn only_a_large_window_ends_after_five_minutes() {
         for (window_bytes, oldest) in [(WINDOW_BYTES_FREE, 1), (WINDOW_BYTES_FREE + 1, 100)] {
             let engine = std::sync::Arc::new(storage_engine::MemoryEngine::default());
-            let mut machine = state_machine::StateMachine::open(engine).unwrap();
+            let mut machine = state_machine::StateMachine::open(engine).expect("no fault");
             let (mut keeper, reader) = (SpaceKeeper::default(), machine.reader());
             let mut stats = EngineStats::default();
             stats.space.window_bytes = window_bytes;
@@ -156,7 +156,7 @@ mod tests {
                 machine.apply_noop(second, 1);
                 keeper.release_versions(Duration::from_secs(second), &reader, &stats, 0);
             }
-            let first = (1..=400).find(|it| reader.snapshot_at(*it).unwrap().is_some());
+            let first = (1..=400).find(|it| reader.snapshot_at(*it).expect("no fault").is_some());
             assert_eq!(first, Some(oldest));
         }
     }

@@ -108,7 +108,7 @@ mod tests {
 
     fn value() -> impl Strategy<Value = Bson> {
         let others = bson!([null, "a", "b", 2.5, f64::NAN, true, {}, { "g": 1 }, [], [1, 7]]);
-        let others = select(others.as_array().unwrap().clone());
+        let others = select(others.as_array().expect("valid").clone());
         let one = prop_oneof![(0..9).prop_map(Bson::Int32), others];
         prop_oneof![3 => one.clone(), 1 => vec(one, 0..3).prop_map(Bson::Array)]
     }
@@ -123,14 +123,14 @@ mod tests {
             values in vec(value(), 1..4),
         ) {
             let tests = bson::Document::from_iter(tests.into_iter().map(|it| (it.0.into(), it.1)));
-            let raw = |it: bson::Document| RawDocumentBuf::try_from(&it).unwrap();
+            let raw = |it: bson::Document| RawDocumentBuf::try_from(&it).expect("valid");
             let filter = match other {
                 Some(other) => doc! { "$or": [{ path: tests }, { "f": other }] },
                 None => doc! { path: tests },
             };
-            let filter = Filter::parse(&raw(filter)).unwrap();
+            let filter = Filter::parse(&raw(filter)).expect("valid");
             let documents = Vec::from_iter(values.into_iter().map(|it| raw(doc! { "f": it })));
-            let has_match = documents.iter().any(|it| filter.try_matches(it).unwrap());
+            let has_match = documents.iter().any(|it| filter.try_matches(it).expect("valid"));
             let is_entered = |(path, range): &(KeyPath, KeyRange)| {
                 let spans = documents.iter().map(|it| KeySpan::of(&path.keys(it.as_bytes())?));
                 let spans = spans.collect::<Option<_>>().map(KeySpans::new);

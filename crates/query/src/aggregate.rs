@@ -226,10 +226,7 @@ pub(crate) fn expand_view(
             return Err(DocumentError::location(167, message).into());
         }
         // So would this variable, and it could reveal the documents that the view hides.
-        if request.context.binds_current() {
-            let message = "a variable named CURRENT is not supported in a read of a view";
-            return Err(DocumentError::location(167, message).into());
-        }
+        request.context = request.context.without_bound_current();
         // Parse leniently: an earlier release may have accepted syntax in the view's definition
         // that is rejected now.
         request.context = request.context.with_strict_syntax(false);
@@ -385,8 +382,10 @@ impl Collections for OtherCollections {
             let keys_max = state.counts(&self.own).map_or(0, |it| it.documents) / FETCH_COST;
             Ok::<_, QueryError>(probe::count_entries(state, scan, keys_max + 1)? > keys_max)
         };
+        // Fetching one measurement can decode a whole block.
+        let is_series = state.catalog().time_series(&self.own).is_some();
         // Without the filter, the query reports any error that concerns it.
-        probe().unwrap_or(true)
+        is_series || probe().unwrap_or(true)
     }
 
     fn aggregate_own(

@@ -239,7 +239,7 @@ fn a_variable_named_current_cannot_change_what_a_view_selects() {
         &database.reader().snapshot(),
         pipeline(&[doc! { "$lookup": join }]),
     ));
-    assert!(found.unwrap_err().to_string().contains("CURRENT"));
+    assert_eq!(found.unwrap()[0].get("j"), Some(&bson!([])));
 }
 
 proptest! {

@@ -13,6 +13,7 @@ use document::{DocumentError, raw};
 use super::nested_field::with_field;
 use crate::context::DocumentStream;
 use crate::filter::Filter;
+use crate::interruption;
 
 /// The size of the fields beside the array from which it pays to leave them out of rows.
 const OMITTED_BYTES_MIN: usize = 4 << 10;
@@ -160,6 +161,8 @@ impl Members {
                 .then(|| unwinding.without_array(&document));
         }
         self.remaining.reverse();
+        // The larger a document, the more a further trial can save.
+        self.credit += document.as_bytes().len() / (4 * OMITTED_BYTES_MIN);
         self.narrow = (self.remaining.len() > 4 && self.credit > 0)
             .then(|| unwinding.narrow(&document, &self.slot))
             .flatten();
@@ -192,6 +195,9 @@ impl Iterator for Members {
                         let row = row(slot, narrow);
                         if matches!(filter.try_matches(&row), Ok(false)) {
                             self.credit += self.document.as_bytes().len() / OMITTED_BYTES_MIN;
+                            if let Err(error) = interruption::count_bytes(row.as_bytes().len()) {
+                                return Some(Err(error));
+                            }
                             continue;
                         }
                         self.credit = self.credit.saturating_sub(PASSING_COST);

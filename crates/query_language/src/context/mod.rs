@@ -316,12 +316,12 @@ impl Context {
     }
 
     /// Whether field paths start at a `let` variable named `CURRENT`. The frozen editions ignore it.
-    pub fn binds_current(&self) -> bool {
+    pub(crate) fn binds_current(&self) -> bool {
         self.edition() > Edition::LAST_FROZEN && self.constants.binds_current
     }
 
     /// Lets field paths start at the document again.
-    pub(crate) fn without_bound_current(mut self) -> Context {
+    pub fn without_bound_current(mut self) -> Context {
         self.constants.binds_current = false;
         self
     }

@@ -77,6 +77,7 @@ impl WriteCommand {
         Context::at(self.request_ms(), 0)
             .without_random()
             .with_constants(&self.terms.variables)
+            .without_bound_current()
     }
 
     /// The value of `$$NOW`.

@@ -271,7 +271,7 @@ fn upserted(write: &WriteCommand, position: usize, filter: &Filter) -> Option<Ra
         if write.terms.supplied {
             return constants.get_document("new").ok().map(ToOwned::to_owned);
         }
-        context = context.with_constants(constants);
+        context = context.with_constants(constants).without_bound_current();
     }
     let update = Update::parse_in(update.as_raw_bson_ref(), array_filters, &context).ok()?;
     let context = UpdateContext {

@@ -26,18 +26,20 @@ pub(super) fn before_group(
     let (Stage::Other(stage), (path, operand)) = (&*placed[at].0, equality(condition)?) else {
         return None;
     };
-    // A filter could displace the plan that provides an order, or reads only the ends of each group.
-    let is_sorted = placed[..at]
+    // A filter could displace the plan that serves another filter, an order or a limit, or that reads
+    // only the ends of each group.
+    let is_plain_scan = placed[..at]
         .iter()
-        .any(|it| matches!(*it.0, Stage::Sort(_)));
-    let origin = stage
-        .key_origin(path)
-        .filter(|_| !is_sorted && stage.group_ends().is_none())?;
+        .all(|it| matches!(*it.0, Stage::Other(_)) || it.0.matches_all())
+        && stage.group_ends().is_none();
+    let origin = stage.key_origin(path).filter(|_| is_plain_scan)?;
     let implied = Condition {
         document: single(&origin, operand),
         looks_at: Dependence::Paths([origin].into()),
     };
-    Some(destination(implied, &placed[..at])).filter(|(_, it)| is_worthwhile(&it.document))
+    Some(destination(implied, &placed[..at])).filter(|(place, it)| {
+        placed[..*place].iter().all(|it| it.0.matches_all()) && is_worthwhile(&it.document)
+    })
 }
 
 /// Tells each `$unwind` what the next stage needs.

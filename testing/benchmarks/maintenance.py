@@ -68,7 +68,7 @@ class Run:
         return self.stack.enter_context(MongoClient[Any]("127.0.0.1", port, directConnection=True, w="majority")).bench
 
     def spawn(self, *command: Any) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        process = subprocess.Popen(list(command), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         return process

@@ -160,6 +160,7 @@ def backup(run: Run) -> None:
 def restart(run: Run) -> None:
     member, db = run.member("data")
     run.load(db)
+    db.client.close()
     times = []
     for number in range(7):
         send_all(run.port, 64, [{"insert": "recent", "documents": [{"text": random.randbytes(256)}]}] * (9_000 + 2_000 * number))

@@ -18,8 +18,8 @@ use crate::filter::Filter;
 use crate::metadata::{self, Meta};
 use crate::sort::SortSpec;
 
-/// Stages whose output has no metadata.
-const METADATA_DROPPING_STAGES: &[&str] = &[
+/// Stages that combine their input rows, so that their output has no metadata.
+pub(super) const GROUPING_STAGES: &[&str] = &[
     "$bucket",
     "$bucketAuto",
     "$count",
@@ -103,7 +103,7 @@ pub(super) fn parse(
         return parse_match(stage, context, parse_plain);
     }
     let parsed = parse_plain(context)?;
-    if METADATA_DROPPING_STAGES.contains(&name) {
+    if GROUPING_STAGES.contains(&name) {
         context.metadata_mut().available = Available::default();
     }
     Ok(match parsed {

@@ -12,18 +12,11 @@ use document::{DocumentError, raw};
 
 use super::join_cache;
 use super::other_collections::ForeignCollection;
+use crate::aggregation::metadata_propagation::GROUPING_STAGES;
 use crate::aggregation::stage::name_of;
 use crate::context::{Context, DocumentStream};
 use crate::resources::MemoryShare;
 
-const GROUPING_STAGES: [&str; 6] = [
-    "$bucket",
-    "$bucketAuto",
-    "$count",
-    "$facet",
-    "$group",
-    "$sortByCount",
-];
 const ROWS_BYTES_MAX: usize = 32 << 20;
 
 /// A sub-pipeline, divided into its start and the rest.

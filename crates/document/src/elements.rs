@@ -288,7 +288,7 @@ fn plain_frame(kind: ElementType, bytes: &[u8]) -> Option<&[u8]> {
 
 /// Decodes a result of [`plain_frame`]; `None` if its content is corrupt.
 #[inline(always)]
-fn plain_value(kind: ElementType, bytes: &[u8]) -> Option<RawBsonRef<'_>> {
+pub(crate) fn plain_value(kind: ElementType, bytes: &[u8]) -> Option<RawBsonRef<'_>> {
     use {ElementType as T, RawBsonRef as V};
     let integer = || bytes.first_chunk().map(|bytes| i64::from_le_bytes(*bytes));
     Some(match kind {

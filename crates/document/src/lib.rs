@@ -17,6 +17,7 @@ pub mod difference;
 pub mod display;
 mod edition;
 mod elements;
+pub mod encoded;
 pub mod error;
 pub mod hashing;
 pub mod key_encoding;

@@ -27,8 +27,9 @@ use crate::planner::{near_search, probe};
 use crate::read_source::ReadSource;
 use crate::request::AggregateRequest;
 use crate::row::Row;
+use crate::scan::parallel::Preparation;
 use crate::scan::row_transform::RowOptions;
-use crate::{join, parallel_pipeline, search};
+use crate::{blocking_input, join, search};
 
 /// The cost of fetching a document through an index, relative to that of scanning it.
 const FETCH_COST: u64 = 8;
@@ -74,13 +75,21 @@ pub fn aggregate(
     let input = match shortcut {
         Some(shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
         None => {
+            let resources = planned.find.resources.clone();
+            let is_point_read = matches!(planned.plan.access, Access::Id(_));
             let mut rows = planned.announced().rows(state);
-            if let Some(parts) =
-                parallel_pipeline::prepare(&mut rows, &rest, per_document, needed.as_ref())
-            {
-                let rows = parallel_pipeline::run(rows, parts, interrupt, input_failure);
+            let split = (!is_point_read).then(|| rest.split_per_document(per_document));
+            if let Some(split) = split.flatten() {
+                let operation = (&resources, interrupt.clone(), Arc::clone(&input_failure));
+                let stream = blocking_input::run(rows, split, needed, operation);
+                let rows = PipelineRows::new(stream, interrupt, input_failure);
                 return Ok(FindCursor::of_pipeline(rows));
             }
+            rows.prepare_with(|| {
+                needed
+                    .clone()
+                    .map_or(Preparation::Whole, Preparation::Fields)
+            });
             PipelineInput::Find(SharedRows::new(rows))
         }
     };

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use query_language::aggregation::Program;
+use query_language::filter::Filter;
 use query_language::projection::TopLevelFields;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
@@ -14,6 +16,7 @@ use crate::pipeline_rows::PipelineRows;
 use crate::row::Row;
 use crate::scan::parallel::Preparation;
 use crate::scan::row_transform::RowTransform;
+use crate::scan::segments::ScanItem;
 use crate::scan::step::ScanCounts;
 use crate::scan::{Scan, sorting};
 
@@ -108,6 +111,31 @@ impl SharedRows {
         state.in_pipeline_bytes = row.as_ref().map_or(0, |row| row.as_bytes().len());
         Ok(row)
     }
+
+    /// See [`Scan::begin_batches`]. Has no effect unless the rows are all matches, as scanned.
+    pub fn begin_batches(&self, compile: impl FnOnce(Option<&Filter>) -> Option<Program>) {
+        let rows = &mut self.0.lock().rows;
+        if let (Order::AsScanned, true) = (&rows.order, rows.is_whole_scan())
+            && let Some(resources) = &rows.resources
+            && rows.scan.begin_batches(compile, resources)
+        {
+            (rows.resources, rows.is_in_batches) = (None, true);
+        }
+    }
+
+    /// The next input of a blocking stage.
+    pub fn next_item(&self) -> Result<Option<ScanItem>, QueryError> {
+        let rows = &mut self.0.lock().rows;
+        if rows.is_in_batches {
+            return rows.scan.next_item();
+        }
+        Ok(rows.next_row()?.map(ScanItem::Row))
+    }
+
+    /// See [`Scan::decline_batch`].
+    pub fn decline_batch(&self) {
+        self.0.lock().rows.scan.decline_batch();
+    }
 }
 
 impl Suspend for Mutex<SharedState> {
@@ -128,8 +156,9 @@ pub(crate) struct FindRows {
     /// The fields that a sort has to keep; `None` for all.
     needed: Option<TopLevelFields>,
     used_disk: bool,
-    /// The resources for parallel scanning; `None` if workers are not allowed.
+    /// The resources for workers and vectors, if those are allowed, until the scan has begun.
     resources: Option<QueryResources>,
+    is_in_batches: bool,
 }
 
 enum Order {
@@ -158,6 +187,7 @@ impl FindRows {
             needed: None,
             used_disk: false,
             resources: None,
+            is_in_batches: false,
         }
     }
 
@@ -211,7 +241,23 @@ impl FindRows {
         self.used_disk || self.scan.has_used_disk()
     }
 
+    /// Lets vectors select the documents, unless a limit may end the scan before that pays.
+    #[cold]
+    fn begin(&mut self, resources: &QueryResources) {
+        match (&self.order, self.remaining) {
+            (Order::Unsorted(sort, _), Some(limit)) => {
+                let top = (sort, limit.saturating_add(self.skip));
+                self.scan.begin_selection(Some(top), resources);
+            }
+            (_, None) => self.scan.begin_selection(None, resources),
+            (_, Some(_)) => {}
+        }
+    }
+
     fn next_in_order(&mut self) -> Result<Option<Row>, QueryError> {
+        if let Some(resources) = self.resources.take() {
+            self.begin(&resources);
+        }
         if let Order::Unsorted(sort, resources) = &self.order {
             let keep = self.remaining.map(|limit| limit.saturating_add(self.skip));
             let needed = self.needed.as_ref();

@@ -26,6 +26,7 @@
 #![forbid(unsafe_code)]
 
 mod aggregate;
+mod blocking_input;
 mod cached_plans;
 mod column_rows;
 mod count;
@@ -39,7 +40,6 @@ mod group_scan;
 mod interrupt;
 mod join;
 pub mod large_rows;
-mod parallel_pipeline;
 mod pipeline_input;
 mod pipeline_rows;
 mod plan;
@@ -48,6 +48,7 @@ mod planner;
 mod read_source;
 mod request;
 mod row;
+mod row_batches;
 mod sample_scan;
 mod scan;
 mod search;

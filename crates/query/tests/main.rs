@@ -2,6 +2,7 @@
 
 mod access_model;
 mod array_plans;
+mod batch_model;
 mod bulk_model;
 mod claims;
 mod covered_model;

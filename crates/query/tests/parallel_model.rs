@@ -104,7 +104,7 @@ impl Owner for Client {
 }
 
 #[derive(Debug, Clone)]
-enum Query {
+pub enum Query {
     Find {
         filter: Document,
         sort: Option<Document>,
@@ -132,11 +132,19 @@ impl Client {
         self.workers.spawned.load(Relaxed)
     }
 
+    pub fn examined(&self) -> u64 {
+        self.examined.load(Relaxed)
+    }
+
+    pub fn kill(&self) {
+        self.killed.store(true, Relaxed);
+    }
+
     pub fn new(mode: Mode, range_documents: u64) -> Arc<Client> {
         Client::with_memory(mode, range_documents, 1 << 30)
     }
 
-    fn with_memory(mode: Mode, range_documents: u64, bytes: usize) -> Arc<Client> {
+    pub fn with_memory(mode: Mode, range_documents: u64, bytes: usize) -> Arc<Client> {
         Arc::new(Client {
             workers: Arc::new(TestWorkers {
                 mode,
@@ -238,12 +246,26 @@ impl Client {
         rows.collect()
     }
 
-    fn run_forward(
+    pub fn run_forward(
         self: &Arc<Self>,
         state: &dyn ReadableState,
         query: &Query,
     ) -> Vec<Result<Vec<u8>, String>> {
-        self.run(state, query, &Hint::Natural(ScanDirection::Forward), |_| {})
+        self.run_forward_with(state, query, |_| {})
+    }
+
+    pub fn run_forward_with(
+        self: &Arc<Self>,
+        state: &dyn ReadableState,
+        query: &Query,
+        after_row: impl Fn(usize),
+    ) -> Vec<Result<Vec<u8>, String>> {
+        self.run(
+            state,
+            query,
+            &Hint::Natural(ScanDirection::Forward),
+            after_row,
+        )
     }
 
     /// Suspends the cursor, and checks that no thread and no memory remain.

@@ -28,7 +28,7 @@ pub(crate) struct Assignments<L> {
 }
 
 #[derive(Debug, Clone)]
-enum Assignment<L> {
+pub(crate) enum Assignment<L> {
     Value(L),
     Below(Assignments<L>),
 }
@@ -53,6 +53,11 @@ impl<L> Assignments<L> {
     /// The top-level fields that are assigned or contain an assignment.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().map(|(name, _)| name)
+    }
+
+    /// The assignments at this level.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Assignment<L>)> {
+        self.fields.iter()
     }
 
     /// The assignments below the field `name`.

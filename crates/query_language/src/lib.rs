@@ -9,6 +9,7 @@
 //!
 //! - [`interruption`], [`resources`], [`search`] and [`context`]: cancellation, limits and external
 //!   inputs;
+//! - [`batch`]: typed vectors, on which expressions, filters and stages can also run;
 //! - [`sort`], with [`spill`] for data that exceeds memory, and `accumulators`;
 //! - [`expression`]: values computed from a document;
 //! - [`filter`]: predicates and their index bounds;
@@ -25,6 +26,7 @@
 mod accumulators;
 pub mod aggregation;
 mod assignments;
+pub mod batch;
 pub mod coercion;
 pub mod context;
 mod decimal_math;

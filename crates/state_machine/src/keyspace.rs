@@ -184,6 +184,14 @@ pub fn record_id(document_key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(id_part(document_key).try_into().ok()?))
 }
 
+/// The collection and the record id, if `key` has the form of a [`record_key`].
+#[inline]
+pub(crate) fn record_of(key: &[u8]) -> Option<(u32, u64)> {
+    let ([space, collection_id @ ..], id) = key.split_first_chunk::<PREFIX_BYTES>()?;
+    let record_id = u64::from_be_bytes(id.try_into().ok()?);
+    (*space == KeySpace::Documents as u8).then(|| (u32::from_be_bytes(*collection_id), record_id))
+}
+
 /// The [`id_part`] of the document with this `_id` in a clustered collection.
 pub fn id_part_of(id: RawBsonRef<'_>) -> Vec<u8> {
     let encoded = key_encoding::id_key(id);

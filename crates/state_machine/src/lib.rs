@@ -87,7 +87,7 @@ pub use fields::DecodeError;
 pub use machine::StateMachine;
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
-    ReadableState, Reader, RetainedVersion, Snapshot,
+    ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, Snapshot,
 };
 pub use reply::{
     CatalogReply, ComparedSlice, IndexBefore, IndexBuildProgress, Reply, ResultsReply,
@@ -99,8 +99,8 @@ pub use snapshot_transfer::{
     PIECE_BYTES, PieceJoiner, Progress, SnapshotImport, Survey, chunk_bytes, into_pieces,
 };
 pub use storage_engine::{
-    ColumnBlock, ColumnScan, EngineStats, EntryTest, ForwardScan, Lookup, Piece, Slice,
-    StorageFault,
+    ColumnBlock, ColumnScan, DerivedCache, EngineStats, EntryTest, ForwardScan, Lookup, Piece,
+    Slice, StorageFault,
 };
 pub use timestamps::LastTimestamp;
 pub use transaction::{

@@ -181,6 +181,7 @@ impl StateMachine {
         self.change_counts = changes.counts;
         let times = self.tick(planned);
         self.changes = changes.finish(self.planned_ms, times);
+        self.shared.write_stamps.stamp(index, &batch);
         if is_build_step && !batch.is_empty() {
             self.engine.write_sorted(index, &batch);
         } else if !batch.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::{Checkpoint, Readers, Slice, StorageFault};
+use crate::{Checkpoint, DerivedCache, Readers, Slice, StorageFault};
 
 /// An MVCC version: the log index of the command that wrote a value.
 pub type Version = u64;
@@ -108,6 +108,11 @@ pub trait Engine: Send + Sync + 'static {
     /// A scan that exposes column blocks, if the engine supports them. Like a range iterator, it
     /// pins memtables and files until it is dropped.
     fn column_scan(&self, _as_of: Version) -> Option<Box<dyn ColumnScan>> {
+        None
+    }
+
+    /// Where readers may keep what they compute from this engine's values.
+    fn derived_cache(&self) -> Option<&dyn DerivedCache> {
         None
     }
 

@@ -14,6 +14,7 @@
 
 mod bulk_loader;
 mod checkpoint;
+mod derived;
 mod engine;
 mod engines;
 mod fault;
@@ -27,6 +28,7 @@ mod versioned_map;
 
 pub use bulk_loader::BulkLoader;
 pub use checkpoint::{Checkpoint, CheckpointChunks, CheckpointReceiver, ReceiveError};
+pub use derived::{Derived, DerivedCache};
 pub use engine::{
     Batch, ColumnBlock, ColumnScan, Engine, EngineStats, EntryTest, ForwardScan, Lookup, Piece,
     RangeIterator, Reclaim, SpaceUse, TableFormat, Version,

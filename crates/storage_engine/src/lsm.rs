@@ -387,6 +387,10 @@ impl Engine for LsmEngine {
         )))
     }
 
+    fn derived_cache(&self) -> Option<&dyn crate::DerivedCache> {
+        Some(&self.shared.store.cache)
+    }
+
     fn look_ahead(&self, key: &[u8]) -> Result<(), StorageFault> {
         if !key_limit::can_be_stored(key) {
             return Ok(());

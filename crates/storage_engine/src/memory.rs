@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
+use crate::derived::{DerivedCache, SmallCache};
 use crate::engine::{Batch, Engine, EngineStats, RangeIterator, Version};
 use crate::{Readers, Slice, StorageFault, TableFormat, VersionedMap};
 
@@ -18,6 +19,7 @@ const MEMTABLE_BYTES: u64 = 16 << 20;
 pub struct MemoryEngine {
     state: RwLock<State>,
     memtable_bytes: AtomicU64,
+    derived: SmallCache,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,10 @@ impl MemoryEngine {
 impl Engine for MemoryEngine {
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
         Ok(self.state.read().keys.get(key, as_of))
+    }
+
+    fn derived_cache(&self) -> Option<&dyn DerivedCache> {
+        Some(&self.derived)
     }
 
     fn written_at(&self, key: &[u8], as_of: Version) -> Result<Option<Version>, StorageFault> {

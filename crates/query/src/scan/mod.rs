@@ -16,6 +16,7 @@ pub(crate) mod range;
 pub(crate) mod returned_key;
 pub(crate) mod row_transform;
 mod seen;
+pub(crate) mod segments;
 pub(crate) mod sorting;
 pub(crate) mod step;
 mod union;
@@ -71,6 +72,9 @@ pub(crate) struct Scan {
     reported: ScanCounts,
     /// Set if the scan may run in parallel.
     parallel: Option<Box<parallel::Parallel>>,
+    /// Set while a collection is read as vectors. `source` then has only the documents of a segment
+    /// that was declined.
+    segments: Option<Box<segments::Segments>>,
 }
 
 enum Source {
@@ -140,6 +144,7 @@ impl Scan {
             counts: ScanCounts::default(),
             reported: ScanCounts::default(),
             parallel: None,
+            segments: None,
         }
     }
 
@@ -249,7 +254,7 @@ impl Scan {
             Source::Measurements(measurements) => return measurements.suspend(),
             Source::Union(union) => return union.suspend(),
         }
-        0
+        self.segments.as_mut().map_or(0, |it| it.suspend())
     }
 
     /// Reports the keys and documents examined since the last report to the owner.
@@ -277,6 +282,13 @@ impl Scan {
 
     /// The next document that matches.
     pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
+        while self.segments.is_some() {
+            match self.next_item()? {
+                Some(segments::ScanItem::Row(row)) => return Ok(Some(row)),
+                Some(segments::ScanItem::Batch(_)) => self.decline_batch(),
+                None => return Ok(None),
+            }
+        }
         let row = self.next_match();
         self.report();
         row

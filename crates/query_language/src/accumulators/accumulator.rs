@@ -34,7 +34,7 @@ pub(crate) trait Accumulator: Send {
 }
 
 /// The memory usage of a retained value.
-pub(super) fn value_bytes(value: RawBsonRef<'_>) -> usize {
+pub(crate) fn value_bytes(value: RawBsonRef<'_>) -> usize {
     let content = match value {
         RawBsonRef::String(text) | RawBsonRef::Symbol(text) | RawBsonRef::JavaScriptCode(text) => {
             text.len()

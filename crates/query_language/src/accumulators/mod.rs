@@ -6,6 +6,7 @@ mod average;
 mod column;
 mod deviation;
 mod first_last;
+mod group_total;
 mod merge_objects;
 mod merged;
 mod min_max;
@@ -21,7 +22,8 @@ use document::value_order::ValueOrder;
 
 pub use column::Column;
 
-pub(crate) use accumulator::Accumulator;
+pub(crate) use accumulator::{Accumulator, value_bytes};
+pub(crate) use group_total::GroupTotal;
 pub(crate) use merged::MergedObject;
 pub(crate) use n_values::Which;
 pub(crate) use partial_aggregate::{Stretch, StretchKind};

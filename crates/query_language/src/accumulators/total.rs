@@ -51,6 +51,19 @@ impl Total {
         }
     }
 
+    /// The state after integers whose partial sums were all exact as doubles. `is_wide` says whether
+    /// one of them was an int64.
+    pub fn of_exact_integers(sum: i64, is_wide: bool) -> Total {
+        let mut total = Total::new();
+        total.add(Numeric::Int64(sum));
+        total.widest = if is_wide {
+            Widest::Int64
+        } else {
+            Widest::Int32
+        };
+        total
+    }
+
     #[inline]
     pub fn add(&mut self, number: Numeric) {
         let width = match number {

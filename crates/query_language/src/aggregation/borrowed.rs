@@ -4,14 +4,31 @@ use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::DocumentError;
 
+use super::batch_stage::Output;
 use super::column_demand::Followers;
 use crate::context::DocumentStream;
 use crate::projection::TopLevelFields;
+
+/// A part of the input of a blocking stage.
+pub enum Lent<'a> {
+    /// One document.
+    Document(&'a RawDocument),
+    /// The output of the stage's [`super::Program`] for some documents.
+    Batch(&'a Output),
+}
 
 /// A source of borrowed documents.
 pub trait LendDocuments: Send {
     /// The next document, valid until the next call. An error ends the stream.
     fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>>;
+
+    /// Like `lend`, for a stage that also takes batches.
+    fn lend_any(&mut self) -> Option<Result<Lent<'_>, DocumentError>> {
+        Some(self.lend()?.map(Lent::Document))
+    }
+
+    /// Rejects the batch that was just lent. Its documents and all later ones are lent one by one.
+    fn decline_batch(&mut self) {}
 
     /// Consumes the next documents of the current group and returns them as columns. Applies only
     /// if this source was given a stage's [`super::ColumnDemand`]. Documents that are not consumed
@@ -42,9 +59,12 @@ impl BorrowedDocuments {
         BorrowedDocuments { documents, needed }
     }
 
-    /// The next document.
-    pub(super) fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
-        self.documents.lend()
+    pub(super) fn lend_any(&mut self) -> Option<Result<Lent<'_>, DocumentError>> {
+        self.documents.lend_any()
+    }
+
+    pub(super) fn decline_batch(&mut self) {
+        self.documents.decline_batch();
     }
 
     pub(super) fn followers(&mut self) -> Option<Followers<'_>> {

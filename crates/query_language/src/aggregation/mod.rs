@@ -6,6 +6,8 @@
 //! spill space. Nothing depends on a clock, on unseeded randomness or on hash order.
 
 mod accumulated_field;
+mod batch;
+mod batch_stage;
 mod borrowed;
 mod column_demand;
 mod dependencies;
@@ -30,7 +32,9 @@ mod unwinding;
 
 pub use crate::accumulators::Column;
 pub use crate::context::{Collections, DocumentStream, EqualityIndex, JoinQuery};
-pub use borrowed::{BorrowedDocuments, LendDocuments};
+pub use batch::{Program, TopRows};
+pub use batch_stage::Output;
+pub use borrowed::{BorrowedDocuments, LendDocuments, Lent};
 pub use column_demand::{ColumnDemand, Followers};
 pub use foreign_reads::{foreign_reads, reads_only_input};
 pub use group_ends::{GroupEnd, GroupEnds};

@@ -27,8 +27,8 @@ const PER_DOCUMENT: &[&str] = &[
 /// A pipeline split before its first blocking stage.
 #[derive(Debug)]
 pub struct PerDocumentSplit {
-    /// The per-document stages; never empty. Running them on parts of the input and concatenating
-    /// the outputs gives the same result as running them on the whole input.
+    /// The per-document stages. Running them on parts of the input and concatenating the outputs
+    /// gives the same result as running them on the whole input.
     pub leading: Pipeline,
     /// The top-level fields that `rest` reads; `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
@@ -47,7 +47,7 @@ pub fn per_document_stages(stages: &RawArray) -> usize {
 
 impl Pipeline {
     /// Splits the pipeline; `None` unless it begins with per-document stages that are followed by a
-    /// blocking stage. `per_document` is the result of [`per_document_stages`] for the array that
+    /// blocking stage, or with a blocking stage that takes batches. `per_document` is the result of [`per_document_stages`] for the array that
     /// the pipeline was parsed from.
     pub fn split_per_document(&self, per_document: usize) -> Option<PerDocumentSplit> {
         let is_listed = |written: &Option<usize>| written.is_some_and(|at| at < per_document);
@@ -65,7 +65,9 @@ impl Pipeline {
             }
             position = next;
         }
-        (position > 0).then(|| {
+        let takes_batches =
+            matches!(&*self.stages[position], Stage::Other(it) if it.batch_stage().is_some());
+        (position > 0 || takes_batches).then(|| {
             let rest = self.part(position..self.stages.len());
             PerDocumentSplit {
                 leading: self.part(0..position),

@@ -8,6 +8,7 @@ use bson::raw::RawDocument;
 use bson::{Bson, RawDocumentBuf};
 use document::{DocumentError, raw};
 
+use super::batch_stage::BatchStage;
 use super::borrowed::BorrowedDocuments;
 use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
@@ -168,6 +169,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
 
     /// Set for a `$group` that accepts columnar input as [`super::Followers`].
     fn column_demand(&self) -> Option<ColumnDemand> {
+        None
+    }
+
+    /// Set if the batch executor can run the stage.
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
         None
     }
 

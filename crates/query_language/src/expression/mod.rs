@@ -25,6 +25,7 @@ mod search_meta;
 mod tests;
 mod tree;
 mod value;
+mod vectors;
 mod without_metadata;
 
 use bson::raw::RawBsonRef;

@@ -150,6 +150,11 @@ impl Expression {
         }
     }
 
+    /// Whether the value is always missing, as that of `$$REMOVE`.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self.node, Node::Missing)
+    }
+
     /// Whether this is an argument that was not given.
     pub(super) fn is_absent(&self) -> bool {
         matches!(self.node, Node::NotGiven)

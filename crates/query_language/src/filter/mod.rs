@@ -26,7 +26,9 @@ mod tests;
 mod text;
 mod text_condition;
 mod validation_details;
+mod vectors;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument};
@@ -34,6 +36,7 @@ use document::error::DocumentError;
 use document::path::Path;
 use document::{Edition, ErrorKind, validate};
 
+use crate::batch::{Declined, Inputs, Rows};
 use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
 use crate::near::Near;
@@ -106,6 +109,21 @@ impl Filter {
                 self.root.matches(document)
             }
         })
+    }
+
+    /// Adds the dotted paths that [`Filter::test_rows`] reads. Returns false if the filter can only
+    /// test documents.
+    pub(crate) fn add_vector_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        self.edition == Edition::CURRENT && self.root.add_vector_paths(paths)
+    }
+
+    /// Whether each row of a batch matches. Call it inside `failure::checked`.
+    pub(crate) fn test_rows(
+        &self,
+        inputs: Inputs<'_>,
+        rows: Rows<'_>,
+    ) -> Result<Vec<bool>, Declined> {
+        self.root.test_rows(inputs, rows)
     }
 
     /// Whether `document` passes the query as a validator; an expression error counts as no match.

@@ -14,6 +14,7 @@ use super::equality_set::EqualitySet;
 use super::path_bounds::{KeyPattern, OnArrays, PathBounds};
 use super::rank::Rank;
 use super::text_condition::TextCondition;
+use crate::batch::Accepted;
 use crate::expression::Expression;
 use crate::interruption;
 use crate::intervals::{self, IndexBounds};
@@ -52,6 +53,11 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
 
     /// The pattern, if this is a plain regular expression test.
     fn key_pattern(&self) -> Option<KeyPattern> {
+        None
+    }
+
+    /// The accepted outcomes and the operand, if this is a comparison without a collation.
+    fn plain_comparison(&self) -> Option<(Accepted, &bson::RawBson)> {
         None
     }
 

@@ -8,6 +8,7 @@
 mod array_operators;
 mod parse;
 mod positional;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod top_level;
@@ -28,6 +29,7 @@ use crate::field_list::FieldList;
 use crate::filter::Filter;
 use array_operators::ArrayOperator;
 pub(crate) use parse::{Dialect, PathSpecification, computed, specified};
+pub(crate) use selection::Selection;
 pub use top_level::TopLevelFields;
 
 /// A parsed projection.

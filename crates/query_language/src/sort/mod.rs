@@ -219,6 +219,20 @@ impl SortSpec {
         Ok(())
     }
 
+    /// Like [`SortSpec::encode_key`], given the value of each field. `None` if one is an array.
+    pub(crate) fn encode_values<'v>(
+        &self,
+        values: impl Iterator<Item = RawBsonRef<'v>>,
+        key: &mut Vec<u8>,
+    ) -> Option<()> {
+        for (field, value) in self.fields.iter().zip(values) {
+            value.as_array().is_none().then_some(())?;
+            let value = collated(self.collation.as_ref(), value);
+            key_encoding::encode(value.as_ref(), field.direction, key);
+        }
+        Some(())
+    }
+
     /// Returns the sort key in a new buffer.
     pub fn key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::with_capacity(16 * self.fields.len());

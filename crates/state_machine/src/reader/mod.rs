@@ -18,6 +18,7 @@ mod state;
 mod verify;
 mod verify_shadow;
 mod versions;
+mod write_stamps;
 
 pub use extended::ExtendedSnapshot;
 pub use full_scan::FullScan;
@@ -28,6 +29,7 @@ pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
 pub use state::{EntryScan, ReadableState};
 pub use verify::IndexVerification;
+pub use write_stamps::STAMPED_RECORDS;
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use storage_engine::Engine;
 
 use super::failed_builds::FailedBuilds;
 use super::versions::Versions;
+use super::write_stamps::WriteStamps;
 use crate::catalog::Catalog;
 use crate::checksum::Checksum;
 use crate::cluster_time::Clock;
@@ -36,6 +37,7 @@ pub(crate) struct Shared {
     pub(crate) access_since: AtomicU64,
     /// The last log index that may have changed the settings.
     pub(crate) settings_since: AtomicU64,
+    pub(crate) write_stamps: WriteStamps,
     pub(crate) failed_builds: Mutex<FailedBuilds>,
     /// The last timestamp that this member has filled in, and the applied term at that time.
     pub(crate) last_timestamp: Mutex<Option<(bson::Timestamp, u64)>>,
@@ -47,6 +49,7 @@ impl Shared {
         Shared {
             access_since: AtomicU64::new(published.index),
             settings_since: AtomicU64::new(published.index),
+            write_stamps: WriteStamps::new(published.index),
             failed_builds: Mutex::default(),
             last_timestamp: Mutex::default(),
             engine,

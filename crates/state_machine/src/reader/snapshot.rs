@@ -354,6 +354,14 @@ impl ReadableState for Snapshot {
         self.engine().column_scan(self.as_of())
     }
 
+    fn derived_cache(&self) -> Option<&dyn storage_engine::DerivedCache> {
+        self.engine().derived_cache()
+    }
+
+    fn records_written_at(&self, collection_id: u32, record_id: u64) -> u64 {
+        self.shared().write_stamps.get(collection_id, record_id)
+    }
+
     fn lookup(&self) -> Option<Lookup> {
         self.engine().lookup(self.as_of())
     }

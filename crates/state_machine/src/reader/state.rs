@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use storage_engine::{ColumnScan, ForwardScan, Lookup, Slice, StorageFault};
+use storage_engine::{ColumnScan, DerivedCache, ForwardScan, Lookup, Slice, StorageFault};
 
 use crate::catalog::{Catalog, CollectionCounts, IdKey, Namespace};
 
@@ -40,6 +40,19 @@ pub trait ReadableState: Send + Sync {
     /// holds engine resources.
     fn column_scan(&self) -> Option<Box<dyn ColumnScan>> {
         None
+    }
+
+    /// Where readers may keep what they compute from documents. `None` unless this state is a plain
+    /// snapshot, for which [`ReadableState::records_written_at`] says when that is outdated.
+    fn derived_cache(&self) -> Option<&dyn DerivedCache> {
+        None
+    }
+
+    /// A stamp for the aligned block of [`crate::STAMPED_RECORDS`] record ids that contains
+    /// `record_id`. Two states see the same documents there if they return the same stamp, and it
+    /// is not above [`ReadableState::as_of`] in either.
+    fn records_written_at(&self, _collection_id: u32, _record_id: u64) -> u64 {
+        u64::MAX
     }
 
     /// Keys and values between two keys.

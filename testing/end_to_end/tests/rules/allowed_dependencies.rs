@@ -284,6 +284,7 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
             "base64",
             "bson",
             "fancy-regex",
+            "fearless_simd",
             "jiff",
             "libm",
             "num-bigint",

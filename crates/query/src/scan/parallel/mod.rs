@@ -18,9 +18,9 @@
 //! An idle cursor keeps nothing but its position. Which `$rand` value goes to which document is
 //! not reproducible.
 
-mod boundaries;
+pub(super) mod boundaries;
 mod preparation;
-mod read_ahead;
+pub(super) mod read_ahead;
 pub(crate) mod stages;
 mod top_rows;
 
@@ -86,7 +86,7 @@ struct Split {
     /// The end key of the last range, if the ranges may not cover the rest of the scan, as for a
     /// time series.
     listed_end: Option<Vec<u8>>,
-    read_ahead: ReadAhead,
+    read_ahead: ReadAhead<Job>,
     /// The range whose rows are being returned.
     current: Option<(Keys, Batch)>,
     sparse_ranges: u32,

@@ -10,6 +10,7 @@ use query_language::sort::SortSpec;
 use state_machine::{ReadableState, keyspace};
 
 use super::boundaries::Keys;
+use super::read_ahead::RangeJob;
 use super::stages::Stages;
 use super::top_rows::TopRows;
 use crate::error::QueryError;
@@ -24,7 +25,7 @@ use crate::scan::range::RangeScan;
 use crate::scan::step::{ScanCounts, ScanStep};
 
 /// Maximum size of a range's output, and of the documents held for it.
-pub(super) const BATCH_BYTES_MAX: usize = 2 << 20;
+const BATCH_BYTES_MAX: usize = 2 << 20;
 /// A range is abandoned if it has more than this multiple of the expected number of documents.
 const DENSITY_MAX: u64 = 4;
 /// The number of documents between two checks for cancellation.
@@ -102,9 +103,10 @@ pub(super) struct Job {
     pub collection_bytes: u64,
 }
 
-impl Job {
-    /// Evaluates one range, unless `should_stop` becomes true first.
-    pub fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Result<Batch, Refusal> {
+impl RangeJob for Job {
+    type Outcome = Result<Batch, Refusal>;
+
+    fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Self::Outcome {
         let mut evaluation = Evaluation {
             job: self,
             should_stop,
@@ -122,6 +124,12 @@ impl Job {
         evaluation.finish()
     }
 
+    fn outcome_bytes_max(&self) -> usize {
+        BATCH_BYTES_MAX
+    }
+}
+
+impl Job {
     fn visit_range(&self, keys: &Keys, evaluation: &mut Evaluation<'_>) -> Result<(), Refusal> {
         let (state, from, to) = (&*self.state, keys.from.clone(), Some(keys.to.clone()));
         let mut range = RangeScan::part_of(self.collection_bytes, state, from, to, self.direction);

@@ -14,7 +14,6 @@ use query_language::interruption::{self, Requester};
 use query_language::resources::MemoryShare;
 
 use super::boundaries::{Keys, Ranges};
-use super::preparation::{BATCH_BYTES_MAX, Batch, Job, Refusal};
 use crate::workers::Workers;
 
 const WINDOW_RANGES_MIN: usize = 2;
@@ -26,19 +25,28 @@ const BUSY_RANGES_MAX: u32 = 3;
 /// The value of [`Shared::taken`] once no range is wanted.
 const CLOSED: u64 = u64::MAX;
 
-type Outcome = Result<Batch, Refusal>;
+/// The work on one range, which any thread can do.
+pub(in crate::scan) trait RangeJob: Send + Sync + 'static {
+    type Outcome: Send;
+
+    /// Evaluates one range, unless `should_stop` becomes true first.
+    fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Self::Outcome;
+
+    /// The memory to reserve for each range.
+    fn outcome_bytes_max(&self) -> usize;
+}
 
 /// The query's end of the window. Dropping it stops the workers without waiting for them.
-pub(super) struct ReadAhead {
-    shared: Arc<Shared>,
+pub(in crate::scan) struct ReadAhead<J: RangeJob> {
+    shared: Arc<Shared<J>>,
     /// The memory reserved for the window and for the range whose rows are being returned.
     share: MemoryShare,
 }
 
-struct Shared {
-    job: Job,
+struct Shared<J: RangeJob> {
+    job: J,
     workers: Arc<dyn Workers>,
-    window: Mutex<Window>,
+    window: Mutex<Window<J::Outcome>>,
     has_room: Condvar,
     /// The mutex for `has_room`. A worker holds it from finding the window full until it waits, so
     /// that no notification is lost.
@@ -48,22 +56,22 @@ struct Shared {
     running_workers: AtomicUsize,
 }
 
-struct Window {
+struct Window<Outcome> {
     boundaries: Ranges,
     /// Ranges that a thread has claimed, each with its outcome once there is one.
     slots: VecDeque<(Keys, Option<Outcome>)>,
     capacity: usize,
 }
 
-impl ReadAhead {
+impl<J: RangeJob> ReadAhead<J> {
     /// Starts the first worker; `None` if no memory or no worker is available.
     pub fn start(
-        job: Job,
+        job: J,
         boundaries: Ranges,
         workers: &Arc<dyn Workers>,
         mut share: MemoryShare,
-    ) -> Option<ReadAhead> {
-        if !share.hold((WINDOW_RANGES_MIN + 1) * BATCH_BYTES_MAX) {
+    ) -> Option<ReadAhead<J>> {
+        if !share.hold((WINDOW_RANGES_MIN + 1) * job.outcome_bytes_max()) {
             return None;
         }
         let shared = Arc::new(Shared {
@@ -96,7 +104,11 @@ impl ReadAhead {
             .min(WINDOW_RANGES_PER_THREAD * (running + 1))
             .min(WINDOW_RANGES_MAX);
         let mut window = self.shared.window.lock();
-        if wanted > window.capacity && self.share.hold((wanted + 1) * BATCH_BYTES_MAX) {
+        if wanted > window.capacity
+            && self
+                .share
+                .hold((wanted + 1) * self.shared.job.outcome_bytes_max())
+        {
             window.capacity = wanted;
         }
         let has_room_for_worker = 2 * running < window.capacity;
@@ -108,7 +120,7 @@ impl ReadAhead {
     }
 
     /// Takes the next range and its outcome. The scan must have a range left.
-    pub fn next(&mut self, should_stop: &dyn Fn() -> bool) -> (Keys, Outcome) {
+    pub fn next(&mut self, should_stop: &dyn Fn() -> bool) -> (Keys, J::Outcome) {
         let shared = &*self.shared;
         loop {
             let mut window = shared.window.lock();
@@ -135,7 +147,7 @@ impl ReadAhead {
     }
 }
 
-impl Drop for ReadAhead {
+impl<J: RangeJob> Drop for ReadAhead<J> {
     fn drop(&mut self) {
         let mut window = self.shared.window.lock();
         self.shared.taken.store(CLOSED, Ordering::Relaxed);
@@ -146,10 +158,10 @@ impl Drop for ReadAhead {
     }
 }
 
-impl Shared {
+impl<J: RangeJob> Shared<J> {
     /// Claims the next range for evaluation and returns it with its number; `None` if the window is
     /// full or closed, or no range is left.
-    fn claim(&self, window: &mut Window) -> Option<(u64, Keys)> {
+    fn claim(&self, window: &mut Window<J::Outcome>) -> Option<(u64, Keys)> {
         let taken = self.taken.load(Ordering::Relaxed);
         if taken == CLOSED || window.slots.len() >= window.capacity {
             return None;
@@ -160,7 +172,7 @@ impl Shared {
     }
 
     /// Stores the outcome of a range, or drops it if the query has already moved past that range.
-    fn store(&self, number: u64, outcome: Outcome) {
+    fn store(&self, number: u64, outcome: J::Outcome) {
         let mut window = self.window.lock();
         if let Some(position) = number.checked_sub(self.taken.load(Ordering::Relaxed)) {
             window.slots[position as usize].1 = Some(outcome);
@@ -170,9 +182,9 @@ impl Shared {
 
 /// A worker. It counts in `running_workers` until it is dropped, which also happens if it panics or
 /// never starts.
-struct Worker(Arc<Shared>);
+struct Worker<J: RangeJob>(Arc<Shared<J>>);
 
-impl Worker {
+impl<J: RangeJob> Worker<J> {
     fn run(self) {
         let mut busy_ranges = 0;
         while busy_ranges < BUSY_RANGES_MAX
@@ -210,7 +222,7 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl<J: RangeJob> Drop for Worker<J> {
     fn drop(&mut self) {
         self.0.running_workers.fetch_sub(1, Ordering::Relaxed);
     }
@@ -218,12 +230,12 @@ impl Drop for Worker {
 
 /// A worker's claim on a range. The evaluation is cancelled once the query has moved past the
 /// range.
-struct Claim {
-    shared: Arc<Shared>,
+struct Claim<J: RangeJob> {
+    shared: Arc<Shared<J>>,
     number: u64,
 }
 
-impl Requester for Claim {
+impl<J: RangeJob> Requester for Claim<J> {
     fn has_given_up(&self) -> bool {
         self.shared.taken.load(Ordering::Relaxed) > self.number
     }

@@ -6,6 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
@@ -120,6 +121,10 @@ impl RunStage for AddFields {
             )?;
             Ok(out.finish())
         })
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        Some(BatchStage::Reshape(None, Some(&self.fields)))
     }
 
     fn needs(&self, later: Needs) -> Needs {

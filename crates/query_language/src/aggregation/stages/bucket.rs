@@ -7,6 +7,7 @@ use document::{DocumentError, display, order};
 
 use super::group;
 use super::options::Options;
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::borrowed::BorrowedDocuments;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
@@ -191,6 +192,10 @@ impl RunStage for Bucket {
 
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         self.group.run_borrowed(input)
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        self.group.batch_stage()
     }
 
     fn needs(&self, _: Needs) -> Needs {

@@ -7,6 +7,8 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::DocumentWriter;
 
+use crate::aggregation::batch_stage::BatchStage;
+use crate::aggregation::borrowed::{BorrowedDocuments, Lent};
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
@@ -46,12 +48,25 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
 
 impl RunStage for Count {
     fn run(&self, input: DocumentStream) -> DocumentStream {
+        self.run_borrowed(input.into())
+    }
+
+    fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let field = self.field.clone();
         blocking(input, move |mut input| {
             let mut counter = Box::new(Counter { field, count: 0 });
-            input.try_for_each(|document| counter.push(&document?))?;
+            while let Some(lent) = input.lend_any() {
+                counter.count += match lent? {
+                    Lent::Document(_) => 1,
+                    Lent::Batch(batch) => batch.rows as u64,
+                };
+            }
             counter.finish()
         })
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        Some(BatchStage::Consume(Vec::new()))
     }
 
     fn needs(&self, _: Needs) -> Needs {

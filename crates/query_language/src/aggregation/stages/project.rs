@@ -7,6 +7,7 @@ use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::{DocumentError, Edition};
 
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
@@ -67,6 +68,13 @@ impl RunStage for Project {
             }
             compute(&computed, &document, projected)
         })
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        Some(BatchStage::Reshape(
+            Some(&self.projection),
+            Some(&self.computed),
+        ))
     }
 
     fn needs(&self, later: Needs) -> Needs {

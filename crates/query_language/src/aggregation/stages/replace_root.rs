@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::{DocumentError, display, raw};
 
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
@@ -85,6 +86,10 @@ impl RunStage for ReplaceRoot {
                 )),
             }
         })
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        Some(BatchStage::ReplaceRoot(&self.root))
     }
 
     fn needs(&self, _: Needs) -> Needs {

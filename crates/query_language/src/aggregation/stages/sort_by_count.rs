@@ -5,6 +5,7 @@ use bson::rawdoc;
 use document::{DocumentError, raw};
 
 use super::{group, sorting};
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::borrowed::BorrowedDocuments;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
@@ -63,6 +64,10 @@ impl RunStage for SortByCount {
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let groups = self.group.run_borrowed(input);
         sorting::run(self.sort.clone(), None, self.resources.clone(), groups)
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        self.group.batch_stage()
     }
 
     fn needs(&self, _: Needs) -> Needs {

@@ -3,6 +3,7 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};
 
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
@@ -61,6 +62,10 @@ impl RunStage for Unset {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let projection = self.projection.clone();
         map(input, move |document| Ok(projection.apply(&document)))
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        Some(BatchStage::Reshape(Some(&self.projection), None))
     }
 
     fn needs(&self, later: Needs) -> Needs {

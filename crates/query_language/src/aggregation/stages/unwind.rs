@@ -6,6 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{Path, split_first};
 use document::{DocumentError, display, raw};
 
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::aggregation::unwinding::{Consumer, Unwinding};
@@ -126,6 +127,13 @@ fn parse_options(specification: &RawDocument) -> Result<Options<'_>, DocumentErr
 impl RunStage for Unwind {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.0.of_arrays(input)
+    }
+
+    fn batch_stage(&self) -> Option<BatchStage<'_>> {
+        self.0.index_path.is_none().then_some(BatchStage::Unwind {
+            path: &self.0.path,
+            preserves_empty: self.0.preserve_empty,
+        })
     }
 
     fn needs(&self, later: Needs) -> Needs {

@@ -12,6 +12,7 @@ use document::error::DocumentError;
 use document::order::{self, Number, type_class};
 use document::path::Path;
 
+use crate::batch::Accepted;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
@@ -222,6 +223,15 @@ impl Predicate for Comparison {
             (_, Operator::Greater) => intervals::above(operand, false),
             (_, Operator::GreaterOrEqual) => intervals::above(operand, true),
         }
+    }
+
+    fn plain_comparison(&self) -> Option<(Accepted, &RawBson)> {
+        let accepted = Accepted {
+            less: self.operator.includes_less(),
+            equal: self.operator.includes_equal(),
+            greater: self.operator.includes_greater(),
+        };
+        self.collated.is_none().then_some((accepted, &self.operand))
     }
 
     fn equality(&self) -> Option<RawBsonRef<'_>> {

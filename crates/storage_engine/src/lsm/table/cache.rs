@@ -17,7 +17,7 @@ use rustc_hash::FxBuildHasher;
 
 use super::compression::Dictionary;
 use super::{BlockKind, TableId};
-use crate::Slice;
+use crate::{Derived, DerivedCache, Slice};
 
 /// The share of the capacity for blocks that were used again.
 const HOT_SHARE: f64 = 0.8;
@@ -47,6 +47,8 @@ const USUAL_BLOCK_BYTES: u64 = 4 << 10;
 const REUSE_PERCENT: u64 = 40;
 /// A purge visits every cached block, so it waits for one deleted table per this many cached bytes.
 const PURGE_BYTES_PER_TABLE: u64 = 64 << 20;
+/// Stands for the table in the keys of derived values. No file gets this number.
+const DERIVED: TableId = TableId::MAX;
 
 /// Decompressed and validated blocks, by table and offset.
 pub(crate) struct BlockCache {
@@ -69,6 +71,8 @@ pub(crate) struct BlockCache {
 pub(super) enum Cached {
     Block(BlockKind, Slice),
     Dictionary(Arc<Dictionary>),
+    /// A reader's value, and its size.
+    Derived(Derived, usize),
 }
 
 #[derive(Clone)]
@@ -79,6 +83,7 @@ impl Weighter<(TableId, u64), Cached> for Weight {
         let bytes = match cached {
             Cached::Block(_, bytes) => bytes.len(),
             Cached::Dictionary(dictionary) => dictionary.memory_bytes(),
+            Cached::Derived(_, bytes) => *bytes,
         };
         (bytes + BLOCK_OVERHEAD_BYTES) as u64
     }
@@ -264,6 +269,23 @@ impl BlockCache {
             slot.store(0, Ordering::Relaxed);
         }
         is_same
+    }
+}
+
+impl DerivedCache for BlockCache {
+    fn find(&self, key: u64) -> Option<Derived> {
+        match self.get(DERIVED, key)? {
+            Cached::Derived(value, _) => Some(value),
+            _ => None,
+        }
+    }
+
+    fn keep(&self, key: u64, value: Derived, bytes: usize) {
+        self.insert(DERIVED, key, Cached::Derived(value, bytes));
+    }
+
+    fn capacity_bytes(&self) -> u64 {
+        self.capacity
     }
 }
 

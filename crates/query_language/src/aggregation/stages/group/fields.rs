@@ -5,7 +5,7 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::{self, DocumentWriter};
 
-use crate::accumulators::Accumulator;
+use super::states::States;
 use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::aggregation::column_demand::{ColumnDemand, Followers};
 use crate::expression::{Evaluation, Expression, Value};
@@ -66,6 +66,15 @@ impl Input {
         }
     }
 
+    /// The expressions from which a batch builds the key: the fields of an object, or else the key
+    /// itself.
+    pub fn parts(&self) -> Vec<&Expression> {
+        match self.expression.as_object() {
+            Some(fields) => fields.iter().map(|(_, it)| it).collect(),
+            None => vec![&self.expression],
+        }
+    }
+
     /// The value for `document`, whose extracted fields are `found`.
     pub fn of<'a>(&'a self, document: &'a RawDocument, found: &FieldValues<'a>) -> Evaluation<'a> {
         if let Some(place) = self.place {
@@ -87,7 +96,6 @@ pub(super) struct Field {
     pub name: String,
     pub specification: AccumulatedField,
     argument: Argument,
-    grows: bool,
 }
 
 /// The source of an accumulator's argument.
@@ -116,7 +124,6 @@ impl Field {
         Field {
             name: name.to_owned(),
             argument: Argument::of(specification.argument(), names),
-            grows: specification.grows(),
             specification,
         }
     }
@@ -153,16 +160,23 @@ impl Field {
         &self,
         followers: &Followers<'_>,
         (demand, names): (&ColumnDemand, &Names),
-        accumulator: &mut dyn Accumulator,
+        states: &mut States,
+        group: usize,
     ) -> Result<(), DocumentError> {
         match &self.argument {
             Argument::Found(place) => {
                 let column = demand.inputs.iter().position(|it| *it == names.0[*place]);
-                accumulator.add_all(followers.columns[column.expect("it was added")])
+                states.add_column(group, followers.columns[column.expect("it was added")])
             }
             Argument::Constant(value) => {
                 let value = Some(value.as_raw_bson_ref());
-                (0..followers.count).try_for_each(|_| accumulator.add(value))
+                let mut rows = 0..followers.count;
+                if states.is_boxed() {
+                    return states
+                        .with_accumulator(group, |it| rows.try_for_each(|_| it.add(value)));
+                }
+                rows.for_each(|_| states.add(group, value));
+                Ok(())
             }
             // The path has the same value as in the preceding document, so `$first`, `$last`,
             // `$min` and `$max`, the only accumulators that get here, would not change.
@@ -170,50 +184,32 @@ impl Field {
         }
     }
 
-    /// Accumulates a document and returns the change in memory usage.
+    /// Accumulates a document in `group`.
+    #[inline]
     pub fn feed(
         &self,
         document: &RawDocument,
         found: &FieldValues<'_>,
-        accumulator: &mut dyn Accumulator,
-    ) -> Result<Growth, DocumentError> {
-        if !self.grows {
-            self.add(document, found, accumulator)?;
-            return Ok(Growth::default());
-        }
-        let before = accumulator.bytes();
-        self.add(document, found, accumulator)?;
-        Ok(Growth {
-            before,
-            after: accumulator.bytes(),
-        })
-    }
-
-    fn add(
-        &self,
-        document: &RawDocument,
-        found: &FieldValues<'_>,
-        accumulator: &mut dyn Accumulator,
+        states: &mut States,
+        group: usize,
     ) -> Result<(), DocumentError> {
+        let specification = &self.specification;
+        let computed;
         let value = match &self.argument {
             Argument::Found(place) => found[*place],
             Argument::Constant(value) => Some(value.as_raw_bson_ref()),
-            Argument::Expression => return self.specification.feed(document, accumulator),
+            Argument::Expression if states.is_boxed() => {
+                return states.with_accumulator(group, |it| specification.feed(document, it));
+            }
+            Argument::Expression => {
+                computed = specification.argument().evaluate(document)?;
+                computed.as_ref().map(Value::as_ref)
+            }
         };
-        self.specification.add(value, document, accumulator)
-    }
-}
-
-/// An accumulator's memory usage before and after an update; it may shrink.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Growth {
-    before: usize,
-    after: usize,
-}
-
-impl Growth {
-    /// Applies the change to `bytes`.
-    pub fn added_to(self, bytes: usize) -> usize {
-        bytes + self.after - self.before
+        if states.is_boxed() {
+            return states.with_accumulator(group, |it| specification.add(value, document, it));
+        }
+        states.add(group, value);
+        Ok(())
     }
 }

@@ -9,6 +9,8 @@ use bson::raw::RawBsonRef;
 /// The number of slots; a power of two.
 const PLACES: usize = 512;
 const _: () = assert!(PLACES.is_power_of_two());
+/// With more groups than this, too few lookups would hit.
+pub(super) const GROUPS_MAX: usize = 16 * PLACES;
 /// The maximum length of a cached key.
 const KEY_BYTES_MAX: usize = 30;
 /// The multiplier for Fibonacci hashing: 2^64 divided by the golden ratio.

@@ -59,6 +59,11 @@ impl BorrowedDocuments {
         BorrowedDocuments { documents, needed }
     }
 
+    /// The next document.
+    pub(super) fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
+        self.documents.lend()
+    }
+
     pub(super) fn lend_any(&mut self) -> Option<Result<Lent<'_>, DocumentError>> {
         self.documents.lend_any()
     }

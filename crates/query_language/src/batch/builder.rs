@@ -110,10 +110,10 @@ impl Builder {
         self.typed.as_ref().map_or(0, Vector::bytes) + self.variable_bytes()
     }
 
-    /// The part of the memory that the number of rows does not bound.
+    /// The part of the memory that the number of rows does not bound, after its next growth.
     #[inline]
     pub(super) fn variable_bytes(&self) -> usize {
-        self.mixed.bytes()
+        2 * self.mixed.used_bytes()
     }
 
     pub fn finish(mut self) -> Vector {

@@ -12,7 +12,6 @@ mod frame;
 pub(crate) mod kernels;
 mod vector;
 
-pub(crate) use builder::Builder;
 pub(crate) use distinct::Distinct;
 pub(crate) use extraction::{COLUMNS_MAX, Content, Descent};
 pub use extraction::{ColumnPath, Extraction, Extractor};

@@ -86,6 +86,10 @@ impl EncodedValues {
         self.bytes.capacity() + 4 * self.ends.capacity()
     }
 
+    pub(super) fn used_bytes(&self) -> usize {
+        self.bytes.len() + 4 * self.ends.len()
+    }
+
     pub(super) fn shrink(&mut self) {
         self.bytes.shrink_to_fit();
         self.ends.shrink_to_fit();

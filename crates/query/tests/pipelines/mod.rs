@@ -2,6 +2,7 @@
 //! execution, and check how much work is saved.
 #![allow(clippy::unwrap_used)]
 
+mod bound_current;
 mod group_model;
 mod join_model;
 mod rewrite_model;

@@ -215,33 +215,6 @@ fn a_time_series_uses_a_secondary_index_only_if_its_series_are_short() {
     }
 }
 
-/// The expected values are those of MongoDB 8.0.
-#[test]
-fn field_paths_start_at_a_variable_named_current_except_in_redact() {
-    let database = database(&doc! {}, [doc! { "_id": 1, "a": 1, "s": { "a": 2 } }]);
-    let inner = bson!([
-        { "$match": { "$expr": { "$eq": ["$a", 2] } } },
-        { "$redact": { "$cond": [{ "$eq": ["$a", 1] }, "$$KEEP", "$$PRUNE"] } },
-        { "$project": { "a": 1, "x": "$a", "y": "$$CURRENT.a", "z": "$$ROOT.a", "g": { "$getField": "a" } } },
-    ]);
-    let join = doc! { "$lookup": { "from": "things", "let": { "CURRENT": "$s" }, "pipeline": inner, "as": "j" } };
-    let expected = bson!([{ "_id": 1, "a": 1, "x": 2, "y": 2, "z": 1, "g": 2 }]);
-    assert_eq!(run(&database, &[join])[0].get("j"), Some(&expected));
-}
-
-#[test]
-fn a_variable_named_current_cannot_change_what_a_view_selects() {
-    let mut database = database(&doc! {}, [doc! { "public": false }]);
-    let view = doc! { "viewOn": "things", "pipeline": [{ "$match": { "$expr": "$public" } }] };
-    super::create(&mut database, "view", &view);
-    let join = doc! { "from": "view", "let": { "CURRENT": { "public": true } }, "pipeline": [], "as": "j" };
-    let found = rows(query::aggregate(
-        &database.reader().snapshot(),
-        pipeline(&[doc! { "$lookup": join }]),
-    ));
-    assert_eq!(found.unwrap()[0].get("j"), Some(&bson!([])));
-}
-
 proptest! {
     #[test]
     fn a_filter_on_a_key_keeps_whole_groups(

@@ -320,6 +320,13 @@ impl Context {
         self.edition() > Edition::LAST_FROZEN && self.constants.binds_current
     }
 
+    /// The document in which field paths start, if a `let` variable named `CURRENT` provides it.
+    pub(crate) fn bound_current(&self) -> Option<RawDocumentBuf> {
+        let value = self.binds_current().then(|| self.variable("CURRENT"))??;
+        let document = value.and_then(|it| it.as_document());
+        Some(document.map_or_else(RawDocumentBuf::new, RawDocument::to_owned))
+    }
+
     /// Lets field paths start at the document again.
     pub fn without_bound_current(mut self) -> Context {
         self.constants.binds_current = false;

@@ -35,6 +35,9 @@ struct Densify {
 struct Inner {
     field: Path,
     partition_by: Vec<Path>,
+    /// See [`Context::bound_current`]. As in MongoDB, all documents then form one partition, with
+    /// the partition fields of this one. Their own still order them, unless the bounds are `full`.
+    current: Option<RawDocumentBuf>,
     step: f64,
     /// The step in its original type, which determines the type of generated numbers.
     exact_step: RawBson,
@@ -128,6 +131,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         inner: Arc::new(Inner {
             field: Path::parse(field),
             partition_by,
+            current: context.bound_current(),
             step: step_number,
             exact_step: raw::owned(step),
             unit,
@@ -243,7 +247,10 @@ impl DenseRows {
             };
             is_empty = false;
             inner.check_type(value)?;
-            let mut key = inner.partition(&document);
+            let mut key = match (&inner.current, &inner.bounds) {
+                (Some(_), Bounds::Full) => Vec::new(),
+                _ => inner.partition(&document),
+            };
             key_encoding::encode(value, Direction::Ascending, &mut key);
             match &mut ends {
                 None => ends = Some((raw::owned(value), raw::owned(value))),
@@ -294,8 +301,10 @@ impl DenseRows {
                 }
                 None => return Ok(None),
             };
-            let partition = self.inner.partition(&first.document);
-            let id = self.inner.id(&first.document);
+            let (partition, id) = match &self.inner.current {
+                Some(current) => (Vec::new(), self.inner.id(current)),
+                None => (self.inner.partition(&first.document), self.inner.id(&first.document)),
+            };
             let value = self.inner.value(&first.document);
             let value = raw::owned(value.unwrap_or(RawBsonRef::Null));
             let (low, high) = match (&self.inner.bounds, &self.ends) {

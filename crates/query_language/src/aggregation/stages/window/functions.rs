@@ -122,8 +122,7 @@ impl Function {
                 state.over(window, field, partition)
             }
             (Function::Rank { dense }, State::Rank(rank, previous)) => {
-                let document = partition.document(index)?;
-                let key = sort.map(|sort| sort.key(document)).transpose()?;
+                let key = sort.map(|it| partition.sort_key(it, index)).transpose()?;
                 if key != *previous {
                     *rank = if *dense { *rank + 1 } else { index + 1 };
                     *previous = key;

@@ -46,6 +46,11 @@ struct SetWindowFields {
 #[derive(Debug)]
 struct Inner {
     partition_by: Option<Expression>,
+    /// Whether a change of `partition_by` begins a new partition, besides ordering the documents.
+    is_partitioned: bool,
+    /// See [`crate::Context::bound_current`]. The documents are still sorted by their own fields,
+    /// but the functions read `sortBy` in this one.
+    current: Option<RawDocumentBuf>,
     sort: Option<SortSpec>,
     /// Maps each output field to its index in `functions`.
     targets: Assignments<usize>,
@@ -60,12 +65,12 @@ impl RunStage for SetWindowFields {
         let (inner, is_sorted) = (Arc::clone(&self.inner), self.is_input_sorted);
         blocking(input, move |input| {
             let rows = inner.sorted(input, is_sorted)?;
-            let is_partitioned = inner.partition_by.is_some();
             Ok(Rows {
                 partition: Partition::first(
                     rows,
-                    is_partitioned,
+                    inner.is_partitioned,
                     inner.sort.as_ref(),
+                    inner.current.clone(),
                     &inner.resources,
                 ),
                 index: 0,

@@ -23,6 +23,7 @@ use crate::field_path::check_path;
 use crate::sort::SortSpec;
 
 const RANKS: [&str; 3] = ["$rank", "$denseRank", "$documentNumber"];
+const BY_ORDER: [&str; 4] = ["$top", "$topN", "$bottom", "$bottomN"];
 
 fn fail<T>(message: impl Into<String>) -> Result<T, DocumentError> {
     Err(DocumentError::failed_to_parse(message))
@@ -57,10 +58,15 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             .map_err(|error| DocumentError::location(6_307_900, error.message))?;
         functions.push(parse_function(specification, sort.as_ref(), context)?);
     }
-    let partition_by = partition_by.map(|expression| Expression::parse(expression, context));
+    let (partition_by, is_partitioned) = partition_by
+        .map(|it| parse_partition(it, context))
+        .transpose()?
+        .unzip();
     Ok(Stage::Other(Box::new(SetWindowFields {
         inner: Arc::new(Inner {
-            partition_by: partition_by.transpose()?,
+            partition_by,
+            is_partitioned: is_partitioned == Some(true),
+            current: context.bound_current(),
             sort,
             targets,
             functions,
@@ -69,6 +75,24 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         }),
         is_input_sorted: false,
     })))
+}
+
+/// The expression that orders the partitions, and whether it also separates them.
+fn parse_partition(
+    specification: RawBsonRef<'_>,
+    context: &Context,
+) -> Result<(Expression, bool), DocumentError> {
+    let expression = Expression::parse(specification, context)?;
+    if !context.binds_current() || expression.as_path().is_some() {
+        return Ok((expression, true));
+    }
+    // MongoDB sorts by a field of the document, but looks for the end of a partition in `CURRENT`,
+    // where it finds none.
+    if specification.as_str().is_none() {
+        return Ok((expression, false));
+    }
+    let unbound = context.clone().without_bound_current();
+    Ok((Expression::parse(specification, &unbound)?, false))
 }
 
 fn parse_function(
@@ -254,10 +278,35 @@ fn of_name(
                 Err(error) if error.kind.code() == 15952 => {
                     fail(format!("Unrecognized window function, {name}"))
                 }
+                Ok(_) if context.binds_current() && BY_ORDER.contains(&name) => {
+                    among_ties(name, argument, bounds, &context)
+                }
                 parsed => Ok(Function::Accumulated(parsed?, bounds)),
             }
         }
     }
+}
+
+/// One of [`BY_ORDER`] if its `sortBy` reads the variable `CURRENT`, so that all documents tie. It
+/// selects the same ones as MongoDB.
+fn among_ties(
+    name: &str,
+    argument: RawBsonRef<'_>,
+    bounds: Bounds,
+    context: &Context,
+) -> Result<Function, DocumentError> {
+    let option = |name| raw::field(argument.as_document()?, name).map(raw::owned);
+    let output = option("output").expect("the function has been parsed");
+    let is_first = name.starts_with("$top") || bounds.only_grows();
+    let clause = match (option("n"), is_first) {
+        (None, true) => rawdoc! { "$first": { "$ifNull": [output, null] } },
+        (None, false) => rawdoc! { "$last": { "$ifNull": [output, null] } },
+        (Some(n), true) => rawdoc! { "$firstN": { "input": output, "n": n } },
+        (Some(n), false) => rawdoc! { "$lastN": { "input": output, "n": n } },
+    };
+    let clause = RawBsonRef::Document(&clause);
+    let field = AccumulatedField::parse("output", clause, &Scope::new(context))?;
+    Ok(Function::Accumulated(field, bounds))
 }
 
 /// The element at `index` if `pair` evaluates to an array of two, and otherwise null.

@@ -3,6 +3,7 @@
 
 use std::iter::Peekable;
 
+use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::key_encoding::{self, Direction};
 use document::path::Path;
@@ -23,6 +24,8 @@ pub(super) struct Partition {
     documents: DocumentBuffer,
     /// The sort field, if there is exactly one.
     sort_field: Option<(Path, Direction)>,
+    /// If set, it replaces each document as the source of the sort fields.
+    current: Option<RawDocumentBuf>,
     /// The memory reservation for the state of all functions.
     functions: MemoryShare,
     /// The memory usage of all functions except the one being computed.
@@ -35,6 +38,7 @@ impl Partition {
         input: KeyedStream,
         is_partitioned: bool,
         sort: Option<&SortSpec>,
+        current: Option<RawDocumentBuf>,
         resources: &QueryResources,
     ) -> Partition {
         let sort_field = match sort.map(SortSpec::fields) {
@@ -49,6 +53,7 @@ impl Partition {
             id: None,
             documents: DocumentBuffer::new("$setWindowFields", resources),
             sort_field,
+            current,
             functions: resources.share(),
             other_functions_bytes: 0,
         }
@@ -108,9 +113,20 @@ impl Partition {
         Ok(value.map(Value::into_owned))
     }
 
+    /// The key by which the document at `index` ties with others.
+    pub fn sort_key(&mut self, sort: &SortSpec, index: usize) -> Result<Vec<u8>, DocumentError> {
+        match &self.current {
+            Some(current) if !sort.is_by_score() => sort.key(current),
+            _ => sort.key(self.documents.get(index)?),
+        }
+    }
+
     /// The value of the only sort field; null if it is missing.
     pub fn sort_value(&mut self, index: usize) -> Result<RawBson, DocumentError> {
-        let document = self.documents.get(index)?;
+        let document = match &self.current {
+            Some(current) => current,
+            None => self.documents.get(index)?,
+        };
         let value = self.sort_field.as_ref().and_then(|it| it.0.get(document));
         Ok(raw::owned(value.unwrap_or(RawBsonRef::Null)))
     }

@@ -82,6 +82,12 @@ impl DocumentWriter {
         self.bytes.extend_from_slice(element.bytes);
     }
 
+    /// Copies the bytes of consecutive whole elements.
+    #[inline]
+    pub fn copy_elements(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
     /// Copies an element under another name.
     pub fn copy_as(&mut self, name: &str, element: &Element<'_>) {
         self.header(element.kind(), name);

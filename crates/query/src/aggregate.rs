@@ -370,6 +370,11 @@ impl Collections for OtherCollections {
         index.map_err(|error| to_stage_error(&self.input_failure, error))
     }
 
+    fn narrows_join(&self, collection: &str, field: &str, other: &str) -> bool {
+        let namespace = Namespace::new(&self.own.database, collection);
+        join::is_narrowed_by(&*self.state, &namespace, field, other)
+    }
+
     fn fetches_too_much(&self, filter: &RawDocument, context: &Context) -> bool {
         let state = &*self.state;
         let stages = bson::RawArrayBuf::from_iter([bson::rawdoc! { "$match": filter.to_owned() }]);

@@ -14,6 +14,7 @@ use crate::expression::{Evaluation, Expression, budget};
 use crate::field_list::FieldList;
 use crate::resources::MEMORY_BYTES_MAX;
 use crate::resources::TransientMemory;
+use crate::wanted::{ReadPaths, Wanted};
 
 /// The maximum size of a stage's output document. Writing fails as soon as it is exceeded.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
@@ -50,11 +51,6 @@ impl<L> Assignments<L> {
         self.fields.position(name).is_none()
     }
 
-    /// The top-level fields that are assigned or contain an assignment.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.fields.iter().map(|(name, _)| name)
-    }
-
     /// The assignments below the field `name`.
     pub fn below(&self, name: &str) -> Option<&Assignments<L>> {
         match self.fields.get(name)? {
@@ -82,15 +78,22 @@ impl<L> Assignments<L> {
         self.fields = fields.into_iter().collect();
     }
 
-    /// All assigned values, at any depth.
-    pub fn leaves(&self) -> Vec<&L> {
-        let fields = self.fields.iter();
-        fields
-            .flat_map(|(_, assignment)| match assignment {
-                Assignment::Value(leaf) => vec![leaf],
-                Assignment::Below(nested) => nested.leaves(),
-            })
-            .collect()
+    /// All assigned values, at any depth, with the names of their paths.
+    pub fn leaves(&self) -> Vec<(Vec<&str>, &L)> {
+        let mut found = Vec::new();
+        self.add_leaves(&mut Vec::new(), &mut found);
+        found
+    }
+
+    fn add_leaves<'a>(&'a self, path: &mut Vec<&'a str>, found: &mut Vec<(Vec<&'a str>, &'a L)>) {
+        for (name, assignment) in self.fields.iter() {
+            path.push(name);
+            match assignment {
+                Assignment::Value(leaf) => found.push((path.clone(), leaf)),
+                Assignment::Below(nested) => nested.add_leaves(path, found),
+            }
+            path.pop();
+        }
     }
 
     /// Adds an assignment. Fails if its path equals, contains or lies within an earlier one.
@@ -159,6 +162,23 @@ impl<L> Assignments<L> {
 }
 
 impl Assignments<Expression> {
+    /// What the expressions read of the input, if `later` is wanted of the output.
+    pub fn reads(&self, later: &Wanted) -> Wanted {
+        let mut reads = Wanted::shape();
+        for (path, expression) in self.leaves() {
+            expression.add_wanted(&later.at(path), &mut reads);
+        }
+        reads
+    }
+
+    /// Adds the paths that are read or assigned. Returns false if any field may be read.
+    pub fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        self.leaves().into_iter().all(|(path, expression)| {
+            paths.add_read(&mut path.into_iter());
+            expression.add_needs(paths)
+        })
+    }
+
     /// The input path whose value appears at `path` in the output; `None` if it is computed.
     pub fn origin(&self, path: &str) -> Option<String> {
         let (name, below) = split_first(path);

@@ -52,6 +52,7 @@ mod testing;
 mod tests;
 pub mod update;
 mod vocabulary;
+mod wanted;
 
 pub use crate::context::{Comparison, Context};
 pub use crate::field_path::check_path;

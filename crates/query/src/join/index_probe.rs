@@ -23,13 +23,14 @@ use crate::plan::bounds::end_of;
 use crate::usage::IndexUsage;
 
 /// Maximum values, and maximum matches, per probe.
-const MATCHES_MAX: usize = 512;
+pub(super) const MATCHES_MAX: usize = 512;
 
 /// Answers a join's equality lookups directly from an index of the foreign collection.
 #[derive(Debug)]
 pub(super) struct IndexProbe {
     foreign: Foreign,
     index: Arc<IndexEntry>,
+    matches_max: usize,
 }
 
 impl IndexProbe {
@@ -39,6 +40,7 @@ impl IndexProbe {
         index: &Arc<IndexEntry>,
         field: &Path,
         collation: Option<&Collation>,
+        matches_max: usize,
     ) -> Option<IndexProbe> {
         let is_exact = index.kind.is_ordered()
             && index.fields.first().is_some_and(|(path, _)| path == field)
@@ -49,6 +51,7 @@ impl IndexProbe {
         is_exact.then(|| IndexProbe {
             foreign,
             index: Arc::clone(index),
+            matches_max,
         })
     }
 
@@ -83,7 +86,7 @@ impl IndexProbe {
             let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             for entry in state.range(Bound::Included(&prefix), end) {
                 let (key, value) = entry?;
-                if ids.len() >= MATCHES_MAX {
+                if ids.len() >= self.matches_max {
                     return Ok(None);
                 }
                 let parts = keyspace::index_entry_parts(index.unique, &key, &value);

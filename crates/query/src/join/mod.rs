@@ -13,7 +13,8 @@ use std::sync::Arc;
 use bson::{RawBsonRef, RawDocumentBuf};
 use document::DocumentError;
 use query_language::aggregation::{DocumentStream, EqualityIndex, JoinQuery};
-use state_machine::{ReadableState, keyspace};
+use state_machine::catalog::IndexEntry;
+use state_machine::{Namespace, ReadableState, keyspace};
 
 use crate::error::QueryError;
 use crate::find::PlannedFind;
@@ -23,7 +24,10 @@ use crate::plan::Access;
 use crate::request::ScanDirection;
 use crate::row::Row;
 use hash_table::HashTable;
-use index_probe::IndexProbe;
+use index_probe::{IndexProbe, MATCHES_MAX};
+
+/// The number of matches that are fetched faster than a query is planned that would skip them.
+const FEW_MATCHES_MAX: usize = 8;
 
 /// The hash table or index probe for join queries like `query`, whose plan is `planned`; `None` if
 /// each query has to be planned separately.
@@ -48,16 +52,52 @@ pub(crate) fn equality_index(
             let table = HashTable::build(foreign, collection, &planned.find, query.field)?;
             return Ok(table.map(|table| Arc::new(table) as _));
         }
-        // With other conditions or a sort, a planned query may scan less of the index than a probe
-        // would.
-        _ if !query.is_plain => None,
         Access::Id(_) => collection.indexes.iter().find(|it| it.is_primary_key()),
-        Access::Index(scan) => Some(&scan.index),
+        Access::Index(scan) if query.is_plain || scan.direction == ScanDirection::Forward => Some(&scan.index),
         _ => None,
     };
     let collation = planned.find.collation.as_ref();
-    let probe = index.and_then(|index| IndexProbe::new(foreign, index, query.field, collation));
+    let probe = index.and_then(|index| {
+        let matches_max = probed_matches_max(planned, index, query)?;
+        IndexProbe::new(foreign, index, query.field, collation, matches_max)
+    });
     Ok(probe.map(|probe| Arc::new(probe) as _))
+}
+
+/// The number of matches up to which a probe of `index` replaces the plan; `None` if the rows of the
+/// plan could differ in their order, or in that of their fields.
+fn probed_matches_max(planned: &PlannedFind, index: &IndexEntry, query: &JoinQuery<'_>) -> Option<usize> {
+    let PlannedFind { plan, find, .. } = planned;
+    if query.is_plain {
+        return Some(MATCHES_MAX);
+    }
+    let is_count = find.needed.as_ref().is_some_and(|it| it.is_empty());
+    if find.sort.is_some() && !plan.must_sort
+        || plan.covering.is_some() && !is_count
+        || find.group_ends.is_some()
+    {
+        return None;
+    }
+    let bounds = find.filter.bounds(find.collation.as_ref());
+    let is_bounded = |field: &str| bounds.paths.iter().any(|it| it.path == field);
+    let reads_less = find.limit.is_some()
+        || is_count && plan.covers_filter
+        || index.fields.iter().skip(1).any(|it| is_bounded(it.0.as_str()));
+    Some(if reads_less { FEW_MATCHES_MAX } else { MATCHES_MAX })
+}
+
+/// See [`query_language::aggregation::Collections::narrows_join`].
+pub(crate) fn is_narrowed_by(state: &dyn ReadableState, namespace: &Namespace, field: &str, other: &str) -> bool {
+    let catalog = state.catalog();
+    // Each query of these is planned in any case.
+    if catalog.is_view(namespace) || catalog.time_series(namespace).is_some() {
+        return true;
+    }
+    let has_both = |index: &Arc<IndexEntry>| {
+        let position = |path| index.fields.iter().position(|it| it.0.as_str() == path);
+        matches!((position(field), position(other)), (Some(0), Some(1..)) | (Some(1), Some(0)))
+    };
+    catalog.collection(namespace).is_some_and(|it| it.indexes.iter().any(has_both))
 }
 
 /// The collection that a join reads.

@@ -1,7 +1,6 @@
 //! An output field of `$group`: an accumulator and its arguments.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -13,6 +12,7 @@ use crate::accumulators::{
 };
 use crate::expression::{Expression, Scope, Value, positive_n};
 use crate::sort::SortSpec;
+use crate::wanted::ReadPaths;
 
 /// An accumulator with its arguments.
 #[derive(Debug)]
@@ -183,11 +183,10 @@ impl AccumulatedField {
         !FIXED.contains(&self.name)
     }
 
-    /// Adds the top-level fields that the accumulator reads to `fields`. Returns false if it may
-    /// read any field.
-    pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    /// Adds the paths that the accumulator reads to `fields`. Returns false if it may read any.
+    pub fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let sorted = self.sort.iter().flat_map(|sort| sort.fields());
-        fields.extend(sorted.filter_map(|field| field.path.split('.').next().map(str::to_owned)));
+        sorted.for_each(|field| fields.add_dotted(&field.path));
         !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_needs(fields)
     }
 

@@ -1,26 +1,30 @@
-//! Dependency analysis: the top-level input fields that a pipeline reads. The other fields can be
-//! dropped when a document is read, so that no stage copies, sorts or spills them.
+//! Dependency analysis: the parts of its input that a stage reads. The other parts can be dropped
+//! before it, so that no stage copies, sorts or spills them.
 //!
 //! Dropping them changes no result and suppresses no error of an expression: a computed field
 //! counts even if no later stage reads it.
 
-use super::needs::{Needs, with_sort};
-use super::pipeline::Pipeline;
-use super::pushdown;
-use super::stage::Stage;
+use std::sync::Arc;
 
-impl Pipeline {
-    /// The fields of the input that the output depends on.
-    pub(super) fn needs(&self) -> Needs {
-        let stages = self.stages.iter().rev();
-        stages.fold(None, |later, stage| match stage.as_ref() {
-            Stage::Match { specification, .. } => {
-                let mut fields = later?;
-                pushdown::add_needs(specification, &self.context, &mut fields).then_some(fields)
-            }
-            Stage::Sort(sort) => with_sort(later, sort),
-            Stage::Skip(_) | Stage::Limit(_) => later,
-            Stage::Other(stage) => stage.needs(later),
-        })
-    }
+use super::needs::{add_filtered, add_sorted};
+use super::stage::Stage;
+use crate::context::Context;
+use crate::wanted::Wanted;
+
+/// What `stages` read of their input, if `later` is wanted of their output.
+pub(super) fn of_stages(stages: &[Arc<Stage>], later: Wanted, context: &Context) -> Wanted {
+    let stages = stages.iter().rev();
+    stages.fold(later, |later, stage| of_stage(stage, later, context))
+}
+
+/// Like [`of_stages`], for one stage.
+pub(super) fn of_stage(stage: &Stage, mut later: Wanted, context: &Context) -> Wanted {
+    let is_known = match stage {
+        Stage::Other(stage) => return stage.wants(later),
+        _ if later.is_whole() => true,
+        Stage::Match { specification, .. } => add_filtered(specification, context, &mut later),
+        Stage::Sort(sort) => add_sorted(sort, &mut later),
+        Stage::Skip(_) | Stage::Limit(_) => true,
+    };
+    later.or_whole(is_known)
 }

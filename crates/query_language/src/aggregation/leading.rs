@@ -8,12 +8,15 @@ use document::DocumentError;
 
 use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
+use super::hints::Hints;
 use super::leading_sample::LeadingSample;
+use super::needs::{add_filtered, add_sorted};
 use super::pipeline::Pipeline;
 use super::pushdown::{self, conjunction};
 use super::stage::{CountShape, Stage};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
+use crate::wanted::Wanted;
 
 /// The leading stages as a query for the planner: filter, then sort, skip and limit. "The rest"
 /// below means the stages of the pipeline that follow them.
@@ -51,18 +54,6 @@ impl Pipeline {
     /// returned pipeline runs on the planner's output.
     pub fn split_leading(&self) -> Result<(LeadingFind, Pipeline), DocumentError> {
         split(self)
-    }
-
-    /// The pipeline after predicate pushdown: all stages, in the order in which they would run
-    /// after [`Pipeline::split_leading`].
-    pub(super) fn reordered(self) -> Result<Pipeline, DocumentError> {
-        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, &|_| true)?;
-        let (stages, written) = placed.into_iter().unzip();
-        Ok(Pipeline {
-            stages,
-            written,
-            ..self
-        })
     }
 }
 
@@ -127,25 +118,19 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
             }
             _ => (None, None, None),
         };
-    let (stages, written) = placed.into_iter().skip(taken).unzip();
-    let rest = Pipeline {
-        stages,
-        written,
-        context: pipeline.context.clone(),
-        provided: pipeline.provided,
-    };
+    let mut rest = pipeline.clone();
+    (rest.stages, rest.written) = placed.into_iter().skip(taken).unzip();
+    let (hints, wanted) = Hints::plan(&mut rest.stages, Wanted::Whole, context);
+    rest.hints = hints;
     // The stages after a count read its result, not the documents.
-    let needed = rest.needs().filter(|_| count.is_none());
+    let needed = wanted.top_level().filter(|_| count.is_none());
     let later = count
         .as_ref()
         .map_or_else(|| needed.clone(), |_| Some(BTreeSet::new()));
-    let later = match &sort {
-        Some(sort) => super::needs::with_sort(later, sort),
-        None => later,
-    };
     let stored_fields = later.and_then(|mut fields| {
-        super::pushdown::add_needs(&filter_document, &pipeline.context, &mut fields)
-            .then_some(fields)
+        let is_known = sort.iter().all(|it| add_sorted(it, &mut fields))
+            && add_filtered(&filter_document, context, &mut fields);
+        is_known.then_some(fields)
     });
     let leading = LeadingFind {
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, Element};
 
+use super::needs::add_filtered;
 use super::pipeline::Pipeline;
-use super::pushdown::add_needs;
 use crate::context::Context;
 use crate::filter::Filter;
 use crate::resources::outside_operation;
@@ -89,7 +89,7 @@ impl Node {
         condition.append(name, value);
         let (condition, mut fields) = (condition.finish(), BTreeSet::new());
         match Filter::parse_in(&condition, context) {
-            Ok(filter) if add_needs(&condition, context, &mut fields) => Node::Test(filter, fields),
+            Ok(filter) if add_filtered(&condition, context, &mut fields) => Node::Test(filter, fields),
             _ => Node::Unknown,
         }
     }

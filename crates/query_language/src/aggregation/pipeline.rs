@@ -7,14 +7,18 @@ use bson::{RawDocumentBuf, rawdoc};
 use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
-use super::pushdown::PlacedStage;
+use super::hints::Hints;
+use super::needs::Needs;
+use super::pushdown::{self, PlacedStage};
 use super::pushed::{self, PushedPipeline, Run};
+use super::set_aside::OpenRun;
 use super::stack::Pull;
 use super::stage::{Provided, Stage, geo_near_not_first, rows_wanted, stoppable};
-use super::{metadata_propagation, stages};
+use super::{dependencies, metadata_propagation, stages};
 use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
 use crate::metadata::Meta;
 use crate::sort::SortSpec;
+use crate::wanted::Wanted;
 
 /// The maximum number of stages, including the preceding stages of enclosing pipelines. Each stage
 /// pulls from its predecessor, so this limits the call depth.
@@ -32,6 +36,8 @@ pub struct Pipeline {
     pub(super) context: Context,
     /// The metadata that the output has, for a sub-pipeline that exports it to its enclosing stage.
     pub(super) provided: Provided,
+    /// Empty until the pipeline is optimized.
+    pub(super) hints: Hints,
 }
 
 impl Pipeline {
@@ -137,7 +143,27 @@ impl Pipeline {
             written,
             context: context.clone().without_carried(),
             provided: Provided::by(&inner),
+            hints: Hints::default(),
         })
+    }
+
+    /// The whole pipeline, optimized as by [`Pipeline::split_leading`]. Only the part `later` of its
+    /// output is needed.
+    pub(super) fn optimized(mut self, later: Wanted) -> Result<Pipeline, DocumentError> {
+        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, &|_| true)?;
+        (self.stages, self.written) = placed.into_iter().unzip();
+        self.hints = Hints::plan(&mut self.stages, later, &self.context).0;
+        Ok(self)
+    }
+
+    /// What the stages read of their input, if `later` is wanted of their output.
+    pub(super) fn wants(&self, later: Wanted) -> Wanted {
+        dependencies::of_stages(&self.stages, later, &self.context)
+    }
+
+    /// The top-level fields of the input that the output depends on.
+    pub(super) fn needs(&self) -> Needs {
+        self.wants(Wanted::Whole).top_level()
     }
 
     /// Whether there are no stages.
@@ -170,6 +196,8 @@ impl Pipeline {
                 stage.append(cstr!("$match"), &**specification);
                 Some(stage)
             }
+            (Stage::Skip(rows), None) => Some(rawdoc! { "$skip": i64::try_from(*rows).ok()? }),
+            (Stage::Limit(rows), None) => Some(rawdoc! { "$limit": i64::try_from(*rows).ok()? }),
             _ => None,
         });
         shown.collect()
@@ -185,6 +213,9 @@ impl Pipeline {
         let Some((first, next)) = self.step(0) else {
             return self.output(input.into_stream());
         };
+        if self.hints.has_any(&self.stages) {
+            return self.run(input.into_stream());
+        }
         let bound = rows_wanted(&self.stages[next..]);
         let stream = stages::run_borrowed(&first, input, bound, &self.context);
         self.output(self.run_from(next, stoppable(stream, &self.context)))
@@ -194,7 +225,7 @@ impl Pipeline {
     pub(super) fn pushed(&self) -> PushedPipeline {
         let mut pushed = PushedPipeline::default();
         let resources = self.context.resources();
-        let mut position = 0;
+        let (all, mut position) = (Arc::new(self.clone()), 0);
         while let Some((stage, next)) = self.step(position) {
             let (sink, rest) = match stage.as_ref() {
                 Stage::Sort(sort) => {
@@ -206,15 +237,16 @@ impl Pipeline {
                     None => (pushed::buffer(resources), position),
                 },
                 _ => {
-                    let (one, context) = (Arc::clone(&stage), self.context.clone());
-                    let run =
-                        move |input| stoppable(stages::run(&one, input, None, &context), &context);
+                    let (one, all) = (Arc::clone(&stage), Arc::clone(&all));
+                    let run = move |input| {
+                        let input = all.hints.narrowed(&all.stages[position], input);
+                        stoppable(stages::run(&one, input, None, &all.context), &all.context)
+                    };
                     pushed.add_streaming(stage, Box::new(run));
                     position = next;
                     continue;
                 }
             };
-            let all = self.clone();
             let rest: Run =
                 Box::new(move |rows| all.output(all.run_from(rest, stoppable(rows, &all.context))));
             return pushed.ending_in(sink, rest);
@@ -225,12 +257,39 @@ impl Pipeline {
     /// Runs the stages starting at `position`.
     fn run_from(&self, mut position: usize, input: DocumentStream) -> DocumentStream {
         let mut stream = input;
+        // The runs for which fields are set aside, innermost last, with the positions of their ends.
+        let mut runs: Vec<(OpenRun, usize)> = Vec::new();
         while let Some((stage, next)) = self.step(position) {
+            stream = self.end_runs(&mut runs, position, next, stream);
+            stream = self.hints.narrowed(&self.stages[position], stream);
+            if let Some((length, aside)) = self.hints.aside(&self.stages[position..])
+                && next <= position + length
+            {
+                let (rows, run) = aside.begin(stream);
+                runs.push((run, position + length));
+                stream = rows;
+            }
             let takes_bound = matches!(*stage, Stage::Sort(_)) || stage.makes_documents();
             let bound = takes_bound.then(|| rows_wanted(&self.stages[next..]));
             stream = stages::run(&stage, stream, bound.flatten(), &self.context);
             stream = stoppable(stream, &self.context);
             position = next;
+        }
+        self.end_runs(&mut runs, position, usize::MAX, stream)
+    }
+
+    /// Ends the runs that do not include all stages from `position` to `next`. Nested runs have the
+    /// same end.
+    fn end_runs(
+        &self,
+        runs: &mut Vec<(OpenRun, usize)>,
+        position: usize,
+        next: usize,
+        mut stream: DocumentStream,
+    ) -> DocumentStream {
+        while let Some((run, end)) = runs.pop_if(|(_, end)| *end < next) {
+            stream = run.end(stream, end == position, self.context.resources());
+            stream = stages::bounded(stream, &self.context);
         }
         stream
     }

@@ -10,13 +10,15 @@ use document::{DocumentError, raw};
 
 use super::borrowed::BorrowedDocuments;
 use super::column_demand::ColumnDemand;
+use super::consumer::Consumer;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
 use super::needs::Needs;
-use super::unwinding::{Consumer, Unwinding};
+use super::unwinding::Unwinding;
 use crate::context::{Available, Context, DocumentStream, NearSource, TextScores};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
+use crate::wanted::{ReadPaths, Wanted};
 
 /// The one-document result of a stage that only counts its input: `{$count: field}`, or the
 /// `{$group: {_id: <constant>, field: {$sum: 1}}}` of the drivers' `count_documents`.
@@ -33,6 +35,16 @@ pub struct CountShape {
 pub(super) struct Provided {
     pub available: Available,
     pub text_score: bool,
+}
+
+/// The conditions on a stage's output that may filter its input as well, without being moved there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Inherited {
+    None,
+    /// Those that require a scalar to be present, because the stage only removes values.
+    OnScalars,
+    /// All that are tests of paths, because the stage passes its input on.
+    OnPaths,
 }
 
 /// A parsed stage. Stages that a find can replace have their own variants.
@@ -81,6 +93,14 @@ impl Stage {
     /// Whether the stage is a `$match` without conditions.
     pub fn matches_all(&self) -> bool {
         matches!(self, Stage::Match { filter, .. } if filter.is_always_true())
+    }
+
+    /// The stage's implementation, unless it has a variant of its own.
+    pub fn as_other(&self) -> Option<&dyn RunStage> {
+        match self {
+            Stage::Other(stage) => Some(stage.as_ref()),
+            _ => None,
+        }
     }
 
     /// Whether the stage takes no input.
@@ -161,6 +181,17 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
+    /// Like [`RunStage::needs`], for nested paths too. A stage implements either of the two.
+    fn wants(&self, later: Wanted) -> Wanted {
+        Wanted::of_top_level(self.needs(later.top_level()))
+    }
+
+    /// If the stage streams, and copies all fields other than those that it reads or writes, adds
+    /// the paths of those and returns true.
+    fn add_touched(&self, _paths: &mut dyn ReadPaths) -> bool {
+        false
+    }
+
     /// Set for a `$group` that needs only the first or last document of each group.
     fn group_ends(&self) -> Option<GroupEnds> {
         None
@@ -181,6 +212,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// `None` if no such path is known.
     fn origin(&self, _path: &str) -> Option<String> {
         None
+    }
+
+    /// The conditions on the output that also hold for the input that it came from.
+    fn inherited_conditions(&self) -> Inherited {
+        Inherited::None
     }
 
     /// For a `$group`, the input path whose value is the key, or the part of it, at `path`.
@@ -209,6 +245,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
         self.gives_one_for_each()
     }
 
+    /// Whether the stage stores its input rows, so that their size matters.
+    fn holds_rows(&self) -> bool {
+        false
+    }
+
     /// Starts a push-based execution of a blocking stage; `None` if the stage does not support it.
     fn sink(&self) -> Option<Box<dyn Sink>> {
         None
@@ -219,8 +260,8 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// An `$unwind` stage that relies on being followed by `consumer`.
-    fn with_consumer(&self, _consumer: Consumer) -> Option<Stage> {
+    /// A variant of the stage that saves work by relying on what follows it, if there is one.
+    fn with_consumer(&self, _consumer: Consumer<'_>) -> Option<Stage> {
         None
     }
 

@@ -12,13 +12,9 @@ use document::{DocumentError, raw};
 
 use super::nested_field::with_field;
 use crate::context::DocumentStream;
-use crate::filter::Filter;
-use crate::interruption;
 
 /// The size of the fields beside the array from which it pays to leave them out of rows.
 const OMITTED_BYTES_MIN: usize = 4 << 10;
-/// The cost of testing a row twice, in copies of that size.
-const PASSING_COST: usize = 4;
 
 /// The options of an `$unwind` stage.
 #[derive(Debug, Clone)]
@@ -28,20 +24,8 @@ pub(super) struct Unwinding {
     pub index_path: Option<Path>,
     /// The option `preserveNullAndEmptyArrays`.
     pub preserve_empty: bool,
-    pub consumer: Option<Consumer>,
-}
-
-/// A next stage that lets `$unwind` avoid copying a large document for each member. `fields` include
-/// those that `$unwind` writes.
-#[derive(Debug, Clone)]
-pub(super) enum Consumer {
-    /// A `$match` that reads only `fields`.
-    Filter {
-        filter: Filter,
-        fields: BTreeSet<String>,
-    },
-    /// A `$group` that reads only `fields`, except in the first row of each document.
-    Group { fields: BTreeSet<String> },
+    /// The only fields that are read in the rows of a document after its first, if that is known.
+    pub repeated_fields: Option<BTreeSet<String>>,
 }
 
 impl Unwinding {
@@ -53,10 +37,9 @@ impl Unwinding {
             .collect()
     }
 
-    /// The consumer's fields of a document whose array is at `slot`, if they are much smaller.
+    /// The repeated fields of a document whose array is at `slot`, if they are much smaller.
     fn narrow(&self, document: &RawDocument, slot: &Slot) -> Option<(RawDocumentBuf, Slot)> {
-        let (Consumer::Filter { fields, .. } | Consumer::Group { fields }) =
-            self.consumer.as_ref()?;
+        let fields = self.repeated_fields.as_ref()?;
         let beside = Some(document.as_bytes().len() - slot.value.len())
             .filter(|it| *it >= OMITTED_BYTES_MIN)?;
         let kept = || raw::elements(document).filter(|it| fields.contains(it.name));
@@ -79,7 +62,6 @@ impl Unwinding {
             document: RawDocumentBuf::new(),
             slot: Slot::default(),
             narrow: None,
-            credit: 4 * PASSING_COST,
             remaining: Vec::new(),
             index: 0,
         })
@@ -133,8 +115,6 @@ struct Members {
     slot: Slot,
     /// See [`Unwinding::narrow`].
     narrow: Option<(RawDocumentBuf, Slot)>,
-    /// The copies that a filter has saved, less the cost of the rows that it passed. At 0, rows stay whole.
-    credit: usize,
     /// The types and byte ranges of the members not yet returned, in reverse order.
     remaining: Vec<(ElementType, Range<usize>)>,
     index: i64,
@@ -161,9 +141,7 @@ impl Members {
                 .then(|| unwinding.without_array(&document));
         }
         self.remaining.reverse();
-        // The larger a document, the more a further trial can save.
-        self.credit += document.as_bytes().len() / (4 * OMITTED_BYTES_MIN);
-        self.narrow = (self.remaining.len() > 4 && self.credit > 0)
+        self.narrow = (self.remaining.len() > 4)
             .then(|| unwinding.narrow(&document, &self.slot))
             .flatten();
         self.document = document;
@@ -181,30 +159,12 @@ impl Iterator for Members {
                 let member = &self.document.as_bytes()[member];
                 let (unwinding, index) = (&self.unwinding, self.index);
                 self.index += 1;
-                let row = |slot: &Slot, document| {
-                    unwinding.with_index(slot.filled(document, kind, member), Some(index))
+                let (document, slot) = match &self.narrow {
+                    Some((narrow, slot)) if index > 0 => (narrow, slot),
+                    _ => (&self.document, &self.slot),
                 };
-                match (&self.narrow, &unwinding.consumer) {
-                    (Some((narrow, slot)), Some(Consumer::Group { .. })) if index > 0 => {
-                        return Some(Ok(row(slot, narrow)));
-                    }
-                    // The `$match` tests the other rows again, and reports any error itself.
-                    (Some((narrow, slot)), Some(Consumer::Filter { filter, .. }))
-                        if self.credit > 0 =>
-                    {
-                        let row = row(slot, narrow);
-                        if matches!(filter.try_matches(&row), Ok(false)) {
-                            self.credit += self.document.as_bytes().len() / OMITTED_BYTES_MIN;
-                            if let Err(error) = interruption::count_bytes(row.as_bytes().len()) {
-                                return Some(Err(error));
-                            }
-                            continue;
-                        }
-                        self.credit = self.credit.saturating_sub(PASSING_COST);
-                    }
-                    _ => {}
-                }
-                return Some(Ok(row(&self.slot, &self.document)));
+                let row = slot.filled(document, kind, member);
+                return Some(Ok(unwinding.with_index(row, Some(index))));
             }
             let row = self.input.next()?.map(|document| self.begin(document));
             if let Some(row) = row.transpose() {

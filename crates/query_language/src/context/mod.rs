@@ -12,6 +12,7 @@ mod comparison;
 mod constants;
 mod metadata;
 mod near_source;
+mod parameters;
 mod stop;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use constants::Constants;
 pub(crate) use constants::{RandomSequence, check_variable_name};
 pub(crate) use metadata::{Available, Export, MetaSource, RowMetadata, SearchMeta, TextScores};
 pub(crate) use near_source::NearSource;
+pub(crate) use parameters::Parameters;
 pub(crate) use stop::StopSignal;
 
 /// The prefix that marks a constant whose value is missing, in the document that
@@ -43,6 +45,8 @@ const USER_ROLES: &str = "USER_ROLES";
 pub struct Context {
     comparison: Comparison,
     constants: Constants,
+    /// They hide constants of the same names.
+    parameters: Option<Arc<Parameters>>,
     /// The text index that `$text` searches.
     text: Option<Arc<TextRules>>,
     scores: TextScores,
@@ -85,6 +89,12 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
         _query: &JoinQuery<'_>,
     ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
         Ok(None)
+    }
+
+    /// Whether a query of `collection` for values of `field` may read fewer documents if it also
+    /// bounds `other`.
+    fn narrows_join(&self, _collection: &str, _field: &str, _other: &str) -> bool {
+        false
     }
 
     /// Like `aggregate`, on the pipeline's own collection, which needs no declaration.
@@ -308,6 +318,16 @@ impl Context {
     ) -> Context {
         self.constants.add(more);
         self
+    }
+
+    /// Replaces the variables whose values are read when an expression is evaluated.
+    pub(crate) fn with_parameters(mut self, parameters: Option<Arc<Parameters>>) -> Context {
+        self.parameters = parameters;
+        self
+    }
+
+    pub(crate) fn parameters(&self) -> Option<&Arc<Parameters>> {
+        self.parameters.as_ref()
     }
 
     /// The value of a `let` variable; `Some(None)` if it is defined but missing.

@@ -18,6 +18,7 @@ mod indexed_array;
 mod needs;
 mod operands;
 mod operators;
+mod parameter;
 mod parse;
 mod scope;
 mod search_meta;
@@ -35,6 +36,7 @@ pub(crate) use budget::{bytes_of, check_depth};
 pub(crate) use operators::{TimeUnit, later_in_utc, operator_names, positive_n};
 pub(crate) use scope::Scope;
 pub use tree::Expression;
+pub(crate) use tree::follow;
 pub use value::{Evaluation, Value};
 
 impl Expression {

@@ -9,6 +9,7 @@ use document::path::split_first;
 
 use super::tree::{Expression, Node};
 use super::value::Value;
+use crate::wanted::{ReadPaths, Wanted};
 
 impl Expression {
     /// The value of an expression that reads no field, with missing as null; `None` for any other
@@ -23,26 +24,57 @@ impl Expression {
         Ok(Some(value.map_or(RawBson::Null, Value::into_owned)))
     }
 
-    /// Adds the top-level fields that the value depends on to `fields`. Returns false if it may
-    /// depend on any field, in which case no field may be dropped.
-    pub(crate) fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    /// Adds the paths that the value depends on to `fields`. Returns false if it may depend on any
+    /// field, in which case no field may be dropped.
+    pub(crate) fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         match &self.node {
             Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
             // The operator that binds the variable reports what its value depends on.
             Node::Variable { .. } => true,
             Node::Prepared(prepared) => prepared.add_needs(fields),
-            Node::Path(names) | Node::RootPath(names) => match names.first() {
-                Some(name) => {
-                    fields.insert(name.clone());
-                    true
-                }
-                None => false,
-            },
+            Node::Path(names) | Node::RootPath(names) if names.is_empty() => false,
+            Node::Path(names) | Node::RootPath(names) => {
+                fields.add_read(&mut names.iter().map(String::as_str));
+                true
+            }
             Node::Object(members) => members.iter().all(|(_, value)| value.add_needs(fields)),
             Node::Array(items) => items.iter().all(|item| item.add_needs(fields)),
             Node::Operator { operands, .. } => {
                 operands.iter().all(|operand| operand.add_needs(fields))
             }
+        }
+    }
+
+    /// Adds to `input` what it takes to compute the part `result` of the value, and to fail where
+    /// computing all of it would.
+    pub(crate) fn add_wanted(&self, result: &Wanted, input: &mut Wanted) {
+        let whole = &Wanted::Whole;
+        let parts: &[&Wanted] = match &self.node {
+            Node::Path(names) | Node::RootPath(names) => {
+                return input.add(names.iter().map(String::as_str), result.at([]));
+            }
+            Node::Object(members) => {
+                for (name, value) in members {
+                    value.add_wanted(&result.at([name.as_str()]), input);
+                }
+                return;
+            }
+            Node::Operator { name, .. } => match *name {
+                "$size" | "$isArray" | "$type" => &[&Wanted::Position],
+                "$first" | "$last" | "$ifNull" | "$mergeObjects" => &[result],
+                "$arrayElemAt" | "$slice" => &[result, whole],
+                "$cond" => &[whole, result],
+                _ => &[],
+            },
+            _ => &[],
+        };
+        // The last part applies to all further operands.
+        if let (Some(last), Some((_, operands))) = (parts.last(), self.as_operator()) {
+            for (position, operand) in operands.iter().enumerate() {
+                operand.add_wanted(parts.get(position).unwrap_or(last), input);
+            }
+        } else if !self.add_needs(input) {
+            *input = Wanted::Whole;
         }
     }
 

@@ -7,6 +7,7 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, elements, members};
 use document::{DocumentError, Edition, display, work};
 
+use super::parameter::ParameterPath;
 use super::scope::Scope;
 use super::search_meta::SearchMetaPath;
 use super::tree::{Expression, Node, follow};
@@ -166,6 +167,15 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         return Ok(Node::Variable { above, names });
     }
     let context = scope.context();
+    if let Some(parameters) = context.parameters()
+        && let Some(position) = parameters.names.iter().rposition(|it| it == name)
+    {
+        return Ok(Node::Prepared(Arc::new(ParameterPath {
+            parameters: Arc::clone(parameters),
+            position,
+            names,
+        })));
+    }
     let missing = || match context.edition() {
         // `Edition::First` treats an argument whose value is missing as if it were omitted.
         Edition::First => Node::NotGiven,

@@ -1,6 +1,5 @@
 //! A parsed expression and its evaluation.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -16,6 +15,7 @@ use super::value::{Computation, Evaluation, Value, is_nullish};
 use crate::interruption;
 use crate::math::Math;
 use crate::resources::TransientMemory;
+use crate::wanted::ReadPaths;
 
 /// The operand bytes that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
@@ -448,7 +448,7 @@ pub(super) trait Compute: fmt::Debug + Send + Sync {
     fn compute(&self, environment: Environment<'_>) -> Computation;
 
     /// As [`Expression::add_needs`].
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let _ = fields;
         false
     }

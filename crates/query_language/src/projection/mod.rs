@@ -8,6 +8,7 @@
 mod array_operators;
 mod parse;
 mod positional;
+mod reads;
 #[cfg(test)]
 mod tests;
 mod top_level;

@@ -6,8 +6,6 @@ use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::raw;
 
-use super::{Mode, Node, Projection};
-
 /// The maximum number of names. With more, searching for them costs more than copying the whole
 /// document.
 const NAMES_MAX: usize = 16;
@@ -47,22 +45,6 @@ impl TopLevelFields {
         out.push(0);
         let length = i32::try_from(out.len() - start).expect("no longer than the document");
         out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-    }
-}
-
-impl Projection {
-    /// The top-level input fields that the projection's inclusions and exclusions need, given that
-    /// later stages use only the fields in `later`. In both, `None` stands for all fields.
-    pub(crate) fn needs(&self, later: Option<BTreeSet<String>>) -> Option<BTreeSet<String>> {
-        if self.mode == Mode::Exclusion {
-            return later;
-        }
-        let read = self.root.iter().filter(|(name, node)| match node {
-            Node::Include => later.as_ref().is_none_or(|later| later.contains(*name)),
-            Node::Exclude => false,
-            Node::Below(_) | Node::Operator(_) => true,
-        });
-        Some(read.map(|(name, _)| name.to_owned()).collect())
     }
 }
 

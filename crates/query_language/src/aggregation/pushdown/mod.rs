@@ -6,6 +6,7 @@
 //! ([`RunStage::origin`](super::stage::RunStage::origin)). Other stages keep their order. As in
 //! MongoDB, a stage no longer fails on a document that a moved condition filters out.
 
+mod coalescence;
 mod implied;
 mod slices;
 #[cfg(test)]
@@ -17,9 +18,9 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
-use document::path::split_first;
 use document::raw::{self, DocumentWriter, elements};
 
+use super::needs::is_operator;
 use super::stage::Stage;
 use crate::context::Context;
 use crate::expression::Expression;
@@ -58,12 +59,13 @@ pub(super) fn reorder(
     for (stage, written) in stages.iter().zip(written) {
         let stays = (Arc::clone(stage), *written);
         match stage.as_ref() {
-            Stage::Match { specification, .. } if may_transform_documents(&placed) => {
+            Stage::Match { specification, .. } if !is_one_find(&placed) => {
                 let conditions = conditions(specification, context);
                 let moves = conditions.into_iter().map(|one| destination(one, &placed));
                 let moves: Vec<(usize, Condition)> = moves.collect();
                 let implied = moves.iter().filter_map(|(place, it)| {
                     implied::before_group(it, &placed[..*place], is_worthwhile)
+                        .or_else(|| implied::inherited(it, &placed[..*place]))
                 });
                 let mut inserted = Vec::from_iter(implied);
                 if moves.iter().all(|(place, _)| *place == placed.len()) {
@@ -77,31 +79,16 @@ pub(super) fn reorder(
         }
     }
     slices::move_forward(&mut placed);
-    implied::inform_unwinds(&mut placed, context);
+    let mut placed = coalescence::coalesce(placed, context);
+    implied::inform(&mut placed, context);
     Ok(placed)
 }
 
-/// Adds the top-level fields that a filter reads to `fields`. Returns false if it may read any
-/// field.
-pub(super) fn add_needs(
-    filter: &RawDocument,
-    context: &Context,
-    fields: &mut BTreeSet<String>,
-) -> bool {
-    match looks_at(filter, context) {
-        Dependence::Paths(paths) | Dependence::Fields(paths) => {
-            fields.extend(paths.iter().map(|path| split_first(path).0.to_owned()));
-            true
-        }
-        Dependence::Anything => filter.is_empty(),
-    }
-}
-
-/// Whether any of these stages may transform documents. If none does, pushdown is unnecessary,
-/// because the leading find absorbs filters and sorts as they are.
-fn may_transform_documents(placed: &[PlacedStage]) -> bool {
+/// Whether one find can replace all of these stages and a filter after them, so that pushdown is
+/// unnecessary.
+fn is_one_find(placed: &[PlacedStage]) -> bool {
     let mut stages = placed.iter().map(|(stage, _)| stage.as_ref());
-    stages.any(|stage| matches!(stage, Stage::Other(_)))
+    stages.all(|stage| matches!(stage, Stage::Match { .. } | Stage::Sort(_)))
 }
 
 /// The earliest position for the condition, and the condition rewritten for that position.
@@ -232,11 +219,6 @@ fn looks_at(filter: &RawDocument, context: &Context) -> Dependence {
             Dependence::Fields(fields)
         }
     }
-}
-
-/// Whether `name` is an operator. `$ref`, `$id` and `$db` are not: they are DBRef fields.
-fn is_operator(name: &str) -> bool {
-    name.starts_with('$') && !matches!(name.split('.').next(), Some("$ref" | "$id" | "$db"))
 }
 
 /// Whether the value contains `$rand` or `$meta`.

@@ -6,12 +6,12 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
-use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
 use crate::field_path::check_path;
+use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]
 struct AddFields {
@@ -122,13 +122,19 @@ impl RunStage for AddFields {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
-        // An assigned field is needed too: it keeps its position in the document, and its old value
-        // may be an array that the assignment descends into.
-        let mut fields = with_paths(later, self.fields.names())?;
-        let values = self.fields.leaves();
-        let is_known = values.iter().all(|value| value.add_needs(&mut fields));
-        is_known.then_some(fields)
+    fn wants(&self, mut later: Wanted) -> Wanted {
+        if !later.is_whole() {
+            let reads = self.fields.reads(&later);
+            for (path, _) in self.fields.leaves() {
+                later.replace(path);
+            }
+            later.unite(reads);
+        }
+        later
+    }
+
+    fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        self.fields.add_touched(paths)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -8,10 +8,10 @@ use document::{DocumentError, display, order};
 use super::group;
 use super::options::Options;
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct Bucket {
@@ -193,8 +193,8 @@ impl RunStage for Bucket {
         self.group.run_borrowed(input)
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        self.group.needs(None)
+    fn wants(&self, _: Wanted) -> Wanted {
+        self.group.wants(Wanted::Whole)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

@@ -1,7 +1,6 @@
 //! `$bucketAuto`: buckets with about the same number of documents; equal values share a bucket. The
 //! documents are sorted first, on disk if they do not fit in memory.
 
-use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
 
@@ -17,12 +16,12 @@ use super::granularity::Granularity;
 use super::options::Options;
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::AccumulatedField;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope, Value};
 use crate::resources::{MEMORY_BYTES_MAX, MemoryShare, QueryResources};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct BucketAuto {
@@ -87,12 +86,16 @@ impl RunStage for BucketAuto {
         blocking(input, move |input| Buckets::new(inner, input))
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        let mut fields = BTreeSet::new();
+    fn wants(&self, _: Wanted) -> Wanted {
+        let mut fields = Wanted::shape();
         let mut accumulators = self.inner.fields.iter();
         let is_known = self.inner.group_by.add_needs(&mut fields)
             && accumulators.all(|(_, accumulator)| accumulator.add_needs(&mut fields));
-        is_known.then_some(fields)
+        fields.or_whole(is_known)
+    }
+
+    fn holds_rows(&self) -> bool {
+        true
     }
 }
 

@@ -22,6 +22,7 @@ use crate::expression::{TimeUnit, Value, later_in_utc};
 use crate::field_path::check_path;
 use crate::resources::QueryResources;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::wanted::{ReadPaths, Wanted};
 
 /// The maximum number of documents that one stage generates.
 const GENERATED_MAX: usize = 500_000;
@@ -202,6 +203,17 @@ impl RunStage for Densify {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let inner = Arc::clone(&self.inner);
         blocking(input, move |input| DenseRows::new(inner, input))
+    }
+
+    fn wants(&self, mut later: Wanted) -> Wanted {
+        for path in self.inner.partition_by.iter().chain([&self.inner.field]) {
+            later.add_dotted(path.as_str());
+        }
+        later
+    }
+
+    fn holds_rows(&self) -> bool {
+        true
     }
 }
 

@@ -2,21 +2,19 @@
 //! results for each. The input is read once and pushed through all pipelines. It is buffered only
 //! for a stateful stage that has no sink of its own.
 
-use std::collections::BTreeSet;
-
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::{nesting, placement};
-use crate::aggregation::needs::Needs;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::pushed::PushedPipeline;
 use crate::aggregation::stage::{RunStage, Stage, blocking, text_not_first};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_name;
 use crate::resources::{MEMORY_BYTES_MAX, MemoryShare, QueryResources};
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct Facet {
@@ -54,7 +52,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         if pipeline.begins_with_text() {
             return Err(text_not_first());
         }
-        facets.push((facet.name.to_owned(), pipeline.reordered()?));
+        facets.push((facet.name.to_owned(), pipeline.optimized(Wanted::Whole)?));
     }
     let resources = context.resources().clone();
     Ok(Stage::Other(Box::new(Facet { facets, resources })))
@@ -80,12 +78,12 @@ impl RunStage for Facet {
         })
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        let mut fields = BTreeSet::new();
+    fn wants(&self, _: Wanted) -> Wanted {
+        let mut wanted = Wanted::shape();
         for (_, pipeline) in &self.facets {
-            fields.extend(pipeline.needs()?);
+            wanted.unite(pipeline.wants(Wanted::Whole));
         }
-        Some(fields)
+        wanted
     }
 }
 

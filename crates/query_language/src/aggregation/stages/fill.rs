@@ -10,6 +10,7 @@ use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct Fill {
@@ -156,6 +157,14 @@ fn write_partition(
 impl RunStage for Fill {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.stages.run(input)
+    }
+
+    fn wants(&self, later: Wanted) -> Wanted {
+        self.stages.wants(later)
+    }
+
+    fn holds_rows(&self) -> bool {
+        !self.is_stateless()
     }
 
     fn is_stateless(&self) -> bool {

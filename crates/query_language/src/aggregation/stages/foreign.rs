@@ -1,28 +1,32 @@
 //! `$lookup` and `$unionWith`: documents of other collections.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bson::raw::{RawBsonRef, RawDocument};
-use bson::{RawArrayBuf, RawDocumentBuf};
-use document::path::{Path, split_first};
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use super::join::{self, Matcher};
+use super::join_arguments::Arguments;
 use super::join_cache::{self, Cached, JoinCache};
 use super::join_index::{Correlation, JoinIndex};
+use super::mentions::mentions_variable;
 use super::options::Options;
+use super::prepared_pipeline::{PreparedPipeline, Run};
 use super::other_collections::{ForeignCollection, write_any_of};
 use super::uncorrelated_start::UncorrelatedStart;
-use super::{nesting, placement};
-use crate::aggregation::nested_field::join_values;
-use crate::aggregation::pipeline::Pipeline;
-use crate::aggregation::stage::{Provided, RunStage, Stage, name_of};
+use super::{nesting, placement, skip_limit};
+use crate::aggregation::consumer::Consumer;
+use crate::aggregation::pipeline::{Pipeline, STAGES_MAX};
+use crate::aggregation::stage::{Inherited, Provided, RunStage, Stage, map, name_of};
 use crate::context::{Context, DocumentStream, Export, check_variable_name};
 use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
+use crate::filter::Filter;
 use crate::resources::MEMORY_BYTES_MAX;
+use crate::wanted::{ReadPaths, Wanted};
 
 /// Rejects `$out` and `$merge` in a sub-pipeline.
 fn check_no_write_stages(
@@ -45,29 +49,38 @@ fn check_no_write_stages(
     Ok(())
 }
 
-#[derive(Debug)]
-struct Lookup {
+/// A `$lookup` as it was written, and what the later stages make of its matches.
+#[derive(Debug, Clone)]
+struct Definition {
     from: ForeignCollection,
     context: Context,
     /// The options `localField` and `foreignField`.
     fields: Option<(Path, String)>,
     variables: Vec<(String, Expression)>,
     pipeline: RawArrayBuf,
+    /// The part of each match that is read.
+    wanted: Arc<Wanted>,
+    /// A `$match` that rejects matches later, and that a planned query should include.
+    restriction: Option<RawDocumentBuf>,
+}
+
+#[derive(Debug)]
+struct Lookup {
+    definition: Definition,
     /// The join condition found in `pipeline`; used only if `fields` is `None`.
     correlation: Option<Correlation>,
     /// The index on the foreign field of `fields` or `correlation`.
     index: Option<JoinIndex>,
     cache: JoinCache,
     start: Option<UncorrelatedStart>,
+    prepared: PreparedPipeline,
 }
 
-/// The values of an input document that its matches depend on.
-struct Arguments<'d> {
-    /// The values of the local field; null if it has none.
-    local: Vec<RawBsonRef<'d>>,
-    variables: Vec<Option<Value<'d>>>,
-}
-
+/// The number of candidates from which planning a query with the restriction costs less than
+/// fetching them all.
+const RESTRICTED_CANDIDATES_MIN: usize = 32;
+/// A smaller match is copied faster than it is narrowed.
+const NARROWED_BYTES_MIN: usize = 96;
 /// The maximum size of the matches that are collected for the cache while they stream into
 /// `$unwind`.
 const RECORDED_BYTES_MAX: usize = 1 << 20;
@@ -138,150 +151,98 @@ pub(super) fn parse_lookup(
     let stages = stages.unwrap_or_default();
     check_no_write_stages(&stages, "$lookup", 51047)?;
     let pipeline = raw::array_of(stages);
-    let names: Vec<&str> = variables.iter().map(|(name, _)| name.as_str()).collect();
+    // The sub-pipeline gets the parameters of an enclosing one as variables of its own, so that they
+    // are part of the key of its cache.
+    for name in context.parameters().iter().flat_map(|it| &it.names) {
+        if variables.iter().all(|(known, _)| known != name)
+            && mentions_variable(RawBsonRef::Array(&pipeline), &[name])
+        {
+            let value = Expression::parse(RawBsonRef::String(&format!("$${name}")), context)?;
+            variables.push((name.clone(), value));
+        }
+    }
+    let context = context.clone().with_parameters(None);
+    let names = variables.iter().map(|(name, _)| name.as_str());
     // Report errors in the sub-pipeline at parse time, not on the first document.
-    Pipeline::parse(
-        &pipeline,
-        &context.clone().with_placeholders(names.iter().copied()),
-    )?;
-    // If `let` binds `CURRENT`, field paths read that variable.
-    let is_analyzable = fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
-    let correlation = Correlation::find(&pipeline, &names).filter(|_| is_analyzable);
-    let index = match (&fields, &correlation) {
-        (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
-        (None, Some(correlation)) => Some(JoinIndex::new(&correlation.field, false)),
-        (None, None) => None,
-    };
-    let lookup = Lookup {
-        start: UncorrelatedStart::of(&pipeline, &names).filter(|_| is_analyzable),
-        correlation,
-        index,
-        cache: JoinCache::new(context.resources()),
-        from: ForeignCollection::declare(context, "$lookup", from)?,
-        context: context.clone(),
+    Pipeline::parse(&pipeline, &context.clone().with_placeholders(names))?;
+    let definition = Definition {
+        from: ForeignCollection::declare(&context, "$lookup", from)?,
+        context,
         fields,
         variables,
         pipeline,
+        wanted: Arc::new(Wanted::Whole),
+        restriction: None,
     };
-    Ok(join::stage(lookup, target_path))
+    Ok(join::stage(Lookup::new(definition), target_path))
 }
 
 impl Matcher for Lookup {
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError> {
-        let arguments = self.arguments(document)?;
-        let key = arguments.key();
-        match self.cache.get(key.as_bytes()) {
+        let arguments = self.definition.arguments(document)?;
+        match self.cache.get(arguments.key()) {
             Cached::Hit(matches) => Ok(join_cache::replay(matches)),
-            Cached::Disabled => self.search(arguments),
+            Cached::Disabled => self.search(&arguments),
             Cached::Miss => {
                 let drawn = self.drawn();
-                let matches = self.search(arguments)?;
-                Ok(self.recording(matches, key, drawn))
+                let matches = self.search(&arguments)?;
+                Ok(self.recording(matches, arguments, drawn))
             }
         }
     }
 
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {
-        let arguments = self.arguments(document)?;
-        let key = arguments.key();
-        if let Cached::Hit(matches) = self.cache.get(key.as_bytes()) {
+        let arguments = self.definition.arguments(document)?;
+        if let Cached::Hit(matches) = self.cache.get(arguments.key()) {
             return Ok(matches);
         }
         let drawn = self.drawn();
-        let matches = self.collect(self.search(arguments)?)?;
+        let matches = self.collect(self.search(&arguments)?)?;
         if self.drawn() == drawn {
-            self.cache.offer(key.as_bytes(), &matches);
+            self.cache.offer(arguments.key(), &matches);
         }
         Ok(Arc::new(matches))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
-        if let Some((local, _)) = &self.fields {
-            fields.insert(split_first(local.as_str()).0.to_owned());
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
+        if let Some((local, _)) = &self.definition.fields {
+            fields.add_dotted(local.as_str());
         }
-        let mut variables = self.variables.iter();
+        let mut variables = self.definition.variables.iter();
         variables.all(|(_, value)| value.add_needs(fields))
     }
-}
 
-impl Arguments<'_> {
-    /// The cache key. Arguments share a key only if they are identical, not merely equal.
-    fn key(&self) -> RawDocumentBuf {
-        let mut key = DocumentWriter::with_capacity(64);
-        for value in &self.local {
-            key.append("", *value);
-        }
-        for value in &self.variables {
-            match value {
-                Some(value) => key.append("v", value.as_ref()),
-                None => key.append("m", RawBsonRef::Null),
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Arc<dyn Matcher>> {
+        let mut definition = self.definition.clone();
+        match consumer {
+            Consumer::Reader(wanted) => definition.wanted = Arc::new(wanted.clone()),
+            Consumer::ForeignFilter(filter) if self.gains_from(filter) => {
+                definition.restriction = Some(rawdoc! { "$match": filter.to_owned() });
             }
+            _ => return None,
         }
-        key.finish()
+        Some(Arc::new(Lookup::new(definition)))
     }
 }
 
-impl Lookup {
-    fn arguments<'d>(&'d self, document: &'d RawDocument) -> Result<Arguments<'d>, DocumentError> {
-        let mut local = Vec::new();
-        if let Some((path, _)) = &self.fields {
-            local = join_values(document, path);
-            if local.is_empty() {
-                local.push(RawBsonRef::Null);
-            }
-        }
-        let variables = self.variables.iter().map(|(_, it)| it.evaluate(document));
-        let variables = variables.collect::<Result<_, _>>()?;
-        Ok(Arguments { local, variables })
+impl Definition {
+    fn arguments(&self, document: &RawDocument) -> Result<Arc<Arguments>, DocumentError> {
+        let local = self.fields.as_ref().map(|(path, _)| path);
+        Arguments::of(document, local, &self.variables).map(Arc::new)
     }
 
-    fn search(&self, arguments: Arguments<'_>) -> Result<DocumentStream, DocumentError> {
-        let Arguments { local, variables } = arguments;
-        if variables.is_empty() {
-            return self.search_in(&local, &self.context);
+    fn names(&self) -> Vec<&str> {
+        self.variables.iter().map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// The context in which the variables are constants.
+    fn context_of(&self, arguments: &Arguments) -> Context {
+        let context = self.context.clone();
+        if self.variables.is_empty() {
+            return context;
         }
         let names = self.variables.iter().map(|(name, _)| name.clone());
-        let values = variables.into_iter().map(|it| it.map(Value::into_owned));
-        let bound = names.zip(values).collect();
-        self.search_in(&local, &self.context.clone().with_optional_variables(bound))
-    }
-
-    fn search_in(
-        &self,
-        local: &[RawBsonRef<'_>],
-        context: &Context,
-    ) -> Result<DocumentStream, DocumentError> {
-        if let Some(start) = &self.start
-            && let Some(rows) = start.rows(&self.from, &self.context)?
-        {
-            return run_on(rows, &start.rest, context);
-        }
-        match self.candidates(local, context)? {
-            None => self.from.aggregate(&self.stages(local), context),
-            Some(matches) if self.pipeline.is_empty() => Ok(matches),
-            Some(candidates) => run_on(candidates, &self.pipeline, context),
-        }
-    }
-
-    /// The foreign documents to run the sub-pipeline on, if the join index can provide them.
-    fn candidates(
-        &self,
-        local: &[RawBsonRef<'_>],
-        context: &Context,
-    ) -> Result<Option<DocumentStream>, DocumentError> {
-        let Some(index) = &self.index else {
-            return Ok(None);
-        };
-        let find = |values: &[RawBsonRef<'_>]| {
-            index.matches(&self.from, values, || self.stages(local), context)
-        };
-        let Some(correlation) = &self.correlation else {
-            return find(local);
-        };
-        let operand = correlation.operand(context)?;
-        correlation
-            .values(&operand)
-            .map_or(Ok(None), |it| find(&it))
+        context.with_optional_variables(names.zip(arguments.owned_variables()).collect())
     }
 
     /// The pipeline to run on the foreign collection for an input document with these local values.
@@ -301,21 +262,141 @@ impl Lookup {
         stages
     }
 
+    /// Finds the matches with a query that is parsed and planned for them alone.
+    fn query(&self, arguments: &Arguments) -> Result<DocumentStream, DocumentError> {
+        let (stages, context) = (self.stages(&arguments.local()), self.context_of(arguments));
+        let stages = followed_by(stages, self.restriction.as_deref(), &context);
+        self.from.aggregate(&stages, &context)
+    }
+
+    fn parse(&self, stages: &RawArray, context: &Context) -> Result<Run, DocumentError> {
+        let pipeline = Pipeline::parse(stages, context)?.optimized(Wanted::clone(&self.wanted))?;
+        Ok(Box::new(move |rows| nesting::bound_output(pipeline.run(rows))))
+    }
+}
+
+impl Lookup {
+    fn new(definition: Definition) -> Lookup {
+        let Definition { context, fields, pipeline, .. } = &definition;
+        let names = definition.names();
+        // If `let` binds `CURRENT`, field paths read that variable.
+        let is_analyzable = fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
+        let correlation = Correlation::find(pipeline, &names).filter(|_| is_analyzable);
+        let index = match (fields, &correlation) {
+            (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
+            (None, Some(correlation)) => Some(JoinIndex::new(&correlation.field, false)),
+            (None, None) => None,
+        };
+        Lookup {
+            start: UncorrelatedStart::of(pipeline, &names).filter(|_| is_analyzable),
+            correlation,
+            index,
+            cache: JoinCache::new(context.resources()),
+            prepared: PreparedPipeline::default(),
+            definition,
+        }
+    }
+
+    /// Whether the queries of the join should include a filter on its matches.
+    fn gains_from(&self, filter: &RawDocument) -> bool {
+        let Definition { from, context, .. } = &self.definition;
+        let Some(index) = &self.index else {
+            return true;
+        };
+        Filter::parse_in(filter, context).is_ok_and(|filter| {
+            let bounds = filter.bounds(context.collation());
+            bounds.paths.iter().any(|it| from.narrows_join(index.field(), &it.path))
+        })
+    }
+
+    fn search(self: &Arc<Self>, arguments: &Arc<Arguments>) -> Result<DocumentStream, DocumentError> {
+        let matches = self.whole_matches(arguments)?;
+        if self.definition.wanted.is_whole() {
+            return Ok(matches);
+        }
+        let wanted = Arc::clone(&self.definition.wanted);
+        Ok(map(matches, move |row| {
+            let is_large = row.as_bytes().len() >= NARROWED_BYTES_MIN;
+            Ok(if is_large { wanted.narrow(row) } else { row })
+        }))
+    }
+
+    fn whole_matches(self: &Arc<Self>, arguments: &Arc<Arguments>) -> Result<DocumentStream, DocumentError> {
+        let definition = &self.definition;
+        let Definition { from, context, pipeline, .. } = definition;
+        if let Some(start) = &self.start
+            && let Some(rows) = start.rows(from, context)?
+        {
+            return Ok(definition.parse(&start.rest, &definition.context_of(arguments))?(rows));
+        }
+        let Some(candidates) = self.candidates(arguments)? else {
+            return definition.query(arguments);
+        };
+        let count = candidates.size_hint().1.unwrap_or(usize::MAX);
+        if definition.restriction.is_some() && count >= RESTRICTED_CANDIDATES_MIN {
+            return definition.query(arguments);
+        }
+        if pipeline.is_empty() {
+            return Ok(candidates);
+        }
+        let parse = |context: &Context| definition.parse(pipeline, context);
+        let written = (&**pipeline, &definition.names()[..]);
+        let matches = match self.prepared.begin(written, (arguments, count), context, parse) {
+            Some(execution) => execution.run(candidates),
+            None => parse(&definition.context_of(arguments))?(candidates),
+        };
+        Ok(Arc::clone(self).or_query(matches, Arc::clone(arguments)))
+    }
+
+    /// The foreign documents to run the sub-pipeline on, if the join index can provide them.
+    fn candidates(&self, arguments: &Arguments) -> Result<Option<DocumentStream>, DocumentError> {
+        let (Some(index), definition) = (&self.index, &self.definition) else {
+            return Ok(None);
+        };
+        let query = || (definition.stages(&arguments.local()), definition.context_of(arguments));
+        let find = |values: &[RawBsonRef<'_>]| index.matches(&definition.from, values, query);
+        let Some(correlation) = &self.correlation else {
+            return find(&arguments.local());
+        };
+        let values = correlation.values(arguments);
+        values.map_or(Ok(None), |it| find(&Vec::from_iter(it.iter().map(Value::as_ref))))
+    }
+
+    /// Continues with the join's query if `matches` fail. Constants and index bounds keep that query
+    /// from evaluating expressions on some of the candidates, so only its error counts.
+    fn or_query(self: Arc<Self>, mut matches: DocumentStream, arguments: Arc<Arguments>) -> DocumentStream {
+        let (mut returned, mut arguments) = (0, Some(arguments));
+        Box::new(std::iter::from_fn(move || {
+            let mut next = matches.next();
+            if let Some(arguments) = arguments.take_if(|_| matches!(next, Some(Err(_)))) {
+                let definition = &self.definition;
+                let stages = definition.stages(&arguments.local());
+                matches = match definition.from.aggregate(&stages, &definition.context_of(&arguments)) {
+                    Ok(rows) => skip_limit::skip(returned, rows),
+                    Err(error) => return Some(Err(error)),
+                };
+                next = matches.next();
+            }
+            returned += 1;
+            next
+        }))
+    }
+
     /// The number of random values drawn so far. Matches are cached only if computing them drew
     /// none, because `$rand` and `$sample`, even inside a view, are nondeterministic.
     fn drawn(&self) -> Option<u64> {
-        self.context.random_numbers().map(|numbers| numbers.drawn())
+        self.definition.context.random_numbers().map(|it| it.drawn())
     }
 
     /// Wraps `matches` to offer them to the cache once they are fully consumed.
     fn recording(
         self: Arc<Self>,
         mut matches: DocumentStream,
-        key: RawDocumentBuf,
+        arguments: Arc<Arguments>,
         drawn: Option<u64>,
     ) -> DocumentStream {
         let mut recorded = Some(RawArrayBuf::new());
-        let mut share = self.context.resources().optional_share(RECORDED_BYTES_MAX);
+        let mut share = self.definition.context.resources().optional_share(RECORDED_BYTES_MAX);
         Box::new(std::iter::from_fn(move || {
             let next = matches.next();
             match (&next, recorded.take()) {
@@ -328,7 +409,7 @@ impl Lookup {
                     }
                 }
                 (None, Some(rows)) if self.drawn() == drawn => {
-                    self.cache.offer(key.as_bytes(), &rows);
+                    self.cache.offer(arguments.key(), &rows);
                 }
                 _ => {}
             }
@@ -338,7 +419,7 @@ impl Lookup {
 
     fn collect(&self, matches: DocumentStream) -> Result<RawArrayBuf, DocumentError> {
         let mut found = RawArrayBuf::new();
-        let mut share = self.context.resources().share();
+        let mut share = self.definition.context.resources().share();
         for row in matches {
             found.push(row?);
             let bytes = found.as_bytes().len();
@@ -347,7 +428,7 @@ impl Lookup {
                     4568,
                     format!(
                         "Total size of documents in {} matching pipeline's $lookup stage exceeds {MEMORY_BYTES_MAX} bytes",
-                        self.from.name().unwrap_or("$documents")
+                        self.definition.from.name().unwrap_or("$documents")
                     ),
                 ));
             }
@@ -357,14 +438,14 @@ impl Lookup {
     }
 }
 
-fn run_on(
-    rows: DocumentStream,
-    stages: &RawArrayBuf,
-    context: &Context,
-) -> Result<DocumentStream, DocumentError> {
-    Ok(nesting::bound_output(
-        Pipeline::parse(stages, context)?.reordered()?.run(rows),
-    ))
+/// `stages` and then `last`, unless that would exceed the limit on the length of a pipeline.
+fn followed_by(mut stages: RawArrayBuf, last: Option<&RawDocument>, context: &Context) -> RawArrayBuf {
+    // A view may add stages of its own.
+    let has_room = || context.stages_around() + raw::members(&stages).count() < STAGES_MAX / 2;
+    if let Some(last) = last.filter(|_| has_room()) {
+        stages.push(last);
+    }
+    stages
 }
 
 fn is_source_stage(stage: &RawBsonRef<'_>) -> bool {
@@ -381,7 +462,7 @@ fn match_stage(field: &str, values: &[RawBsonRef<'_>]) -> RawDocumentBuf {
     out.finish()
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct UnionWith {
     from: ForeignCollection,
     context: Context,
@@ -438,6 +519,24 @@ impl RunStage for UnionWith {
             rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
         });
         Box::new(input.chain(more.flatten()))
+    }
+
+    fn wants(&self, later: Wanted) -> Wanted {
+        later
+    }
+
+    fn inherited_conditions(&self) -> Inherited {
+        Inherited::OnPaths
+    }
+
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
+        let Consumer::ForeignFilter(filter) = consumer else {
+            return None;
+        };
+        let stage = rawdoc! { "$match": filter.to_owned() };
+        let mut union = self.clone();
+        union.pipeline = followed_by(union.pipeline, Some(&stage), &self.context);
+        Some(Stage::Other(Box::new(union)))
     }
 
     fn provides(&self) -> Provided {

@@ -23,6 +23,7 @@ use crate::expression::{Expression, Value, bytes_of};
 use crate::field_path::check_path;
 use crate::filter::Filter;
 use crate::resources::{MEMORY_BYTES_MAX, MemoryShare};
+use crate::wanted::ReadPaths;
 
 #[derive(Debug)]
 struct GraphLookup {
@@ -115,7 +116,7 @@ impl Matcher for GraphLookup {
         Ok(Arc::new(found.into_values().collect()))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         self.start_with.add_needs(fields)
     }
 }
@@ -231,18 +232,16 @@ fn has_null(values: &[RawBsonRef<'_>]) -> bool {
 
 impl GraphLookup {
     fn connected_to(&self, values: &[RawBsonRef<'_>]) -> Result<DocumentStream, DocumentError> {
-        let stages = || self.stages(values);
+        let query = || (self.stages(values), self.context.clone());
         if !has_null(values)
-            && let Some(rows) = self
-                .index
-                .matches(&self.from, values, stages, &self.context)?
+            && let Some(rows) = self.index.matches(&self.from, values, query)?
         {
             return Ok(match &self.restriction {
                 Some((_, filter)) => matching::run(filter.clone(), rows),
                 None => rows,
             });
         }
-        self.from.aggregate(&stages(), &self.context)
+        self.from.aggregate(&self.stages(values), &self.context)
     }
 
     fn stages(&self, values: &[RawBsonRef<'_>]) -> RawArrayBuf {

@@ -1,7 +1,6 @@
 //! The join logic shared by `$lookup` and `$graphLookup`. Each input document gets an array field
 //! with its matches. If an `$unwind` of that array follows, the matches are streamed instead.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -10,11 +9,12 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::path::{Path, split_first};
 
-use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::DocumentStream;
+use crate::aggregation::consumer::Consumer;
+use crate::wanted::{ReadPaths, Wanted};
 
 /// Finds the documents that are joined to an input document.
 pub(super) trait Matcher: Debug + Send + Sync {
@@ -24,9 +24,14 @@ pub(super) trait Matcher: Debug + Send + Sync {
     /// All matches; fails if they exceed the stage's size limit.
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError>;
 
-    /// Adds the top-level input fields that the matches depend on to `fields`. Returns false if
-    /// they may depend on any field.
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool;
+    /// Adds the input paths that the matches depend on to `fields`. Returns false if they may depend
+    /// on any field.
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool;
+
+    /// As [`RunStage::with_consumer`], for the consumer of each match.
+    fn with_consumer(&self, _consumer: Consumer<'_>) -> Option<Arc<dyn Matcher>> {
+        None
+    }
 }
 
 /// A stage that stores the matches at `target`.
@@ -53,9 +58,27 @@ impl RunStage for Join {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
-        let mut fields = with_paths(later, [self.target.as_str()])?;
-        self.matcher.add_needs(&mut fields).then_some(fields)
+    fn wants(&self, mut later: Wanted) -> Wanted {
+        later.replace(self.target.components());
+        let is_known = self.matcher.add_needs(&mut later);
+        later.or_whole(is_known)
+    }
+
+    fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        paths.add_dotted(self.target.as_str());
+        self.matcher.add_needs(paths)
+    }
+
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
+        let matcher = match consumer {
+            Consumer::Reader(row) => {
+                let wanted = Some(row.at(self.target.components())).filter(|it| !it.is_whole())?;
+                self.matcher.with_consumer(Consumer::Reader(&wanted))
+            }
+            other => self.matcher.with_consumer(other),
+        }?;
+        let target = self.target.clone();
+        Some(Stage::Other(Box::new(Join { matcher, target })))
     }
 
     fn origin(&self, path: &str) -> Option<String> {

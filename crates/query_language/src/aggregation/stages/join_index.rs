@@ -12,9 +12,10 @@ use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::Path;
 use document::{DocumentError, raw};
 
+use super::join_arguments::Arguments;
 use super::other_collections::ForeignCollection;
 use crate::context::{Context, DocumentStream, EqualityIndex, JoinQuery};
-use crate::expression::Expression;
+use crate::expression::{Value, follow};
 
 /// The index of one join stage on one field of the foreign collection.
 #[derive(Debug)]
@@ -36,14 +37,17 @@ impl JoinIndex {
         }
     }
 
+    pub fn field(&self) -> &str {
+        self.field.as_str()
+    }
+
     /// The documents whose field equals one of `values`, or `None` if the caller has to run its
-    /// query, which `pipeline` builds.
+    /// query, whose pipeline and context `query` builds.
     pub fn matches(
         &self,
         from: &ForeignCollection,
         values: &[RawBsonRef<'_>],
-        pipeline: impl FnOnce() -> RawArrayBuf,
-        context: &Context,
+        query: impl FnOnce() -> (RawArrayBuf, Context),
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if values.iter().any(has_operator) {
             return Ok(None);
@@ -58,11 +62,12 @@ impl JoinIndex {
             {
                 return Ok(None);
             }
+            let (pipeline, context) = query();
             let index = from.equality_index(&JoinQuery {
                 field: &self.field,
-                pipeline: &pipeline(),
+                pipeline: &pipeline,
                 is_plain: self.is_plain,
-                context,
+                context: &context,
             })?;
             self.index.get_or_init(|| index);
         }
@@ -85,8 +90,9 @@ fn has_operator(value: &RawBsonRef<'_>) -> bool {
 #[derive(Debug)]
 pub(super) struct Correlation {
     pub field: String,
-    /// The operand that names the variable.
-    operand: String,
+    /// The position of the variable in `let`, and the path within its value.
+    variable: usize,
+    path: Vec<String>,
     is_list: bool,
 }
 
@@ -99,24 +105,23 @@ impl Correlation {
         filters.find_map(|filter| Correlation::in_conjunction(filter, false, variables))
     }
 
-    /// The value of the variable, for [`Correlation::values`].
-    pub fn operand(&self, context: &Context) -> Result<Expression, DocumentError> {
-        Expression::parse(RawBsonRef::String(&self.operand), context)
-    }
-
     /// Values such that every document that satisfies the condition also matches
     /// `{field: {$in: values}}`. `None` if a value is an array, null or missing, because
     /// expressions and filters compare those differently.
-    pub fn values<'v>(&self, operand: &'v Expression) -> Option<Vec<RawBsonRef<'v>>> {
-        let value = operand.as_constant()?.as_raw_bson_ref();
-        let values = if self.is_list {
-            raw::members(value.as_array()?).collect()
-        } else {
-            vec![value]
+    pub fn values<'v>(&self, arguments: &'v Arguments) -> Option<Vec<Value<'v>>> {
+        let variable = arguments.variables().nth(self.variable)??;
+        let operand = follow(variable, &self.path)?;
+        let values = match (&operand, self.is_list) {
+            (_, false) => vec![operand],
+            (Value::Borrowed(list), true) => raw::members(list.as_array()?).map(Value::Borrowed).collect(),
+            (Value::Owned(list), true) => {
+                let members = raw::members(list.as_array()?);
+                members.map(|it| Value::Owned(raw::owned(it))).collect()
+            }
         };
-        let differs = |value: &RawBsonRef| {
+        let differs = |value: &Value<'_>| {
             matches!(
-                value,
+                value.as_ref(),
                 RawBsonRef::Array(_) | RawBsonRef::Null | RawBsonRef::Undefined
             )
         };
@@ -149,11 +154,13 @@ impl Correlation {
 
     fn of(path: &str, operand: &str, is_list: bool, variables: &[&str]) -> Option<Correlation> {
         let field = path.strip_prefix('$').filter(|it| !it.starts_with('$'))?;
-        let variable = operand.strip_prefix("$$")?.split('.').next()?;
-        let is_usable = variables.contains(&variable) && !Path::parse(field).has_positions();
-        is_usable.then(|| Correlation {
+        let mut names = operand.strip_prefix("$$")?.split('.');
+        let name = names.next()?;
+        let variable = variables.iter().rposition(|it| *it == name)?;
+        (!Path::parse(field).has_positions()).then(|| Correlation {
             field: field.to_owned(),
-            operand: operand.to_owned(),
+            variable,
+            path: names.map(str::to_owned).collect(),
             is_list,
         })
     }

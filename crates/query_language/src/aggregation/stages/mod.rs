@@ -14,13 +14,16 @@ mod granularity;
 mod graph_lookup;
 mod group;
 mod join;
+mod join_arguments;
 mod join_cache;
 mod join_index;
 mod matching;
+mod mentions;
 pub(super) mod nesting;
 mod options;
 mod other_collections;
 pub(super) mod placement;
+mod prepared_pipeline;
 mod project;
 mod rank_fusion;
 mod redact;
@@ -156,7 +159,7 @@ pub(super) fn run_borrowed(
 
 /// Rejects oversized intermediate documents. Callers that return or store documents enforce a lower
 /// limit; `Edition::First` applies that lower limit to the output of every stage.
-fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
+pub(super) fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     let bytes_max = match context.edition() {
         Edition::First => DOCUMENT_BYTES_MAX,
         Edition::Second | Edition::Third | Edition::Fourth => INTERMEDIATE_BYTES_MAX,

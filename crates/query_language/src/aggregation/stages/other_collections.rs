@@ -50,6 +50,11 @@ impl ForeignCollection {
         Ok(nesting::bound_output(rows))
     }
 
+    pub(super) fn narrows_join(&self, field: &str, other: &str) -> bool {
+        let narrows = |name| self.collections.narrows_join(name, field, other);
+        self.name().is_some_and(narrows)
+    }
+
     pub(super) fn equality_index(
         &self,
         query: &JoinQuery<'_>,

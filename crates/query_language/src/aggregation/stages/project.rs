@@ -7,12 +7,12 @@ use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::{DocumentError, Edition};
 
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
 use crate::projection::{Dialect, Projection, computed, specified};
+use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]
 struct Project {
@@ -69,11 +69,15 @@ impl RunStage for Project {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
-        let mut fields = self.projection.needs(later)?;
-        let computed = self.computed.leaves();
-        let known = computed.iter().all(|value| value.add_needs(&mut fields));
-        known.then_some(fields)
+    fn wants(&self, later: Wanted) -> Wanted {
+        let reads = self.computed.reads(&later);
+        let mut wanted = self.projection.wants(later);
+        wanted.unite(reads);
+        wanted
+    }
+
+    fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        self.computed.is_empty() && self.projection.add_excluded(paths)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -7,7 +7,7 @@ use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::{self, DocumentWriter};
 
-use crate::aggregation::stage::{RunStage, Stage};
+use crate::aggregation::stage::{Inherited, RunStage, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Value};
 
@@ -40,6 +40,10 @@ impl RunStage for Redact {
             };
             redacted(&expression, &document, &document).transpose()
         }))
+    }
+
+    fn inherited_conditions(&self) -> Inherited {
+        Inherited::OnScalars
     }
 
     fn is_stateless(&self) -> bool {

@@ -1,16 +1,15 @@
 //! `$replaceRoot` and `$replaceWith`: an expression gives the whole new document.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::{DocumentError, display, raw};
 
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Value};
 use crate::metadata;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct ReplaceRoot {
@@ -87,12 +86,11 @@ impl RunStage for ReplaceRoot {
         })
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        // Unless the root is an object expression, keep all fields: the error for a result that is
-        // not a document prints the whole input.
-        self.root.as_object()?;
-        let mut fields = BTreeSet::new();
-        self.root.add_needs(&mut fields).then_some(fields)
+    fn wants(&self, later: Wanted) -> Wanted {
+        // As in MongoDB, the error for a result that is not a document shows only these fields.
+        let mut wanted = Wanted::shape();
+        self.root.add_wanted(&later, &mut wanted);
+        wanted
     }
 
     fn origin(&self, path: &str) -> Option<String> {

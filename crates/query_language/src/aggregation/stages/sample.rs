@@ -10,12 +10,12 @@ use super::options::Options;
 use super::sorting;
 use crate::aggregation::borrowed::BorrowedDocuments;
 use crate::aggregation::leading_sample::LeadingSample;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage, blocking};
 use crate::coercion;
 use crate::context::{Context, DocumentStream, RandomSequence};
 use crate::resources::QueryResources;
 use crate::spill::DocumentSorter;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct Sample {
@@ -78,7 +78,7 @@ impl RunStage for Sample {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
+    fn wants(&self, later: Wanted) -> Wanted {
         later
     }
 

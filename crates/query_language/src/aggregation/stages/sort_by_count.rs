@@ -6,11 +6,11 @@ use document::{DocumentError, raw};
 
 use super::{group, sorting};
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct SortByCount {
@@ -65,8 +65,8 @@ impl RunStage for SortByCount {
         sorting::run(self.sort.clone(), None, self.resources.clone(), groups)
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        self.group.needs(None)
+    fn wants(&self, _: Wanted) -> Wanted {
+        self.group.wants(Wanted::Whole)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

@@ -11,6 +11,7 @@ use bson::raw::{RawArray, RawBsonRef};
 use document::{DocumentError, raw};
 
 use super::join_cache;
+use super::mentions::{mentions, mentions_variable};
 use super::other_collections::ForeignCollection;
 use crate::aggregation::metadata_propagation::GROUPING_STAGES;
 use crate::aggregation::stage::name_of;
@@ -32,12 +33,7 @@ pub(super) struct UncorrelatedStart {
 impl UncorrelatedStart {
     pub fn of(pipeline: &RawArray, variables: &[&str]) -> Option<Self> {
         let stages = Vec::from_iter(raw::members(pipeline));
-        let is_variable = |text: &str| {
-            text.strip_prefix("$$")
-                .and_then(|it| it.split('.').next())
-                .is_some_and(|it| variables.contains(&it))
-        };
-        let correlated = stages.iter().position(|it| mentions(*it, &is_variable))?;
+        let correlated = stages.iter().position(|it| mentions_variable(*it, variables))?;
         let groups = |it: &RawBsonRef<'_>| {
             it.as_document()
                 .is_some_and(|it| GROUPING_STAGES.contains(&name_of(it)))
@@ -84,11 +80,4 @@ impl UncorrelatedStart {
         }
         Ok((drawn() == before).then(|| (Arc::new(rows), share)))
     }
-}
-
-/// Whether a string or field name at any depth passes `test`. The nesting of requests is limited.
-fn mentions(value: RawBsonRef<'_>, test: &impl Fn(&str) -> bool) -> bool {
-    let mut elements = raw::as_container(value).into_iter().flat_map(raw::elements);
-    value.as_str().is_some_and(test)
-        || elements.any(|it| test(it.name) || mentions(it.value(), test))
 }

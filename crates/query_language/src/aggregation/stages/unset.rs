@@ -3,11 +3,11 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};
 
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path_in;
 use crate::projection::{PathSpecification, Projection};
+use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]
 struct Unset {
@@ -63,8 +63,12 @@ impl RunStage for Unset {
         map(input, move |document| Ok(projection.apply(&document)))
     }
 
-    fn needs(&self, later: Needs) -> Needs {
-        later
+    fn wants(&self, later: Wanted) -> Wanted {
+        self.projection.wants(later)
+    }
+
+    fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        self.projection.add_excluded(paths)
     }
 
     fn origin(&self, path: &str) -> Option<String> {

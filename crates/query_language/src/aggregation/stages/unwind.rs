@@ -6,11 +6,12 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{Path, split_first};
 use document::{DocumentError, display, raw};
 
-use crate::aggregation::needs::{Needs, with_paths};
 use crate::aggregation::stage::{RunStage, Stage};
-use crate::aggregation::unwinding::{Consumer, Unwinding};
+use crate::aggregation::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path;
+use crate::aggregation::consumer::Consumer;
+use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]
 struct Unwind(Arc<Unwinding>);
@@ -65,7 +66,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, _: &Context) -> Result<Stage, Docu
         path: Path::parse(path),
         index_path: options.index_path.map(Path::parse),
         preserve_empty: options.preserve_empty,
-        consumer: None,
+        repeated_fields: None,
     }))
 }
 
@@ -128,9 +129,19 @@ impl RunStage for Unwind {
         self.0.of_arrays(input)
     }
 
-    fn needs(&self, later: Needs) -> Needs {
-        let paths = self.0.index_path.iter().chain([&self.0.path]);
-        with_paths(later, paths.map(Path::as_str))
+    fn wants(&self, mut later: Wanted) -> Wanted {
+        if let Some(index) = &self.0.index_path {
+            later.add(index.components(), Wanted::Position);
+        }
+        later.add(self.0.path.components(), Wanted::shape());
+        later
+    }
+
+    fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
+        for path in self.0.index_path.iter().chain([&self.0.path]) {
+            paths.add_dotted(path.as_str());
+        }
+        true
     }
 
     fn origin(&self, path: &str) -> Option<String> {
@@ -143,9 +154,12 @@ impl RunStage for Unwind {
         true
     }
 
-    fn with_consumer(&self, consumer: Consumer) -> Option<Stage> {
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
+        let Consumer::Group(fields) = consumer else {
+            return None;
+        };
         Some(stage(Unwinding {
-            consumer: Some(consumer),
+            repeated_fields: Some(fields.clone()),
             ..Unwinding::clone(&self.0)
         }))
     }

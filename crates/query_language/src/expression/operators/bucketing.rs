@@ -9,6 +9,7 @@ use document::value_order::ValueOrder;
 use crate::expression::environment::Environment;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value};
+use crate::wanted::ReadPaths;
 
 #[derive(Debug)]
 struct Bucketing {
@@ -60,7 +61,7 @@ impl Compute for Bucketing {
         }
     }
 
-    fn add_needs(&self, fields: &mut std::collections::BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         self.value.add_needs(fields)
     }
 }

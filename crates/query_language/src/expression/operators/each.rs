@@ -1,6 +1,5 @@
 //! `$map $filter`: an expression for each member of an array, with the member bound to a variable.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawArrayBuf;
@@ -18,6 +17,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
 use crate::resources::TransientMemory;
+use crate::wanted::ReadPaths;
 
 const MAP: NamedParameters = NamedParameters {
     not_object: 16878,
@@ -117,7 +117,7 @@ impl Compute for Map {
         Ok(Some(RawBson::Array(mapped)))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         self.input.add_needs(fields) && self.body.add_needs(fields)
     }
 }
@@ -204,7 +204,7 @@ impl Compute for Filter {
         Ok(Some(RawBson::Array(kept)))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let mut operands = [&self.input, &self.condition]
             .into_iter()
             .chain(&self.limit);

@@ -1,6 +1,5 @@
 //! `$regexMatch $regexFind $regexFindAll`: regular expressions over a string.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
@@ -17,6 +16,7 @@ use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
 use crate::interruption;
 use crate::pattern::{Groups, Pattern};
+use crate::wanted::ReadPaths;
 
 const REGEX: NamedParameters = NamedParameters {
     not_object: 51103,
@@ -206,7 +206,7 @@ impl Compute for Search {
         }))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let mut operands = [&self.input, &self.regex].into_iter().chain(&self.options);
         operands.all(|operand| operand.add_needs(fields))
     }

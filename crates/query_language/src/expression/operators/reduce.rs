@@ -4,7 +4,6 @@
 //! `{$mergeObjects: ["$$value", …]}` is updated in place, so an iteration costs only what it adds.
 //! Results and errors are the same as with naive evaluation.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawArrayBuf;
@@ -23,6 +22,7 @@ use crate::expression::operands::null;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
+use crate::wanted::ReadPaths;
 
 const REDUCE: NamedParameters = NamedParameters {
     not_object: 40075,
@@ -87,7 +87,7 @@ impl Compute for Reduce {
         Ok(reduced.materialized().value)
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let operands = [&self.input, &self.initial, &self.body];
         operands.iter().all(|operand| operand.add_needs(fields))
     }

@@ -2,7 +2,6 @@
 //! compares an array in a field as a whole.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -21,6 +20,7 @@ use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
 use crate::interruption;
 use crate::sort::SortSpec;
+use crate::wanted::ReadPaths;
 
 const SORT_ARRAY: NamedParameters = NamedParameters {
     not_object: 2_942_500,
@@ -139,7 +139,7 @@ impl Compute for SortArray {
         Ok(Some(RawBson::Array(raw::array_of(members))))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         self.input.add_needs(fields)
     }
 }

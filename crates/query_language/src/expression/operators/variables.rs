@@ -1,6 +1,5 @@
 //! `$let`: binds variables within an expression.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
@@ -14,6 +13,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value};
 use crate::resources::TransientMemory;
+use crate::wanted::ReadPaths;
 
 const LET: NamedParameters = NamedParameters {
     not_object: 16874,
@@ -75,7 +75,7 @@ impl Compute for Let {
         bind(&values, environment, &self.body)
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let mut operands = self.values.iter().chain([&self.body]);
         operands.all(|operand| operand.add_needs(fields))
     }

@@ -36,6 +36,7 @@ use crate::expression::{Expression, Scope, Value};
 use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, Need};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::wanted::Wanted;
 use fields::{Field, FieldValues, Input, Names};
 use memo::Memo;
 
@@ -191,12 +192,12 @@ impl RunStage for Group {
         Some(Box::new(Collector::new(inner, FieldSelection::default())))
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        let mut fields = BTreeSet::new();
+    fn wants(&self, _: Wanted) -> Wanted {
+        let mut fields = Wanted::shape();
         let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
         let known = self.inner.id.expression.add_needs(&mut fields)
             && accumulators.all(|accumulator| accumulator.add_needs(&mut fields));
-        known.then_some(fields)
+        fields.or_whole(known)
     }
 
     fn key_origin(&self, path: &str) -> Option<String> {

@@ -1,6 +1,5 @@
 //! The functions of `$setWindowFields`: one value for each document of a partition.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bson::raw::RawBson;
@@ -16,6 +15,7 @@ use super::sliding::SlidingWindow;
 use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::expression::{Expression, TimeUnit, bytes_of};
 use crate::sort::SortSpec;
+use crate::wanted::ReadPaths;
 
 /// A parsed function.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ enum State {
 
 impl Function {
     /// As [`Expression::add_needs`], not counting the stage's `sortBy`.
-    pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    pub fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         match self {
             Function::Accumulated(field, _) => field.add_needs(fields),
             Function::Rank { .. } | Function::DocumentNumber => true,

@@ -24,7 +24,6 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
-use crate::aggregation::needs::{Needs, with_paths, with_sort};
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
@@ -32,6 +31,8 @@ use crate::expression::{Expression, Value};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::aggregation::needs::add_sorted;
+use crate::wanted::Wanted;
 use functions::{Column, Function};
 pub(super) use parse::parse;
 use partition::Partition;
@@ -81,16 +82,19 @@ impl RunStage for SetWindowFields {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
+    fn wants(&self, mut later: Wanted) -> Wanted {
         let inner = &*self.inner;
-        let later = with_paths(later, inner.targets.names());
-        let mut fields = inner.sort.iter().fold(later, with_sort)?;
-        let is_known = inner
-            .partition_by
-            .iter()
-            .all(|it| it.add_needs(&mut fields))
-            && inner.functions.iter().all(|it| it.add_needs(&mut fields));
-        is_known.then_some(fields)
+        for (path, _) in inner.targets.leaves() {
+            later.replace(path);
+        }
+        let is_known = inner.sort.iter().all(|it| add_sorted(it, &mut later))
+            && inner.partition_by.iter().all(|it| it.add_needs(&mut later))
+            && inner.functions.iter().all(|it| it.add_needs(&mut later));
+        later.or_whole(is_known)
+    }
+
+    fn holds_rows(&self) -> bool {
+        true
     }
 
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {

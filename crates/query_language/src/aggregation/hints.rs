@@ -1,0 +1,199 @@
+//! Decides where the rows of a pipeline get smaller: fields that no later stage reads are dropped
+//! before a stage that multiplies or holds rows, and those that only pass through some stages are
+//! [set aside](super::set_aside).
+//!
+//! A hint names the stages that it is for, and lapses if they are replaced. It changes no result.
+
+use std::sync::Arc;
+
+use super::consumer::Consumer;
+use super::dependencies;
+use super::needs::{add_filtered, add_sorted};
+use super::set_aside::Aside;
+use super::stage::{Stage, map, rows_wanted};
+use crate::context::{Context, DocumentStream};
+use crate::wanted::Wanted;
+
+/// A smaller row is copied faster than it is narrowed.
+const NARROWED_BYTES_MIN: usize = 256;
+/// The same before a join, which often has a single match.
+const NARROWED_FOR_JOIN_BYTES_MIN: usize = 1 << 10;
+/// The untouched bytes that are set aside if that saves at least two copies of each row.
+const ASIDE_BYTES_MIN: usize = 1 << 10;
+/// The same if it saves copies only of the rows that are discarded, which may be none.
+const ASIDE_FOR_FILTER_BYTES_MIN: usize = 4 << 10;
+/// A longer run is divided, so that the analysis stays linear in the number of stages.
+const RUN_STAGES_MAX: usize = 32;
+/// The largest limit of a sort for which the best rows of each document are selected beforehand.
+const BEST_ROWS_MAX: usize = 1_000;
+
+/// The hints of one pipeline.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Hints {
+    narrowings: Vec<(Arc<Stage>, Arc<Narrowing>)>,
+    asides: Vec<(Vec<Arc<Stage>>, Arc<Aside>)>,
+}
+
+#[derive(Debug)]
+struct Narrowing {
+    wanted: Wanted,
+    bytes_min: usize,
+}
+
+impl Hints {
+    /// Tells each stage what is wanted of its output, given that `later` is wanted of the last one's.
+    /// Returns the hints, and what is wanted of the input.
+    pub fn plan(stages: &mut [Arc<Stage>], mut later: Wanted, context: &Context) -> (Hints, Wanted) {
+        let mut hints = Hints::default();
+        for at in (0..stages.len()).rev() {
+            if !later.is_whole()
+                && let Some(stage) = stages[at].as_other()
+                && let Some(informed) = stage.with_consumer(Consumer::Reader(&later))
+            {
+                stages[at] = Arc::new(informed);
+            }
+            later = dependencies::of_stage(&stages[at], later, context);
+            if let Some(narrowing) = Narrowing::before(&stages[at..], &later) {
+                hints.narrowings.push((Arc::clone(&stages[at]), Arc::new(narrowing)));
+            }
+        }
+        let mut start = 0;
+        while start < stages.len() {
+            start += hints.plan_run(&stages[start..], context).max(1);
+        }
+        (hints, later)
+    }
+
+    /// Plans the run of streaming stages with which `stages` begin, and returns its length.
+    fn plan_run(&mut self, stages: &[Arc<Stage>], context: &Context) -> usize {
+        if stages.len() < 2 || stages[0].as_other().is_none() {
+            return 0;
+        }
+        let touched = stages.iter().take(RUN_STAGES_MAX);
+        let mut touched = Vec::from_iter(touched.map_while(|it| touched_by(it, context)));
+        let (run, after) = stages.split_at(touched.len());
+        let mut all = Wanted::shape();
+        let best = after.split_first().and_then(|(next, rest)| {
+            let Stage::Sort(sort) = next.as_ref() else {
+                return None;
+            };
+            let limit = rows_wanted(rest).filter(|it| *it <= BEST_ROWS_MAX)?;
+            add_sorted(sort, &mut all).then(|| (sort.clone(), limit))
+        });
+        let mut read = all.clone();
+        while let Some(paths) = touched.pop() {
+            let (before, rest) = run.split_at(touched.len());
+            all.unite(paths.clone());
+            read.unite(paths);
+            if let Some(stage) = rest[0].as_other() {
+                read = stage.wants(read);
+            }
+            // The members of an array have untouched fields of their own.
+            let is_new_row = before.last().is_none_or(|it| is_unwind(it));
+            let Some(bytes_min) = aside_bytes_min(rest, is_new_row, best.is_some()) else {
+                continue;
+            };
+            let aside = Aside {
+                touched: all.copied(),
+                read: read.copied(),
+                bytes_min,
+                best: best.clone().filter(|_| rest.iter().any(|it| is_unwind(it))),
+            };
+            if !aside.touched.is_whole() {
+                self.asides.push((rest.to_vec(), Arc::new(aside)));
+            }
+        }
+        run.len()
+    }
+
+    /// Whether a hint applies before `stages`.
+    pub fn has_any(&self, stages: &[Arc<Stage>]) -> bool {
+        self.narrowing(&stages[0]).is_some() || self.aside(stages).is_some()
+    }
+
+    /// The input of `stage`, without the parts that nothing reads if dropping them pays.
+    pub fn narrowed(&self, stage: &Arc<Stage>, input: DocumentStream) -> DocumentStream {
+        let Some(narrowing) = self.narrowing(stage).cloned() else {
+            return input;
+        };
+        map(input, move |row| {
+            let is_large = row.as_bytes().len() >= narrowing.bytes_min;
+            Ok(if is_large { narrowing.wanted.narrow(row) } else { row })
+        })
+    }
+
+    fn narrowing(&self, stage: &Arc<Stage>) -> Option<&Arc<Narrowing>> {
+        let found = self.narrowings.iter().find(|it| Arc::ptr_eq(&it.0, stage));
+        found.map(|(_, narrowing)| narrowing)
+    }
+
+    /// The length of the run with which `stages` begin, and what to set aside for it.
+    pub fn aside(&self, stages: &[Arc<Stage>]) -> Option<(usize, &Arc<Aside>)> {
+        let begins = |run: &[Arc<Stage>]| {
+            run.len() <= stages.len() && run.iter().zip(stages).all(|(a, b)| Arc::ptr_eq(a, b))
+        };
+        let found = self.asides.iter().find(|(run, _)| begins(run));
+        found.map(|(run, aside)| (run.len(), aside))
+    }
+}
+
+impl Narrowing {
+    fn before(stages: &[Arc<Stage>], wanted: &Wanted) -> Option<Narrowing> {
+        let other = stages[0].as_other().filter(|_| !wanted.is_whole());
+        let (unwinding, bytes_min) = match (stages[0].as_ref(), other) {
+            (Stage::Sort(_), _) => (None, NARROWED_BYTES_MIN),
+            (_, Some(_)) if is_unwound_join(stages) => (None, NARROWED_FOR_JOIN_BYTES_MIN),
+            (_, Some(stage)) if stage.unwinding().is_some() || stage.holds_rows() => {
+                (stage.unwinding(), NARROWED_BYTES_MIN)
+            }
+            _ => return None,
+        };
+        let mut wanted = wanted.copied();
+        // Each member is copied only once, which is faster than narrowing it.
+        if let Some(unwinding) = unwinding {
+            wanted.add(unwinding.path.components(), Wanted::Whole);
+        }
+        (!wanted.is_whole()).then_some(Narrowing { wanted, bytes_min })
+    }
+}
+
+/// The paths that a stage reads or writes, if it can be part of a run.
+fn touched_by(stage: &Stage, context: &Context) -> Option<Wanted> {
+    let mut paths = Wanted::shape();
+    let is_known = match stage {
+        Stage::Match { specification, .. } => add_filtered(specification, context, &mut paths),
+        Stage::Skip(_) | Stage::Limit(_) => true,
+        Stage::Sort(_) => false,
+        Stage::Other(stage) => stage.add_touched(&mut paths),
+    };
+    is_known.then_some(paths)
+}
+
+/// The size from which fields are set aside for the stages `run`; `None` if that would not pay.
+fn aside_bytes_min(run: &[Arc<Stage>], is_new_row: bool, is_sorted_next: bool) -> Option<usize> {
+    let multiplies = is_unwind(&run[0]) || is_unwound_join(run);
+    let copies = run.iter().filter(|it| it.as_other().is_some()).count();
+    let joins = (0..run.len()).filter(|at| is_unwound_join(&run[*at..])).count();
+    let discards = |it: &Arc<Stage>| matches!(**it, Stage::Match { .. } | Stage::Skip(_));
+    match copies - joins {
+        3.. if multiplies || is_new_row => Some(ASIDE_BYTES_MIN),
+        2 if multiplies => Some(ASIDE_FOR_FILTER_BYTES_MIN),
+        _ if multiplies && (is_sorted_next || run.iter().any(discards)) => {
+            Some(ASIDE_FOR_FILTER_BYTES_MIN)
+        }
+        _ => None,
+    }
+}
+
+fn is_unwind(stage: &Stage) -> bool {
+    stage.as_other().is_some_and(|it| it.unwinding().is_some())
+}
+
+/// Whether `stages` begin with a join and the `$unwind` of its matches.
+fn is_unwound_join(stages: &[Arc<Stage>]) -> bool {
+    let [first, second, ..] = stages else {
+        return false;
+    };
+    let pair = first.as_other().zip(second.as_other());
+    is_unwind(second) && pair.is_some_and(|(join, next)| join.fused_with(next).is_some())
+}

@@ -269,7 +269,7 @@ fn has_geo_near(pipeline: &RawArray) -> bool {
 }
 
 /// The result document of a count.
-fn counted(shape: &CountShape, count: u64) -> RawDocumentBuf {
+pub(crate) fn counted(shape: &CountShape, count: u64) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
     if let Some(id) = &shape.id {
         append(&mut document, "_id", id);

@@ -66,7 +66,7 @@ pub use cached_plans::{
 pub use cursor::FindCursor;
 pub use distinct::{distinct, distinct_of};
 pub use error::{InterruptReason, QueryError};
-pub use explain::explain;
+pub use explain::{explain, explain_timed};
 pub use find_entry::{count, find};
 pub use interrupt::{CostlyStep, Interrupt, Owner, SearchOutput, SearchProvider, Suspend};
 pub use plan_summary::PlanSummary;

@@ -1,6 +1,8 @@
 //! `explain`, in the format of MongoDB's `queryPlanner`, `executionStats` and `allPlansExecution`.
 //! The caller adds the command, the server information and the execution time.
 
+mod aggregate;
+mod execution;
 mod filter;
 mod projection;
 mod shortcut;
@@ -8,29 +10,41 @@ mod stages;
 mod trial;
 mod write;
 
-use bson::{Bson, Document, RawDocumentBuf, doc};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::{Bson, Document, doc};
 use document::path::Path;
-use query_language::aggregation::ranked_source;
+use query_language::aggregation::Stopwatch;
 use state_machine::ReadableState;
 
-use crate::aggregate::{ParsedPipeline, expand_view, with_collections};
 use crate::count::count_matches;
+use crate::cursor::FindRows;
 use crate::distinct::{DistinctScan, distinct_values};
 use crate::error::QueryError;
 use crate::find::{ParsedFind, PlannedFind, parse_find};
-use crate::pipeline_rows::InputFailure;
 use crate::plan::Access;
 use crate::planner::index_filters::IndexFilters;
 use crate::planner::query_shape;
-use crate::request::{AggregateRequest, CountRequest, ExplainRequest, ExplainedCommand, Verbosity};
+use crate::request::{CountRequest, ExplainRequest, ExplainedCommand, Verbosity};
 use crate::scan::step::ScanCounts;
+use execution::{LaterStages, drain};
 use filter::shown_filter;
-use stages::{ParentStage, count, index_stage, rejected_plans, root, to_document, winning_plan};
+use stages::{ParentStage, count, index_stage, rejected_plans, root, winning_plan};
 use trial::{try_all, try_winner};
 use write::explain_write;
 
-/// The plan of a read and, if requested, its execution statistics.
+/// Like [`explain_timed`], but the times of a pipeline's stages are 0.
 pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Document, QueryError> {
+    explain_timed(state, request, Arc::new(Duration::default))
+}
+
+/// The plan of a read and, if requested, its execution statistics.
+pub fn explain_timed(
+    state: &dyn ReadableState,
+    request: ExplainRequest,
+    stopwatch: Stopwatch,
+) -> Result<Document, QueryError> {
     let verbosity = request.verbosity;
     match view_read_to_aggregate(state, request.explained)? {
         ExplainedCommand::Find(find) => explain_find(
@@ -57,70 +71,9 @@ pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Doc
         }
         ExplainedCommand::Write(write) => explain_write(state, &write, verbosity),
         ExplainedCommand::Aggregate(aggregate, writing) => {
-            explain_aggregate(state, aggregate, writing, verbosity)
+            aggregate::explain(state, aggregate, writing, verbosity, stopwatch)
         }
     }
-}
-
-/// `writing` is a final `$out` or `$merge` stage, which is shown but not run.
-fn explain_aggregate(
-    state: &dyn ReadableState,
-    aggregate: AggregateRequest,
-    writing: Option<RawDocumentBuf>,
-    verbosity: Verbosity,
-) -> Result<Document, QueryError> {
-    let aggregate = expand_view(state, aggregate)?;
-    let written = aggregate.pipeline.clone();
-    let ParsedPipeline {
-        find,
-        count,
-        demand,
-        rest,
-    } = {
-        let aggregate = with_collections(state, aggregate, &InputFailure::default());
-        ParsedPipeline::parse(aggregate)?
-    };
-    let mut behind = rest.shown(&written);
-    behind.extend(writing);
-    if ranked_source(&written).is_some() {
-        crate::search::check_first_stage(&written, &find.interrupt)?;
-        return explain_stages(None, &behind);
-    }
-    let above = match count {
-        Some(_) => ParentStage::Count,
-        None => ParentStage::Nothing,
-    };
-    let planned = find.plan_afresh(state)?;
-    let mut cursor = match demand.shortcut(&planned, state)? {
-        Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity)?,
-        None => explain_planned(state, planned, above, verbosity)?,
-    };
-    if let ([last], ParentStage::Nothing) = (&behind[..], above)
-        && let Some(fields) = projection::of_stage(last)?
-    {
-        projection::add(&mut cursor, &fields);
-        behind.clear();
-    }
-    if behind.is_empty() {
-        if let Ok(planner) = cursor.get_document_mut("queryPlanner") {
-            planner.insert("optimizedPipeline", true);
-        }
-        return Ok(cursor);
-    }
-    explain_stages(Some(cursor), &behind)
-}
-
-/// The `explain` output for a list of pipeline stages. `cursor` describes the leading find, if the
-/// pipeline has one.
-fn explain_stages(
-    cursor: Option<Document>,
-    behind: &[RawDocumentBuf],
-) -> Result<Document, QueryError> {
-    let mut stages = Vec::from_iter(cursor.map(|it| Bson::Document(doc! { "$cursor": it })));
-    for stage in behind {
-        stages.push(Bson::Document(to_document(stage)?));
-    }
-    Ok(doc! { "explainVersion": "1", "stages": stages })
 }
 
 /// Converts a find, count or distinct on a view to the aggregation that executes it.
@@ -153,14 +106,16 @@ fn explain_find(
         ParentStage::Count => find.needing([]),
         ParentStage::Nothing => find,
     };
-    explain_planned(state, find.plan_afresh(state)?, above, verbosity)
+    explain_planned(state, find.plan_afresh(state)?, above, verbosity, None)
 }
 
+/// `later` runs on the rows, if the plan is executed.
 fn explain_planned(
     state: &dyn ReadableState,
     mut planned: PlannedFind,
     above: ParentStage,
     verbosity: Verbosity,
+    later: Option<&mut LaterStages<'_>>,
 ) -> Result<Document, QueryError> {
     let counts_entries = above == ParentStage::Count && planned.plan.covers_filter;
     let express = stages::express_stage(&planned).filter(|_| above == ParentStage::Nothing);
@@ -184,7 +139,7 @@ fn explain_planned(
         let executed = if above == ParentStage::Count {
             execute_count(state, planned)?
         } else {
-            execute_find(state, planned)?
+            execute_find(state, planned, later)?
         };
         explained.insert("executionStats", executed.describe(winning_plan, trials));
     }
@@ -233,13 +188,9 @@ fn explain_distinct(
 fn execute_find(
     state: &dyn ReadableState,
     planned: PlannedFind,
+    later: Option<&mut LaterStages<'_>>,
 ) -> Result<ExecutionStats, QueryError> {
-    let mut rows = planned.rows(state);
-    let mut returned = 0;
-    for row in rows.by_ref() {
-        row?;
-        returned += 1;
-    }
+    let (rows, returned) = drain(planned.rows(state), FindRows::next_row, later)?;
     Ok(ExecutionStats {
         returned,
         counted: None,

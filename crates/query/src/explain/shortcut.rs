@@ -3,11 +3,14 @@
 use bson::{Document, doc};
 use state_machine::ReadableState;
 
+use super::execution::{LaterStages, drain};
 use super::filter::shown_filter;
 use super::stages::{ParentStage, index_stage};
 use super::{ExecutionStats, explain_planned, query_planner};
 use crate::error::QueryError;
 use crate::find::PlannedFind;
+use crate::group_scan::GroupRows;
+use crate::sample_scan::SampleRows;
 use crate::pipeline_input::Shortcut;
 use crate::request::Verbosity;
 use crate::scan::step::ScanCounts;
@@ -18,11 +21,12 @@ pub(super) fn explain(
     planned: PlannedFind,
     shortcut: Shortcut,
     verbosity: Verbosity,
+    later: Option<&mut LaterStages<'_>>,
 ) -> Result<Document, QueryError> {
     let winning_plan = match &shortcut {
         // A column scan examines the same measurements as the find that it replaces.
         Shortcut::Columns(_) => {
-            return explain_planned(state, planned, ParentStage::Nothing, verbosity);
+            return explain_planned(state, planned, ParentStage::Nothing, verbosity, later);
         }
         Shortcut::Sample(_) => doc! { "stage": "MULTI_ITERATOR" },
         Shortcut::Groups(groups) => {
@@ -39,7 +43,7 @@ pub(super) fn explain(
     };
     let mut explained = query_planner(&planned, &winning_plan, ParentStage::Nothing)?;
     if verbosity >= Verbosity::ExecutionStats {
-        let counts = execute(state, planned, shortcut)?;
+        let counts = execute(state, planned, shortcut, later)?;
         let executed = ExecutionStats {
             returned: counts.matched,
             counted: None,
@@ -58,17 +62,13 @@ fn execute(
     state: &dyn ReadableState,
     planned: PlannedFind,
     shortcut: Shortcut,
+    later: Option<&mut LaterStages<'_>>,
 ) -> Result<ScanCounts, QueryError> {
     Ok(match shortcut {
         Shortcut::Groups(groups) => {
-            let mut rows = groups.rows(planned, state);
-            while rows.next_row()?.is_some() {}
-            rows.counts()
+            drain(groups.rows(planned, state), GroupRows::next_row, later)?.0.counts()
         }
         Shortcut::Columns(plan) => plan.rows(planned, state).count()?.1,
-        Shortcut::Sample(mut rows) => {
-            while rows.next_row()?.is_some() {}
-            rows.counts()
-        }
+        Shortcut::Sample(rows) => drain(*rows, SampleRows::next_row, later)?.0.counts(),
     })
 }

@@ -77,7 +77,7 @@ pub(crate) fn explain_write(
     let plan = write.projected(write.stage(found.clone(), None), None)?;
     let mut explained = query_planner(&planned, &plan, ParentStage::Nothing)?;
     if verbosity >= Verbosity::ExecutionStats {
-        let executed: ExecutionStats = execute_find(state, planned)?;
+        let executed: ExecutionStats = execute_find(state, planned, None)?;
         let matched = executed.returned;
         let mut found = found;
         executed.fill(&mut found);

@@ -27,6 +27,7 @@ mod set_aside;
 mod stack;
 mod stage;
 mod stages;
+mod statistics;
 #[cfg(test)]
 mod tests;
 mod unwinding;
@@ -46,3 +47,4 @@ pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
 pub use stages::placement::{needs_database, ranked_source};
 pub(crate) use stages::stage_names;
+pub use statistics::{StageStatistics, Stopwatch};

@@ -14,6 +14,7 @@ use super::pushed::{self, PushedPipeline, Run};
 use super::set_aside::OpenRun;
 use super::stack::Pull;
 use super::stage::{Provided, Stage, geo_near_not_first, rows_wanted, stoppable};
+use super::statistics::{Meter, StageStatistics, Stopwatch};
 use super::{dependencies, metadata_propagation, stages};
 use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
 use crate::metadata::Meta;
@@ -38,6 +39,8 @@ pub struct Pipeline {
     pub(super) provided: Provided,
     /// Empty until the pipeline is optimized.
     pub(super) hints: Hints,
+    /// Set while the pipeline runs for explain.
+    meter: Option<Arc<Meter>>,
 }
 
 impl Pipeline {
@@ -144,6 +147,7 @@ impl Pipeline {
             context: context.clone().without_carried(),
             provided: Provided::by(&inner),
             hints: Hints::default(),
+            meter: None,
         })
     }
 
@@ -187,9 +191,33 @@ impl Pipeline {
     /// The specifications of the stages in execution order, for explain. `written` is the array
     /// that the pipeline was parsed from.
     pub fn shown(&self, written: &RawArray) -> Vec<RawDocumentBuf> {
+        self.specifications(written).into_iter().flatten().collect()
+    }
+
+    /// Runs the pipeline over `input` and discards its output. Returns the statistics of the input and
+    /// of each [shown](Pipeline::shown) stage, and the error that has ended the run, if any.
+    pub fn measure(
+        &self,
+        input: DocumentStream,
+        written: &RawArray,
+        stopwatch: Stopwatch,
+    ) -> (Vec<StageStatistics>, Option<DocumentError>) {
+        let meter = Arc::new(Meter::new(self.stages.len(), stopwatch));
+        let mut metered = self.clone();
+        metered.meter = Some(Arc::clone(&meter));
+        let error = metered.run(meter.of_input(input)).find_map(Result::err);
+        let is_shown = self.specifications(written).into_iter().map(|it| it.is_some());
+        let mut is_shown = std::iter::once(true).chain(is_shown);
+        let mut statistics = meter.entries().clone();
+        statistics.retain(|_| is_shown.next() == Some(true));
+        (statistics, error)
+    }
+
+    /// The specification of each stage; `None` for an internal one.
+    fn specifications(&self, written: &RawArray) -> Vec<Option<RawDocumentBuf>> {
         let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
         let shown = self.stages.iter().zip(&self.written);
-        let shown = shown.filter_map(|(stage, position)| match (stage.as_ref(), position) {
+        let shown = shown.map(|(stage, position)| match (stage.as_ref(), position) {
             (_, Some(position)) => Some(written.get(*position)?.as_document()?.to_owned()),
             (Stage::Match { specification, .. }, None) => {
                 let mut stage = RawDocumentBuf::new();
@@ -273,6 +301,9 @@ impl Pipeline {
             let bound = takes_bound.then(|| rows_wanted(&self.stages[next..]));
             stream = stages::run(&stage, stream, bound.flatten(), &self.context);
             stream = stoppable(stream, &self.context);
+            if let Some(meter) = &self.meter {
+                stream = meter.of_stage(&stage, position..next, stream);
+            }
             position = next;
         }
         self.end_runs(&mut runs, position, usize::MAX, stream)

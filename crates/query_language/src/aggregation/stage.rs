@@ -20,6 +20,9 @@ use crate::filter::Filter;
 use crate::sort::SortSpec;
 use crate::wanted::{ReadPaths, Wanted};
 
+/// The executor of stages that process one document at a time.
+pub(super) const INTERPRETER: &str = "interpreter";
+
 /// The one-document result of a stage that only counts its input: `{$count: field}`, or the
 /// `{$group: {_id: <constant>, field: {$sum: 1}}}` of the drivers' `count_documents`.
 #[derive(Debug, Clone, PartialEq)]
@@ -168,6 +171,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// Like `run`, over borrowed documents.
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         self.run(input.into_stream())
+    }
+
+    /// The name of the executor that runs the stage, for explain.
+    fn executor(&self) -> &'static str {
+        INTERPRETER
     }
 
     /// The shape of the result, if the stage only counts its input.

@@ -1,5 +1,6 @@
 //! The reply of `explain`, and of `aggregate` with `explain: true`.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bson::raw::RawDocument;
@@ -45,7 +46,8 @@ pub(super) async fn answer(
         verbosity,
     };
     let started = Instant::now();
-    let mut plan = long(true, || query::explain(&*view, request))?;
+    let stopwatch = Arc::new(move || started.elapsed());
+    let mut plan = long(true, || query::explain_timed(&*view, request, stopwatch))?;
     add_time(&mut plan, started.elapsed());
     let mut fields = DocumentWriter::new();
     for (key, value) in &plan {

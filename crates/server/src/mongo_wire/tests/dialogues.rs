@@ -19,6 +19,7 @@ const VOLATILE: &[&str] = &[
     "serverInfo",
     "atClusterTime",
     "executionTimeMillis",
+    "executionTimeMillisEstimate",
     "_data",
     "clusterTime",
     "wallTime",

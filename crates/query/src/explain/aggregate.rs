@@ -1,0 +1,117 @@
+//! `explain` for a pipeline: its leading find as the stage `$cursor`, and then the other stages.
+
+use bson::{Bson, Document, RawDocumentBuf, doc};
+use query_language::aggregation::{Stopwatch, ranked_source};
+use query_language::projection::TopLevelFields;
+use state_machine::ReadableState;
+
+use super::execution::LaterStages;
+use super::stages::{ParentStage, to_document};
+use super::{explain_planned, projection, shortcut};
+use crate::aggregate::{ParsedPipeline, counted, expand_view, with_collections};
+use crate::error::QueryError;
+use crate::pipeline_rows::InputFailure;
+use crate::request::{AggregateRequest, Verbosity};
+
+/// `writing` is a final `$out` or `$merge` stage, which is shown but not run.
+pub(super) fn explain(
+    state: &dyn ReadableState,
+    request: AggregateRequest,
+    writing: Option<RawDocumentBuf>,
+    verbosity: Verbosity,
+    stopwatch: Stopwatch,
+) -> Result<Document, QueryError> {
+    let request = expand_view(state, request)?;
+    let (written, input_failure) = (request.pipeline.clone(), InputFailure::default());
+    let ParsedPipeline {
+        find,
+        count,
+        demand,
+        rest,
+    } = ParsedPipeline::parse(with_collections(state, request, &input_failure))?;
+    let mut behind = rest.shown(&written);
+    behind.extend(writing);
+    let mut later = LaterStages {
+        stages: &rest,
+        written: &written,
+        needed: find.needed.as_ref().and_then(TopLevelFields::new),
+        stopwatch,
+        interrupt: find.interrupt.clone(),
+        input_failure,
+        outcome: None,
+    };
+    if ranked_source(&written).is_some() {
+        crate::search::check_first_stage(&written, &find.interrupt)?;
+        return explain_stages(None, &behind, &later);
+    }
+    let (above, projected) = match (&count, &behind[..]) {
+        (Some(_), _) => (ParentStage::Count, None),
+        (None, [last]) => (ParentStage::Nothing, projection::of_stage(last)?),
+        (None, _) => (ParentStage::Nothing, None),
+    };
+    let is_one_query = behind.is_empty() || projected.is_some();
+    let planned = find.plan_afresh(state)?;
+    let reader = Some(&mut later).filter(|_| !is_one_query);
+    let mut cursor = match demand.shortcut(&planned, state)? {
+        Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity, reader)?,
+        None => explain_planned(state, planned, above, verbosity, reader)?,
+    };
+    if let Some(fields) = &projected {
+        projection::add(&mut cursor, fields);
+    }
+    if is_one_query {
+        if let Ok(planner) = cursor.get_document_mut("queryPlanner") {
+            planner.insert("optimizedPipeline", true);
+        }
+        return Ok(cursor);
+    }
+    if let Some(shape) = count.filter(|_| verbosity >= Verbosity::ExecutionStats) {
+        let row = rows_counted(&cursor).map(|rows| Ok(counted(&shape, rows)));
+        later.run(Box::new(row.into_iter()))?;
+    }
+    explain_stages(Some(cursor), &behind, &later)
+}
+
+/// The result of a count that has been executed, unless it is 0.
+fn rows_counted(cursor: &Document) -> Option<u64> {
+    let stages = cursor.get_document("executionStats").ok()?.get_document("executionStages").ok()?;
+    let counted = stages.get("nCounted")?;
+    let counted = counted.as_i64().or(counted.as_i32().map(i64::from))?;
+    u64::try_from(counted).ok().filter(|it| *it > 0)
+}
+
+/// The `explain` output for a list of pipeline stages. `cursor` describes the leading find, if the
+/// pipeline has one.
+fn explain_stages(
+    cursor: Option<Document>,
+    behind: &[RawDocumentBuf],
+    later: &LaterStages<'_>,
+) -> Result<Document, QueryError> {
+    let mut stages = Vec::from_iter(cursor.map(|it| doc! { "$cursor": it }));
+    for stage in behind {
+        stages.push(to_document(stage)?);
+    }
+    let mut explained = doc! { "explainVersion": "1" };
+    let Some((statistics, error)) = &later.outcome else {
+        explained.insert("stages", stages);
+        return Ok(explained);
+    };
+    let long = |number: u128| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX));
+    let mut statistics = statistics.iter().peekable();
+    let mut before = None;
+    for stage in &mut stages {
+        // A stage that writes returns nothing.
+        let returned = statistics.peek().map_or(0, |it| it.returned);
+        before = statistics.next().or(before);
+        let Some(measured) = before else { continue };
+        stage.insert("nReturned", long(returned.into()));
+        stage.insert("executionTimeMillisEstimate", long(measured.time.as_millis()));
+        stage.insert("executor", measured.executor);
+    }
+    explained.insert("stages", stages);
+    if let Some(error) = error {
+        explained.insert("executionSuccess", false);
+        explained.insert("errorMessage", error.to_string());
+    }
+    Ok(explained)
+}

@@ -64,6 +64,11 @@ impl<'a> Environment<'a> {
         }
     }
 
+    /// The environment of a part of a loop's body that runs only once.
+    pub fn outside_loops(self) -> Environment<'a> {
+        Environment { tables: None, ..self }
+    }
+
     /// The environment in which plain field paths begin at `current`.
     pub fn at(self, current: RawBsonRef<'a>) -> Environment<'a> {
         Environment { current, ..self }

@@ -1,34 +1,50 @@
-//! Access to the members of an array by position.
+//! Access to the members of an array by position or by value.
 //!
 //! BSON has no offset table, so each access walks the array, and a loop over its positions would be
-//! quadratic. An array that is walked repeatedly therefore gets a table. The table belongs to the
+//! quadratic. An array that is walked repeatedly therefore gets a table, or a set if it is searched.
+//! The table belongs to the
 //! document or variable that holds the array, so the array's address identifies it.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
-use document::{raw, work};
+use document::value_order::{ValueOrder, ValueSet};
+use document::{DocumentError, raw, work};
+
+use super::loop_values::LoopValues;
+use crate::resources::TransientMemory;
 
 /// A smaller array is walked, and so is the start of any array.
 const INDEXED_BYTES_MIN: usize = 256;
 const WALKED_MEMBERS_MAX: usize = 8;
 /// The number of walks after which an array gets a table.
 const WALKS_MAX: u32 = 2;
+/// The number of searches that cost about as much as building a set.
+const SEARCHES_MAX: u32 = 24;
+/// The size of a set, relative to that of an array of small numbers.
+const SET_GROWTH: usize = 6;
 /// The bytes charged to the [`work`] meter for each skipped element, in addition to its name.
 const ELEMENT_BYTES: usize = 6;
 
 /// The offset tables of the arrays in one value, by their addresses. It must not outlive that value.
 #[derive(Debug, Default)]
-#[expect(
-    clippy::box_collection,
-    reason = "each evaluation and iteration creates and drops an empty one"
-)]
-pub(crate) struct OffsetTables(RefCell<Option<Box<BTreeMap<usize, Table>>>>);
+pub(crate) struct OffsetTables {
+    #[expect(
+        clippy::box_collection,
+        reason = "each evaluation and iteration creates and drops an empty one"
+    )]
+    arrays: RefCell<Option<Box<BTreeMap<usize, Table>>>>,
+    /// The invariants of the loop that provides these tables, which serve their arrays too.
+    pub values: LoopValues,
+}
 
 #[derive(Debug, Default)]
 struct Table {
+    searches: u32,
+    set: Option<(Rc<ValueSet>, TransientMemory)>,
     walks: u32,
     /// Where each element starts, and where the last one ends.
     offsets: Vec<u32>,
@@ -41,7 +57,7 @@ pub(crate) struct IndexedArray<'a> {
     pub tables: Option<&'a OffsetTables>,
 }
 
-impl IndexedArray<'_> {
+impl<'a> IndexedArray<'a> {
     pub fn len(self) -> usize {
         self.with_offsets(|it| it.len() - 1)
             .unwrap_or_else(|| skip(&mut self.elements(), usize::MAX))
@@ -78,17 +94,34 @@ impl IndexedArray<'_> {
         raw::elements(raw::array_as_document(self.array))
     }
 
-    fn with_offsets<T>(self, read: impl FnOnce(&[u32]) -> T) -> Option<T> {
+    /// The set of the members, if the array is searched often. `would_build` says that the caller
+    /// builds a set otherwise. All callers in one expression have the same `order`.
+    pub fn set(self, order: &ValueOrder, would_build: bool) -> Result<Option<Rc<ValueSet>>, DocumentError> {
+        let Some(mut table) = self.table() else {
+            return Ok(None);
+        };
+        if table.set.is_none() && (would_build || table.searches >= SEARCHES_MAX) {
+            let mut memory = TransientMemory::default();
+            memory.add(self.array.as_bytes().len() * SET_GROWTH)?;
+            table.set = Some((Rc::new(ValueSet::new(self.array, order)), memory));
+        }
+        table.searches = table.searches.saturating_add(1);
+        Ok(table.set.as_ref().map(|(set, _)| Rc::clone(set)))
+    }
+
+    fn table(self) -> Option<RefMut<'a, Table>> {
         let bytes = self.array.as_bytes();
         // The charges of old log entries must not change.
         let tables = self
             .tables
             .filter(|_| bytes.len() >= INDEXED_BYTES_MIN && !work::is_metered())?;
-        let mut tables = tables.0.borrow_mut();
-        let table = tables
-            .get_or_insert_default()
-            .entry(bytes.as_ptr().addr())
-            .or_default();
+        Some(RefMut::map(tables.arrays.borrow_mut(), |arrays| {
+            arrays.get_or_insert_default().entry(bytes.as_ptr().addr()).or_default()
+        }))
+    }
+
+    fn with_offsets<T>(self, read: impl FnOnce(&[u32]) -> T) -> Option<T> {
+        let mut table = self.table()?;
         if table.walks < WALKS_MAX {
             table.walks += 1;
             return None;

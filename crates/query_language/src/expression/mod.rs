@@ -15,6 +15,8 @@ mod comparer;
 mod constants;
 mod environment;
 mod indexed_array;
+mod invariant;
+mod loop_values;
 mod needs;
 mod operands;
 mod operators;

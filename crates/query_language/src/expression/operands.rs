@@ -1,7 +1,7 @@
 //! Evaluated operands, with the accessors that operators use.
 
-use std::borrow::Cow;
 use std::ops::Deref;
+use std::rc::Rc;
 
 use bson::DateTime;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
@@ -13,6 +13,7 @@ use document::{DocumentError, Edition, display};
 use super::comparer::Comparer;
 use super::environment::Environment;
 use super::indexed_array::IndexedArray;
+use super::loop_values::INVARIANT;
 use super::tree::{Expression, Node};
 use super::value::{Computation, Value, is_nullish};
 use crate::math::Math;
@@ -26,6 +27,25 @@ pub(crate) struct Operands<'a> {
     comparer: &'a Comparer,
     edition: Edition,
     environment: Environment<'a>,
+}
+
+/// The distinct members of an array.
+pub(crate) enum Members<'a> {
+    Constant(&'a ValueSet),
+    Shared(Rc<ValueSet>),
+    Built(ValueSet),
+}
+
+impl Deref for Members<'_> {
+    type Target = ValueSet;
+
+    fn deref(&self) -> &ValueSet {
+        match self {
+            Members::Constant(set) => set,
+            Members::Shared(set) => set,
+            Members::Built(set) => set,
+        }
+    }
 }
 
 impl<'a> Deref for Operands<'a> {
@@ -57,11 +77,15 @@ impl<'a> Operands<'a> {
 
     /// The first operand, if it is an array, for access by position.
     pub fn indexed_array(&self) -> Option<IndexedArray<'_>> {
-        let array = self.array(0)?;
-        let tables = match (&self.values[0], &self.expressions[0].node) {
+        self.indexed(0)
+    }
+
+    fn indexed(&self, index: usize) -> Option<IndexedArray<'_>> {
+        let array = self.array(index)?;
+        let tables = match (&self.values[index], &self.expressions[index].node) {
             (Some(Value::Owned(_)), _) => None,
             (_, Node::Variable { above, .. }) => self.environment.tables(Some(*above)),
-            (_, Node::Constant(_) | Node::Folded(_)) => self.environment.tables(None),
+            (_, Node::Constant(_) | Node::Folded(_) | Node::Operator { name: INVARIANT, .. }) => self.environment.tables(None),
             // A path, or an operator such as `$ifNull` that has passed its value on.
             _ => {
                 let root = self.environment.root.as_bytes().as_ptr_range();
@@ -107,18 +131,26 @@ impl<'a> Operands<'a> {
         &self.comparer.order
     }
 
-    /// The precomputed lookup set of an operand that is a constant array, if it has one.
-    pub fn constant_set(&self, index: usize) -> Option<&ValueSet> {
-        self.comparer.set(index)
+    /// The lookup set of an operand, if it is a constant array that has one, or an array that a loop
+    /// searches often.
+    pub fn known_set(&self, index: usize) -> Result<Option<Members<'_>>, DocumentError> {
+        self.shared_set(index, false)
     }
 
     /// The distinct members of an operand; `None` if it is not an array.
-    pub fn set(&self, index: usize) -> Option<Cow<'_, ValueSet>> {
-        if let Some(set) = self.constant_set(index) {
-            return Some(Cow::Borrowed(set));
+    pub fn set(&self, index: usize) -> Result<Option<Members<'_>>, DocumentError> {
+        let built = || Some(Members::Built(ValueSet::new(self.array(index)?, self.order())));
+        Ok(self.shared_set(index, true)?.or_else(built))
+    }
+
+    fn shared_set(&self, index: usize, would_build: bool) -> Result<Option<Members<'_>>, DocumentError> {
+        if let Some(set) = self.comparer.set(index) {
+            return Ok(Some(Members::Constant(set)));
         }
-        let array = self.array(index)?;
-        Some(Cow::Owned(ValueSet::new(array, self.order())))
+        match self.indexed(index).filter(|_| self.edition > Edition::LAST_FROZEN) {
+            Some(array) => Ok(array.set(self.order(), would_build)?.map(Members::Shared)),
+            None => Ok(None),
+        }
     }
 
     /// The value of an operand, with missing represented as undefined.

@@ -7,6 +7,7 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::raw::{self, elements, members};
 use document::{DocumentError, Edition, display, work};
 
+use super::invariant;
 use super::parameter::ParameterPath;
 use super::scope::Scope;
 use super::search_meta::SearchMetaPath;
@@ -24,20 +25,28 @@ impl Expression {
     ) -> Result<Expression, DocumentError> {
         let scope = &scope.deeper()?;
         interruption::count(1)?;
-        let node = match specification {
-            RawBsonRef::String(text) => match text.strip_prefix('$') {
-                Some(path) => parse_path(path, scope)?,
-                None => Node::Constant(raw::owned(specification)),
-            },
-            RawBsonRef::Document(document) => parse_object(document, scope)?,
-            RawBsonRef::Array(array) => {
-                let items = members(array).map(|item| Expression::parse_in(item, scope));
-                folded(items.collect::<Result<_, _>>()?)
-            }
-            literal => Node::Constant(raw::owned(literal)),
-        };
+        let (node, is_invariant) = scope.with_invariance(|| parse_node(specification, scope));
+        let mut node = node?;
+        if is_invariant {
+            node = invariant::remembered(node, scope.context().edition());
+        }
         Ok(Expression { node })
     }
+}
+
+fn parse_node(specification: RawBsonRef<'_>, scope: &Scope<'_>) -> Result<Node, DocumentError> {
+    Ok(match specification {
+        RawBsonRef::String(text) => match text.strip_prefix('$') {
+            Some(path) => parse_path(path, scope)?,
+            None => Node::Constant(raw::owned(specification)),
+        },
+        RawBsonRef::Document(document) => parse_object(document, scope)?,
+        RawBsonRef::Array(array) => {
+            let items = members(array).map(|item| Expression::parse_in(item, scope));
+            folded(items.collect::<Result<_, _>>()?)
+        }
+        literal => Node::Constant(raw::owned(literal)),
+    })
 }
 
 /// Parses a list of operands; a non-array is a single operand.

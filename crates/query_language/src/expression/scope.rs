@@ -1,5 +1,7 @@
 //! The lexical scope in which an expression is parsed.
 
+use std::cell::Cell;
+
 use bson::raw::RawBsonRef;
 use document::{DocumentError, ErrorKind};
 
@@ -17,9 +19,22 @@ pub(crate) struct Scope<'p> {
     context: &'p Context,
     operators: ParseOperator,
     innermost: Option<BoundVariable<'p>>,
+    /// The number of bound variables.
+    variables: usize,
+    outermost_loop: Option<&'p LoopReads>,
     depth: usize,
     /// Whether MongoDB's optimizer reaches this part of the expression.
     pub(super) is_optimized: bool,
+}
+
+/// The variables of a loop that the part of its body that is being parsed reads. Variables are
+/// numbered from the outermost.
+#[derive(Debug)]
+pub(super) struct LoopReads {
+    /// The first variable that the loop binds.
+    first: usize,
+    /// The first of that one and later ones that is read.
+    first_read: Cell<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +50,8 @@ impl<'p> Scope<'p> {
             context,
             operators,
             innermost: None,
+            variables: 0,
+            outermost_loop: None,
             depth: 0,
             is_optimized: true,
         }
@@ -44,7 +61,44 @@ impl<'p> Scope<'p> {
     pub fn bind(&'p self, name: &'p str) -> Scope<'p> {
         Scope {
             innermost: Some(BoundVariable { name, around: self }),
+            variables: self.variables + 1,
             ..*self
+        }
+    }
+
+    /// The state for [`Scope::in_loop`].
+    pub(super) fn loop_reads(&self) -> LoopReads {
+        LoopReads {
+            first: self.variables,
+            first_read: Cell::new(usize::MAX),
+        }
+    }
+
+    /// The scope in which a loop binds its variables.
+    pub(super) fn in_loop(&self, reads: &'p LoopReads) -> Scope<'p> {
+        Scope {
+            outermost_loop: self.outermost_loop.or(Some(reads)),
+            ..*self
+        }
+    }
+
+    /// Runs `parse` on an expression in this scope. Also returns whether that expression is in a loop,
+    /// and has the same value in all iterations.
+    pub(super) fn with_invariance<T>(&self, parse: impl FnOnce() -> T) -> (T, bool) {
+        let Some(reads) = self.outermost_loop else {
+            return (parse(), false);
+        };
+        let before = reads.first_read.replace(usize::MAX);
+        let parsed = parse();
+        let first_read = reads.first_read.get();
+        reads.first_read.set(first_read.min(before));
+        (parsed, first_read >= self.variables)
+    }
+
+    /// Notes that the expression has another value whenever it is evaluated.
+    pub(super) fn note_random(&self) {
+        if let Some(reads) = self.outermost_loop {
+            reads.first_read.set(0);
         }
     }
 
@@ -62,12 +116,17 @@ impl<'p> Scope<'p> {
         })
     }
 
-    /// The number of variables that were bound after `name`; `None` if it is not in scope.
+    /// The number of variables that were bound after `name`, which the caller reads; `None` if it is
+    /// not in scope.
     pub fn position(&self, name: &str) -> Option<usize> {
         let mut scope = self;
         let mut above = 0;
         while let Some(bound) = &scope.innermost {
             if bound.name == name {
+                let number = self.variables - 1 - above;
+                if let Some(reads) = self.outermost_loop.filter(|it| number >= it.first) {
+                    reads.first_read.set(reads.first_read.get().min(number));
+                }
                 return Some(above);
             }
             above += 1;

@@ -17,7 +17,7 @@ use super::operation::current_pool;
 const BYTES_FREE: usize = 1 << 20;
 
 /// A running total of bytes, whose charge is released on drop.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct TransientMemory {
     bytes: usize,
     share: Option<Box<MemoryShare>>,

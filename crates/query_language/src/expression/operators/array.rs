@@ -44,7 +44,7 @@ pub(super) fn contains(operands: &Operands<'_>) -> Computation {
         );
     };
     let (order, sought) = (operands.order(), operands.value(0));
-    boolean(match operands.constant_set(1) {
+    boolean(match operands.known_set(1)? {
         Some(set) => set.contains(&order.key(sought)),
         None => order.position(raw::members(array), sought).is_some(),
     })
@@ -180,7 +180,7 @@ pub(super) fn index_of(operands: &Operands<'_>) -> Computation {
     let start = super::substring::index_operand(operands, 2, "starting")?.unwrap_or(0);
     let end = super::substring::index_operand(operands, 3, "ending")?.unwrap_or(usize::MAX);
     let (order, sought) = (operands.order(), operands.value(1));
-    let found = match operands.constant_set(0) {
+    let found = match operands.known_set(0)? {
         Some(set) if start == 0 => set
             .position(&order.key(sought))
             .filter(|position| *position < end),

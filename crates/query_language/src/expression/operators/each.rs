@@ -85,7 +85,9 @@ pub(super) fn parse_map(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = MAP.arguments(name, argument)?;
-    let inner = scope.bind(variable(arguments[1])?);
+    let reads = scope.loop_reads();
+    let in_loop = scope.in_loop(&reads);
+    let inner = in_loop.bind(variable(arguments[1])?);
     let map = Map {
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         body: Expression::parse_in(arguments[2].expect("required"), &inner)?,
@@ -135,7 +137,9 @@ pub(super) fn parse_filter(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = FILTER.arguments(name, argument)?;
-    let inner = scope.bind(variable(arguments[1])?);
+    let reads = scope.loop_reads();
+    let in_loop = scope.in_loop(&reads);
+    let inner = in_loop.bind(variable(arguments[1])?);
     let limit = arguments[3].map(|limit| Expression::parse_in(limit, scope));
     let filter = Filter {
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,

@@ -31,6 +31,7 @@ pub(super) fn parse(
     if !empty {
         return fail(3_040_501, "$rand does not currently accept arguments");
     }
+    scope.note_random();
     match scope.context().random_numbers() {
         Some(draws) if draws.is_repeatable => {
             Ok(Node::Prepared(Arc::new(RepeatableRandom(draws.next()))).into())

@@ -1,7 +1,7 @@
 //! `$reduce`: folds an array into one value.
 //!
-//! An accumulator that grows by `{$concatArrays: ["$$value", …]}`, `{$setUnion: ["$$value", …]}` or
-//! `{$mergeObjects: ["$$value", …]}` is updated in place, so an iteration costs only what it adds.
+//! An accumulator that grows by `{$concatArrays: ["$$value", …]}`, or likewise by `$concat`,
+//! `$setUnion` or `$mergeObjects`, is updated in place, so an iteration costs only what it adds.
 //! Results and errors are the same as with naive evaluation.
 
 use std::sync::Arc;
@@ -9,15 +9,16 @@ use std::sync::Arc;
 use bson::RawArrayBuf;
 use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
-use document::{DocumentError, raw, work};
+use document::{DocumentError, Edition, raw, work};
 
 use super::growing_set::GrowingSet;
 use super::named::{NamedParameters, Wording};
-use super::{array, each, sets};
+use super::{array, each, sets, string};
 use crate::accumulators::MergedObject;
 use crate::expression::budget::{self, EXPRESSION_DEPTH_MAX, depth_limit_error};
 use crate::expression::environment::Environment;
 use crate::expression::indexed_array::OffsetTables;
+use crate::expression::loop_values::INVARIANT;
 use crate::expression::operands::null;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
@@ -51,7 +52,9 @@ pub(super) fn parse(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = REDUCE.arguments(name, argument)?;
-    let with_this = scope.bind("this");
+    let reads = scope.loop_reads();
+    let in_loop = scope.in_loop(&reads);
+    let with_this = in_loop.bind("this");
     let inner = with_this.bind("value");
     let reduce = Reduce {
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
@@ -208,6 +211,13 @@ impl ReducedValue {
             ("$concatArrays", [first, more @ ..]) if is_value(first) && self.is_array() => self
                 .materialized()
                 .concat_in_place(more, stops_at_null, environment),
+            ("$concat", [first, more @ ..])
+                if is_value(first)
+                    && matches!(self.value, Some(RawBson::String(_)))
+                    && *edition > Edition::LAST_FROZEN =>
+            {
+                self.append_in_place(more, environment)
+            }
             _ => self.materialized_for(body).evaluated(body, environment),
         }
     }
@@ -345,6 +355,22 @@ impl ReducedValue {
         })
     }
 
+    /// `$concat` in place.
+    fn append_in_place(self, more: &[Expression], environment: Environment<'_>) -> Result<ReducedValue, DocumentError> {
+        let added = self.operands(more, true, environment)?;
+        let Some(RawBson::String(mut text)) = self.value else {
+            unreachable!("asked for by the caller");
+        };
+        for value in &added {
+            match value.as_ref().map(Value::as_ref) {
+                Some(RawBsonRef::String(more) | RawBsonRef::Symbol(more)) => text.push_str(more),
+                _ if is_nullish(value) => return Ok(ReducedValue::new(Some(RawBson::Null))),
+                _ => return Err(string::concat_type_error(crate::expression::operands::type_name(value))),
+            }
+        }
+        Ok(ReducedValue::new(Some(RawBson::String(text))))
+    }
+
     /// `$concatArrays` in place.
     fn concat_in_place(
         self,
@@ -397,6 +423,7 @@ fn is_value(expression: &Expression) -> bool {
 fn may_read_value(expression: &Expression) -> bool {
     match &expression.node {
         Node::Variable { above, .. } => *above == 0,
+        Node::Operator { name: INVARIANT, .. } => false,
         Node::Object(members) => members.iter().any(|(_, value)| may_read_value(value)),
         Node::Array(operands) | Node::Operator { operands, .. } => {
             operands.iter().any(may_read_value)
@@ -452,6 +479,8 @@ mod tests {
                 one(),
                 doc! { "$concatArrays": ["$$value", "$$this"] },
                 doc! { "$concatArrays": ["$$value"] },
+                doc! { "$concat": ["$$value", "$$this"] },
+                doc! { "$concat": ["$$value", "-", "$$value", { "$type": "$$this" }] },
                 doc! { "$concatArrays": ["$$value", ["$$value"], "$$value"] },
                 doc! { "$cond": [{ "$in": ["$$this", "$$value"] }, "$$value", one()] },
                 doc! { "$cond": [{ "$isArray": "$$this" }, one(), "$$this"] },

@@ -1,14 +1,12 @@
 //! Set operators on arrays. Members are compared by value; order and duplicates are ignored.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
-use document::value_order::ValueSet;
 use document::{DocumentError, raw};
 
-use crate::expression::operands::{Operands, boolean, fail, null};
+use crate::expression::operands::{Members, Operands, boolean, fail, null};
 use crate::expression::value::{Computation, Value};
 
 pub(super) fn set_union_type_error(type_name: &str) -> DocumentError {
@@ -50,9 +48,9 @@ pub(super) fn intersection(operands: &Operands<'_>) -> Computation {
             );
         }
     }
-    let sets: Vec<Cow<'_, ValueSet>> = (0..operands.len())
-        .filter_map(|index| operands.set(index))
-        .collect();
+    let sets: Vec<Members<'_>> = (0..operands.len())
+        .filter_map(|index| operands.set(index).transpose())
+        .collect::<Result<_, _>>()?;
     let Some(fewest) = sets.iter().min_by_key(|set| set.len()) else {
         return Ok(Some(RawBson::Array(RawArrayBuf::new())));
     };
@@ -77,7 +75,7 @@ pub(super) fn intersection(operands: &Operands<'_>) -> Computation {
 
 /// The index of the operand whose members appear in the result, which matters if equal members
 /// differ in type. MongoDB intersects from left to right and keeps the members of the smaller side.
-fn source_of_intersection(sets: &[Cow<'_, ValueSet>]) -> usize {
+fn source_of_intersection(sets: &[Members<'_>]) -> usize {
     // `common` starts from the smaller of the first two sets, to avoid scanning a large constant
     // set.
     let (mut source, mut common) = (0, None::<Vec<&[u8]>>);
@@ -118,7 +116,7 @@ pub(super) fn difference(operands: &Operands<'_>) -> Computation {
         return null();
     }
     let (from, _) = both(operands, [17048, 17049])?;
-    let without = operands.set(1).expect("seen to be an array");
+    let without = operands.set(1)?.expect("seen to be an array");
     let mut seen = BTreeSet::new();
     let mut left = RawArrayBuf::new();
     for member in raw::members(from) {
@@ -132,15 +130,15 @@ pub(super) fn difference(operands: &Operands<'_>) -> Computation {
 
 pub(super) fn is_subset(operands: &Operands<'_>) -> Computation {
     let (part, _) = both(operands, [17046, 17042])?;
-    let whole = operands.set(1).expect("seen to be an array");
+    let whole = operands.set(1)?.expect("seen to be an array");
     boolean(raw::members(part).all(|member| whole.contains(&operands.order().key(member))))
 }
 
 pub(super) fn equals(operands: &Operands<'_>) -> Computation {
-    let mut first: Option<Cow<'_, ValueSet>> = None;
+    let mut first: Option<Members<'_>> = None;
     let mut equal = true;
     for index in 0..operands.len() {
-        let Some(members) = operands.set(index) else {
+        let Some(members) = operands.set(index)? else {
             return fail(
                 if operands.is_constant(index) {
                     5_887_502

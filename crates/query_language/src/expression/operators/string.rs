@@ -20,18 +20,16 @@ pub(super) fn concat(operands: &Operands<'_>) -> Computation {
         }
         match operands.text(index) {
             Some(text) => joined.push_str(text),
-            None => {
-                return fail(
-                    16702,
-                    format!(
-                        "$concat only supports strings, not {}",
-                        operands.type_name(index)
-                    ),
-                );
-            }
+            None => return Err(concat_type_error(operands.type_name(index))),
         }
     }
     text(joined)
+}
+
+/// The error for an operand of `$concat` that is not a string.
+pub(super) fn concat_type_error(type_name: &str) -> document::DocumentError {
+    let message = format!("$concat only supports strings, not {type_name}");
+    document::DocumentError::location(16702, message)
 }
 
 pub(super) fn to_upper(operands: &Operands<'_>) -> Computation {

@@ -115,7 +115,9 @@ impl Wanted {
     fn nodes_left(&self, nodes: usize) -> Option<usize> {
         let left = nodes.checked_sub(1)?;
         match self {
-            Wanted::Fields(fields) => fields.iter().try_fold(left, |left, it| it.1.nodes_left(left)),
+            Wanted::Fields(fields) => fields
+                .iter()
+                .try_fold(left, |left, it| it.1.nodes_left(left)),
             _ => Some(left),
         }
     }
@@ -186,7 +188,12 @@ impl Wanted {
 
     /// Like [`Wanted::replace`], for a stage that removes the value.
     pub fn remove<'n>(&mut self, names: impl IntoIterator<Item = &'n str> + Clone) {
-        if names.clone().into_iter().try_fold(&*self, Wanted::field).is_some() {
+        if names
+            .clone()
+            .into_iter()
+            .try_fold(&*self, Wanted::field)
+            .is_some()
+        {
             self.replace(names);
         }
     }
@@ -208,9 +215,10 @@ fn may_omit(fields: &FieldList<Wanted>, document: &RawDocument) -> bool {
     raw::elements(document).any(|it| match (fields.get(it.name), it.kind()) {
         (None, _) => it.name != PLACEHOLDER,
         (Some(Wanted::Position), kind) => kind != ElementType::Null,
-        (Some(Wanted::Fields(below)), ElementType::EmbeddedDocument) => {
-            it.value().as_document().is_some_and(|it| may_omit(below, it))
-        }
+        (Some(Wanted::Fields(below)), ElementType::EmbeddedDocument) => it
+            .value()
+            .as_document()
+            .is_some_and(|it| may_omit(below, it)),
         (Some(Wanted::Fields(_)), ElementType::Array) => true,
         _ => false,
     })

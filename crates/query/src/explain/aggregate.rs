@@ -74,7 +74,11 @@ pub(super) fn explain(
 
 /// The result of a count that has been executed, unless it is 0.
 fn rows_counted(cursor: &Document) -> Option<u64> {
-    let stages = cursor.get_document("executionStats").ok()?.get_document("executionStages").ok()?;
+    let stages = cursor
+        .get_document("executionStats")
+        .ok()?
+        .get_document("executionStages")
+        .ok()?;
     let counted = stages.get("nCounted")?;
     let counted = counted.as_i64().or(counted.as_i32().map(i64::from))?;
     u64::try_from(counted).ok().filter(|it| *it > 0)
@@ -96,7 +100,7 @@ fn explain_stages(
         explained.insert("stages", stages);
         return Ok(explained);
     };
-    let long = |number: u128| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX));
+    let long = |number: u64| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX));
     let mut statistics = statistics.iter().peekable();
     let mut before = None;
     for stage in &mut stages {
@@ -104,8 +108,11 @@ fn explain_stages(
         let returned = statistics.peek().map_or(0, |it| it.returned);
         before = statistics.next().or(before);
         let Some(measured) = before else { continue };
-        stage.insert("nReturned", long(returned.into()));
-        stage.insert("executionTimeMillisEstimate", long(measured.time.as_millis()));
+        stage.insert("nReturned", long(returned));
+        stage.insert(
+            "executionTimeMillisEstimate",
+            long(measured.time_ns / 1_000_000),
+        );
         stage.insert("executor", measured.executor);
     }
     explained.insert("stages", stages);

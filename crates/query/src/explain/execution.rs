@@ -31,12 +31,22 @@ pub(super) struct LaterStages<'a> {
 impl LaterStages<'_> {
     /// Runs the stages. An error of their own is part of the outcome, because the plan still exists.
     pub fn run(&mut self, input: DocumentStream) -> Result<(), QueryError> {
-        let (statistics, error) = self.stages.measure(input, self.written, Arc::clone(&self.stopwatch));
-        let is_interrupted = error.as_ref().is_some_and(|it| it.kind == ErrorKind::Interrupted);
-        let error = self.input_failure.lock().take().or(error.map(QueryError::from));
+        let (statistics, error) =
+            self.stages
+                .measure(input, self.written, Arc::clone(&self.stopwatch));
+        let is_interrupted = error
+            .as_ref()
+            .is_some_and(|it| it.kind == ErrorKind::Interrupted);
+        let error = self
+            .input_failure
+            .lock()
+            .take()
+            .or(error.map(QueryError::from));
         let error = match (error, self.interrupt.reason()) {
             (None, _) => None,
-            (Some(QueryError::Command(_)), Some(reason)) => return Err(QueryError::Interrupted(reason)),
+            (Some(QueryError::Command(_)), Some(reason)) => {
+                return Err(QueryError::Interrupted(reason));
+            }
             (Some(QueryError::Command(error)), None) if !is_interrupted => Some(error),
             (Some(error), _) => return Err(error),
         };

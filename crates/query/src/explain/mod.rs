@@ -11,7 +11,6 @@ mod trial;
 mod write;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use document::path::Path;
@@ -36,7 +35,7 @@ use write::explain_write;
 
 /// Like [`explain_timed`], but the times of a pipeline's stages are 0.
 pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Document, QueryError> {
-    explain_timed(state, request, Arc::new(Duration::default))
+    explain_timed(state, request, Arc::new(|| 0))
 }
 
 /// The plan of a read and, if requested, its execution statistics.

@@ -10,9 +10,9 @@ use super::{ExecutionStats, explain_planned, query_planner};
 use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::group_scan::GroupRows;
-use crate::sample_scan::SampleRows;
 use crate::pipeline_input::Shortcut;
 use crate::request::Verbosity;
+use crate::sample_scan::SampleRows;
 use crate::scan::step::ScanCounts;
 
 /// The `$cursor` stage of a pipeline that takes `shortcut` instead of `planned`.
@@ -65,9 +65,9 @@ fn execute(
     later: Option<&mut LaterStages<'_>>,
 ) -> Result<ScanCounts, QueryError> {
     Ok(match shortcut {
-        Shortcut::Groups(groups) => {
-            drain(groups.rows(planned, state), GroupRows::next_row, later)?.0.counts()
-        }
+        Shortcut::Groups(groups) => drain(groups.rows(planned, state), GroupRows::next_row, later)?
+            .0
+            .counts(),
         Shortcut::Columns(plan) => plan.rows(planned, state).count()?.1,
         Shortcut::Sample(rows) => drain(*rows, SampleRows::next_row, later)?.0.counts(),
     })

@@ -53,7 +53,9 @@ pub(crate) fn equality_index(
             return Ok(table.map(|table| Arc::new(table) as _));
         }
         Access::Id(_) => collection.indexes.iter().find(|it| it.is_primary_key()),
-        Access::Index(scan) if query.is_plain || scan.direction == ScanDirection::Forward => Some(&scan.index),
+        Access::Index(scan) if query.is_plain || scan.direction == ScanDirection::Forward => {
+            Some(&scan.index)
+        }
         _ => None,
     };
     let collation = planned.find.collation.as_ref();
@@ -66,7 +68,11 @@ pub(crate) fn equality_index(
 
 /// The number of matches up to which a probe of `index` replaces the plan; `None` if the rows of the
 /// plan could differ in their order, or in that of their fields.
-fn probed_matches_max(planned: &PlannedFind, index: &IndexEntry, query: &JoinQuery<'_>) -> Option<usize> {
+fn probed_matches_max(
+    planned: &PlannedFind,
+    index: &IndexEntry,
+    query: &JoinQuery<'_>,
+) -> Option<usize> {
     let PlannedFind { plan, find, .. } = planned;
     if query.is_plain {
         return Some(MATCHES_MAX);
@@ -82,12 +88,25 @@ fn probed_matches_max(planned: &PlannedFind, index: &IndexEntry, query: &JoinQue
     let is_bounded = |field: &str| bounds.paths.iter().any(|it| it.path == field);
     let reads_less = find.limit.is_some()
         || is_count && plan.covers_filter
-        || index.fields.iter().skip(1).any(|it| is_bounded(it.0.as_str()));
-    Some(if reads_less { FEW_MATCHES_MAX } else { MATCHES_MAX })
+        || index
+            .fields
+            .iter()
+            .skip(1)
+            .any(|it| is_bounded(it.0.as_str()));
+    Some(if reads_less {
+        FEW_MATCHES_MAX
+    } else {
+        MATCHES_MAX
+    })
 }
 
 /// See [`query_language::aggregation::Collections::narrows_join`].
-pub(crate) fn is_narrowed_by(state: &dyn ReadableState, namespace: &Namespace, field: &str, other: &str) -> bool {
+pub(crate) fn is_narrowed_by(
+    state: &dyn ReadableState,
+    namespace: &Namespace,
+    field: &str,
+    other: &str,
+) -> bool {
     let catalog = state.catalog();
     // Each query of these is planned in any case.
     if catalog.is_view(namespace) || catalog.time_series(namespace).is_some() {
@@ -95,9 +114,14 @@ pub(crate) fn is_narrowed_by(state: &dyn ReadableState, namespace: &Namespace, f
     }
     let has_both = |index: &Arc<IndexEntry>| {
         let position = |path| index.fields.iter().position(|it| it.0.as_str() == path);
-        matches!((position(field), position(other)), (Some(0), Some(1..)) | (Some(1), Some(0)))
+        matches!(
+            (position(field), position(other)),
+            (Some(0), Some(1..)) | (Some(1), Some(0))
+        )
     };
-    catalog.collection(namespace).is_some_and(|it| it.indexes.iter().any(has_both))
+    catalog
+        .collection(namespace)
+        .is_some_and(|it| it.indexes.iter().any(has_both))
 }
 
 /// The collection that a join reads.

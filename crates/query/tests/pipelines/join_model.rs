@@ -64,7 +64,20 @@ fn joins(from: &str, field: &str) -> Vec<Vec<Document>> {
     restricted.insert("restrictSearchWithMatch", doc! { "n": { "$ne": 1 } });
     vec![
         vec![plain.clone()],
-        vec![plain, doc! { "$unwind": "$j" }],
+        vec![plain.clone(), doc! { "$unwind": "$j" }],
+        vec![
+            plain,
+            doc! { "$unwind": "$j" },
+            doc! { "$match": { "j._id": { "$gt": 2 } } },
+        ],
+        vec![lookup(
+            doc! { "localField": "k", "foreignField": field, "let": { "v": "$n" }, "pipeline": [
+                { "$match": { "_id": { "$gt": 1 }, "$expr": { "$ne": ["$n", "$$v"] } } }, { "$limit": 3 },
+            ] },
+        )],
+        vec![lookup(
+            doc! { "localField": "k", "foreignField": field, "pipeline": [{ "$count": "n" }] },
+        )],
         vec![lookup(
             doc! { "localField": "k", "foreignField": field, "pipeline": [
                 { "$sort": { "n": -1 } }, { "$limit": 2 },
@@ -183,6 +196,62 @@ fn an_indexed_join_plans_only_its_first_query() {
         work_of(&database, lookup("m", "k")).documents,
         DOCUMENTS as u64 + 3
     );
+}
+
+#[test]
+fn a_sub_pipeline_is_parsed_and_planned_once_even_if_it_is_nested() {
+    let mut database = chain();
+    database
+        .create_index(raw(&doc! { "key": { "k": 1 }, "name": "k" }))
+        .unwrap();
+    let allocations = |branches: usize| {
+        let tests = vec![doc! { "$expr": { "$gte": ["$n", "$$v"] } }; branches];
+        let inner = doc! { "from": "things", "localField": "m", "foreignField": "k", "as": "i", "pipeline": [
+            { "$project": { "_id": 0, "v": "$$v" } },
+        ] };
+        let join = doc! { "from": "things", "localField": "k", "foreignField": "k", "let": { "v": "$_id" }, "as": "j", "pipeline": [
+            { "$match": { "$or": tests } }, { "$lookup": inner }, { "$project": { "_id": 0, "i": 1 } },
+        ] };
+        let used = allocation_counter::measure(|| {
+            let (rows, work) = measure(&database, pipeline(&[doc! { "$lookup": join }]));
+            assert!(
+                rows.len() == DOCUMENTS as usize && work.plans.len() <= 4,
+                "{work:?}"
+            );
+            for (row, id) in rows.iter().zip(0..) {
+                assert_eq!(row.get("j"), Some(&bson!([{ "i": [{ "v": id }] }])));
+            }
+        });
+        used.count_total
+    };
+    let (short, long) = (allocations(2), allocations(22));
+    // Parsing a branch takes more than ten allocations.
+    assert!(long - short < 20 * DOCUMENTS as u64 * 2, "{short} {long}");
+}
+
+#[test]
+fn a_join_fails_only_if_its_query_would() {
+    let database = database(
+        &doc! {},
+        (0..6).map(|id| doc! { "_id": id, "k": 1, "n": id % 3 }),
+    );
+    let run = |wanted: Bson| {
+        // With a constant, the equality rejects a document before the division sees it.
+        let test = doc! { "$and": [{ "$divide": [1, "$n"] }, { "$eq": ["$n", "$$v"] }] };
+        let join = doc! { "from": "things", "localField": "k", "foreignField": "k", "as": "j",
+        "let": { "v": wanted, "id": "$_id" }, "pipeline": [{ "$skip": 1 }, { "$match": { "$expr": test } }] };
+        rows(query::aggregate(
+            &database.reader().snapshot(),
+            pipeline(&[doc! { "$lookup": join }]),
+        ))
+    };
+    for row in run(1.into()).unwrap() {
+        assert_eq!(
+            row.get("j"),
+            Some(&bson!([{ "_id": 1, "k": 1, "n": 1 }, { "_id": 4, "k": 1, "n": 1 }]))
+        );
+    }
+    assert!(run(bson!({ "$subtract": [5, "$_id"] })).is_err());
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod join_model;
 mod rewrite_model;
 mod sampling;
 mod saved_work;
+mod stage_statistics;
 
 use std::sync::{Arc, Mutex};
 

@@ -3,6 +3,7 @@
 use bson::{Bson, DateTime, Document, bson, doc};
 use proptest::prelude::*;
 use proptest::sample::select;
+use query::{Interrupt, InterruptReason, QueryError};
 
 use super::{case_insensitive, database, join_model, measure, numbered};
 use crate::support::{Database, pipeline, raw, rows};
@@ -18,11 +19,17 @@ fn run(database: &Database, stages: &[Document]) -> Vec<Document> {
     measure(database, pipeline(stages)).0
 }
 
-/// The stages, each after one that no optimization crosses.
+/// The stages, each after two that no optimization crosses.
 fn separated(stages: &[Document]) -> Vec<Document> {
     stages
         .iter()
-        .flat_map(|it| [doc! { "$redact": "$$KEEP" }, it.clone()])
+        .flat_map(|it| {
+            [
+                doc! { "$redact": "$$KEEP" },
+                doc! { "$skip": 0 },
+                it.clone(),
+            ]
+        })
         .collect()
 }
 
@@ -108,6 +115,22 @@ fn unwinding_copies_a_large_document_only_for_the_rows_that_need_it() {
 }
 
 #[test]
+fn a_group_gets_the_fields_that_were_set_aside_for_every_unwound_row() {
+    let document = doc! { "k": 1, "xs": Vec::from_iter(0..9), "body": "x".repeat(9_000), "other": "y".repeat(2_000) };
+    let found = run(
+        &database(&doc! {}, [document]),
+        &[
+            doc! { "$set": { "a": { "$strLenBytes": "$body" } } },
+            doc! { "$set": { "b": "$a" } },
+            doc! { "$unwind": "$xs" },
+            doc! { "$group": { "_id": "$k", "n": { "$sum": "$xs" }, "body": { "$first": "$body" }, "other": { "$first": "$other" } } },
+            doc! { "$unset": ["body", "other"] },
+        ],
+    );
+    assert_eq!(found, [doc! { "_id": 1, "n": 36 }]);
+}
+
+#[test]
 fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
     let order =
         |n| doc! { "_id": n, "user": n % 20, "state": n / 20, "old": n > 9, "m": [{ "x": n }] };
@@ -160,6 +183,203 @@ fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
         );
         assert_eq!(work.plans.len(), 1 + scans);
     }
+}
+
+/// Twenty users with fifty orders each, and an index on their user and state.
+fn orders() -> Database {
+    let order = |n| doc! { "_id": n, "user": n % 20, "state": n / 20, "m": { "x": n } };
+    let mut database = database(&doc! {}, (0..1_000).map(order));
+    index(&mut database, doc! { "user": 1, "state": 1 });
+    database
+}
+
+#[test]
+fn a_filter_after_a_join_reaches_the_index_unless_rows_depend_on_other_matches() {
+    let database = orders();
+    let join = doc! { "$lookup": { "from": "things", "localField": "_id", "foreignField": "user", "as": "o" } };
+    for (options, filter, examined, plans) in [
+        (doc! {}, doc! { "o.state": 5 }, 10 + 10, 11),
+        (
+            doc! {},
+            doc! { "o.state": { "$lt": 2 }, "o.m.x": { "$gt": 4 }, "state": 0 },
+            10 + 20,
+            11,
+        ),
+        (
+            doc! { "preserveNullAndEmptyArrays": true },
+            doc! { "o.state": 5 },
+            10 + 10,
+            11,
+        ),
+        (
+            doc! { "preserveNullAndEmptyArrays": true },
+            doc! { "o.state": { "$in": [null, 99] } },
+            10 + 500,
+            2,
+        ),
+        (
+            doc! { "includeArrayIndex": "i" },
+            doc! { "o.state": 5 },
+            10 + 500,
+            2,
+        ),
+        // No index would skip the other matches, so planning each query would not pay.
+        (doc! {}, doc! { "o.m.x": 25 }, 10 + 500, 2),
+    ] {
+        let mut unwind = doc! { "path": "$o" };
+        unwind.extend(options);
+        let stages = [
+            doc! { "$limit": 10 },
+            join.clone(),
+            doc! { "$unwind": unwind },
+            doc! { "$match": filter },
+        ];
+        let (found, work) = measure(&database, pipeline(&stages));
+        assert_eq!(found, run(&database, &separated(&stages)), "{stages:?}");
+        assert_eq!(
+            (work.documents, work.plans.len()),
+            (examined, plans),
+            "{stages:?}"
+        );
+    }
+}
+
+#[test]
+fn a_filter_after_redact_or_a_union_reaches_the_index_if_it_holds_before() {
+    let database = orders();
+    let redact = doc! { "$redact": { "$cond": [{ "$eq": ["$x", 23] }, "$$PRUNE", "$$DESCEND"] } };
+    let union = doc! { "$unionWith": "things" };
+    for (first, filter, returned, examined) in [
+        (&redact, doc! { "user": 3, "m.x": { "$lt": 50 } }, 2, 50),
+        (
+            &redact,
+            doc! { "user": 3, "m": { "$exists": false } },
+            1,
+            50,
+        ),
+        (&redact, doc! { "m.x": null }, 1, 1_000),
+        (&union, doc! { "user": 3, "state": { "$ne": 0 } }, 98, 98),
+    ] {
+        let stages = [first.clone(), doc! { "$match": filter }];
+        let (found, work) = measure(&database, pipeline(&stages));
+        assert_eq!(found, run(&database, &separated(&stages)), "{stages:?}");
+        assert_eq!(
+            (found.len(), work.documents),
+            (returned, examined),
+            "{stages:?}"
+        );
+    }
+}
+
+#[test]
+fn the_key_of_a_group_filters_only_a_scan_of_the_whole_collection() {
+    let database = orders();
+    let totals = doc! { "$group": { "_id": "$user", "n": { "$sum": "$state" } } };
+    let firsts = doc! { "$group": { "_id": "$user" } };
+    let unwind = doc! { "$unwind": "$user" };
+    for (before, plan) in [
+        (vec![&doc! { "$set": { "a": 1 } }, &totals], "IXSCAN { user"),
+        (
+            vec![&doc! { "$match": { "_id": { "$lt": 30 } } }, &totals],
+            "IXSCAN { _id",
+        ),
+        (vec![&doc! { "$limit": 30 }, &totals], "COLLSCAN"),
+        (vec![&unwind, &totals], "COLLSCAN"),
+        (vec![&firsts], "DISTINCT_SCAN"),
+    ] {
+        let mut stages = Vec::from_iter(before.into_iter().cloned());
+        stages.push(doc! { "$match": { "_id": 4 } });
+        let (found, work) = measure(&database, pipeline(&stages));
+        assert!(
+            found.len() == 1 && found == run(&database, &separated(&stages)),
+            "{stages:?}"
+        );
+        assert!(work.plans[0].starts_with(plan), "{work:?}: {stages:?}");
+    }
+}
+
+#[test]
+fn a_filter_gets_no_bounds_that_would_cost_more_than_they_save() {
+    let mut database = database(
+        &doc! {},
+        (0..100).map(|n| doc! { "n": n, "m": [{ "x": n }] }),
+    );
+    index(&mut database, doc! { "n": 1 });
+    index(&mut database, doc! { "m.x": 1 });
+    let none_of = |count: i32| doc! { "$nor": Vec::from_iter((0..count).map(|n| doc! { "n": { "$gte": n + 3 } })) };
+    let member =
+        |first: Bson| doc! { "m": { "$elemMatch": { "$or": [{ "x": first }, { "x": 9 }] } } };
+    for (filter, returned, plan) in [
+        (none_of(32), 3, "IXSCAN"),
+        (none_of(33), 3, "COLLSCAN"),
+        (member(50.into()), 2, "IXSCAN"),
+        (member(bson!({ "$gte": 10 })), 91, "COLLSCAN"),
+    ] {
+        let (found, work) = measure(&database, pipeline(&[doc! { "$match": &filter }]));
+        assert!(
+            found.len() == returned && work.plans[0].starts_with(plan),
+            "{work:?}: {filter}"
+        );
+    }
+}
+
+#[test]
+fn unwinding_can_be_interrupted_while_a_filter_rejects_every_row() {
+    let database = database(
+        &doc! {},
+        [doc! { "xs": Vec::from_iter(0..5_000), "body": "x".repeat(50_000) }],
+    );
+    let asked = std::sync::atomic::AtomicU32::new(0);
+    let mut request = pipeline(&[doc! { "$unwind": "$xs" }, doc! { "$match": { "xs": -1 } }]);
+    request.interrupt = Interrupt::new(move || {
+        (asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) > 20)
+            .then_some(InterruptReason::Killed)
+    });
+    let outcome = rows(query::aggregate(&database.reader().snapshot(), request));
+    assert!(matches!(outcome, Err(QueryError::Interrupted(_))));
+}
+
+#[test]
+fn a_loop_remembers_only_what_no_iteration_can_change() {
+    let database = database(
+        &doc! {},
+        [[1, 2], [3, 5]].map(|a| doc! { "a": a.to_vec(), "zero": 0 }),
+    );
+    let last = |of: &str| doc! { "$last": of };
+    let inner = each("$a", "y", doc! { "$add": ["$$x", "$$y", last("$a")] });
+    let rebound = doc! { "$let": { "vars": { "CURRENT": { "a": ["$$x"] } }, "in": last("$a") } };
+    let untaken = doc! { "$cond": ["$$x", last("$a"), { "$divide": [1, "$zero"] }] };
+    let draws = doc! { "$size": { "$setUnion": [each("$a", "x", doc! { "$multiply": [{ "$rand": {} }, last("$a")] })] } };
+    let all = doc! { "nested": each("$a", "x", inner), "rebound": each("$a", "x", rebound), "untaken": each("$a", "x", untaken), "draws": draws };
+    assert_eq!(
+        run(&database, &[doc! { "$replaceWith": all }]),
+        [
+            doc! { "nested": [[4, 5], [5, 6]], "rebound": [1, 2], "untaken": [2, 2], "draws": 2 },
+            doc! { "nested": [[11, 13], [13, 15]], "rebound": [3, 5], "untaken": [5, 5], "draws": 2 },
+        ]
+    );
+}
+
+#[test]
+fn a_loop_that_searches_an_array_finds_the_first_equal_member() {
+    let words = |letter: &str| Vec::from_iter((0..100).map(|n| format!("{letter}{}", n % 50)));
+    let options = doc! { "collation": case_insensitive() };
+    let database = database(
+        &options,
+        [doc! { "lower": words("a"), "upper": words("A"), "other": words("b") }],
+    );
+    let search = doc! { "at": { "$indexOfArray": ["$upper", "$$w"] }, "later": { "$indexOfArray": ["$upper", "$$w", 50] },
+    "in": { "$in": ["$$w", "$other"] }, "subset": { "$setIsSubset": [["$$w"], "$upper"] } };
+    let expected = Vec::from_iter(
+        (0..100).map(|n| doc! { "at": n % 50, "later": 50 + n % 50, "in": false, "subset": true }),
+    );
+    assert_eq!(
+        run(
+            &database,
+            &[doc! { "$replaceWith": { "r": each("$lower", "w", search) } }]
+        ),
+        [doc! { "r": expected }]
+    );
 }
 
 #[test]

@@ -43,7 +43,11 @@ struct Narrowing {
 impl Hints {
     /// Tells each stage what is wanted of its output, given that `later` is wanted of the last one's.
     /// Returns the hints, and what is wanted of the input.
-    pub fn plan(stages: &mut [Arc<Stage>], mut later: Wanted, context: &Context) -> (Hints, Wanted) {
+    pub fn plan(
+        stages: &mut [Arc<Stage>],
+        mut later: Wanted,
+        context: &Context,
+    ) -> (Hints, Wanted) {
         let mut hints = Hints::default();
         for at in (0..stages.len()).rev() {
             if !later.is_whole()
@@ -54,7 +58,9 @@ impl Hints {
             }
             later = dependencies::of_stage(&stages[at], later, context);
             if let Some(narrowing) = Narrowing::before(&stages[at..], &later) {
-                hints.narrowings.push((Arc::clone(&stages[at]), Arc::new(narrowing)));
+                hints
+                    .narrowings
+                    .push((Arc::clone(&stages[at]), Arc::new(narrowing)));
             }
         }
         let mut start = 0;
@@ -118,7 +124,11 @@ impl Hints {
         };
         map(input, move |row| {
             let is_large = row.as_bytes().len() >= narrowing.bytes_min;
-            Ok(if is_large { narrowing.wanted.narrow(row) } else { row })
+            Ok(if is_large {
+                narrowing.wanted.narrow(row)
+            } else {
+                row
+            })
         })
     }
 
@@ -173,7 +183,9 @@ fn touched_by(stage: &Stage, context: &Context) -> Option<Wanted> {
 fn aside_bytes_min(run: &[Arc<Stage>], is_new_row: bool, is_sorted_next: bool) -> Option<usize> {
     let multiplies = is_unwind(&run[0]) || is_unwound_join(run);
     let copies = run.iter().filter(|it| it.as_other().is_some()).count();
-    let joins = (0..run.len()).filter(|at| is_unwound_join(&run[*at..])).count();
+    let joins = (0..run.len())
+        .filter(|at| is_unwound_join(&run[*at..]))
+        .count();
     let discards = |it: &Arc<Stage>| matches!(**it, Stage::Match { .. } | Stage::Skip(_));
     match copies - joins {
         3.. if multiplies || is_new_row => Some(ASIDE_BYTES_MIN),

@@ -22,10 +22,16 @@ pub(super) fn add_sorted(sort: &SortSpec, paths: &mut dyn ReadPaths) -> bool {
 }
 
 /// Adds the paths that a filter reads. Returns false if it may read any.
-pub(super) fn add_filtered(filter: &RawDocument, context: &Context, paths: &mut dyn ReadPaths) -> bool {
+pub(super) fn add_filtered(
+    filter: &RawDocument,
+    context: &Context,
+    paths: &mut dyn ReadPaths,
+) -> bool {
     raw::elements(filter).all(|it| match (it.name, it.value()) {
-        ("$and" | "$or" | "$nor", RawBsonRef::Array(clauses)) => raw::members(clauses)
-            .all(|it| it.as_document().is_some_and(|it| add_filtered(it, context, paths))),
+        ("$and" | "$or" | "$nor", RawBsonRef::Array(clauses)) => raw::members(clauses).all(|it| {
+            it.as_document()
+                .is_some_and(|it| add_filtered(it, context, paths))
+        }),
         ("$expr", expression) => {
             Expression::parse(expression, context).is_ok_and(|it| it.add_needs(paths))
         }

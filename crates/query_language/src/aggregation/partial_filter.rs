@@ -89,7 +89,9 @@ impl Node {
         condition.append(name, value);
         let (condition, mut fields) = (condition.finish(), BTreeSet::new());
         match Filter::parse_in(&condition, context) {
-            Ok(filter) if add_filtered(&condition, context, &mut fields) => Node::Test(filter, fields),
+            Ok(filter) if add_filtered(&condition, context, &mut fields) => {
+                Node::Test(filter, fields)
+            }
             _ => Node::Unknown,
         }
     }

@@ -206,7 +206,10 @@ impl Pipeline {
         let mut metered = self.clone();
         metered.meter = Some(Arc::clone(&meter));
         let error = metered.run(meter.of_input(input)).find_map(Result::err);
-        let is_shown = self.specifications(written).into_iter().map(|it| it.is_some());
+        let is_shown = self
+            .specifications(written)
+            .into_iter()
+            .map(|it| it.is_some());
         let mut is_shown = std::iter::once(true).chain(is_shown);
         let mut statistics = meter.entries().clone();
         statistics.retain(|_| is_shown.next() == Some(true));

@@ -75,7 +75,12 @@ impl Aside {
 
 impl OpenRun {
     /// Completes the rows. `is_whole_run` is false if only the first stages of the run made them.
-    pub fn end(self, rows: DocumentStream, is_whole_run: bool, resources: &QueryResources) -> DocumentStream {
+    pub fn end(
+        self,
+        rows: DocumentStream,
+        is_whole_run: bool,
+        resources: &QueryResources,
+    ) -> DocumentStream {
         let mut rows = Completed {
             is_sorted_next: is_whole_run,
             run: self,
@@ -153,7 +158,12 @@ impl Completed {
 
 /// Writes the fields of `part`, which lies in `root`, with a placeholder for each series of
 /// untouched ones. These include every field that has the name of a placeholder.
-fn write_touched(part: &RawDocument, (touched, read): (&Wanted, &Wanted), root: &RawDocument, out: &mut DocumentWriter) {
+fn write_touched(
+    part: &RawDocument,
+    (touched, read): (&Wanted, &Wanted),
+    root: &RawDocument,
+    out: &mut DocumentWriter,
+) {
     let mut untouched: Option<Range<usize>> = None;
     for element in raw::elements(part) {
         let Some(below) = touched.field(element.name) else {
@@ -178,7 +188,10 @@ fn write_touched(part: &RawDocument, (touched, read): (&Wanted, &Wanted), root: 
 
 fn write_placeholder(range: Option<Range<usize>>, out: &mut DocumentWriter) {
     if let Some(Range { start, end }) = range {
-        out.append(PLACEHOLDER, RawBsonRef::Int64((start as i64) << 32 | end as i64));
+        out.append(
+            PLACEHOLDER,
+            RawBsonRef::Int64(((start as i64) << 32) | end as i64),
+        );
     }
 }
 
@@ -209,7 +222,12 @@ fn visit_placeholders(part: &RawDocument, touched: &Wanted, visit: &mut dyn FnMu
     }
 }
 
-fn write_completed(part: &RawDocument, touched: &Wanted, origin: &RawDocument, out: &mut DocumentWriter) {
+fn write_completed(
+    part: &RawDocument,
+    touched: &Wanted,
+    origin: &RawDocument,
+    out: &mut DocumentWriter,
+) {
     for element in raw::elements(part) {
         if let Some(range) = range_of(&element) {
             out.copy_elements(&origin.as_bytes()[range]);

@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use super::stage::{INTERPRETER, RunStage, Stage};
 use crate::context::DocumentStream;
 
-/// The time since some fixed moment. Nothing but statistics may depend on it.
-pub type Stopwatch = Arc<dyn Fn() -> Duration + Send + Sync>;
+/// The nanoseconds since some fixed moment. Nothing but statistics may depend on it.
+pub type Stopwatch = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// What one stage has done so far. Stages that run as one have the same statistics.
 #[derive(Debug, Clone, Copy)]
@@ -16,7 +15,7 @@ pub struct StageStatistics {
     /// The documents that the stage has returned.
     pub returned: u64,
     /// The time that it took, including that of the stages before it, as in MongoDB.
-    pub time: Duration,
+    pub time_ns: u64,
     /// The name of its executor.
     pub executor: &'static str,
 }
@@ -31,7 +30,7 @@ impl Meter {
     pub fn new(stages: usize, stopwatch: Stopwatch) -> Meter {
         let idle = StageStatistics {
             returned: 0,
-            time: Duration::ZERO,
+            time_ns: 0,
             executor: INTERPRETER,
         };
         let entries = Mutex::new(vec![idle; 1 + stages]);
@@ -44,7 +43,12 @@ impl Meter {
     }
 
     /// Measures the output of `stage`, which runs for the stages at `positions`.
-    pub fn of_stage(self: &Arc<Self>, stage: &Stage, positions: Range<usize>, rows: DocumentStream) -> DocumentStream {
+    pub fn of_stage(
+        self: &Arc<Self>,
+        stage: &Stage,
+        positions: Range<usize>,
+        rows: DocumentStream,
+    ) -> DocumentStream {
         let entries = positions.start + 1..positions.end + 1;
         for entry in &mut self.entries()[entries.clone()] {
             entry.executor = stage.as_other().map_or(INTERPRETER, RunStage::executor);
@@ -52,15 +56,19 @@ impl Meter {
         self.measured(entries, rows)
     }
 
-    fn measured(self: &Arc<Self>, entries: Range<usize>, mut rows: DocumentStream) -> DocumentStream {
+    fn measured(
+        self: &Arc<Self>,
+        entries: Range<usize>,
+        mut rows: DocumentStream,
+    ) -> DocumentStream {
         let meter = Arc::clone(self);
         Box::new(std::iter::from_fn(move || {
             let begun = (meter.stopwatch)();
             let next = rows.next();
-            let time = (meter.stopwatch)().saturating_sub(begun);
+            let time_ns = (meter.stopwatch)().saturating_sub(begun);
             for entry in &mut meter.entries()[entries.clone()] {
                 entry.returned += u64::from(matches!(next, Some(Ok(_))));
-                entry.time += time;
+                entry.time_ns += time_ns;
             }
             next
         }))

@@ -66,7 +66,10 @@ impl<'a> Environment<'a> {
 
     /// The environment of a part of a loop's body that runs only once.
     pub fn outside_loops(self) -> Environment<'a> {
-        Environment { tables: None, ..self }
+        Environment {
+            tables: None,
+            ..self
+        }
     }
 
     /// The environment in which plain field paths begin at `current`.

@@ -96,7 +96,11 @@ impl<'a> IndexedArray<'a> {
 
     /// The set of the members, if the array is searched often. `would_build` says that the caller
     /// builds a set otherwise. All callers in one expression have the same `order`.
-    pub fn set(self, order: &ValueOrder, would_build: bool) -> Result<Option<Rc<ValueSet>>, DocumentError> {
+    pub fn set(
+        self,
+        order: &ValueOrder,
+        would_build: bool,
+    ) -> Result<Option<Rc<ValueSet>>, DocumentError> {
         let Some(mut table) = self.table() else {
             return Ok(None);
         };
@@ -116,7 +120,10 @@ impl<'a> IndexedArray<'a> {
             .tables
             .filter(|_| bytes.len() >= INDEXED_BYTES_MIN && !work::is_metered())?;
         Some(RefMut::map(tables.arrays.borrow_mut(), |arrays| {
-            arrays.get_or_insert_default().entry(bytes.as_ptr().addr()).or_default()
+            arrays
+                .get_or_insert_default()
+                .entry(bytes.as_ptr().addr())
+                .or_default()
         }))
     }
 

@@ -21,7 +21,12 @@ pub(super) fn remembered(node: Node, edition: Edition) -> Node {
     if !may_be_costly || edition <= Edition::LAST_FROZEN {
         return node;
     }
-    Node::operator(INVARIANT, vec![node.into()], Evaluate::Lazily(evaluate), edition)
+    Node::operator(
+        INVARIANT,
+        vec![node.into()],
+        Evaluate::Lazily(evaluate),
+        edition,
+    )
 }
 
 fn evaluate<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
@@ -35,7 +40,10 @@ fn evaluate<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Eva
     }
     // The parts within this one run only once, so they need not remember their values.
     let value = part.evaluate_in(environment.outside_loops())?;
-    let is_path = matches!(part.node, Node::Path(_) | Node::RootPath(_) | Node::Variable { .. });
+    let is_path = matches!(
+        part.node,
+        Node::Path(_) | Node::RootPath(_) | Node::Variable { .. }
+    );
     if is_path && !matches!(value, Some(Value::Owned(_))) {
         return Ok(value);
     }

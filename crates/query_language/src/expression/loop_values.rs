@@ -3,7 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::DocumentError;
+use document::{DocumentError, raw};
 
 use super::budget;
 use crate::resources::TransientMemory;
@@ -31,7 +31,11 @@ impl LoopValues {
     }
 
     /// Stores the value of a new key.
-    pub fn insert(&self, key: usize, value: Option<RawBson>) -> Result<Option<RawBsonRef<'_>>, DocumentError> {
+    pub fn insert(
+        &self,
+        key: usize,
+        value: Option<RawBson>,
+    ) -> Result<Option<RawBsonRef<'_>>, DocumentError> {
         let entry = self.cell(key).get_or_init(|| {
             Box::new(Entry {
                 key,
@@ -42,8 +46,20 @@ impl LoopValues {
         });
         let value = entry.value.as_ref().map(RawBson::as_raw_bson_ref);
         let root = self.0.get().unwrap_or(entry);
-        root.memory.borrow_mut().add(value.map_or(0, budget::bytes_of))?;
+        root.memory
+            .borrow_mut()
+            .add(value.map_or(0, budget::bytes_of))?;
         Ok(value)
+    }
+
+    /// Whether `byte` lies in one of the documents or arrays.
+    pub fn holds(&self, byte: *const u8) -> bool {
+        self.0.get().is_some_and(|entry| {
+            let value = entry.value.as_ref().map(RawBson::as_raw_bson_ref);
+            let container = value.and_then(raw::as_container);
+            container.is_some_and(|it| it.as_bytes().as_ptr_range().contains(&byte))
+                || entry.branches.iter().any(|it| it.holds(byte))
+        })
     }
 
     /// The cell that holds `key`, or else the empty one where it belongs.

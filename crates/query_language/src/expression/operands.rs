@@ -82,17 +82,30 @@ impl<'a> Operands<'a> {
 
     fn indexed(&self, index: usize) -> Option<IndexedArray<'_>> {
         let array = self.array(index)?;
+        // A path, a variable or an operator such as `$ifNull` may pass on a value that outlasts the loop.
+        let start = array.as_bytes().as_ptr();
+        let of_loop = self.environment.tables(None).filter(|tables| {
+            self.environment
+                .root
+                .as_bytes()
+                .as_ptr_range()
+                .contains(&start)
+                || tables.values.holds(start)
+        });
         let tables = match (&self.values[index], &self.expressions[index].node) {
             (Some(Value::Owned(_)), _) => None,
-            (_, Node::Variable { above, .. }) => self.environment.tables(Some(*above)),
-            (_, Node::Constant(_) | Node::Folded(_) | Node::Operator { name: INVARIANT, .. }) => self.environment.tables(None),
-            // A path, or an operator such as `$ifNull` that has passed its value on.
-            _ => {
-                let root = self.environment.root.as_bytes().as_ptr_range();
-                self.environment
-                    .tables(None)
-                    .filter(|_| root.contains(&array.as_bytes().as_ptr()))
+            (_, Node::Variable { above, .. }) => {
+                of_loop.or_else(|| self.environment.tables(Some(*above)))
             }
+            (
+                _,
+                Node::Constant(_)
+                | Node::Folded(_)
+                | Node::Operator {
+                    name: INVARIANT, ..
+                },
+            ) => self.environment.tables(None),
+            _ => of_loop,
         };
         Some(IndexedArray { array, tables })
     }
@@ -139,15 +152,27 @@ impl<'a> Operands<'a> {
 
     /// The distinct members of an operand; `None` if it is not an array.
     pub fn set(&self, index: usize) -> Result<Option<Members<'_>>, DocumentError> {
-        let built = || Some(Members::Built(ValueSet::new(self.array(index)?, self.order())));
+        let built = || {
+            Some(Members::Built(ValueSet::new(
+                self.array(index)?,
+                self.order(),
+            )))
+        };
         Ok(self.shared_set(index, true)?.or_else(built))
     }
 
-    fn shared_set(&self, index: usize, would_build: bool) -> Result<Option<Members<'_>>, DocumentError> {
+    fn shared_set(
+        &self,
+        index: usize,
+        would_build: bool,
+    ) -> Result<Option<Members<'_>>, DocumentError> {
         if let Some(set) = self.comparer.set(index) {
             return Ok(Some(Members::Constant(set)));
         }
-        match self.indexed(index).filter(|_| self.edition > Edition::LAST_FROZEN) {
+        match self
+            .indexed(index)
+            .filter(|_| self.edition > Edition::LAST_FROZEN)
+        {
             Some(array) => Ok(array.set(self.order(), would_build)?.map(Members::Shared)),
             None => Ok(None),
         }

@@ -8,7 +8,9 @@ impl Projection {
     pub(crate) fn wants(&self, mut later: Wanted) -> Wanted {
         match self.mode {
             Mode::Exclusion => {
-                visit_leaves(&self.root, &mut Vec::new(), &mut |path| later.remove(path.iter().copied()));
+                visit_leaves(&self.root, &mut Vec::new(), &mut |path| {
+                    later.remove(path.iter().copied())
+                });
                 later
             }
             Mode::Inclusion => included(&self.root, &later),
@@ -18,7 +20,9 @@ impl Projection {
     /// Adds the excluded paths. Returns false unless all others are kept.
     pub(crate) fn add_excluded(&self, paths: &mut dyn ReadPaths) -> bool {
         if self.mode == Mode::Exclusion {
-            visit_leaves(&self.root, &mut Vec::new(), &mut |path| paths.add_read(&mut path.iter().copied()));
+            visit_leaves(&self.root, &mut Vec::new(), &mut |path| {
+                paths.add_read(&mut path.iter().copied())
+            });
         }
         self.mode == Mode::Exclusion
     }

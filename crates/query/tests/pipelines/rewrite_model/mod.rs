@@ -65,10 +65,40 @@ fn documents(random: &mut Random) -> Vec<Document> {
     // Without arrays, indexes can cover queries and provide more orders.
     let template = ["<stored>", "<stored>", "<flat>"][random.index(3)];
     let count = random.between(2, 9);
-    let fields: Vec<_> = (0..count)
-        .map(|_| grammar::document(template, random))
-        .collect();
-    numbered(&fields).collect()
+    let is_padded = random.chance(1, 2);
+    let mut document = |_| {
+        let fields = grammar::document(template, random);
+        if is_padded {
+            padded(fields, 4_200, random)
+        } else {
+            fields
+        }
+    };
+    numbered(&Vec::from_iter((0..count).map(&mut document))).collect()
+}
+
+/// Adds fields that no stage names, some with the name of a placeholder, because only large rows
+/// are narrowed or have fields set aside.
+fn padded(fields: Document, bytes: usize, random: &mut Random) -> Document {
+    let mut fields = Vec::from_iter(fields);
+    for (_, value) in &mut fields {
+        let members = match value {
+            Bson::Array(members) => &mut members[..],
+            single => std::slice::from_mut(single),
+        };
+        for embedded in members.iter_mut().filter_map(Bson::as_document_mut) {
+            *embedded = padded(std::mem::take(embedded), bytes / 4, random);
+        }
+    }
+    for (name, value) in [
+        ("pad", Bson::from("p".repeat(bytes))),
+        (".", Bson::Int64(7)),
+    ] {
+        if random.chance(2, 3) {
+            fields.insert(random.index(fields.len() + 1), (name.to_owned(), value));
+        }
+    }
+    Document::from_iter(fields)
 }
 
 impl Case {
@@ -285,7 +315,8 @@ impl Case {
             if !is_ordered || !self.input.is_ordered {
                 numbers_to_doubles(&mut row);
             }
-            row.into_relaxed_extjson().to_string().replace('"', "")
+            let text = row.into_relaxed_extjson().to_string();
+            text.replace('"', "").replace(&"p".repeat(50), "P")
         };
         let mut rows: Vec<String> = rows.iter().map(show).collect();
         if !is_ordered {
@@ -408,6 +439,7 @@ fn every_alternative_of_the_grammar_returns_rows_for_some_input() {
         ("reshape", "[@]"),
         ("group", "[@]"),
         ("other", "[@]"),
+        ("streaming", "[@]"),
         ("stage", "[@]"),
     ] {
         for alternative in grammar::alternatives(rule) {

@@ -50,7 +50,10 @@ fn combined(stages: &[PlacedStage], context: &Context) -> Option<Stage> {
             // The conjunction may be nested too deeply.
             let specification = conjunction(&Vec::from_iter(filters));
             let filter = Filter::parse_in(&specification, context).ok()?;
-            Some(Stage::Match { filter, specification })
+            Some(Stage::Match {
+                filter,
+                specification,
+            })
         }
     }
 }

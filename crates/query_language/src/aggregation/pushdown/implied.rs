@@ -47,7 +47,10 @@ pub(super) fn before_group(
 
 /// If `condition` follows `placed` and holds for the input of their last stage too, a copy of it and
 /// its position.
-pub(super) fn inherited(condition: &Condition, placed: &[PlacedStage]) -> Option<(usize, Condition)> {
+pub(super) fn inherited(
+    condition: &Condition,
+    placed: &[PlacedStage],
+) -> Option<(usize, Condition)> {
     let Dependence::Paths(paths) = &condition.looks_at else {
         return None;
     };
@@ -59,7 +62,9 @@ pub(super) fn inherited(condition: &Condition, placed: &[PlacedStage]) -> Option
         Inherited::OnPaths => true,
         // Removing the members of an array shifts the positions of others.
         Inherited::OnScalars => {
-            !paths.iter().any(|it| Path::parse(it.as_str()).has_positions())
+            !paths
+                .iter()
+                .any(|it| Path::parse(it.as_str()).has_positions())
                 && requires_scalars(&condition.document)
         }
     };
@@ -74,7 +79,9 @@ fn requires_scalars(filter: &RawDocument) -> bool {
     use RawBsonRef as V;
     let is_operand = |it: V<'_>| is_scalar(it) || matches!(it, V::RegularExpression(_));
     let is_test = |it: raw::Element<'_>| match (it.name, it.value()) {
-        ("$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$regex" | "$options", value) => is_operand(value),
+        ("$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$regex" | "$options", value) => {
+            is_operand(value)
+        }
         ("$in", V::Array(values)) => raw::members(values).all(is_operand),
         _ => false,
     };
@@ -110,19 +117,32 @@ fn informed(stage: &dyn RunStage, after: &[PlacedStage], context: &Context) -> O
         let fields = &next.needs_of_repeats(&written)? | &written;
         return stage.with_consumer(Consumer::Group(&fields));
     }
-    let unwinding = next.unwinding().filter(|_| stage.fused_with(next).is_some())?;
-    stage.with_consumer(Consumer::ForeignFilter(&on_members(unwinding, &after[1..], context)?))
+    let unwinding = next
+        .unwinding()
+        .filter(|_| stage.fused_with(next).is_some())?;
+    stage.with_consumer(Consumer::ForeignFilter(&on_members(
+        unwinding,
+        &after[1..],
+        context,
+    )?))
 }
 
 /// The filter that `after` applies to the unwound members, if those that fail it may be left out of
 /// their array.
-fn on_members(unwinding: &Unwinding, after: &[PlacedStage], context: &Context) -> Option<RawDocumentBuf> {
+fn on_members(
+    unwinding: &Unwinding,
+    after: &[PlacedStage],
+    context: &Context,
+) -> Option<RawDocumentBuf> {
     let below = |path: &str| {
-        let below = path.strip_prefix(unwinding.path.as_str())?.strip_prefix('.')?;
+        let below = path
+            .strip_prefix(unwinding.path.as_str())?
+            .strip_prefix('.')?;
         (!below.starts_with('$')).then(|| below.to_owned())
     };
     // Leaving members out would renumber the others.
-    let filter = next_conditions(after, &below, context).filter(|_| unwinding.index_path.is_none())?;
+    let filter =
+        next_conditions(after, &below, context).filter(|_| unwinding.index_path.is_none())?;
     // It could also leave an empty array, whose preserved row must then be rejected.
     let rejects_missing = || {
         let parsed = Filter::parse_in(&filter, context);
@@ -150,7 +170,9 @@ fn next_conditions(
             ..condition
         })
     };
-    let found = filters.flat_map(|it| conditions(it, context)).filter_map(renamed);
+    let found = filters
+        .flat_map(|it| conditions(it, context))
+        .filter_map(renamed);
     let filter = filter_of(Vec::from_iter(found).iter());
     // A conjunction adds nesting, which may exceed the limit.
     (!filter.is_empty() && Filter::parse_in(&filter, context).is_ok()).then_some(filter)

@@ -315,7 +315,10 @@ impl DenseRows {
             };
             let (partition, id) = match &self.inner.current {
                 Some(current) => (Vec::new(), self.inner.id(current)),
-                None => (self.inner.partition(&first.document), self.inner.id(&first.document)),
+                None => (
+                    self.inner.partition(&first.document),
+                    self.inner.id(&first.document),
+                ),
             };
             let value = self.inner.value(&first.document);
             let value = raw::owned(value.unwrap_or(RawBsonRef::Null));

@@ -14,8 +14,8 @@ use super::join_cache::{self, Cached, JoinCache};
 use super::join_index::{Correlation, JoinIndex};
 use super::mentions::mentions_variable;
 use super::options::Options;
-use super::prepared_pipeline::{PreparedPipeline, Run};
 use super::other_collections::{ForeignCollection, write_any_of};
+use super::prepared_pipeline::{PreparedPipeline, Run};
 use super::uncorrelated_start::UncorrelatedStart;
 use super::{nesting, placement, skip_limit};
 use crate::aggregation::consumer::Consumer;
@@ -232,7 +232,10 @@ impl Definition {
     }
 
     fn names(&self) -> Vec<&str> {
-        self.variables.iter().map(|(name, _)| name.as_str()).collect()
+        self.variables
+            .iter()
+            .map(|(name, _)| name.as_str())
+            .collect()
     }
 
     /// The context in which the variables are constants.
@@ -271,16 +274,24 @@ impl Definition {
 
     fn parse(&self, stages: &RawArray, context: &Context) -> Result<Run, DocumentError> {
         let pipeline = Pipeline::parse(stages, context)?.optimized(Wanted::clone(&self.wanted))?;
-        Ok(Box::new(move |rows| nesting::bound_output(pipeline.run(rows))))
+        Ok(Box::new(move |rows| {
+            nesting::bound_output(pipeline.run(rows))
+        }))
     }
 }
 
 impl Lookup {
     fn new(definition: Definition) -> Lookup {
-        let Definition { context, fields, pipeline, .. } = &definition;
+        let Definition {
+            context,
+            fields,
+            pipeline,
+            ..
+        } = &definition;
         let names = definition.names();
         // If `let` binds `CURRENT`, field paths read that variable.
-        let is_analyzable = fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
+        let is_analyzable =
+            fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
         let correlation = Correlation::find(pipeline, &names).filter(|_| is_analyzable);
         let index = match (fields, &correlation) {
             (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
@@ -305,11 +316,17 @@ impl Lookup {
         };
         Filter::parse_in(filter, context).is_ok_and(|filter| {
             let bounds = filter.bounds(context.collation());
-            bounds.paths.iter().any(|it| from.narrows_join(index.field(), &it.path))
+            bounds
+                .paths
+                .iter()
+                .any(|it| from.narrows_join(index.field(), &it.path))
         })
     }
 
-    fn search(self: &Arc<Self>, arguments: &Arc<Arguments>) -> Result<DocumentStream, DocumentError> {
+    fn search(
+        self: &Arc<Self>,
+        arguments: &Arc<Arguments>,
+    ) -> Result<DocumentStream, DocumentError> {
         let matches = self.whole_matches(arguments)?;
         if self.definition.wanted.is_whole() {
             return Ok(matches);
@@ -321,13 +338,24 @@ impl Lookup {
         }))
     }
 
-    fn whole_matches(self: &Arc<Self>, arguments: &Arc<Arguments>) -> Result<DocumentStream, DocumentError> {
+    fn whole_matches(
+        self: &Arc<Self>,
+        arguments: &Arc<Arguments>,
+    ) -> Result<DocumentStream, DocumentError> {
         let definition = &self.definition;
-        let Definition { from, context, pipeline, .. } = definition;
+        let Definition {
+            from,
+            context,
+            pipeline,
+            ..
+        } = definition;
         if let Some(start) = &self.start
             && let Some(rows) = start.rows(from, context)?
         {
-            return Ok(definition.parse(&start.rest, &definition.context_of(arguments))?(rows));
+            return Ok(definition
+                .parse(&start.rest, &definition.context_of(arguments))?(
+                rows
+            ));
         }
         let Some(candidates) = self.candidates(arguments)? else {
             return definition.query(arguments);
@@ -341,7 +369,10 @@ impl Lookup {
         }
         let parse = |context: &Context| definition.parse(pipeline, context);
         let written = (&**pipeline, &definition.names()[..]);
-        let matches = match self.prepared.begin(written, (arguments, count), context, parse) {
+        let matches = match self
+            .prepared
+            .begin(written, (arguments, count), context, parse)
+        {
             Some(execution) => execution.run(candidates),
             None => parse(&definition.context_of(arguments))?(candidates),
         };
@@ -353,25 +384,39 @@ impl Lookup {
         let (Some(index), definition) = (&self.index, &self.definition) else {
             return Ok(None);
         };
-        let query = || (definition.stages(&arguments.local()), definition.context_of(arguments));
+        let query = || {
+            (
+                definition.stages(&arguments.local()),
+                definition.context_of(arguments),
+            )
+        };
         let find = |values: &[RawBsonRef<'_>]| index.matches(&definition.from, values, query);
         let Some(correlation) = &self.correlation else {
             return find(&arguments.local());
         };
         let values = correlation.values(arguments);
-        values.map_or(Ok(None), |it| find(&Vec::from_iter(it.iter().map(Value::as_ref))))
+        values.map_or(Ok(None), |it| {
+            find(&Vec::from_iter(it.iter().map(Value::as_ref)))
+        })
     }
 
     /// Continues with the join's query if `matches` fail. Constants and index bounds keep that query
     /// from evaluating expressions on some of the candidates, so only its error counts.
-    fn or_query(self: Arc<Self>, mut matches: DocumentStream, arguments: Arc<Arguments>) -> DocumentStream {
+    fn or_query(
+        self: Arc<Self>,
+        mut matches: DocumentStream,
+        arguments: Arc<Arguments>,
+    ) -> DocumentStream {
         let (mut returned, mut arguments) = (0, Some(arguments));
         Box::new(std::iter::from_fn(move || {
             let mut next = matches.next();
             if let Some(arguments) = arguments.take_if(|_| matches!(next, Some(Err(_)))) {
                 let definition = &self.definition;
                 let stages = definition.stages(&arguments.local());
-                matches = match definition.from.aggregate(&stages, &definition.context_of(&arguments)) {
+                matches = match definition
+                    .from
+                    .aggregate(&stages, &definition.context_of(&arguments))
+                {
                     Ok(rows) => skip_limit::skip(returned, rows),
                     Err(error) => return Some(Err(error)),
                 };
@@ -385,7 +430,10 @@ impl Lookup {
     /// The number of random values drawn so far. Matches are cached only if computing them drew
     /// none, because `$rand` and `$sample`, even inside a view, are nondeterministic.
     fn drawn(&self) -> Option<u64> {
-        self.definition.context.random_numbers().map(|it| it.drawn())
+        self.definition
+            .context
+            .random_numbers()
+            .map(|it| it.drawn())
     }
 
     /// Wraps `matches` to offer them to the cache once they are fully consumed.
@@ -396,7 +444,11 @@ impl Lookup {
         drawn: Option<u64>,
     ) -> DocumentStream {
         let mut recorded = Some(RawArrayBuf::new());
-        let mut share = self.definition.context.resources().optional_share(RECORDED_BYTES_MAX);
+        let mut share = self
+            .definition
+            .context
+            .resources()
+            .optional_share(RECORDED_BYTES_MAX);
         Box::new(std::iter::from_fn(move || {
             let next = matches.next();
             match (&next, recorded.take()) {
@@ -439,7 +491,11 @@ impl Lookup {
 }
 
 /// `stages` and then `last`, unless that would exceed the limit on the length of a pipeline.
-fn followed_by(mut stages: RawArrayBuf, last: Option<&RawDocument>, context: &Context) -> RawArrayBuf {
+fn followed_by(
+    mut stages: RawArrayBuf,
+    last: Option<&RawDocument>,
+    context: &Context,
+) -> RawArrayBuf {
     // A view may add stages of its own.
     let has_room = || context.stages_around() + raw::members(&stages).count() < STAGES_MAX / 2;
     if let Some(last) = last.filter(|_| has_room()) {

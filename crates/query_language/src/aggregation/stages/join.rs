@@ -9,11 +9,11 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::path::{Path, split_first};
 
+use crate::aggregation::consumer::Consumer;
 use crate::aggregation::nested_field::with_field;
 use crate::aggregation::stage::{RunStage, Stage, flat_map, map};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::DocumentStream;
-use crate::aggregation::consumer::Consumer;
 use crate::wanted::{ReadPaths, Wanted};
 
 /// Finds the documents that are joined to an input document.

@@ -113,7 +113,9 @@ impl Correlation {
         let operand = follow(variable, &self.path)?;
         let values = match (&operand, self.is_list) {
             (_, false) => vec![operand],
-            (Value::Borrowed(list), true) => raw::members(list.as_array()?).map(Value::Borrowed).collect(),
+            (Value::Borrowed(list), true) => raw::members(list.as_array()?)
+                .map(Value::Borrowed)
+                .collect(),
             (Value::Owned(list), true) => {
                 let members = raw::members(list.as_array()?);
                 members.map(|it| Value::Owned(raw::owned(it))).collect()

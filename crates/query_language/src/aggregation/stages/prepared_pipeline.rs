@@ -28,7 +28,8 @@ const STAGES_WITH_PARAMETERS: [&str; 9] = [
     "$set",
 ];
 /// Operators whose choice among equal values, or whose speed, depends on which operands are constant.
-const OPERATORS_WITHOUT_PARAMETERS: [&str; 5] = ["$max", "$min", "$reduce", "$setIntersection", "$setUnion"];
+const OPERATORS_WITHOUT_PARAMETERS: [&str; 5] =
+    ["$max", "$min", "$reduce", "$setIntersection", "$setUnion"];
 /// A parameter is copied whenever it is read, and an array is searched without a set.
 const VALUE_BYTES_MAX: usize = 1 << 10;
 const ARRAY_BYTES_MAX: usize = 128;
@@ -62,17 +63,28 @@ impl PreparedPipeline {
         parse: impl FnOnce(&Context) -> Result<Run, DocumentError>,
     ) -> Option<Execution> {
         let is_small = |value: RawBsonRef<'_>| {
-            bytes_of(value) <= value.as_array().map_or(VALUE_BYTES_MAX, |_| ARRAY_BYTES_MAX)
+            bytes_of(value)
+                <= value
+                    .as_array()
+                    .map_or(VALUE_BYTES_MAX, |_| ARRAY_BYTES_MAX)
         };
         let is_worthwhile = names.is_empty()
             || candidates <= CANDIDATES_MAX && arguments.variables().flatten().all(is_small);
         let prepare = || {
-            let parameters = Arc::new(Parameters::new(names.iter().map(|&it| it.to_owned()).collect()));
-            let context = context.clone().with_parameters(Some(Arc::clone(&parameters)));
+            let parameters = Arc::new(Parameters::new(
+                names.iter().map(|&it| it.to_owned()).collect(),
+            ));
+            let context = context
+                .clone()
+                .with_parameters(Some(Arc::clone(&parameters)));
             // If the error does not stem from the parameters, the caller meets it again.
             let run = takes_parameters(stages, names).then(|| parse(&context).ok())??;
             let is_running = AtomicBool::new(false);
-            Some(Arc::new(Parsed { run, parameters, is_running }))
+            Some(Arc::new(Parsed {
+                run,
+                parameters,
+                is_running,
+            }))
         };
         let parsed = is_worthwhile.then(|| self.0.get_or_init(prepare).as_ref())??;
         if parsed.is_running.swap(true, Ordering::Acquire) {
@@ -120,6 +132,7 @@ fn takes_parameters(stages: &RawArray, names: &[&str]) -> bool {
                 _ => Some(stage),
             };
             let needs_constants = |text: &str| OPERATORS_WITHOUT_PARAMETERS.contains(&text);
-            STAGES_WITH_PARAMETERS.contains(&name) && !own.is_some_and(|it| mentions(it, &needs_constants))
+            STAGES_WITH_PARAMETERS.contains(&name)
+                && !own.is_some_and(|it| mentions(it, &needs_constants))
         })
 }

@@ -33,7 +33,9 @@ pub(super) struct UncorrelatedStart {
 impl UncorrelatedStart {
     pub fn of(pipeline: &RawArray, variables: &[&str]) -> Option<Self> {
         let stages = Vec::from_iter(raw::members(pipeline));
-        let correlated = stages.iter().position(|it| mentions_variable(*it, variables))?;
+        let correlated = stages
+            .iter()
+            .position(|it| mentions_variable(*it, variables))?;
         let groups = |it: &RawBsonRef<'_>| {
             it.as_document()
                 .is_some_and(|it| GROUPING_STAGES.contains(&name_of(it)))

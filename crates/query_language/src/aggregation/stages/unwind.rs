@@ -6,11 +6,11 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{Path, split_first};
 use document::{DocumentError, display, raw};
 
+use crate::aggregation::consumer::Consumer;
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::{Context, DocumentStream};
 use crate::field_path::check_path;
-use crate::aggregation::consumer::Consumer;
 use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]

@@ -356,7 +356,11 @@ impl ReducedValue {
     }
 
     /// `$concat` in place.
-    fn append_in_place(self, more: &[Expression], environment: Environment<'_>) -> Result<ReducedValue, DocumentError> {
+    fn append_in_place(
+        self,
+        more: &[Expression],
+        environment: Environment<'_>,
+    ) -> Result<ReducedValue, DocumentError> {
         let added = self.operands(more, true, environment)?;
         let Some(RawBson::String(mut text)) = self.value else {
             unreachable!("asked for by the caller");
@@ -365,7 +369,11 @@ impl ReducedValue {
             match value.as_ref().map(Value::as_ref) {
                 Some(RawBsonRef::String(more) | RawBsonRef::Symbol(more)) => text.push_str(more),
                 _ if is_nullish(value) => return Ok(ReducedValue::new(Some(RawBson::Null))),
-                _ => return Err(string::concat_type_error(crate::expression::operands::type_name(value))),
+                _ => {
+                    return Err(string::concat_type_error(
+                        crate::expression::operands::type_name(value),
+                    ));
+                }
             }
         }
         Ok(ReducedValue::new(Some(RawBson::String(text))))
@@ -423,7 +431,9 @@ fn is_value(expression: &Expression) -> bool {
 fn may_read_value(expression: &Expression) -> bool {
     match &expression.node {
         Node::Variable { above, .. } => *above == 0,
-        Node::Operator { name: INVARIANT, .. } => false,
+        Node::Operator {
+            name: INVARIANT, ..
+        } => false,
         Node::Object(members) => members.iter().any(|(_, value)| may_read_value(value)),
         Node::Array(operands) | Node::Operator { operands, .. } => {
             operands.iter().any(may_read_value)

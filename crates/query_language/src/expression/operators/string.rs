@@ -27,9 +27,9 @@ pub(super) fn concat(operands: &Operands<'_>) -> Computation {
 }
 
 /// The error for an operand of `$concat` that is not a string.
-pub(super) fn concat_type_error(type_name: &str) -> document::DocumentError {
+pub(super) fn concat_type_error(type_name: &str) -> DocumentError {
     let message = format!("$concat only supports strings, not {type_name}");
-    document::DocumentError::location(16702, message)
+    DocumentError::location(16702, message)
 }
 
 pub(super) fn to_upper(operands: &Operands<'_>) -> Computation {

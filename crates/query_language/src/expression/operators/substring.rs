@@ -1,5 +1,7 @@
 //! Parts of strings and positions in them, by bytes and by code points.
 
+use std::borrow::Cow;
+
 use bson::raw::RawBson;
 use document::DocumentError;
 use document::number::Numeric;
@@ -10,7 +12,7 @@ use crate::expression::value::Computation;
 
 pub(super) fn bytes(operands: &Operands<'_>) -> Computation {
     let name = operands.name;
-    let whole = coerce_to_text(operands, 0)?;
+    let whole = whole_text(operands)?;
     let number = |index: usize, code: i32, what: &str| match operands.number(index) {
         Some(number) if operands.is_legacy() => Ok(truncated(number)),
         Some(number) => coerce_to_long(number),
@@ -53,12 +55,20 @@ pub(super) fn bytes(operands: &Operands<'_>) -> Computation {
     }
 }
 
+/// The first operand as text, without a copy if it is a string.
+fn whole_text<'o>(operands: &'o Operands<'_>) -> Result<Cow<'o, str>, DocumentError> {
+    match operands.text(0) {
+        Some(text) => Ok(Cow::Borrowed(text)),
+        None => coerce_to_text(operands, 0).map(Cow::Owned),
+    }
+}
+
 fn truncated(number: Numeric) -> i64 {
     number.as_whole().unwrap_or(number.as_double() as i64)
 }
 
 pub(super) fn code_points(operands: &Operands<'_>) -> Computation {
-    let whole = coerce_to_text(operands, 0)?;
+    let whole = whole_text(operands)?;
     let start = code_point_number(operands, 1, "starting index", (34450, 34451))?;
     let length = code_point_number(operands, 2, "length", (34452, 34453))?;
     let Ok(length) = usize::try_from(length) else {

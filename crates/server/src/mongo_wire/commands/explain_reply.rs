@@ -46,7 +46,7 @@ pub(super) async fn answer(
         verbosity,
     };
     let started = Instant::now();
-    let stopwatch = Arc::new(move || started.elapsed());
+    let stopwatch = Arc::new(move || started.elapsed().as_nanos() as u64);
     let mut plan = long(true, || query::explain_timed(&*view, request, stopwatch))?;
     add_time(&mut plan, started.elapsed());
     let mut fields = DocumentWriter::new();

@@ -24,6 +24,7 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
+use crate::aggregation::needs::add_sorted;
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
@@ -31,7 +32,6 @@ use crate::expression::{Expression, Value};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
-use crate::aggregation::needs::add_sorted;
 use crate::wanted::Wanted;
 use functions::{Column, Function};
 pub(super) use parse::parse;

@@ -58,14 +58,15 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             .map_err(|error| DocumentError::location(6_307_900, error.message))?;
         functions.push(parse_function(specification, sort.as_ref(), context)?);
     }
-    let (partition_by, is_partitioned) = partition_by
-        .map(|it| parse_partition(it, context))
-        .transpose()?
-        .unzip();
+    let partition_by = partition_by.map(|expression| Expression::parse(expression, context));
+    let partition_by = partition_by.transpose()?;
+    // MongoDB looks for a computed partition value in `CURRENT`, so it never changes if that is bound.
+    let separates = |it: &Expression| !context.binds_current() || it.as_path().is_some();
+    let is_partitioned = partition_by.as_ref().is_some_and(separates);
     Ok(Stage::Other(Box::new(SetWindowFields {
         inner: Arc::new(Inner {
             partition_by,
-            is_partitioned: is_partitioned == Some(true),
+            is_partitioned,
             current: context.bound_current(),
             sort,
             targets,
@@ -75,24 +76,6 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         }),
         is_input_sorted: false,
     })))
-}
-
-/// The expression that orders the partitions, and whether it also separates them.
-fn parse_partition(
-    specification: RawBsonRef<'_>,
-    context: &Context,
-) -> Result<(Expression, bool), DocumentError> {
-    let expression = Expression::parse(specification, context)?;
-    if !context.binds_current() || expression.as_path().is_some() {
-        return Ok((expression, true));
-    }
-    // MongoDB sorts by a field of the document, but looks for the end of a partition in `CURRENT`,
-    // where it finds none.
-    if specification.as_str().is_none() {
-        return Ok((expression, false));
-    }
-    let unbound = context.clone().without_bound_current();
-    Ok((Expression::parse(specification, &unbound)?, false))
 }
 
 fn parse_function(

@@ -75,13 +75,12 @@ pub fn aggregate(
     let input = match shortcut {
         Some(shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
         None => {
-            let resources = planned.find.resources.clone();
             let is_point_read = matches!(planned.plan.access, Access::Id(_));
             let mut rows = planned.announced().rows(state);
             let split = (!is_point_read).then(|| rest.split_per_document(per_document));
             if let Some(split) = split.flatten() {
-                let operation = (&resources, interrupt.clone(), Arc::clone(&input_failure));
-                let stream = blocking_input::run(rows, split, needed, operation);
+                let operation = (interrupt.clone(), Arc::clone(&input_failure));
+                let stream = blocking_input::run(SharedRows::new(rows), split, needed, operation);
                 let rows = PipelineRows::new(stream, interrupt, input_failure);
                 return Ok(FindCursor::of_pipeline(rows));
             }
@@ -278,7 +277,7 @@ fn has_geo_near(pipeline: &RawArray) -> bool {
 }
 
 /// The result document of a count.
-fn counted(shape: &CountShape, count: u64) -> RawDocumentBuf {
+pub(crate) fn counted(shape: &CountShape, count: u64) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
     if let Some(id) = &shape.id {
         append(&mut document, "_id", id);
@@ -377,6 +376,11 @@ impl Collections for OtherCollections {
     ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
         let index = self.join_index(collection, query);
         index.map_err(|error| to_stage_error(&self.input_failure, error))
+    }
+
+    fn narrows_join(&self, collection: &str, field: &str, other: &str) -> bool {
+        let namespace = Namespace::new(&self.own.database, collection);
+        join::is_narrowed_by(&*self.state, &namespace, field, other)
     }
 
     fn fetches_too_much(&self, filter: &RawDocument, context: &Context) -> bool {

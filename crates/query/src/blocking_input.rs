@@ -12,9 +12,8 @@ use query_language::aggregation::{
     Program,
 };
 use query_language::projection::TopLevelFields;
-use query_language::resources::QueryResources;
 
-use crate::cursor::{FindRows, SharedRows};
+use crate::cursor::SharedRows;
 use crate::error::QueryError;
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::InputFailure;
@@ -29,30 +28,34 @@ const GROUP_BYTES: usize = 32 << 10;
 
 /// Runs the pipeline that `split` was made of on `rows`. `needed` has the fields that it reads.
 pub(crate) fn run(
-    mut rows: FindRows,
+    rows: SharedRows,
     split: PerDocumentSplit,
     needed: Option<TopLevelFields>,
-    (resources, interrupt, input_failure): (&QueryResources, Interrupt, InputFailure),
+    (interrupt, input_failure): (Interrupt, InputFailure),
 ) -> DocumentStream {
     let stages = Arc::new(Stages {
         kept: split.needed.as_ref().and_then(TopLevelFields::new),
         pipeline: split.leading,
         needed,
     });
-    let workers_run_stages = rows.is_whole_scan() && !stages.pipeline.is_empty();
-    rows.prepare_with(|| match &stages.needed {
+    // A meter would count the ranges that workers evaluate in vain.
+    let workers_run_stages = rows.with(|it| it.is_whole_scan())
+        && !stages.pipeline.is_empty()
+        && split.rest.meter().is_none();
+    let preparation = || match &stages.needed {
         _ if workers_run_stages => Preparation::Stages(Arc::clone(&stages)),
         Some(needed) => Preparation::Fields(needed.clone()),
         None => Preparation::Whole,
-    });
+    };
+    rows.with(|it| it.prepare_with(preparation));
     let (rest, kept) = (split.rest, stages.kept.clone());
     let input = Box::new(StageOutput {
-        rows: SharedRows::new(rows),
+        rows,
         stages,
         rest: rest.clone(),
         workers_run_stages,
         has_begun: false,
-        row_batches: RowBatches::new(resources),
+        row_batches: RowBatches::new(rest.resources()),
         group: Group::Rows(Vec::new().into_iter()),
         after_group: None,
         lent: None,
@@ -91,7 +94,11 @@ enum Group {
 
 impl StageOutput {
     fn next(&mut self, takes_batches: bool) -> Option<Result<ScanItem, DocumentError>> {
-        self.lent = None;
+        if let (Some(ScanItem::Batch(batch)), Some(meter)) = (self.lent.take(), self.rest.meter()) {
+            let is_scanned = !matches!(self.group, Group::Batched(_));
+            meter.add_input(if is_scanned { batch.matched } else { 0 });
+            meter.add_batch(&batch, is_scanned);
+        }
         if !std::mem::replace(&mut self.has_begun, true) && takes_batches {
             let (leading, rest) = (&self.stages.pipeline, &self.rest);
             self.rows
@@ -107,11 +114,7 @@ impl StageOutput {
                 return Some(row.map(ScanItem::Row));
             }
             self.group = Group::Rows(Vec::new().into_iter());
-            match self
-                .after_group
-                .take()
-                .unwrap_or_else(|| self.rows.next_item())
-            {
+            match self.after_group.take().unwrap_or_else(|| self.scan()) {
                 Ok(Some(ScanItem::Row(row))) if !self.is_staged(&row) => {
                     let is_batch = takes_batches && self.row_batches.is_due();
                     if !is_batch && self.stages.pipeline.is_empty() {
@@ -137,6 +140,15 @@ impl StageOutput {
         }
     }
 
+    fn scan(&self) -> Result<Option<ScanItem>, QueryError> {
+        let Some(meter) = self.rest.meter() else {
+            return self.rows.next_item();
+        };
+        let item = meter.ahead_of(self.stages.pipeline.len(), || self.rows.next_item());
+        meter.add_input(usize::from(matches!(item, Ok(Some(ScanItem::Row(_))))));
+        item
+    }
+
     fn is_staged(&self, row: &Row) -> bool {
         self.workers_run_stages && row.is_prepared()
     }
@@ -151,7 +163,7 @@ impl StageOutput {
         let mut rows = vec![first];
         while bytes < bytes_max && rows.len() < row_batches::ROWS_MAX && self.after_group.is_none()
         {
-            match self.rows.next_item() {
+            match self.scan() {
                 Ok(Some(ScanItem::Row(row))) if !self.is_staged(&row) => {
                     bytes += row.as_bytes().len();
                     rows.push(row);

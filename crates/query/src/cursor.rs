@@ -80,6 +80,7 @@ impl std::fmt::Debug for FindCursor {
 
 /// The rows of a find, shared with the operation's `Owner` so that it can suspend the scan even
 /// inside a pipeline. The lock is never contended: the owner suspends only between two rows.
+#[derive(Clone)]
 pub(crate) struct SharedRows(Arc<Mutex<SharedState>>);
 
 struct SharedState {
@@ -110,6 +111,10 @@ impl SharedRows {
         let row = state.rows.next_row()?;
         state.in_pipeline_bytes = row.as_ref().map_or(0, |row| row.as_bytes().len());
         Ok(row)
+    }
+
+    pub fn with<T>(&self, work: impl FnOnce(&mut FindRows) -> T) -> T {
+        work(&mut self.0.lock().rows)
     }
 
     /// See [`Scan::begin_batches`]. Has no effect unless the rows are all matches, as scanned.

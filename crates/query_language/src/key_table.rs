@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 const PROBES_MAX: usize = 24;
 /// The initial number of slots; must be a power of two.
 const SLOTS_MIN: usize = 32;
+/// The fractional bits of π and e.
+const SEEDS: [u64; 2] = [0x243f_6a88_85a3_08d3, 0xb7e1_5162_8aed_2a6a];
 
 /// Maps distinct byte strings to their insertion numbers.
 #[derive(Debug, Default)]
@@ -127,15 +129,24 @@ impl KeyTable {
 
 #[inline]
 fn hash(key: &[u8]) -> u32 {
-    let (words, rest) = key.as_chunks::<8>();
+    // Each step folds a 128-bit product of two words, and the last block overlaps the others.
+    let fold = |left: u64, right: u64| {
+        let product = u128::from(left ^ SEEDS[0]) * u128::from(right ^ SEEDS[1]);
+        (product >> 64) as u64 ^ product as u64
+    };
+    let word = |bytes: Option<&[u8; 8]>| bytes.map_or(0, |it| u64::from_le_bytes(*it));
     let mut hash = key.len() as u64;
-    for word in words {
-        hash = splitmix::mix64(hash ^ u64::from_le_bytes(*word));
+    for block in key[..key.len().saturating_sub(1)].as_chunks::<16>().0 {
+        hash = fold(word(block.first_chunk()), word(block.last_chunk()) ^ hash);
     }
-    let rest = rest
-        .iter()
-        .fold(0, |word, byte| word << 8 | u64::from(*byte));
-    splitmix::mix64(hash ^ rest) as u32
+    let last = &key[key.len().saturating_sub(16)..];
+    let first = match last.first_chunk() {
+        None => last
+            .iter()
+            .fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        bytes => word(bytes),
+    };
+    splitmix::mix64(fold(first, word(last.last_chunk()) ^ hash)) as u32
 }
 
 #[cfg(test)]

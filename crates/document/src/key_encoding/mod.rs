@@ -189,7 +189,8 @@ fn encode_ascending(value: RawBsonRef<'_>, key: &mut Vec<u8>) {
 
 fn encode_text(text: &str, key: &mut Vec<u8>) {
     let bytes = text.as_bytes();
-    if bytes.iter().all(|&byte| byte > ESCAPE) {
+    // A minimum, unlike a search that stops early, compiles to vector instructions.
+    if bytes.iter().fold(u8::MAX, |least, byte| least.min(*byte)) > ESCAPE {
         key.extend_from_slice(bytes);
     } else {
         for &byte in bytes {

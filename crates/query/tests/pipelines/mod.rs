@@ -2,11 +2,13 @@
 //! execution, and check how much work is saved.
 #![allow(clippy::unwrap_used)]
 
+mod bound_current;
 mod group_model;
 mod join_model;
 mod rewrite_model;
 mod sampling;
 mod saved_work;
+mod stage_statistics;
 
 use std::sync::{Arc, Mutex};
 

@@ -47,8 +47,8 @@ pub fn per_document_stages(stages: &RawArray) -> usize {
 
 impl Pipeline {
     /// Splits the pipeline; `None` unless it begins with per-document stages that are followed by a
-    /// blocking stage, or with a blocking stage that takes batches. `per_document` is the result of [`per_document_stages`] for the array that
-    /// the pipeline was parsed from.
+    /// blocking stage, or with a blocking stage that takes batches. `per_document` is the result of
+    /// [`per_document_stages`] for the array that the pipeline was parsed from.
     pub fn split_per_document(&self, per_document: usize) -> Option<PerDocumentSplit> {
         let is_listed = |written: &Option<usize>| written.is_some_and(|at| at < per_document);
         let mut position = 0;
@@ -80,6 +80,9 @@ impl Pipeline {
     fn part(&self, positions: Range<usize>) -> Pipeline {
         let mut part = self.clone();
         part.stages = self.stages[positions.clone()].to_vec();
+        part.meter = part
+            .meter
+            .map(|(meter, first)| (meter, first + positions.start));
         part.written = self.written[positions].to_vec();
         part
     }

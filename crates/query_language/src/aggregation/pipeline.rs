@@ -1,5 +1,6 @@
 //! Parsed pipelines, and how their stages run.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBsonRef, cstr};
@@ -7,14 +8,20 @@ use bson::{RawDocumentBuf, rawdoc};
 use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
-use super::pushdown::PlacedStage;
+use super::hints::Hints;
+use super::needs::Needs;
+use super::pushdown::{self, PlacedStage};
 use super::pushed::{self, PushedPipeline, Run};
+use super::set_aside::OpenRun;
 use super::stack::Pull;
 use super::stage::{Provided, Stage, geo_near_not_first, rows_wanted, stoppable};
-use super::{metadata_propagation, stages};
+use super::statistics::{Meter, StageStatistics, Stopwatch};
+use super::{dependencies, metadata_propagation, stages};
 use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
 use crate::metadata::Meta;
+use crate::resources::QueryResources;
 use crate::sort::SortSpec;
+use crate::wanted::Wanted;
 
 /// The maximum number of stages, including the preceding stages of enclosing pipelines. Each stage
 /// pulls from its predecessor, so this limits the call depth.
@@ -32,6 +39,10 @@ pub struct Pipeline {
     pub(super) context: Context,
     /// The metadata that the output has, for a sub-pipeline that exports it to its enclosing stage.
     pub(super) provided: Provided,
+    /// Empty until the pipeline is optimized.
+    pub(super) hints: Hints,
+    /// Set while the pipeline runs for explain, with the position in the meter of its first stage.
+    pub(super) meter: Option<(Arc<Meter>, usize)>,
 }
 
 impl Pipeline {
@@ -137,7 +148,38 @@ impl Pipeline {
             written,
             context: context.clone().without_carried(),
             provided: Provided::by(&inner),
+            hints: Hints::default(),
+            meter: None,
         })
+    }
+
+    /// The whole pipeline, optimized as by [`Pipeline::split_leading`]. Only the part `later` of its
+    /// output is needed.
+    pub(super) fn optimized(mut self, later: Wanted) -> Result<Pipeline, DocumentError> {
+        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, &|_| true)?;
+        (self.stages, self.written) = placed.into_iter().unzip();
+        self.hints = Hints::plan(&mut self.stages, later, &self.context).0;
+        Ok(self)
+    }
+
+    /// What the stages read of their input, if `later` is wanted of their output.
+    pub(super) fn wants(&self, later: Wanted) -> Wanted {
+        dependencies::of_stages(&self.stages, later, &self.context)
+    }
+
+    /// The top-level fields of the input that the output depends on.
+    pub(super) fn needs(&self) -> Needs {
+        self.wants(Wanted::Whole).top_level()
+    }
+
+    /// The number of stages, including internal ones.
+    pub fn len(&self) -> usize {
+        self.stages.len()
+    }
+
+    /// The memory and disk that the stages may use.
+    pub fn resources(&self) -> &QueryResources {
+        self.context.resources()
     }
 
     /// Whether there are no stages.
@@ -161,15 +203,47 @@ impl Pipeline {
     /// The specifications of the stages in execution order, for explain. `written` is the array
     /// that the pipeline was parsed from.
     pub fn shown(&self, written: &RawArray) -> Vec<RawDocumentBuf> {
+        self.specifications(written).into_iter().flatten().collect()
+    }
+
+    /// The same pipeline, which records its statistics in the returned meter.
+    pub fn metered(&self, stopwatch: Stopwatch) -> (Pipeline, Arc<Meter>) {
+        let meter = Arc::new(Meter::new(self.stages.len(), stopwatch));
+        let mut metered = self.clone();
+        metered.meter = Some((Arc::clone(&meter), 0));
+        (metered, meter)
+    }
+
+    /// The meter of a [metered](Pipeline::metered) pipeline, or of a part of one.
+    pub fn meter(&self) -> Option<&Arc<Meter>> {
+        self.meter.as_ref().map(|(meter, _)| meter)
+    }
+
+    /// The statistics of the input and of each [shown](Pipeline::shown) stage.
+    pub fn statistics(&self, meter: &Meter, written: &RawArray) -> Vec<StageStatistics> {
+        let is_shown = self
+            .specifications(written)
+            .into_iter()
+            .map(|it| it.is_some());
+        let mut is_shown = std::iter::once(true).chain(is_shown);
+        let mut statistics = meter.entries().clone();
+        statistics.retain(|_| is_shown.next() == Some(true));
+        statistics
+    }
+
+    /// The specification of each stage; `None` for an internal one.
+    fn specifications(&self, written: &RawArray) -> Vec<Option<RawDocumentBuf>> {
         let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
         let shown = self.stages.iter().zip(&self.written);
-        let shown = shown.filter_map(|(stage, position)| match (stage.as_ref(), position) {
+        let shown = shown.map(|(stage, position)| match (stage.as_ref(), position) {
             (_, Some(position)) => Some(written.get(*position)?.as_document()?.to_owned()),
             (Stage::Match { specification, .. }, None) => {
                 let mut stage = RawDocumentBuf::new();
                 stage.append(cstr!("$match"), &**specification);
                 Some(stage)
             }
+            (Stage::Skip(rows), None) => Some(rawdoc! { "$skip": i64::try_from(*rows).ok()? }),
+            (Stage::Limit(rows), None) => Some(rawdoc! { "$limit": i64::try_from(*rows).ok()? }),
             _ => None,
         });
         shown.collect()
@@ -185,16 +259,30 @@ impl Pipeline {
         let Some((first, next)) = self.step(0) else {
             return self.output(input.into_stream());
         };
+        if self.hints.has_any(&self.stages) {
+            return self.run(input.into_stream());
+        }
         let bound = rows_wanted(&self.stages[next..]);
         let stream = stages::run_borrowed(&first, input, bound, &self.context);
-        self.output(self.run_from(next, stoppable(stream, &self.context)))
+        self.output(self.run_from(next, self.observed(0..next, stream)))
+    }
+
+    /// Adds checks for cancellation, and any measurement, to the output of the stages at `positions`.
+    fn observed(&self, positions: Range<usize>, stream: DocumentStream) -> DocumentStream {
+        let stream = stoppable(stream, &self.context);
+        match &self.meter {
+            Some((meter, first)) => {
+                meter.of_stages(first + positions.start..first + positions.end, stream)
+            }
+            None => stream,
+        }
     }
 
     /// Starts a push-based execution of the pipeline, in which the caller feeds in the documents.
     pub(super) fn pushed(&self) -> PushedPipeline {
         let mut pushed = PushedPipeline::default();
         let resources = self.context.resources();
-        let mut position = 0;
+        let (all, mut position) = (Arc::new(self.clone()), 0);
         while let Some((stage, next)) = self.step(position) {
             let (sink, rest) = match stage.as_ref() {
                 Stage::Sort(sort) => {
@@ -206,15 +294,16 @@ impl Pipeline {
                     None => (pushed::buffer(resources), position),
                 },
                 _ => {
-                    let (one, context) = (Arc::clone(&stage), self.context.clone());
-                    let run =
-                        move |input| stoppable(stages::run(&one, input, None, &context), &context);
+                    let (one, all) = (Arc::clone(&stage), Arc::clone(&all));
+                    let run = move |input| {
+                        let input = all.hints.narrowed(&all.stages[position], input);
+                        stoppable(stages::run(&one, input, None, &all.context), &all.context)
+                    };
                     pushed.add_streaming(stage, Box::new(run));
                     position = next;
                     continue;
                 }
             };
-            let all = self.clone();
             let rest: Run =
                 Box::new(move |rows| all.output(all.run_from(rest, stoppable(rows, &all.context))));
             return pushed.ending_in(sink, rest);
@@ -225,12 +314,39 @@ impl Pipeline {
     /// Runs the stages starting at `position`.
     fn run_from(&self, mut position: usize, input: DocumentStream) -> DocumentStream {
         let mut stream = input;
+        // The runs for which fields are set aside, innermost last, with the positions of their ends.
+        let mut runs: Vec<(OpenRun, usize)> = Vec::new();
         while let Some((stage, next)) = self.step(position) {
+            stream = self.end_runs(&mut runs, position, next, stream);
+            stream = self.hints.narrowed(&self.stages[position], stream);
+            if let Some((length, aside)) = self.hints.aside(&self.stages[position..])
+                && next <= position + length
+            {
+                let (rows, run) = aside.begin(stream);
+                runs.push((run, position + length));
+                stream = rows;
+            }
             let takes_bound = matches!(*stage, Stage::Sort(_)) || stage.makes_documents();
             let bound = takes_bound.then(|| rows_wanted(&self.stages[next..]));
             stream = stages::run(&stage, stream, bound.flatten(), &self.context);
-            stream = stoppable(stream, &self.context);
+            stream = self.observed(position..next, stream);
             position = next;
+        }
+        self.end_runs(&mut runs, position, usize::MAX, stream)
+    }
+
+    /// Ends the runs that do not include all stages from `position` to `next`. Nested runs have the
+    /// same end.
+    fn end_runs(
+        &self,
+        runs: &mut Vec<(OpenRun, usize)>,
+        position: usize,
+        next: usize,
+        mut stream: DocumentStream,
+    ) -> DocumentStream {
+        while let Some((run, end)) = runs.pop_if(|(_, end)| *end < next) {
+            stream = run.end(stream, end == position, self.context.resources());
+            stream = stages::bounded(stream, &self.context);
         }
         stream
     }

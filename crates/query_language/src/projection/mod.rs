@@ -8,6 +8,7 @@
 mod array_operators;
 mod parse;
 mod positional;
+mod reads;
 mod selection;
 #[cfg(test)]
 mod tests;

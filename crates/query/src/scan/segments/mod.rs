@@ -41,8 +41,8 @@ const WIDTH_MIN: u64 = 32;
 const SPARSENESS_MAX: u64 = 8;
 /// The memory of a segment's vectors starts at [`SHARE_BYTES_FREE`], and doubles up to this.
 const VECTOR_BYTES_MAX: usize = 8 << 20;
-/// The cost of fetching a document by its key, relative to that of scanning it.
-const FETCH_COST: usize = 8;
+/// Fetching a document by its key costs as much as scanning it and this many more bytes.
+const FETCH_BYTES: u64 = 1 << 10;
 /// The largest sort limit for which rows are selected by their sort keys.
 const TOP_ROWS_MAX: u64 = 128;
 /// A segment that computes this many values singly takes longer than handing it to a worker.
@@ -357,7 +357,9 @@ impl Segments {
             Some(top) => top.select(output)?,
             None => (0..output.rows).collect(),
         };
-        (rows.len() * FETCH_COST <= self.job.width as usize).then_some(())?;
+        let document_bytes = self.job.collection_bytes / self.job.collection_documents.max(1);
+        let fetch_cost = (1 + FETCH_BYTES / document_bytes.max(1)).clamp(2, 8);
+        (rows.len() as u64 * fetch_cost <= self.job.width).then_some(())?;
         let mut examined = 0;
         let picked = rows.into_iter().map(|row| {
             let position = output.document(row);

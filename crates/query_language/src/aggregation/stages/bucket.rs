@@ -9,10 +9,10 @@ use super::group;
 use super::options::Options;
 use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::expression::Expression;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct Bucket {
@@ -198,8 +198,8 @@ impl RunStage for Bucket {
         self.group.batch_stage()
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        self.group.needs(None)
+    fn wants(&self, _: Wanted) -> Wanted {
+        self.group.wants(Wanted::Whole)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

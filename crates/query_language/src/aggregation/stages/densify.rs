@@ -22,6 +22,7 @@ use crate::expression::{TimeUnit, Value, later_in_utc};
 use crate::field_path::check_path;
 use crate::resources::QueryResources;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::wanted::{ReadPaths, Wanted};
 
 /// The maximum number of documents that one stage generates.
 const GENERATED_MAX: usize = 500_000;
@@ -35,6 +36,9 @@ struct Densify {
 struct Inner {
     field: Path,
     partition_by: Vec<Path>,
+    /// See [`Context::bound_current`]. As in MongoDB, all documents then form one partition, with
+    /// the partition fields of this one. Their own still order them, unless the bounds are `full`.
+    current: Option<RawDocumentBuf>,
     step: f64,
     /// The step in its original type, which determines the type of generated numbers.
     exact_step: RawBson,
@@ -128,6 +132,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         inner: Arc::new(Inner {
             field: Path::parse(field),
             partition_by,
+            current: context.bound_current(),
             step: step_number,
             exact_step: raw::owned(step),
             unit,
@@ -199,6 +204,17 @@ impl RunStage for Densify {
         let inner = Arc::clone(&self.inner);
         blocking(input, move |input| DenseRows::new(inner, input))
     }
+
+    fn wants(&self, mut later: Wanted) -> Wanted {
+        for path in self.inner.partition_by.iter().chain([&self.inner.field]) {
+            later.add_dotted(path.as_str());
+        }
+        later
+    }
+
+    fn holds_rows(&self) -> bool {
+        true
+    }
 }
 
 /// The sort key of documents without a value in the field; they sort first.
@@ -243,7 +259,10 @@ impl DenseRows {
             };
             is_empty = false;
             inner.check_type(value)?;
-            let mut key = inner.partition(&document);
+            let mut key = match (&inner.current, &inner.bounds) {
+                (Some(_), Bounds::Full) => Vec::new(),
+                _ => inner.partition(&document),
+            };
             key_encoding::encode(value, Direction::Ascending, &mut key);
             match &mut ends {
                 None => ends = Some((raw::owned(value), raw::owned(value))),
@@ -294,8 +313,13 @@ impl DenseRows {
                 }
                 None => return Ok(None),
             };
-            let partition = self.inner.partition(&first.document);
-            let id = self.inner.id(&first.document);
+            let (partition, id) = match &self.inner.current {
+                Some(current) => (Vec::new(), self.inner.id(current)),
+                None => (
+                    self.inner.partition(&first.document),
+                    self.inner.id(&first.document),
+                ),
+            };
             let value = self.inner.value(&first.document);
             let value = raw::owned(value.unwrap_or(RawBsonRef::Null));
             let (low, high) = match (&self.inner.bounds, &self.ends) {

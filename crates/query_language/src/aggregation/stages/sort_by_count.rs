@@ -7,11 +7,11 @@ use document::{DocumentError, raw};
 use super::{group, sorting};
 use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::borrowed::BorrowedDocuments;
-use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
+use crate::wanted::Wanted;
 
 #[derive(Debug)]
 struct SortByCount {
@@ -70,8 +70,8 @@ impl RunStage for SortByCount {
         self.group.batch_stage()
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        self.group.needs(None)
+    fn wants(&self, _: Wanted) -> Wanted {
+        self.group.wants(Wanted::Whole)
     }
 
     fn sink(&self) -> Option<Box<dyn Sink>> {

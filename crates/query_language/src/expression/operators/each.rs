@@ -1,6 +1,5 @@
 //! `$map $filter`: an expression for each member of an array, with the member bound to a variable.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawArrayBuf;
@@ -18,6 +17,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
 use crate::resources::TransientMemory;
+use crate::wanted::ReadPaths;
 
 const MAP: NamedParameters = NamedParameters {
     not_object: 16878,
@@ -85,7 +85,9 @@ pub(super) fn parse_map(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = MAP.arguments(name, argument)?;
-    let inner = scope.bind(variable(arguments[1])?);
+    let reads = scope.loop_reads();
+    let in_loop = scope.in_loop(&reads);
+    let inner = in_loop.bind(variable(arguments[1])?);
     let map = Map {
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         body: Expression::parse_in(arguments[2].expect("required"), &inner)?,
@@ -117,7 +119,7 @@ impl Compute for Map {
         Ok(Some(RawBson::Array(mapped)))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         self.input.add_needs(fields) && self.body.add_needs(fields)
     }
 }
@@ -135,7 +137,9 @@ pub(super) fn parse_filter(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = FILTER.arguments(name, argument)?;
-    let inner = scope.bind(variable(arguments[1])?);
+    let reads = scope.loop_reads();
+    let in_loop = scope.in_loop(&reads);
+    let inner = in_loop.bind(variable(arguments[1])?);
     let limit = arguments[3].map(|limit| Expression::parse_in(limit, scope));
     let filter = Filter {
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
@@ -204,7 +208,7 @@ impl Compute for Filter {
         Ok(Some(RawBson::Array(kept)))
     }
 
-    fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let mut operands = [&self.input, &self.condition]
             .into_iter()
             .chain(&self.limit);

@@ -34,6 +34,7 @@ use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking};
 use crate::context::{Context, DocumentStream};
 use crate::expression::{Expression, Scope};
+use crate::wanted::Wanted;
 use collector::Collector;
 use fields::{Field, Input, Names};
 use grouping::Grouping;
@@ -183,12 +184,12 @@ impl RunStage for Group {
         Some(BatchStage::Consume(expressions))
     }
 
-    fn needs(&self, _: Needs) -> Needs {
-        let mut fields = BTreeSet::new();
+    fn wants(&self, _: Wanted) -> Wanted {
+        let mut fields = Wanted::shape();
         let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
         let known = self.inner.id.expression.add_needs(&mut fields)
             && accumulators.all(|accumulator| accumulator.add_needs(&mut fields));
-        known.then_some(fields)
+        fields.or_whole(known)
     }
 
     fn key_origin(&self, path: &str) -> Option<String> {

@@ -24,7 +24,7 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
-use crate::aggregation::needs::{Needs, with_paths, with_sort};
+use crate::aggregation::needs::add_sorted;
 use crate::aggregation::stage::{RunStage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
@@ -32,6 +32,7 @@ use crate::expression::{Expression, Value};
 use crate::resources::QueryResources;
 use crate::sort::SortSpec;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use crate::wanted::Wanted;
 use functions::{Column, Function};
 pub(super) use parse::parse;
 use partition::Partition;
@@ -46,6 +47,11 @@ struct SetWindowFields {
 #[derive(Debug)]
 struct Inner {
     partition_by: Option<Expression>,
+    /// Whether a change of `partition_by` begins a new partition, besides ordering the documents.
+    is_partitioned: bool,
+    /// See [`crate::Context::bound_current`]. The documents are still sorted by their own fields,
+    /// but the functions read `sortBy` in this one.
+    current: Option<RawDocumentBuf>,
     sort: Option<SortSpec>,
     /// Maps each output field to its index in `functions`.
     targets: Assignments<usize>,
@@ -60,12 +66,12 @@ impl RunStage for SetWindowFields {
         let (inner, is_sorted) = (Arc::clone(&self.inner), self.is_input_sorted);
         blocking(input, move |input| {
             let rows = inner.sorted(input, is_sorted)?;
-            let is_partitioned = inner.partition_by.is_some();
             Ok(Rows {
                 partition: Partition::first(
                     rows,
-                    is_partitioned,
+                    inner.is_partitioned,
                     inner.sort.as_ref(),
+                    inner.current.clone(),
                     &inner.resources,
                 ),
                 index: 0,
@@ -76,16 +82,19 @@ impl RunStage for SetWindowFields {
         })
     }
 
-    fn needs(&self, later: Needs) -> Needs {
+    fn wants(&self, mut later: Wanted) -> Wanted {
         let inner = &*self.inner;
-        let later = with_paths(later, inner.targets.names());
-        let mut fields = inner.sort.iter().fold(later, with_sort)?;
-        let is_known = inner
-            .partition_by
-            .iter()
-            .all(|it| it.add_needs(&mut fields))
-            && inner.functions.iter().all(|it| it.add_needs(&mut fields));
-        is_known.then_some(fields)
+        for (path, _) in inner.targets.leaves() {
+            later.replace(path);
+        }
+        let is_known = inner.sort.iter().all(|it| add_sorted(it, &mut later))
+            && inner.partition_by.iter().all(|it| it.add_needs(&mut later))
+            && inner.functions.iter().all(|it| it.add_needs(&mut later));
+        later.or_whole(is_known)
+    }
+
+    fn holds_rows(&self) -> bool {
+        true
     }
 
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {

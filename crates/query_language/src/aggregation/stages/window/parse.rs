@@ -23,6 +23,7 @@ use crate::field_path::check_path;
 use crate::sort::SortSpec;
 
 const RANKS: [&str; 3] = ["$rank", "$denseRank", "$documentNumber"];
+const BY_ORDER: [&str; 4] = ["$top", "$topN", "$bottom", "$bottomN"];
 
 fn fail<T>(message: impl Into<String>) -> Result<T, DocumentError> {
     Err(DocumentError::failed_to_parse(message))
@@ -58,9 +59,15 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         functions.push(parse_function(specification, sort.as_ref(), context)?);
     }
     let partition_by = partition_by.map(|expression| Expression::parse(expression, context));
+    let partition_by = partition_by.transpose()?;
+    // MongoDB looks for a computed partition value in `CURRENT`, so it never changes if that is bound.
+    let separates = |it: &Expression| !context.binds_current() || it.as_path().is_some();
+    let is_partitioned = partition_by.as_ref().is_some_and(separates);
     Ok(Stage::Other(Box::new(SetWindowFields {
         inner: Arc::new(Inner {
-            partition_by: partition_by.transpose()?,
+            partition_by,
+            is_partitioned,
+            current: context.bound_current(),
             sort,
             targets,
             functions,
@@ -254,10 +261,35 @@ fn of_name(
                 Err(error) if error.kind.code() == 15952 => {
                     fail(format!("Unrecognized window function, {name}"))
                 }
+                Ok(_) if context.binds_current() && BY_ORDER.contains(&name) => {
+                    among_ties(name, argument, bounds, &context)
+                }
                 parsed => Ok(Function::Accumulated(parsed?, bounds)),
             }
         }
     }
+}
+
+/// One of [`BY_ORDER`] if its `sortBy` reads the variable `CURRENT`, so that all documents tie. It
+/// selects the same ones as MongoDB.
+fn among_ties(
+    name: &str,
+    argument: RawBsonRef<'_>,
+    bounds: Bounds,
+    context: &Context,
+) -> Result<Function, DocumentError> {
+    let option = |name| raw::field(argument.as_document()?, name).map(raw::owned);
+    let output = option("output").expect("the function has been parsed");
+    let is_first = name.starts_with("$top") || bounds.only_grows();
+    let clause = match (option("n"), is_first) {
+        (None, true) => rawdoc! { "$first": { "$ifNull": [output, null] } },
+        (None, false) => rawdoc! { "$last": { "$ifNull": [output, null] } },
+        (Some(n), true) => rawdoc! { "$firstN": { "input": output, "n": n } },
+        (Some(n), false) => rawdoc! { "$lastN": { "input": output, "n": n } },
+    };
+    let clause = RawBsonRef::Document(&clause);
+    let field = AccumulatedField::parse("output", clause, &Scope::new(context))?;
+    Ok(Function::Accumulated(field, bounds))
 }
 
 /// The element at `index` if `pair` evaluates to an array of two, and otherwise null.

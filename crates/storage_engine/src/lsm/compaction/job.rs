@@ -257,12 +257,13 @@ impl Job {
             self.sources.remove(0);
             return Ok(());
         }
-        let mut place = 0;
-        while let [own, next, ..] = &self.sources[place..]
+        // A source often stays first. The runs of an index build interleave at random instead, and
+        // there are a dozen or more.
+        if let [own, next, later @ ..] = &self.sources[..]
             && own.order(next).is_gt()
         {
-            self.sources.swap(place, place + 1);
-            place += 1;
+            let place = 1 + later.partition_point(|it| own.order(it).is_gt());
+            (0..place).for_each(|at| self.sources.swap(at, at + 1));
         }
         Ok(())
     }

@@ -62,8 +62,7 @@ impl BlockBuilder {
         if is_restart {
             key.clone_into(&mut self.restart_key);
         } else {
-            let pairs = key.iter().zip(&self.restart_key);
-            shared = pairs.take_while(|(own, other)| own == other).count();
+            shared = common_prefix_bytes(key, &self.restart_key);
             self.put(shared as u64);
         }
         self.put_bytes(&key[shared..]);
@@ -135,6 +134,20 @@ impl BlockBuilder {
             .chunks(COPY_BYTES)
             .for_each(|piece| self.bytes.extend_from_slice(piece));
     }
+}
+
+#[inline]
+fn common_prefix_bytes(left: &[u8], right: &[u8]) -> usize {
+    let mut shared = 0;
+    for (own, other) in left.as_chunks().0.iter().zip(right.as_chunks().0) {
+        let difference = u64::from_le_bytes(*own) ^ u64::from_le_bytes(*other);
+        if difference != 0 {
+            return shared + difference.trailing_zeros() as usize / 8;
+        }
+        shared += 8;
+    }
+    let rest = left[shared..].iter().zip(&right[shared..]);
+    shared + rest.take_while(|(own, other)| own == other).count()
 }
 
 #[inline]

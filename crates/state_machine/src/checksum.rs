@@ -9,7 +9,7 @@
 //! The algorithm is part of the log format: members with different algorithms would falsely report
 //! divergence.
 
-use storage_engine::Batch;
+use storage_engine::{Batch, SortedEntries};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::reply::Reply;
@@ -19,17 +19,23 @@ use crate::reply::Reply;
 pub struct Checksum(pub u64);
 
 impl Checksum {
-    /// The checksum after the entry at `index` has written `batch`, which is in key order.
-    pub(crate) fn after(self, index: u64, batch: &Batch) -> Checksum {
-        let mut sum = xxh3_64_with_seed(&index.to_le_bytes(), self.0);
-        for (key, value) in batch {
-            sum = xxh3_64_with_seed(key, sum);
-            sum = match value {
-                Some(value) => xxh3_64_with_seed(value, sum),
-                None => !sum,
-            };
-        }
-        Checksum(sum)
+    /// The checksum after the entry at `index` has written `batch` and `built`. Their keys are
+    /// hashed in ascending order; `batch` has none within the range of `built`.
+    pub(crate) fn after(self, index: u64, batch: &Batch, built: &SortedEntries) -> Checksum {
+        let add = |sum, key: &[u8], value: Option<&[u8]>| {
+            let sum = xxh3_64_with_seed(key, sum);
+            value.map_or(!sum, |value| xxh3_64_with_seed(value, sum))
+        };
+        let add_all = |sum, writes: &Batch| {
+            let writes = writes.iter();
+            writes.fold(sum, |sum, (key, value)| add(sum, key, value.as_deref()))
+        };
+        let place = |first: &[u8]| batch.partition_point(|(key, _)| key[..] < *first);
+        let (before, after) = batch.split_at(built.key(0).map_or(0, place));
+        let sum = add_all(xxh3_64_with_seed(&index.to_le_bytes(), self.0), before);
+        let built = built.iter();
+        let sum = built.fold(sum, |sum, (key, value)| add(sum, key, Some(value)));
+        Checksum(add_all(sum, after))
     }
 
     /// Adds what an entry of format 8 has found out about the stored data.

@@ -47,7 +47,7 @@ mod transaction;
 mod write_journal;
 
 pub use applied_position::AppliedPosition;
-pub use apply::{ValidationWarning, is_statement_recorded, plan_comparison};
+pub use apply::{ValidationWarning, Workers, is_statement_recorded, plan_comparison};
 pub use catalog::{
     Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout,
     FEATURE_LEVEL_COLLATIONS, IdKey, IndexEntry, IndexKind, IndexState, Layout, Namespace,

@@ -14,7 +14,9 @@ use document::Edition;
 use storage_engine::{Engine, MemoryEngine, StorageFault};
 
 use crate::applied_position::{AppliedPosition, encode_applied};
-use crate::apply::{self, Differences, Effect, KeyCeilings, SessionCache, ValidationWarning};
+use crate::apply::{
+    self, Differences, Effect, KeyCeilings, SessionCache, ValidationWarning, Workers,
+};
 use crate::catalog::{encode_counts, load};
 use crate::changes::ChangeCounts;
 use crate::checksum::Checksum;
@@ -38,6 +40,7 @@ pub struct StateMachine {
     sessions: SessionCache,
     ceilings: KeyCeilings,
     differences: Differences,
+    workers: Workers,
     validation_warning: Option<ValidationWarning>,
     /// Collections whose counters changed since they were last written.
     dirty_counters: BTreeSet<u32>,
@@ -80,6 +83,7 @@ impl StateMachine {
             applied,
             sessions: SessionCache::default(),
             ceilings: KeyCeilings::default(),
+            workers: apply::on_this_thread,
             validation_warning: None,
             dirty_counters: BTreeSet::new(),
             changes: Vec::new(),
@@ -92,6 +96,16 @@ impl StateMachine {
     /// An empty state that is never persisted, for checking commands without a cluster.
     pub fn in_memory() -> StateMachine {
         StateMachine::open(Arc::new(MemoryEngine::default())).expect("an empty engine opens")
+    }
+
+    /// Lets index builds use other threads. That changes no result.
+    pub fn use_workers(&mut self, workers: Workers) {
+        self.workers = workers;
+    }
+
+    /// See [`StateMachine::use_workers`].
+    pub fn workers(&self) -> Workers {
+        self.workers
     }
 
     /// The documents of the last applied entry that failed a validator in `warn` mode.
@@ -142,6 +156,7 @@ impl StateMachine {
             engine: &*self.engine,
             ceilings: &self.ceilings,
             differences: &self.differences,
+            workers: self.workers,
             as_of: index - 1,
         };
         if let Command::CommitParts(joined) = &command
@@ -171,6 +186,7 @@ impl StateMachine {
             reply,
             validation_warning,
             batch,
+            built,
             catalog,
             counts,
             reclaim_pending,
@@ -178,12 +194,17 @@ impl StateMachine {
             changes,
         } = effect;
         self.ceilings.cover(&batch);
+        self.ceilings.cover_built(&built);
         self.change_counts = changes.counts;
         let times = self.tick(planned);
         self.changes = changes.finish(self.planned_ms, times);
-        if is_build_step && !batch.is_empty() {
-            self.engine.write_sorted(index, &batch);
-        } else if !batch.is_empty() {
+        let start = (edition >= Edition::Fourth).then(Checksum::default);
+        let checksum = self.applied.checksum.or(start);
+        let checksum = checksum.map(|sum| sum.after(index, &batch, &built).with_findings(&reply));
+        if !built.is_empty() {
+            self.engine.write_sorted(index, built);
+        }
+        if !batch.is_empty() {
             self.engine.write(index, &batch);
         }
         for space in &reclaimed {
@@ -194,9 +215,7 @@ impl StateMachine {
         if edition >= Edition::Fourth && self.applied.checksum.is_none() {
             self.engine.upgrade_format();
         }
-        let start = (edition >= Edition::Fourth).then(Checksum::default);
-        let checksum = self.applied.checksum.or(start);
-        self.applied.checksum = checksum.map(|sum| sum.after(index, &batch).with_findings(&reply));
+        self.applied.checksum = checksum;
         if let Some(written) = &mut self.written {
             let before = &*self.applied.catalog;
             *written = WriteSet::of_applied(&batch, before, catalog.as_ref().unwrap_or(before));

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use crate::{Checkpoint, Readers, Slice, StorageFault};
+use crate::{Checkpoint, Readers, Slice, SortedEntries, StorageFault};
 
 /// An MVCC version: the log index of the command that wrote a value.
 pub type Version = u64;
@@ -169,8 +169,9 @@ pub trait Engine: Send + Sync + 'static {
     fn write(&self, version: Version, batch: &Batch);
 
     /// A faster [`Engine::write`] for many new keys in ascending order, which are not read soon.
-    fn write_sorted(&self, version: Version, batch: &Batch) {
-        self.write(version, batch);
+    fn write_sorted(&self, version: Version, entries: SortedEntries) {
+        let owned = |(key, value): (&[u8], &[u8])| (key.to_vec(), Some(value.to_vec()));
+        self.write(version, &Vec::from_iter(entries.iter().map(owned)));
     }
 
     /// The highest version that a restart would find. Everything after it must be replayed.

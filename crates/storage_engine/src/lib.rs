@@ -23,6 +23,7 @@ mod lsm;
 mod memory;
 mod readers;
 mod slice;
+mod sorted_entries;
 mod versioned_map;
 
 pub use bulk_loader::BulkLoader;
@@ -40,4 +41,5 @@ pub use lsm::{LsmEngine, Options};
 pub use memory::MemoryEngine;
 pub use readers::Readers;
 pub use slice::Slice;
+pub use sorted_entries::SortedEntries;
 pub use versioned_map::VersionedMap;

@@ -36,7 +36,7 @@ use crate::lsm::scan::MergeScan;
 use crate::lsm::table::TableStore;
 use crate::lsm::tables::{TableLookups, Tables};
 use crate::lsm::view::{Memtables, RetiredViews, SealedMemtable, View, Views};
-use crate::{Checkpoint, Readers, Slice, StorageFault};
+use crate::{Checkpoint, Readers, Slice, SortedEntries, StorageFault};
 
 pub(crate) mod arena;
 mod column_scan;
@@ -472,8 +472,8 @@ impl Engine for LsmEngine {
         self.write_to_memtable(version, batch);
     }
 
-    fn write_sorted(&self, version: Version, batch: &Batch) {
-        self.write_beside_memtable(version, batch);
+    fn write_sorted(&self, version: Version, entries: SortedEntries) {
+        self.write_beside_memtable(version, entries);
     }
 
     fn durable_version(&self) -> Option<Version> {

@@ -348,6 +348,7 @@ impl<D: Disk> ApplyWorker<D> {
         {
             self.keep_disputed_state()?;
         }
+        machine.use_workers(self.machine.workers());
         machine.planned_before(self.machine.planned_ms());
         let applied = machine.applied();
         // Staging has already verified that the content matches the announced position.

@@ -15,6 +15,7 @@ use crate::archive::Archiver;
 use crate::error::{ExitReason, Fault};
 use crate::events::{Event, Inboxes, StoragePart, end_worker};
 use crate::exit::Exit;
+use crate::idle_scan::apply_on_idle_cores;
 use crate::mailbox::Mailbox;
 use crate::workers::apply_worker::ApplySide;
 use crate::workers::background::BackgroundWorker;
@@ -76,6 +77,7 @@ impl Threads {
         let mut segments_report = FullDiskReporter::new(StoragePart::Segments, &inboxes.core);
         let prefetcher = Arc::new(Prefetcher::new(core.gauges.clone()));
         apply.worker.look_ahead = Some(LookAhead::new(prefetcher.clone()));
+        apply.worker.machine.use_workers(apply_on_idle_cores);
         let reader = apply.worker.reader.clone();
         self.spawn_worker("log", inboxes.log, move |work| {
             log.round_with_segments_thread(work, &segments)

@@ -72,6 +72,14 @@ impl Budget {
         self.index_bytes += bytes;
     }
 
+    pub(super) fn edition(&self) -> Edition {
+        self.edition
+    }
+
+    pub(super) fn input_bytes(&self) -> usize {
+        self.evaluated_bytes.get()
+    }
+
     pub(super) fn index_bytes(&self) -> usize {
         self.index_bytes
     }

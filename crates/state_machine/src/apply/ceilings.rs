@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use storage_engine::{Batch, Engine, Slice, StorageFault};
+use storage_engine::{Batch, Engine, Slice, SortedEntries, StorageFault};
 
 use super::write_buffer::prefix_of;
 use crate::keyspace::{self, DOCUMENTS, INDEX_ENTRIES, PREFIX_BYTES};
@@ -68,6 +68,17 @@ impl KeyCeilings {
                 *bound = head(last).max(*bound);
             }
             rest = &rest[..rest.partition_point(|(key, _)| prefix_of(key) < prefix)];
+        }
+    }
+
+    /// Like [`KeyCeilings::cover`], for the entries of a build step.
+    pub(crate) fn cover_built(&mut self, built: &SortedEntries) {
+        let mut end = built.len();
+        while let Some(last) = end.checked_sub(1).and_then(|at| built.key(at)) {
+            if let Some(bound) = self.bounds.get_mut().get_mut(&prefix_of(last)) {
+                *bound = head(last).max(*bound);
+            }
+            end = built.rank(&last[..PREFIX_BYTES]);
         }
     }
 

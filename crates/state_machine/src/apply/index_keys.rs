@@ -17,9 +17,10 @@ use document::text::{STEMMING_COST_MAX, Stemming};
 use document::{DocumentError, Edition, work};
 use storage_engine::Slice;
 
+use super::budget::Budget;
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
-use crate::catalog::{CollectionEntry, IndexEntry, IndexKind};
+use crate::catalog::{CollectionEntry, IndexEntry, IndexKind, PartialFilter};
 use crate::keyspace;
 use crate::limits::{
     INDEX_BYTES_PER_DOCUMENT_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX, INDEXES_PER_COLLECTION_MAX,
@@ -32,6 +33,8 @@ const UNMETERED_PRODUCT_MAX: u64 = 16 * work::BASE_STEPS;
 /// The entry's work budget is charged one pass over the document for each part of this size in a
 /// partial filter.
 const PARTIAL_FILTER_PART_BYTES: usize = 128;
+/// One index's equal share of the size limit of a document's entries.
+const INDEX_SHARE_BYTES: usize = INDEX_BYTES_PER_DOCUMENT_MAX / INDEXES_PER_COLLECTION_MAX;
 
 /// Sorted keys, and whether they make the index multikey.
 type Keys = (Vec<Vec<u8>>, bool);
@@ -89,7 +92,7 @@ impl<'d> NewKeys<'d> {
             Stemming::AllWords
         };
         let (keys, multikey) = generate(
-            overlay,
+            &overlay.budget,
             self.collection,
             index,
             self.document,
@@ -138,7 +141,7 @@ impl<'d> NewKeys<'d> {
         if overlay.edition < Edition::Third {
             let (collection, edition) = (self.collection, overlay.edition);
             return Ok(generate(
-                overlay,
+                &overlay.budget,
                 collection,
                 index,
                 self.document,
@@ -163,7 +166,7 @@ impl<'d> NewKeys<'d> {
         overlay: &Overlay<'_>,
         others: impl Iterator<Item = &'i Arc<IndexEntry>>,
     ) -> Result<(), Stop> {
-        if self.bytes > INDEX_BYTES_PER_DOCUMENT_MAX / INDEXES_PER_COLLECTION_MAX {
+        if self.bytes > INDEX_SHARE_BYTES {
             for other in others {
                 self.for_write(overlay, other)?;
             }
@@ -176,14 +179,8 @@ impl<'d> NewKeys<'d> {
         let document = self.document;
         let bytes = document.as_bytes().len();
         let partial = index.partial.as_ref();
-        charge_partial_filter(overlay, index, document);
-        // The work is measured by an extra evaluation, so skip that for small filters and
-        // documents.
-        if let Some(partial) = partial
-            && (partial.is_geospatial()
-                || partial.document().as_bytes().len() as u64 * bytes as u64
-                    > UNMETERED_PRODUCT_MAX)
-        {
+        charge_partial_filter(&overlay.budget, index, document);
+        if let Some(partial) = partial.filter(|it| is_metered(it, document)) {
             overlay
                 .budget
                 .evaluate(bytes, || Ok(partial.holds(document)))?;
@@ -250,6 +247,39 @@ impl<'d> NewKeys<'d> {
     }
 }
 
+/// What [`NewKeys::for_build`] returns and charges, if that depends neither on stored state nor on
+/// the budget that is left, and no key is long. `id` ends the document's storage key.
+pub(super) fn of_ordinary(
+    budget: &Budget,
+    collection: &CollectionEntry,
+    index: &IndexEntry,
+    document: &RawDocument,
+    id: &[u8],
+) -> Option<Keys> {
+    let partial = index.partial.as_ref();
+    // Earlier editions stem by other rules.
+    let is_text = matches!(index.kind, IndexKind::Text(_));
+    if is_text && budget.edition() < Edition::Fourth
+        || partial.is_some_and(|it| is_metered(it, document))
+    {
+        return None;
+    }
+    charge_partial_filter(budget, index, document);
+    let (edition, stemming) = (Edition::LAST_FROZEN, index.stemming(document));
+    let bytes_max = INDEX_SHARE_BYTES;
+    let keys = generate(
+        budget, collection, index, document, edition, stemming, bytes_max,
+    );
+    let (keys, multikey) = keys.ok()?;
+    if multikey && let Some(series) = collection.time_series() {
+        series.check_arrays(index, document).ok()?;
+    }
+    let is_ordinary = entry_bytes(&keys, id.len()) <= bytes_max
+        && keys.len() <= INDEX_ENTRIES_PER_DOCUMENT_MAX
+        && !keys.iter().any(|key| keyspace::is_long(key));
+    is_ordinary.then_some((keys, multikey))
+}
+
 /// The keys that the stored `document` may have in `index`. A document that predates an unfinished
 /// build may be impossible to index, and then has no keys.
 pub(super) fn stored(
@@ -259,13 +289,13 @@ pub(super) fn stored(
     document: &RawDocument,
     id: &[u8],
 ) -> Result<Vec<Vec<u8>>, Stop> {
-    charge_partial_filter(overlay, index, document);
+    charge_partial_filter(&overlay.budget, index, document);
     let stemming = index
         .stored_stemming(document, id, |entry| overlay.get(entry))
         .or_fault()?;
     let keys_within = |bytes_max| {
         let keys = generate(
-            overlay,
+            &overlay.budget,
             collection,
             index,
             document,
@@ -295,7 +325,7 @@ pub(super) fn stored(
 /// may write them. Such keys are stored shortened, so their full size is charged to the work budget
 /// here.
 fn generate(
-    overlay: &Overlay<'_>,
+    work_budget: &Budget,
     collection: &CollectionEntry,
     index: &IndexEntry,
     document: &RawDocument,
@@ -305,7 +335,7 @@ fn generate(
 ) -> Result<Keys, DocumentError> {
     let budget = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
     let long_keys = collection
-        .takes_long_keys(overlay.edition)
+        .takes_long_keys(work_budget.edition())
         .then_some(&budget);
     let generate = || index.keys_within(document, edition, stemming, bytes_max, long_keys);
     let keys = if matches!(index.kind, IndexKind::Geo(_)) {
@@ -314,9 +344,7 @@ fn generate(
         let mut limits = work::Limits::for_input(document.as_bytes().len());
         limits.steps *= 2;
         let (keys, steps) = work::metered(limits, generate);
-        overlay
-            .budget
-            .charge_input(usize::try_from(steps).unwrap_or(usize::MAX));
+        work_budget.charge_input(usize::try_from(steps).unwrap_or(usize::MAX));
         keys.map_err(|_| {
             let message = "Can't extract geo keys: the document's shapes exceed the work limit; simplify them";
             DocumentError::location(16755, message)
@@ -324,19 +352,24 @@ fn generate(
     } else {
         generate()
     };
-    overlay.budget.charge_input(budget.spent());
+    work_budget.charge_input(budget.spent());
     keys
 }
 
 /// Charges the work budget for a large partial filter of `index`, so that the log entry ends
 /// sooner. Never rejects the document.
-fn charge_partial_filter(overlay: &Overlay<'_>, index: &IndexEntry, document: &RawDocument) {
+fn charge_partial_filter(budget: &Budget, index: &IndexEntry, document: &RawDocument) {
     if let Some(partial) = &index.partial {
         let parts = partial.document().as_bytes().len() / PARTIAL_FILTER_PART_BYTES;
-        overlay
-            .budget
-            .charge_input(parts.saturating_mul(document.as_bytes().len()));
+        budget.charge_input(parts.saturating_mul(document.as_bytes().len()));
     }
+}
+
+/// Whether the work of a partial filter is measured. That takes an extra evaluation, so it is
+/// skipped for small filters and documents.
+fn is_metered(partial: &PartialFilter, document: &RawDocument) -> bool {
+    let product = partial.document().as_bytes().len() as u64 * document.as_bytes().len() as u64;
+    partial.is_geospatial() || product > UNMETERED_PRODUCT_MAX
 }
 
 fn entry_bytes(keys: &[Vec<u8>], id_bytes: usize) -> usize {

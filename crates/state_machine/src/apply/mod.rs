@@ -18,12 +18,14 @@ mod compare_data;
 mod ddl;
 mod differences;
 mod documents;
+mod entry_run;
 mod expire;
 mod index_build;
 mod index_keys;
 mod legacy;
 mod measurements;
 mod overlay;
+mod prepared_keys;
 mod reclaim;
 mod results;
 mod search_indexes;
@@ -39,7 +41,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use document::Edition;
-use storage_engine::StorageFault;
+use storage_engine::{SortedEntries, StorageFault};
 
 use crate::catalog::{Catalog, CountsChange};
 use crate::changes::ChangeRecord;
@@ -63,12 +65,23 @@ pub use validation_warning::ValidationWarning;
 use overlay::Overlay;
 pub(crate) use overlay::{AppliedEntries, Base};
 
+/// Calls a step until it returns false, on the calling thread and concurrently on any others.
+/// Returns once all calls have finished.
+pub type Workers = fn(&(dyn Fn() -> bool + Sync));
+
+/// [`Workers`] without another thread.
+pub(crate) fn on_this_thread(step: &(dyn Fn() -> bool + Sync)) {
+    while step() {}
+}
+
 /// All effects of one command.
 pub(crate) struct Effect {
     pub(crate) reply: Reply,
     pub(crate) validation_warning: Option<ValidationWarning>,
     /// The keys to write or delete, in key order and without duplicates.
     pub(crate) batch: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The index entries of a build step. If there are any, `batch` has none.
+    pub(crate) built: SortedEntries,
     pub(crate) catalog: Option<Catalog>,
     pub(crate) counts: BTreeMap<u32, CountsChange>,
     pub(crate) reclaim_pending: Option<bool>,

@@ -6,12 +6,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use document::Edition;
-use storage_engine::{Engine, Slice, StorageFault};
+use storage_engine::{Engine, Slice, SortedEntries, StorageFault};
 
 use super::budget::Budget;
 use super::differences::{Differences, KnownDifferences, LeaderRead};
 use super::write_buffer::WriteBuffer;
-use super::{Effect, KeyCeilings, ValidationWarning};
+use super::{Effect, KeyCeilings, ValidationWarning, Workers, on_this_thread};
 use crate::catalog::{
     Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, ParsedValidator,
     StoredDocument, encode_collection, encode_next_ids, next_record_id,
@@ -39,6 +39,11 @@ pub(crate) trait Base {
     fn differences(&self) -> Option<&Differences> {
         None
     }
+
+    /// The threads that the command may use.
+    fn workers(&self) -> Workers {
+        on_this_thread
+    }
 }
 
 /// The state as of the log entry before the one being applied.
@@ -46,6 +51,7 @@ pub(crate) struct AppliedEntries<'a> {
     pub(crate) engine: &'a dyn Engine,
     pub(crate) ceilings: &'a KeyCeilings,
     pub(crate) differences: &'a Differences,
+    pub(crate) workers: Workers,
     pub(crate) as_of: u64,
 }
 
@@ -65,6 +71,10 @@ impl Base for AppliedEntries<'_> {
     fn differences(&self) -> Option<&Differences> {
         Some(self.differences)
     }
+
+    fn workers(&self) -> Workers {
+        self.workers
+    }
 }
 
 /// An index entry that a commit has added to an index with `prepareUnique`.
@@ -83,6 +93,8 @@ pub(super) struct Overlay<'a> {
     base: Arc<Catalog>,
     changed: Option<Catalog>,
     writes: WriteBuffer,
+    /// See [`Effect::built`]. The command does not read them.
+    pub(super) built: SortedEntries,
     /// The collection that was last inserted into, and its next record id.
     next_record_id: Option<(u32, u64)>,
     counts: BTreeMap<u32, CountsChange>,
@@ -113,6 +125,7 @@ impl<'a> Overlay<'a> {
             base,
             changed: None,
             writes: WriteBuffer::default(),
+            built: SortedEntries::default(),
             next_record_id: None,
             counts: BTreeMap::new(),
             reclaim_pending: None,
@@ -213,6 +226,10 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn is_isolated(&self) -> bool {
         self.below.is_isolated()
+    }
+
+    pub(super) fn workers(&self) -> Workers {
+        self.below.workers()
     }
 
     /// The keys of the documents that this command has inserted or changed, in order.
@@ -347,6 +364,7 @@ impl<'a> Overlay<'a> {
             reply,
             validation_warning: self.validation_warning,
             batch: self.writes.into_batch(),
+            built: self.built,
             catalog: self.changed,
             counts: self.counts,
             reclaim_pending: self.reclaim_pending,

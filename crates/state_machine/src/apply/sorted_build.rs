@@ -1,6 +1,6 @@
 //! One step of an index build from command format 6 on: a single pass over the next documents for
 //! all indexes of the collection whose builds are at the same position. Each index receives its
-//! entries as one sorted run.
+//! entries as one sorted run. Idle cores generate keys (`prepared_keys`) and sort the runs.
 //!
 //! This pass never fails a build. An index that hits a duplicate key or a document that it cannot
 //! index does not advance; `index_build` reports the error when it processes a step for that index.
@@ -9,13 +9,17 @@
 use std::ops::Bound;
 
 use bson::RawDocument;
+use parking_lot::Mutex;
+use storage_engine::Slice;
 
+use super::entry_run::EntryRun;
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
-use super::{OrFault, Stop, array_paths, documents};
+use super::prepared_keys::{Cost, Preparation};
+use super::{OrFault, Stop, Workers, array_paths, documents, on_this_thread};
 use crate::catalog::{CollectionEntry, IndexEntry, NewArrays};
 use crate::keyspace;
-use crate::limits::INDEX_BUILD_CHUNK_MAX;
+use crate::limits::{ENTRY_BYTES_MAX, INDEX_BUILD_CHUNK_MAX};
 
 /// A step generates at most about this many index entries per document of its `limit`, so that its
 /// duration does not grow with the number of indexes or the length of arrays.
@@ -48,10 +52,20 @@ pub(super) fn step(
         .chain(companions)
         .map(Run::new)
         .collect();
-    let chunk = collect(overlay, collection, &mut runs, scanned, limit)?;
+    // Steps are small while clients write, and then not worth a thread.
+    let workers = if limit > INDEX_BUILD_CHUNK_MAX {
+        overlay.workers()
+    } else {
+        on_this_thread
+    };
+    let chunk = collect(overlay, collection, &mut runs, scanned, limit, workers)?;
+    let unsorted = Mutex::new(runs.iter_mut());
+    workers(&|| {
+        let next = unsorted.lock().next();
+        next.map(|run| run.entries.sort()).is_some()
+    });
     let mut accepted = Vec::with_capacity(runs.len());
-    for mut run in runs {
-        run.sort();
+    for run in runs {
         if !run.index.unique || !run.has_duplicate(overlay)? {
             accepted.push(run);
         }
@@ -60,8 +74,13 @@ pub(super) fn step(
     if !advanced.contains(&index.id) {
         return Ok(None);
     }
+    accepted.sort_by_key(|run| run.index.id);
+    overlay.built = EntryRun::join(accepted.iter().map(|run| &run.entries));
     for run in accepted {
-        run.write(overlay, collection.id);
+        if run.has_long_keys {
+            documents::set_long_keys(overlay, collection.id);
+        }
+        array_paths::record(overlay, collection.id, run.index.id, run.arrays);
     }
     Ok(Some((chunk, advanced)))
 }
@@ -74,13 +93,42 @@ fn collect(
     runs: &mut Vec<Run<'_>>,
     scanned: Option<&[u8]>,
     limit: u32,
+    workers: Workers,
 ) -> Result<BuiltChunk, Stop> {
-    let entries_max = ENTRIES_PER_DOCUMENT * limit.max(INDEX_BUILD_CHUNK_MAX) as usize;
-    let (mut last, mut complete) = (None, true);
-    let (mut documents, mut entries, mut bytes) = (0, 0, 0);
-    for entry in overlay.documents_after(collection, scanned) {
-        let is_full = documents == limit || entries >= entries_max || bytes > CHUNK_BYTES_MAX;
-        if is_full || runs.is_empty() || overlay.budget.stops_documents() {
+    let limits = Cost {
+        documents: limit as usize,
+        document_bytes: CHUNK_BYTES_MAX + 1,
+        entries: ENTRIES_PER_DOCUMENT * limit.max(INDEX_BUILD_CHUNK_MAX) as usize,
+        index_bytes: ENTRY_BYTES_MAX,
+        input_bytes: ENTRY_BYTES_MAX,
+    };
+    let preparation = Preparation {
+        collection,
+        indexes: runs.iter().map(|run| run.index).collect(),
+        edition: overlay.edition,
+        limits,
+    };
+    let (mut last, mut cost) = (scanned.map(Slice::from), Cost::default());
+    for part in preparation.run(overlay.documents_after(collection, scanned), workers) {
+        let mut taken = 0;
+        for (key, own) in &part.documents {
+            if cost.reaches(&limits) || overlay.budget.stops_documents() {
+                break;
+            }
+            overlay.budget.charge_index_entry(own.index_bytes);
+            overlay.budget.charge_input(own.input_bytes);
+            cost.add(*own);
+            (last, taken) = (Some(key.clone()), taken + 1);
+        }
+        for (place, run) in runs.iter_mut().enumerate() {
+            part.add_to(&mut run.entries, place, taken);
+        }
+    }
+
+    // Continue with the documents that were not prepared, and learn whether any is left.
+    let mut complete = true;
+    for entry in overlay.documents_after(collection, last.as_deref()) {
+        if cost.reaches(&limits) || runs.is_empty() || overlay.budget.stops_documents() {
             complete = false;
             break;
         }
@@ -102,137 +150,67 @@ fn collect(
                     if multikey {
                         run.arrays.add(run.index, document);
                     }
-                    let added_bytes = run.add(&keys, keyspace::id_part(&key));
+                    run.has_long_keys |= keys.iter().any(|it| keyspace::is_long(it));
+                    let added_bytes = run.entries.add(run.index, &keys, keyspace::id_part(&key));
                     overlay.budget.charge_index_entry(added_bytes);
-                    entries += keys.len().max(1);
+                    cost.entries += keys.len().max(1);
                     place += 1;
                 }
                 Err(Stop::Refused(_)) => drop(runs.remove(place)),
                 Err(fault) => return Err(fault),
             }
         }
-        documents += 1;
-        bytes += stored.len();
+        cost.documents += 1;
+        cost.document_bytes += stored.len();
         last = Some(key);
     }
-    let last = last.as_deref().or(scanned).map(<[u8]>::to_vec);
     Ok(BuiltChunk {
-        last,
+        last: last.map(|it| it.to_vec()),
         complete,
-        documents,
+        documents: cost.documents as u32,
     })
 }
 
-/// The entries that one step adds to one index.
+/// What one step adds to one index.
 struct Run<'i> {
     index: &'i IndexEntry,
-    /// The concatenated entries: for each, the stored form of its fields, then its document's
-    /// storage key without the prefix.
-    bytes: Vec<u8>,
-    entries: Vec<Entry>,
+    entries: EntryRun,
     arrays: NewArrays,
     has_long_keys: bool,
-}
-
-/// The position of an entry in [`Run::bytes`].
-#[derive(Clone, Copy)]
-struct Entry {
-    /// The entry's first 16 bytes, which decide most comparisons.
-    head: u128,
-    start: usize,
-    fields_bytes: u32,
-    id_bytes: u32,
-}
-
-impl Entry {
-    fn whole(self, bytes: &[u8]) -> &[u8] {
-        &bytes[self.start..][..(self.fields_bytes + self.id_bytes) as usize]
-    }
-
-    fn fields_and_id(self, bytes: &[u8]) -> (&[u8], &[u8]) {
-        self.whole(bytes).split_at(self.fields_bytes as usize)
-    }
 }
 
 impl<'i> Run<'i> {
     fn new(index: &'i IndexEntry) -> Self {
         Run {
             index,
-            bytes: Vec::new(),
-            entries: Vec::new(),
+            entries: EntryRun::default(),
             arrays: NewArrays::default(),
             has_long_keys: false,
         }
     }
 
-    /// Adds the keys of one document, and returns the size of their entries.
-    fn add(&mut self, keys: &[Vec<u8>], id: &[u8]) -> usize {
-        let before = self.bytes.len();
-        for key in keys {
-            self.has_long_keys |= keyspace::is_long(key);
-            let (start, fields) = (self.bytes.len(), keyspace::shortened(key));
-            self.bytes.extend_from_slice(&fields);
-            self.bytes.extend_from_slice(id);
-            self.entries.push(Entry {
-                head: keyspace::head(&self.bytes[start..]),
-                start,
-                fields_bytes: fields.len() as u32,
-                id_bytes: id.len() as u32,
-            });
-        }
-        self.bytes.len() - before + keys.len() * keyspace::PREFIX_BYTES
-    }
-
-    fn sort(&mut self) {
-        let bytes = &self.bytes;
-        self.entries.sort_unstable_by(|a, b| {
-            let by_head = a.head.cmp(&b.head);
-            by_head.then_with(|| a.whole(bytes).cmp(b.whole(bytes)))
-        });
-    }
-
-    /// Whether two documents in the sorted run have the same key, or a document has a key that the
-    /// index already stores for another document.
+    /// Whether two documents in the sorted run of a unique index have the same key, or a document
+    /// has a key that the index already stores for another document.
     fn has_duplicate(&self, overlay: &Overlay<'_>) -> Result<bool, Stop> {
-        let parts = || self.entries.iter().map(|it| it.fields_and_id(&self.bytes));
-        if parts().zip(parts().skip(1)).any(|(a, b)| a.0 == b.0) {
+        let keys = || self.entries.iter().map(|(key, _)| key);
+        if keys().zip(keys().skip(1)).any(|(a, b)| a == b) {
             return Ok(true);
         }
-        let key = |(fields, id)| self.key(fields, id);
-        let Some((first, last)) = parts().next().map(key).zip(parts().next_back().map(key)) else {
+        let Some((first, last)) = keys().next().zip(keys().next_back()) else {
             return Ok(false);
         };
         // Fast path: if the index has no entry in the run's key range, as when keys ascend in
         // document order, one seek replaces all lookups.
-        let mut stored = overlay.range_before(Bound::Included(&first), Bound::Included(&last));
+        let mut stored = overlay.range_before(Bound::Included(first), Bound::Included(last));
         if stored.next().transpose().or_fault()?.is_none() {
             return Ok(false);
         }
-        for (fields, id) in parts() {
-            let holder = overlay.get(&self.key(fields, id)).or_fault()?;
-            if holder.is_some_and(|holder| *holder != *id) {
+        for (key, value) in self.entries.iter() {
+            let holder = overlay.get(key).or_fault()?;
+            if holder.is_some_and(|holder| *holder != *value) {
                 return Ok(true);
             }
         }
         Ok(false)
-    }
-
-    /// Like [`keyspace::index_entry_key`], for fields that are already in their stored (shortened)
-    /// form.
-    fn key(&self, fields: &[u8], id: &[u8]) -> Vec<u8> {
-        let suffix = if self.index.unique { &[][..] } else { id };
-        [&keyspace::index_prefix(self.index.id)[..], fields, suffix].concat()
-    }
-
-    fn write(self, overlay: &mut Overlay<'_>, collection_id: u32) {
-        for entry in &self.entries {
-            let (fields, id) = entry.fields_and_id(&self.bytes);
-            let value = keyspace::index_entry_value(self.index.unique, id);
-            overlay.put(self.key(fields, id), value);
-        }
-        if self.has_long_keys {
-            documents::set_long_keys(overlay, collection_id);
-        }
-        array_paths::record(overlay, collection_id, self.index.id, self.arrays);
     }
 }

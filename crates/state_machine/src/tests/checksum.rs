@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bson::{RawDocumentBuf, doc};
-use storage_engine::{LsmEngine, Options};
+use storage_engine::{LsmEngine, Options, SortedEntries};
 
 use super::host::{Host, insert, places, write};
 use super::transfer::import_into;
@@ -130,9 +130,10 @@ fn the_checksum_covers_key_boundaries_deletions_and_the_log_index() {
         vec![delete("a")],
         vec![delete("a"), delete("b")],
     ];
+    let none = &SortedEntries::default();
     let sums = batches
         .iter()
-        .flat_map(|batch| [1, 2].map(|index| Checksum::default().after(index, batch).0));
+        .flat_map(|batch| [1, 2].map(|index| Checksum::default().after(index, batch, none).0));
     assert_eq!(sums.collect::<BTreeSet<_>>().len(), 2 * batches.len());
 }
 
@@ -140,5 +141,17 @@ fn the_checksum_covers_key_boundaries_deletions_and_the_log_index() {
 #[test]
 fn the_algorithm_is_frozen() {
     let batch = [(vec![3, 1], Some(vec![7; 1_000])), (vec![4, 1], None)];
-    assert_eq!(Checksum(5).after(9, &batch).to_string(), "76364c144e7a23e3");
+    let sum = Checksum(5).after(9, &batch, &SortedEntries::default());
+    assert_eq!(sum.to_string(), "76364c144e7a23e3");
+}
+
+#[test]
+fn the_entries_of_a_build_step_count_like_other_writes() {
+    let all = [1, 2, 3, 4].map(|key| (vec![key], Some(vec![key; 2])));
+    let built = [(&[2][..], &[2, 2][..]), (&[3], &[3, 3])];
+    let others = [all[0].clone(), all[3].clone()];
+    assert_eq!(
+        Checksum(5).after(9, &others, &built.into_iter().collect()),
+        Checksum(5).after(9, &all, &SortedEntries::default())
+    );
 }

@@ -1,6 +1,8 @@
 //! Index builds that share one pass over the documents, compared with builds of the second
 //! `Edition`.
 
+use std::cell::Cell;
+
 use bson::{Bson, Document, doc};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,7 +10,8 @@ use proptest::prelude::*;
 use super::host::{Host, delete, insert, places, raw, write};
 use super::transactions::set;
 use crate::{
-    CatalogReply, Command, CommandError, Edition, IndexBuildProgress, IndexState, Reply, keyspace,
+    CatalogReply, Command, CommandError, Edition, IndexBuildProgress, IndexState, Reply, Workers,
+    keyspace,
 };
 
 /// Starts the builds of indexes with these keys and unique flags, and returns their ids.
@@ -75,8 +78,7 @@ fn one_step_reads_each_document_once_and_looks_up_no_ascending_key() {
     let (effect, reads) = host.evaluate(step.clone());
     // The step reads one document beyond its limit, to learn that the build is not complete.
     assert_eq!((reads.scanned, reads.lookups), (101, 0));
-    assert_eq!(effect.batch.len(), 4 * 100 + 1);
-    assert!(effect.batch.is_sorted());
+    assert_eq!((effect.built.len(), effect.batch.len()), (4 * 100, 1));
     host.apply(&step);
     assert_eq!(positions(&host), [200; 3]);
     let snapshot = host.snapshot();
@@ -131,6 +133,75 @@ fn an_index_that_fails_in_a_shared_scan_reports_it_in_its_own_step_after_a_resta
     );
     assert_eq!(finish(&mut host, Edition::Third, ids[2], 10), None);
     host.check();
+}
+
+fn on_four_threads(step: &(dyn Fn() -> bool + Sync)) {
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| while step() {});
+        }
+    });
+}
+
+/// A step calls its workers twice: to prepare keys, which this skips, and to sort.
+fn without_preparation(step: &(dyn Fn() -> bool + Sync)) {
+    thread_local!(static SORTS: Cell<bool> = const { Cell::new(false) });
+    if SORTS.replace(!SORTS.get()) {
+        while step() {}
+    }
+}
+
+#[test]
+fn every_step_is_the_same_however_its_keys_were_prepared() {
+    let document = |n: i32| {
+        let mut document = doc! { "_id": n, "a": n % 97, "u": -n, "t": format!("trees {n}") };
+        document.insert("g", vec![n % 90, n % 80]);
+        match n {
+            // A first array, a long key, too many bytes to prepare, and parallel arrays.
+            1_300 => document.insert("a", vec![1, 2]),
+            1_900 => document.insert("a", "x".repeat(3_000)),
+            2_400 => document.insert("a", Vec::from_iter((0..700).map(|it| format!("{it:1900}")))),
+            3_100 => document.insert("p", doc! { "x": [1], "y": [2] }),
+            _ => None,
+        };
+        document
+    };
+    let spec = |key: Document| doc! { "name": key.to_string(), "key": key };
+    let mut specs = [
+        doc! { "a": 1 },
+        doc! { "u": 1 },
+        doc! { "u": "hashed" },
+        doc! { "p.x": 1, "p.y": 1 },
+        doc! { "t": "text" },
+        doc! { "g": "2dsphere" },
+    ]
+    .map(spec);
+    specs[1].insert("unique", true);
+    // Large enough to be charged to the budget.
+    let filter = doc! { "a": { "$in": Vec::from_iter(0..50) } };
+    specs[2].insert("partialFilterExpression", filter);
+
+    let steps = |workers: Workers| {
+        let mut host = with_documents(4_000, document);
+        host.machine.use_workers(workers);
+        let (namespace, specs) = (places(), specs.iter().cloned().map(raw).collect());
+        host.apply(&Command::CreateIndexes { namespace, specs });
+        let snapshot = host.snapshot();
+        let (index_id, limit) = (snapshot.collection(&places()).unwrap().indexes[1].id, 1_100);
+        let mut steps = Vec::new();
+        let more = Reply::Catalog(CatalogReply::IndexBuild(IndexBuildProgress::More));
+        while host.apply(&Command::IndexBuildChunk { index_id, limit }) == more {
+            steps.push((positions(&host), host.machine.checksum()));
+        }
+        let positions = positions(&host);
+        assert_eq!(positions.iter().filter(|it| **it == 4_000).count(), 5);
+        (steps, host.contents())
+    };
+    let expected = steps(without_preparation);
+    assert!(expected.0.len() >= 4, "{:?}", expected.0);
+    for workers in [crate::apply::on_this_thread, on_four_threads] {
+        assert!(steps(workers) == expected);
+    }
 }
 
 fn any_value() -> impl Strategy<Value = Bson> {

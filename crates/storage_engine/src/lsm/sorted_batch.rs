@@ -6,78 +6,27 @@
 //! Invariant: a batch has no key that its memtable had at that time. So for any key, the memtable's
 //! entries are the newest, followed by those of its batches from the last to the first.
 
+use std::ops::Deref;
+
+use crate::SortedEntries;
 use crate::engine::Version;
 use crate::lsm::order::{Versioned, compare};
 
-/// Values with distinct, ascending keys, all of one version.
+/// Sorted entries, all of one version.
 pub(crate) struct SortedBatch {
     pub version: Version,
-    bytes: Vec<u8>,
-    /// The offsets at which each entry's key starts and ends. Its value extends to the next key.
-    keys: Vec<(u32, u32)>,
+    pub entries: SortedEntries,
+}
+
+impl Deref for SortedBatch {
+    type Target = SortedEntries;
+
+    fn deref(&self) -> &SortedEntries {
+        &self.entries
+    }
 }
 
 impl SortedBatch {
-    pub fn new(version: Version, entries: &[(&[u8], &[u8])]) -> Self {
-        assert!(
-            entries.is_sorted_by(|a, b| compare(a.0, b.0).is_lt()),
-            "the keys of a sorted batch ascend"
-        );
-        let length = entries
-            .iter()
-            .map(|(key, value)| key.len() + value.len())
-            .sum();
-        assert!(
-            u32::try_from(length).is_ok(),
-            "a batch is far smaller than 4 GiB"
-        );
-        let (mut bytes, mut keys) = (
-            Vec::with_capacity(length),
-            Vec::with_capacity(entries.len()),
-        );
-        for (key, value) in entries {
-            keys.push((bytes.len() as u32, (bytes.len() + key.len()) as u32));
-            bytes.extend_from_slice(key);
-            bytes.extend_from_slice(value);
-        }
-        Self {
-            version,
-            bytes,
-            keys,
-        }
-    }
-
-    pub fn len(&self) -> usize {
-        self.keys.len()
-    }
-
-    /// The bytes of memory in use.
-    pub fn size(&self) -> u64 {
-        (self.bytes.len() + size_of_val(&self.keys[..])) as u64
-    }
-
-    #[inline]
-    pub fn key(&self, at: usize) -> Option<&[u8]> {
-        self.keys
-            .get(at)
-            .map(|it| &self.bytes[it.0 as usize..it.1 as usize])
-    }
-
-    #[inline]
-    pub fn value(&self, at: usize) -> &[u8] {
-        let end = self
-            .keys
-            .get(at + 1)
-            .map_or(self.bytes.len(), |it| it.0 as usize);
-        &self.bytes[self.keys[at].1 as usize..end]
-    }
-
-    /// The number of keys below `key`.
-    pub fn rank(&self, key: &[u8]) -> usize {
-        self.keys
-            .partition_point(|it| compare(&self.bytes[it.0 as usize..it.1 as usize], key).is_lt())
-    }
-
     /// The entry at a position, unless it is newer than `as_of`.
     pub fn visible(&self, at: usize, as_of: Version) -> Option<Versioned> {
         (self.version <= as_of).then(|| Versioned {

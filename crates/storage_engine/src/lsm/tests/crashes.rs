@@ -40,8 +40,13 @@ struct Run {
 fn apply(engine: &dyn Engine, version: Version, change: &Change) {
     match change {
         Change::Write(batch) if version % 16 < 5 => {
-            engine.write_sorted(version, &[(batch[0].0.clone(), Some(b"replaced".to_vec()))]);
-            engine.write_sorted(version, batch);
+            let replaced = [(&batch[0].0[..], &b"replaced"[..])];
+            engine.write_sorted(version, replaced.into_iter().collect());
+            let puts = batch.iter();
+            let puts = puts.filter_map(|(key, value)| Some((&key[..], value.as_deref()?)));
+            engine.write_sorted(version, puts.collect());
+            let deletes = batch.iter().filter(|it| it.1.is_none());
+            engine.write(version, &Vec::from_iter(deletes.cloned()));
         }
         Change::Write(batch) => engine.write(version, batch),
         Change::DeletePrefix(prefix) => engine.delete_prefix(version, prefix),

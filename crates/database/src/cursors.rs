@@ -70,6 +70,13 @@ pub trait BatchCapacity {
 
     /// Keeps the permit for the batch's large events until the batch is released.
     fn hold(&mut self, permit: Option<LargeEventPermit>);
+
+    /// Whether the batch would rather keep a row of `bytes` than a copy of it.
+    fn shares(&self, bytes: usize) -> bool;
+
+    /// Keeps a row that it [`BatchCapacity::shares`]. The batch has an empty document in its place,
+    /// which ends at `placeholder_end`.
+    fn share(&mut self, placeholder_end: usize, row: Row);
 }
 
 /// The source of a cursor's rows.
@@ -259,7 +266,7 @@ impl OpenCursor {
         capacity: &mut impl BatchCapacity,
     ) -> Result<bool, Error> {
         let (start, began) = (writer.len(), self.control.runtime.now());
-        let mut given = 0;
+        let (mut given, mut shared_bytes) = (0, 0);
         loop {
             if self.remaining == Some(0) {
                 return Ok(false);
@@ -283,7 +290,7 @@ impl OpenCursor {
                     ),
                 ));
             }
-            let bytes = writer.len() - start + row.as_bytes().len();
+            let bytes = writer.len() - start + shared_bytes + row.as_bytes().len();
             // The first row always fits: a document is smaller than a message.
             if !capacity.admits(bytes) && given > 0 {
                 // Copy the row, because a row that points into a storage block pins the whole
@@ -301,14 +308,22 @@ impl OpenCursor {
             if !is_gated {
                 large_rows::admit(bytes.saturating_sub(capacity.reserved_bytes()))?;
             }
-            if bytes > FAST_GROWTH_BYTES_MIN {
-                let capacity =
-                    (GROWTH_FACTOR * bytes).min(DOCUMENT_BYTES_MAX + BATCH_OVERHEAD_BYTES);
-                writer.make_room(row.as_bytes().len() + BATCH_OVERHEAD_BYTES / 8, capacity);
-            }
-            writer.push_document(&row);
             if let Source::Tail(tail) = &mut self.source {
                 tail.give(&row);
+            }
+            if capacity.shares(row.as_bytes().len()) {
+                let placeholder = RawDocumentBuf::new();
+                shared_bytes += row.as_bytes().len() - placeholder.as_bytes().len();
+                writer.push_document(&placeholder);
+                capacity.share(writer.len(), row);
+            } else {
+                let copied_bytes = bytes - shared_bytes;
+                if copied_bytes > FAST_GROWTH_BYTES_MIN {
+                    let capacity = (GROWTH_FACTOR * copied_bytes)
+                        .min(DOCUMENT_BYTES_MAX + BATCH_OVERHEAD_BYTES);
+                    writer.make_room(row.as_bytes().len() + BATCH_OVERHEAD_BYTES / 8, capacity);
+                }
+                writer.push_document(&row);
             }
             given += 1;
             self.control.give();

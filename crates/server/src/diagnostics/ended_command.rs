@@ -25,6 +25,8 @@ pub(crate) struct EndedCommand<'a> {
     pub failure: Option<&'a Failure>,
     /// The reply document.
     pub reply: &'a [u8],
+    /// The size of the large rows that are sent in place of empty ones in `reply`.
+    pub omitted_bytes: usize,
 }
 
 impl EndedCommand<'_> {
@@ -192,9 +194,9 @@ fn add_written(command: &str, reply: &RawDocument, about: &mut Document) {
 }
 
 /// The uncompressed size of the message that carries `reply`.
-pub(crate) fn message_bytes(reply: &[u8]) -> u64 {
+pub(crate) fn message_bytes(ended: &EndedCommand<'_>) -> u64 {
     // An `OP_MSG` has 4 bytes of flags and 1 byte of section kind between header and document.
-    (HEADER_BYTES + 4 + 1 + reply.len()) as u64
+    (HEADER_BYTES + 4 + 1 + ended.reply.len() + ended.omitted_bytes) as u64
 }
 
 /// An int32 if the count fits, else an int64, as in MongoDB.

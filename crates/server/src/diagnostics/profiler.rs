@@ -298,7 +298,7 @@ fn describe(ended: &EndedCommand<'_>) -> Result<RawDocumentBuf, bson::error::Err
         about.insert("errName", failure.code.name().to_string());
         ended.add_error(&mut about);
     }
-    about.insert("responseLength", number(message_bytes(ended.reply)));
+    about.insert("responseLength", number(message_bytes(ended)));
     about.insert("protocol", "op_msg");
     let millis = u64::try_from(ended.elapsed.as_millis()).unwrap_or(u64::MAX);
     about.insert("millis", number(millis));

@@ -159,7 +159,7 @@ fn line(ended: &EndedCommand<'_>) -> Document {
     }
     ended.add_counts(&mut about);
     ended.add_error(&mut about);
-    about.insert("reslen", number(message_bytes(ended.reply)));
+    about.insert("reslen", number(message_bytes(ended)));
     about.insert("remote", operation.identity.peer.to_string());
     about.insert("durationMillis", whole(ended.elapsed.as_millis()));
     doc! {

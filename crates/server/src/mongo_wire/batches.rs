@@ -135,6 +135,7 @@ pub(crate) fn first_of(
         let reservation = Some(capacity.reservation);
         Ok(Answer {
             reservation,
+            shared_rows: capacity.shared_rows,
             opened_cursor: (id != 0).then_some(id),
             ..Answer::from(fields)
         })
@@ -271,6 +272,7 @@ pub(crate) async fn next(
     let reservation = Some(capacity.reservation);
     Ok(Answer {
         reservation,
+        shared_rows: capacity.shared_rows,
         repeat: (more && invocation.request.exhaust_allowed).then_some(id),
         ..Answer::from(fields)
     })

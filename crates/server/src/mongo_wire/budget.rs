@@ -14,9 +14,11 @@
 use std::sync::Arc;
 
 use database::cursors::{LargeEventPermit, Lease};
+use query::Row;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::clients::Client;
+use super::shared_rows::{SHARED_BYTES_MIN, SharedRows};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
 /// The full size of the execution pool: one client's allowance plus 8 MiB for other clients. A
@@ -63,6 +65,7 @@ pub(crate) struct BatchCapacity<'a> {
     /// the remaining rows.
     may_shrink: bool,
     pub reservation: Reservation,
+    pub shared_rows: SharedRows,
 }
 
 impl Budget {
@@ -150,6 +153,7 @@ impl Budget {
             budget: self,
             may_shrink,
             reservation: Reservation::default(),
+            shared_rows: SharedRows::default(),
         }
     }
 }
@@ -179,6 +183,14 @@ impl database::cursors::BatchCapacity for BatchCapacity<'_> {
 
     fn hold(&mut self, permit: Option<LargeEventPermit>) {
         self.reservation.copying.event = permit;
+    }
+
+    fn shares(&self, bytes: usize) -> bool {
+        bytes >= SHARED_BYTES_MIN
+    }
+
+    fn share(&mut self, placeholder_end: usize, row: Row) {
+        self.shared_rows.push(placeholder_end, row);
     }
 
     fn admits(&mut self, bytes: usize) -> bool {

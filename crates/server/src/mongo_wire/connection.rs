@@ -23,11 +23,15 @@ use super::invocation::Watch;
 use super::message_io::{Ending, Incoming, MessageIo};
 use super::server::Server;
 use super::session::Session;
+use super::shared_rows::SHARED_BYTES_MIN;
 use super::{commands, encryption};
 use crate::command_entry::Threads;
 use crate::diagnostics::Counters;
 use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
+
+// So a reply with a shared row is always sent as a large body.
+const _: () = assert!(SHARED_BYTES_MIN >= REPLY_BATCH_BYTES_MAX);
 
 /// Logs a connection event at debug level. Builds the message only if that level is enabled.
 fn log_event(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
@@ -144,7 +148,7 @@ impl Connection<'_> {
                 }
                 NextStep::Stream(watch) => self.stream_hello(watch).await?,
             }
-            if self.io.output.len() + self.io.large_body.len() >= REPLY_BATCH_BYTES_MAX {
+            if self.io.output.len() >= REPLY_BATCH_BYTES_MAX || !self.io.large_body.is_empty() {
                 self.io.flush().await?;
             }
             // Release the copy permits now: a small reply may stay queued while the next command
@@ -245,7 +249,7 @@ impl Connection<'_> {
     fn push_message(
         &mut self,
         response_to: i32,
-        reply: Reply,
+        mut reply: Reply,
         more: bool,
         compressor: Option<Compressor>,
     ) -> i32 {
@@ -255,13 +259,17 @@ impl Connection<'_> {
         );
         let id = self.take_request_id();
         let flags = if more { frame::MORE_TO_COME } else { 0 };
+        let bytes = reply.body.len() + reply.shared_rows.added_bytes();
+        if compressor.is_some() || self.io.encrypted.is_some() {
+            std::mem::take(&mut reply.shared_rows).copy_into(&mut reply.body);
+        }
         if let Some(compressor) = compressor {
             let mut plain = Vec::new();
             frame::write_message(&mut plain, id, response_to, flags, &reply.body);
             compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
-        } else if reply.body.len() >= REPLY_BATCH_BYTES_MAX && self.io.encrypted.is_none() {
-            let bytes = reply.body.len();
+        } else if bytes >= REPLY_BATCH_BYTES_MAX && self.io.encrypted.is_none() {
             frame::write_message_head(&mut self.io.output, id, response_to, flags, bytes);
+            self.io.shared_rows = reply.shared_rows;
             self.io.large_body = reply.body;
         } else {
             frame::write_message(&mut self.io.output, id, response_to, flags, &reply.body);

@@ -22,6 +22,7 @@ use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
 use super::server::Server;
 use super::session::Session;
+use super::shared_rows::SharedRows;
 use super::{confirmed_answer, member_collections, replica_set, transactions, write_concern};
 use crate::command_entry::{Access, Class, InTransaction};
 use crate::diagnostics::Counters;
@@ -50,6 +51,7 @@ pub(crate) enum NextStep {
 /// A finished reply.
 pub(crate) struct Reply {
     pub body: Vec<u8>,
+    pub shared_rows: SharedRows,
     pub then: NextStep,
     pub may_compress: bool,
     /// The memory reserved for a large body.
@@ -479,6 +481,7 @@ fn record(
             elapsed: began.elapsed().saturating_sub(session.operation.waited()),
             failure,
             reply: &reply.body,
+            omitted_bytes: reply.shared_rows.added_bytes(),
         });
     }
 }

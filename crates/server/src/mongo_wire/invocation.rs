@@ -10,6 +10,7 @@ use super::budget::Reservation;
 use super::early_read::EarlyRead;
 use super::server::Server;
 use super::session::Session;
+use super::shared_rows::SharedRows;
 use crate::command_entry::{Access, Entry};
 use crate::request::Request;
 use crate::security::{Clearance, Subject};
@@ -81,6 +82,7 @@ impl<'a> Invocation<'a> {
 /// A command's own reply fields. The dispatcher adds the common fields, such as `ok`.
 pub(crate) struct Answer {
     pub fields: DocumentWriter,
+    pub shared_rows: SharedRows,
     pub reservation: Option<Reservation>,
     pub stream: Option<Watch>,
     /// The exhaust cursor whose next batch is sent without a request.
@@ -97,6 +99,7 @@ impl From<DocumentWriter> for Answer {
     fn from(fields: DocumentWriter) -> Self {
         Answer {
             fields,
+            shared_rows: SharedRows::default(),
             reservation: None,
             stream: None,
             repeat: None,

@@ -15,10 +15,11 @@ use tokio::time::timeout;
 use wire_protocol::compression::{self, Compressor, Declared};
 use wire_protocol::frame::{FrameError, HEADER_BYTES, Header, OP_COMPRESSED};
 
-use super::budget::{ExecutionReservation, Reservation};
+use super::budget::{CopyPermits, ExecutionReservation, Reservation};
 use super::clients::Client;
 use super::encryption::Encrypted;
 use super::server::Server;
+use super::shared_rows::SharedRows;
 use crate::diagnostics::Counters;
 use crate::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
 
@@ -84,6 +85,8 @@ pub(super) struct MessageIo<'s> {
     /// The body of the last reply, if it is too large to be worth copying into `output`. That
     /// reply's header is then at the end of `output`. Never set on an encrypted connection.
     pub large_body: Vec<u8>,
+    /// The rows that `large_body` omits.
+    pub shared_rows: SharedRows,
     pub output_memory: Reservation,
 }
 
@@ -97,6 +100,7 @@ impl<'s> MessageIo<'s> {
             input: BytesMut::new(),
             output: Vec::new(),
             large_body: Vec::new(),
+            shared_rows: SharedRows::default(),
             output_memory: Reservation::default(),
         }
     }
@@ -298,8 +302,10 @@ impl<'s> MessageIo<'s> {
         }
         let written = if self.large_body.is_empty() {
             self.try_write(&self.output)?
-        } else {
+        } else if self.shared_rows.is_empty() {
             self.write_large_body()?
+        } else {
+            Box::pin(self.write_shared_rows()).await?
         };
         if written < self.output.len() {
             Box::pin(self.flush_blocked(written)).await?;
@@ -324,6 +330,29 @@ impl<'s> MessageIo<'s> {
         };
         self.output = body;
         Ok(of_body)
+    }
+
+    /// Like [`MessageIo::write_large_body`], for a body with shared rows. If the memory budget has
+    /// room for them, waits until the socket has accepted everything.
+    async fn write_shared_rows(&mut self) -> Result<usize, Ending> {
+        let head = std::mem::take(&mut self.output);
+        let mut body = std::mem::take(&mut self.large_body);
+        let rows = std::mem::take(&mut self.shared_rows);
+        body.shrink_to_fit();
+        let bytes = body.len() + rows.added_bytes();
+        let parts = std::iter::once(&head[..]).chain(rows.splice(&mut body));
+        let mut parts = Vec::from_iter(parts.map(IoSlice::new));
+        let mut unsent = &mut parts[..];
+        loop {
+            let written = self.count_written(self.stream.try_write_vectored(unsent))?;
+            IoSlice::advance_slices(&mut unsent, written);
+            if unsent.is_empty() || !self.server.budget.try_grow(&mut self.output_memory, bytes) {
+                self.output = Vec::from_iter(unsent.iter().map(|it| &it[..])).concat();
+                return Ok(0);
+            }
+            self.output_memory.copying = CopyPermits::default();
+            self.writable().await?;
+        }
     }
 
     /// Sends the output that did not fit the socket buffer. The output is charged to the memory
@@ -367,12 +396,15 @@ impl<'s> MessageIo<'s> {
 
     async fn write_all(&self, mut bytes: &[u8]) -> Result<(), Ending> {
         while !bytes.is_empty() {
-            timeout(STALL_TIMEOUT, self.stream.writable())
-                .await
-                .map_err(|_| Ending::Io)??;
+            self.writable().await?;
             bytes = &bytes[self.try_write(bytes)?..];
         }
         Ok(())
+    }
+
+    async fn writable(&self) -> Result<(), Ending> {
+        let ready = timeout(STALL_TIMEOUT, self.stream.writable()).await;
+        Ok(ready.map_err(|_| Ending::Io)??)
     }
 
     /// Writes as much as the socket takes without waiting.

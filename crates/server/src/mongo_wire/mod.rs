@@ -30,6 +30,7 @@ mod rejection;
 pub(crate) mod replica_set;
 mod server;
 mod session;
+mod shared_rows;
 mod system_version;
 mod tailable;
 mod transactions;

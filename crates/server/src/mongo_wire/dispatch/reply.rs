@@ -10,6 +10,7 @@ use crate::failure::{
 };
 use crate::mongo_wire::invocation::Answer;
 use crate::mongo_wire::server::Server;
+use crate::mongo_wire::shared_rows::SharedRows;
 use crate::mongo_wire::transactions;
 
 pub(super) fn succeeded(server: &Server, mut answer: Answer, context: &Context) -> Reply {
@@ -23,6 +24,7 @@ pub(super) fn succeeded(server: &Server, mut answer: Answer, context: &Context) 
     Reply {
         then,
         reservation: answer.reservation,
+        shared_rows: answer.shared_rows,
         ..finish(server, answer.fields, context)
     }
 }
@@ -138,6 +140,7 @@ fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Rep
     fields.timestamp("operationTime", written.unwrap_or(time));
     Reply {
         body: fields.finish().into_bytes(),
+        shared_rows: SharedRows::default(),
         then: NextStep::Continue,
         may_compress: context.may_compress,
         reservation: None,

@@ -9,7 +9,7 @@ use wire_protocol::frame::{self, HEADER_BYTES, Header};
 use super::harness::{TestClient, TestServer};
 
 /// Returns the reply and its compressor; `None` if the server closes the connection.
-async fn compressed_command(
+pub(super) async fn compressed_command(
     client: &mut TestClient,
     compressor: Compressor,
     command: &Document,

@@ -304,3 +304,35 @@ async fn a_large_message_does_not_hold_its_memory_through_a_long_wait() {
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_and_small_rows_arrive_in_order_with_and_without_transfer_memory() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let sizes = [40_000, 10, 3 * MIB, 3 * MIB, 20_000, 3 * MIB, 70_000, 10];
+    let documents = Vec::from_iter((0..).zip(sizes).map(|(id, bytes)| document(id, bytes)));
+    let insert = doc! {"insert": "c", "documents": documents.clone(), "$db": "test"};
+    assert_eq!(client.command(&insert).await.get_i32("n").ok(), Some(8));
+    let all = doc! {"find": "c", "singleBatch": true, "$db": "test"};
+    assert!(
+        batch(&client.command(&all).await)
+            .into_iter()
+            .eq(&documents)
+    );
+    let packed =
+        super::compression::compressed_command(&mut client, Compressor::Snappy, &all).await;
+    assert!(
+        batch(&packed.expect("a reply").1)
+            .into_iter()
+            .eq(&documents)
+    );
+
+    until(|| server.server.budget.taken() == 0).await;
+    let _taken = shrink_transfer_pool(&server, MIB);
+    assert!(
+        batch(&client.command(&all).await)
+            .into_iter()
+            .eq(&documents)
+    );
+    server.stop().await;
+}

@@ -9,7 +9,7 @@ use bson::{Bson, Document, doc};
 
 use crate::client::Client;
 use crate::connection::{Connection, ConnectionError, number, succeeded};
-use crate::workload::{COUNTERS, DATABASE, DOCUMENTS, Documents, Layout, indexes};
+use crate::workload::{COUNTERS, DATABASE, DOCUMENTS, Documents, Layout, create_indexes, indexes};
 
 /// Of an operation, whose documents are padded.
 const EXPLAINED_CHARACTERS_MAX: usize = 400;
@@ -32,12 +32,7 @@ fn wrong<T>(what: impl Into<String>) -> Result<T, Verdict> {
 /// Creates the collection and its indexes, unless they exist.
 pub fn create_collection(connection: &mut Connection, layout: Layout) -> Result<(), Verdict> {
     run(connection, &layout.create(DOCUMENTS))?;
-    let specifications: Vec<Document> = indexes()
-        .into_iter()
-        .map(|(name, key, unique)| doc! { "name": name, "key": key, "unique": unique })
-        .collect();
-    let command = doc! { "createIndexes": DOCUMENTS, "indexes": specifications };
-    run(connection, &command).map(drop)
+    run(connection, &create_indexes()).map(drop)
 }
 
 fn run(connection: &mut Connection, command: &Document) -> Result<Document, Verdict> {

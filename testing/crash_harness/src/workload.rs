@@ -27,6 +27,8 @@ const PAD_BYTES_MAX: u64 = 6_000;
 const IDS_PER_CLIENT: i64 = 1 << 40;
 /// Odd, so multiplying by it permutes a client's ids. `_id` order then differs from insertion order.
 const ID_STRIDE: i64 = 0x9e_3779_b97f;
+/// The indexes that the first client drops and builds again. No filter uses them.
+const REBUILT: [&str; 2] = ["a", "tags"];
 const DUPLICATE_KEY: i64 = 11_000;
 
 /// A client's own documents by `_id`.
@@ -71,6 +73,15 @@ pub fn indexes() -> Vec<(&'static str, Document, bool)> {
     ]
 }
 
+/// The command that creates those of the indexes that are missing.
+pub fn create_indexes() -> Document {
+    let specifications: Vec<Document> = indexes()
+        .into_iter()
+        .map(|(name, key, unique)| doc! { "name": name, "key": key, "unique": unique })
+        .collect();
+    doc! { "createIndexes": DOCUMENTS, "indexes": specifications }
+}
+
 /// One operation, decided of.
 #[derive(Clone, Debug)]
 pub enum Operation {
@@ -97,12 +108,22 @@ pub enum Operation {
     FindAndModify(i64),
     /// Adds one to the shared counter and to the client's own, in one document.
     Count,
+    /// Drops some indexes.
+    DropIndexes,
+    /// Builds them again, while the other clients write.
+    BuildIndexes,
 }
 
 impl Operation {
     /// Whether it may be sent again under the same number (MongoDB's retryable writes).
     pub fn is_retryable(&self) -> bool {
-        !matches!(self, Operation::UpdateMany(_) | Operation::DeleteMany(_))
+        !matches!(
+            self,
+            Operation::UpdateMany(_)
+                | Operation::DeleteMany(_)
+                | Operation::DropIndexes
+                | Operation::BuildIndexes
+        )
     }
 
     /// The command, without session and number.
@@ -144,6 +165,8 @@ impl Operation {
                 let update = doc! { "q": { "_id": "total" }, "u": change, "upsert": true };
                 doc! { "update": COUNTERS, "updates": [update] }
             }
+            Operation::DropIndexes => doc! { "dropIndexes": DOCUMENTS, "index": REBUILT.to_vec() },
+            Operation::BuildIndexes => create_indexes(),
         }
     }
 
@@ -189,7 +212,10 @@ impl Operation {
                     to.remove(&id);
                 }
             }
-            Operation::Duplicate(_) | Operation::Count => {}
+            Operation::Duplicate(_)
+            | Operation::Count
+            | Operation::DropIndexes
+            | Operation::BuildIndexes => {}
         }
     }
 
@@ -221,6 +247,7 @@ impl Operation {
                     Err(format!("{self:?} returned another document: {reply}"))
                 };
             }
+            Operation::DropIndexes | Operation::BuildIndexes => return Ok(()),
             Operation::Insert(documents) => documents.len(),
             Operation::UpdateMany(group) | Operation::DeleteMany(group) => {
                 of_group(before, *group).len()
@@ -257,6 +284,7 @@ pub struct Mix {
     client: i64,
     next: i64,
     random: Random,
+    has_dropped_indexes: bool,
 }
 
 impl Mix {
@@ -266,6 +294,7 @@ impl Mix {
             client,
             next: client * IDS_PER_CLIENT,
             random,
+            has_dropped_indexes: false,
         }
     }
 
@@ -302,6 +331,9 @@ impl Mix {
 
     /// The next operation of a client whose documents are these.
     pub fn next(&mut self, documents: &Documents) -> Operation {
+        if std::mem::take(&mut self.has_dropped_indexes) {
+            return Operation::BuildIndexes;
+        }
         let chance = self.random.below(100);
         if documents.len() < 5 || (documents.len() < DOCUMENTS_MAX && chance < 30) {
             let count = if self.random.chance(25, 100) { 6 } else { 1 };
@@ -323,6 +355,10 @@ impl Mix {
             62..72 => Operation::UpdateMany(self.random.below(GROUPS as u64) as i64),
             72..77 => Operation::DeleteMany(self.random.below(GROUPS as u64) as i64),
             77..87 => Operation::Delete(self.one_of(documents)),
+            87..97 if self.client == 0 => {
+                self.has_dropped_indexes = true;
+                Operation::DropIndexes
+            }
             _ => Operation::Count,
         }
     }

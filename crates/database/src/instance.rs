@@ -19,6 +19,7 @@ use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::index_build::IndexReservations;
 use crate::overdraft::OverdraftQueue;
+use crate::proposals::Images;
 use crate::proposals::{CatalogGate, ClaimQueues, RandomSeeds};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
@@ -80,6 +81,7 @@ pub struct Database {
     pub(crate) index_reservations: IndexReservations,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) large_entries: LargeEntries,
+    pub(crate) images: Images,
     pub(crate) random_seeds: RandomSeeds,
     pub(crate) search: Arc<SearchService>,
 }
@@ -123,6 +125,7 @@ impl Database {
             clock_check: ClockCheck::default(),
             index_reservations: IndexReservations::default(),
             pending_writes: PendingWrites::default(),
+            images: Images::new(crate::proposals::pending_bytes_max(config.memory)),
             large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices)),

@@ -9,6 +9,7 @@ mod catalog_gate;
 mod claim_queue;
 pub(crate) mod evaluation;
 mod hinted;
+mod images;
 mod proposal;
 mod refusals;
 mod subject;
@@ -17,6 +18,7 @@ pub(crate) mod unevaluated;
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::{ClaimQueues, await_pause};
 pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
+pub(crate) use images::Images;
 pub(crate) use proposal::Proposal;
 pub(crate) use subject::Subject;
 
@@ -31,6 +33,7 @@ use state_machine::{
 };
 
 use self::claim_queue::ClaimTurn;
+use self::images::ImageReservation;
 use self::unevaluated::{Attempt, OnLock};
 use crate::{
     Acknowledgement, Database, Error, ErrorKind, OperationContext, Resource, Runtime, WriteConcern,
@@ -75,6 +78,7 @@ pub struct WriteProgress {
     pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
     pub(crate) entry_turn: EntryTurn,
+    image: ImageReservation,
     window: Mutex<Window>,
 }
 

@@ -31,4 +31,4 @@ mod value;
 pub use definition::Definition;
 pub use index::{Index, Prepared, Reserve};
 pub use query::{Query, Stage};
-pub use search::{Hit, Part, Presenter, Results, Wanted, search};
+pub use search::{Hit, Part, Position, Presenter, Results, Wanted, search, search_after};

@@ -77,6 +77,8 @@ enum Step<'a> {
     Busy(LatchKey),
     Held(LatchKey),
     OutOfMemory(Shortage),
+    /// There is no memory for the result of a `findAndModify`, which has this size.
+    LargeImage(usize),
     Outdated,
     /// `fsyncLock` has begun during the evaluation.
     Locked,
@@ -180,6 +182,7 @@ impl<'a> Attempts<'a> {
                         return Err(Error::from(error).before_any_write());
                     }
                 }
+                Step::LargeImage(bytes) => Box::pin(self.await_image_memory(bytes)).await,
                 Step::Outdated => self.invalidated += 1,
                 Step::Locked => {
                     self.release();
@@ -258,6 +261,10 @@ impl<'a> Attempts<'a> {
             (Ok(Evaluation::Ready(evaluated)), None) => evaluated,
         };
         context.map_or(Ok(()), check_not_cut_short)?;
+        let image_bytes = evaluated.outcomes().image_bytes();
+        if context.is_some_and(|it| !database.images.try_reserve(&it.write.image, image_bytes)) {
+            return Ok(Step::LargeImage(image_bytes));
+        }
         let (status, last_timestamp) = (database.node.status(), evaluated.last_timestamp());
         let filled_in = last_timestamp.map(|it| Term(it.term));
         if filled_in.is_some_and(|it| it < status.term) {
@@ -312,8 +319,19 @@ impl<'a> Attempts<'a> {
         self.writer.await_holder(key, wake);
         self.release();
         self.release_claim_turn();
+        self.context.inspect(|it| it.write.image.release());
         let _ = (runtime.timeout(lock_recheck_period(self.context), released)).await;
         self.refusals.forget();
+    }
+
+    async fn await_image_memory(&mut self, bytes: usize) {
+        self.release();
+        self.release_claim_turn();
+        // The holders of the memory may be waiting for the reserved documents.
+        self.writer.cancel_reservations();
+        if let Some(context) = self.context {
+            self.database.images.reserve(context, bytes).await;
+        }
     }
 
     /// A watch holds the documents of its entries in memory, and every proposal must add to it. Only

@@ -180,7 +180,7 @@ impl Entries {
         let awaited = self.awaited.last_key_value().map_or(0, |(id, _)| {
             self.awaited.len() * (AWAITED_ENTRY_BYTES + id.len())
         });
-        let seen = self.seen.as_ref().map_or(0, SeenIds::bytes);
+        let seen = self.seen.as_ref().map_or(0, SeenIds::uncharged_bytes);
         self.ranges.capacity() * size_of::<KeyRange>() + seen + awaited
     }
 

@@ -363,7 +363,7 @@ impl Nearest {
     /// See [`crate::Suspend`]. No iterator outlives a step, and the queue is already charged to
     /// `memory`, so only `seen` is reported.
     pub fn suspend(&self) -> usize {
-        self.seen.as_ref().map_or(0, SeenIds::bytes)
+        self.seen.as_ref().map_or(0, SeenIds::uncharged_bytes)
     }
 }
 

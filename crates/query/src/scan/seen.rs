@@ -2,6 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use query_language::resources::MemoryShare;
+
+/// The set is charged to the query memory whenever it has grown by this much.
+const CHARGE_STEP_BYTES: usize = 256 << 10;
+
 /// A set of the id parts of document keys.
 #[derive(Default)]
 pub(super) struct SeenIds {
@@ -9,11 +14,18 @@ pub(super) struct SeenIds {
     bitmaps: BTreeMap<u64, u64>,
     others: BTreeSet<Vec<u8>>,
     other_bytes: usize,
+    memory: Option<MemoryShare>,
+    charged_bytes: usize,
 }
 
 impl SeenIds {
-    /// Returns whether the id is new.
+    /// Returns whether the id is new. May wait for query memory.
     pub fn insert(&mut self, id: &[u8]) -> bool {
+        while self.uncharged_bytes() >= CHARGE_STEP_BYTES {
+            self.charged_bytes += CHARGE_STEP_BYTES;
+            let memory = self.memory.get_or_insert_with(MemoryShare::of_operation);
+            memory.insist(self.charged_bytes);
+        }
         let Some((number, bit)) = place_of(id) else {
             let is_new = self.others.insert(id.to_vec());
             self.other_bytes += if is_new { id.len() } else { 0 };
@@ -30,11 +42,11 @@ impl SeenIds {
         }
     }
 
-    /// The estimated memory. B-tree nodes are about half full.
-    pub fn bytes(&self) -> usize {
+    /// The estimated memory that is not charged yet. B-tree nodes are about half full.
+    pub fn uncharged_bytes(&self) -> usize {
         let nodes =
             self.bitmaps.len() * size_of::<[u64; 2]>() + self.others.len() * size_of::<Vec<u8>>();
-        2 * nodes + self.other_bytes
+        2 * nodes + self.other_bytes - self.charged_bytes
     }
 }
 
@@ -45,6 +57,11 @@ fn place_of(id: &[u8]) -> Option<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use document::DocumentError;
+    use query_language::resources::{MemoryPool, OperationMemory, Overdraft, Permit};
+
     use super::*;
 
     #[test]
@@ -56,7 +73,31 @@ mod tests {
                 assert_eq!(seen.contains(id), model.contains(id));
                 assert_eq!(seen.insert(id), model.insert(id.to_vec()));
             }
-            assert_eq!(seen.bytes() < model.len(), skipped == 0);
+            let bytes = seen.charged_bytes + seen.uncharged_bytes();
+            assert_eq!(bytes < model.len(), skipped == 0);
         }
+    }
+
+    struct Unlimited(Arc<MemoryPool>);
+
+    impl Overdraft for Unlimited {
+        fn pool(&self) -> &Arc<MemoryPool> {
+            &self.0
+        }
+
+        fn acquire(&self) -> Result<Option<Permit>, DocumentError> {
+            Ok(None)
+        }
+    }
+
+    #[test]
+    fn a_large_set_is_charged_to_its_operation_until_it_is_dropped() {
+        let (pool, mut seen) = (MemoryPool::new(1 << 30), SeenIds::default());
+        OperationMemory::new(Arc::new(Unlimited(pool.clone())))
+            .during(|| assert!((0..20_000_u128).all(|id| seen.insert(&id.to_be_bytes()))));
+        assert!(seen.uncharged_bytes() <= CHARGE_STEP_BYTES);
+        assert_eq!(pool.held_bytes() + seen.uncharged_bytes(), 20_000 * 64);
+        drop(seen);
+        assert_eq!(pool.held_bytes(), 0);
     }
 }

@@ -122,7 +122,7 @@ impl Union {
         let branches: usize = branches.map(|(_, entries)| entries.suspend()).sum();
         let heads = self.merge.iter().flat_map(|merge| merge.heads.values());
         let heads: usize = heads.map(|(key, value)| 2 * key.len() + value.len()).sum();
-        size_of_val(&self.branches[..]) + branches + heads + self.seen.bytes()
+        size_of_val(&self.branches[..]) + branches + heads + self.seen.uncharged_bytes()
     }
 
     fn give(&mut self, position: usize, entry: Entry) -> ScanStep<(usize, Entry)> {

@@ -113,6 +113,11 @@ impl MemoryShare {
         }
     }
 
+    /// A share without a limit of its own, in the pool of the operation on this thread.
+    pub fn of_operation() -> MemoryShare {
+        MemoryShare::new(operation::current_pool(), usize::MAX)
+    }
+
     /// Sets how the share's consumer reacts to a denial.
     pub(crate) fn with_need(mut self, need: Need) -> MemoryShare {
         self.need = need;
@@ -196,6 +201,22 @@ impl MemoryShare {
     pub fn require(&mut self, bytes: usize) -> Result<(), DocumentError> {
         self.count(round_up(bytes));
         self.cover()
+    }
+
+    /// Like [`MemoryShare::require`], for a consumer that cannot fail. After one denial, its memory
+    /// is only counted.
+    pub fn insist(&mut self, bytes: usize) {
+        self.count(round_up(bytes));
+        if self.covered != usize::MAX && self.cover().is_err() {
+            self.covered = usize::MAX;
+        }
+    }
+
+    /// The size to which this share can grow before a quarter of the pool is in use.
+    pub fn spare_bytes(&self) -> usize {
+        self.pool.as_ref().map_or(usize::MAX, |pool| {
+            (pool.bytes_max / 4 + self.counted).saturating_sub(pool.held_bytes())
+        })
     }
 
     /// Like [`MemoryShare::require`], but returns false instead of blocking.
@@ -292,6 +313,20 @@ mod tests {
         assert_eq!(pool.held_bytes(), MIB + SHARE_BYTES_FREE);
         drop((all, late));
         assert_eq!(pool.held_bytes(), 0);
+    }
+
+    #[test]
+    fn a_share_that_insists_waits_once_and_stays_counted() {
+        let overdraft = crate::resources::testing::FixedOverdraft::new(8 * MIB, false);
+        overdraft.operation(|| {
+            let mut share = MemoryShare::of_operation();
+            share.insist(MIB);
+            assert_eq!(share.spare_bytes(), 2 * MIB);
+            assert_eq!(MemoryShare::of_operation().spare_bytes(), MIB);
+            (9..12).for_each(|mib| share.insist(mib * MIB));
+            assert_eq!(share.pool.as_ref().unwrap().held_bytes(), 11 * MIB);
+        });
+        assert_eq!(overdraft.requests(), 1);
     }
 
     #[test]

@@ -10,7 +10,8 @@ use std::vec::IntoIter;
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use query::{QueryError, SearchKind, SearchOutput, SearchRequest, SearchRow};
-use text_search::{Hit, Part, Presenter, Query, Results, Stage, Wanted};
+use query_language::resources::{MEMORY_BYTES_MAX, MemoryShare};
+use text_search::{Hit, Part, Position, Presenter, Query, Results, Stage, Wanted};
 
 use super::{Pinned, Search, no_results};
 use crate::backlog::Coverage;
@@ -21,9 +22,11 @@ use crate::indexer::{Driver, WAIT_MAX};
 use crate::indexes::Progress;
 use crate::memory::Reservation;
 
-/// The number of hits computed initially when there is no `$limit`. The search is repeated for all
-/// hits only if the client reads further.
+/// The number of hits computed initially when there is no `$limit`. The search is repeated for the
+/// following hits only if the client reads further.
 const FIRST_HITS: usize = 1_000;
+/// The peak memory of one hit while it is ranked, without its sort key and score details.
+const HIT_BYTES: usize = 160;
 /// The number of indexing steps without progress after which a search stops waiting for the build
 /// and scans the collection instead.
 const IDLE_STEPS_MAX: usize = 100;
@@ -39,10 +42,6 @@ pub(super) fn run(
     request: &SearchRequest,
     open: impl Fn(&str) -> Result<Option<Search>, QueryError>,
 ) -> Result<SearchOutput, QueryError> {
-    let hits = match request.kind {
-        SearchKind::TextMeta => 0,
-        _ => request.rows_wanted.unwrap_or(FIRST_HITS),
-    };
     let query = parse(request.kind, &request.specification)?;
     let Some(search) = open(query.index_name())? else {
         return Ok(no_results(query.meta_without_index()));
@@ -52,56 +51,103 @@ pub(super) fn run(
         let message = format!("search index '{name}' has type vectorSearch; use $vectorSearch");
         return Err(DocumentError::location(8, message).into());
     }
+    let mut memory = MemoryShare::of_operation();
+    let hits = match (request.kind, request.rows_wanted) {
+        (SearchKind::TextMeta, _) => 0,
+        (_, None) => FIRST_HITS,
+        (_, Some(rows)) => rows.min(page_hits(&memory, 0, HIT_BYTES)),
+    };
     let wanted = Wanted {
         hits: Some(hits),
         meta: request.wants_meta,
         sequence_tokens: request.wants_sequence_tokens,
     };
-    let found = find(&search, &query, wanted)?;
-    let rows = Rows {
-        may_have_more: hits > 0 && found.hits.len() == hits,
+    memory.insist(hits * HIT_BYTES);
+    let found = find(&search, &query, wanted, None)?;
+    let mut rows = Rows {
         wants_sequence_tokens: request.wants_sequence_tokens,
-        hits: found.hits.into_iter(),
+        hits: Vec::new().into_iter(),
         presenter: found.presenter,
-        first_hits: hits,
+        after: None,
+        found_hits: 0,
+        hit_bytes: HIT_BYTES,
+        memory,
         search,
         query,
     };
+    rows.keep(found.hits, found.last, hits);
     Ok(SearchOutput {
         rows: Box::new(rows),
         meta: found.meta,
     })
 }
 
+/// The number of hits to compute at once: what the spare query memory holds, and at least as many
+/// as were found before, so that a long cursor repeats its search rarely.
+fn page_hits(memory: &MemoryShare, found_hits: usize, hit_bytes: usize) -> usize {
+    let bytes = memory.spare_bytes().max(found_hits * hit_bytes);
+    FIRST_HITS.max(bytes.min(MEMORY_BYTES_MAX) / hit_bytes)
+}
+
 struct Found {
     hits: Vec<(Key, Hit)>,
+    last: Option<Position>,
     meta: Option<RawDocumentBuf>,
     presenter: Presenter,
 }
 
-/// Fetches the hits lazily.
+/// Computes the hits page by page, and fetches them lazily.
 struct Rows {
     search: Search,
     query: Query,
     presenter: Presenter,
     hits: IntoIter<(Key, Hit)>,
-    first_hits: usize,
-    may_have_more: bool,
+    /// The end of the current page; `None` if no hit follows it.
+    after: Option<Position>,
+    /// The number of hits in all pages so far.
+    found_hits: usize,
+    /// The estimated peak memory of one hit of the next page.
+    hit_bytes: usize,
+    memory: MemoryShare,
     wants_sequence_tokens: bool,
 }
 
 impl Rows {
+    /// Makes `hits` the current page, for which `wanted` hits were requested.
+    fn keep(&mut self, hits: Vec<(Key, Hit)>, last: Option<Position>, wanted: usize) {
+        let owned_bytes = |(_, hit): &(Key, Hit)| {
+            let details = hit.score_details.as_ref();
+            details.map_or(0, |it| it.as_bytes().len())
+                + hit.sequence_token.as_ref().map_or(0, String::len)
+        };
+        let owned_bytes: usize = hits.iter().map(owned_bytes).sum();
+        let slots_bytes = hits.capacity() * size_of::<(Key, Hit)>();
+        self.memory.insist(slots_bytes + owned_bytes);
+        let key_bytes = last.as_ref().map_or(0, Position::bytes);
+        self.hit_bytes = HIT_BYTES + key_bytes + 2 * owned_bytes / hits.len().max(1);
+        self.after = last.filter(|_| hits.len() == wanted);
+        self.found_hits += hits.len();
+        self.hits = hits.into_iter();
+    }
+
+    /// The order at one snapshot is total and repeatable, so a page starts where the last has ended.
+    fn turn_page(&mut self, after: &Position) -> Result<(), QueryError> {
+        self.hits = Vec::new().into_iter();
+        let hits = page_hits(&self.memory, self.found_hits, self.hit_bytes);
+        self.memory.insist(hits * self.hit_bytes);
+        let wanted = Wanted {
+            hits: Some(hits),
+            meta: false,
+            sequence_tokens: self.wants_sequence_tokens,
+        };
+        let found = find(&self.search, &self.query, wanted, Some(after))?;
+        self.keep(found.hits, found.last, hits);
+        Ok(())
+    }
+
     fn next_row(&mut self) -> Result<Option<SearchRow>, QueryError> {
-        if self.hits.len() == 0 && std::mem::take(&mut self.may_have_more) {
-            let wanted = Wanted {
-                hits: None,
-                meta: false,
-                sequence_tokens: self.wants_sequence_tokens,
-            };
-            // The order at one snapshot is total and repeatable, so the hits that were already
-            // returned can be skipped by count.
-            self.hits = find(&self.search, &self.query, wanted)?.hits.into_iter();
-            self.hits.nth(self.first_hits - 1);
+        if let Some(after) = self.after.take_if(|_| self.hits.len() == 0) {
+            self.turn_page(&after)?;
         }
         let Some((key, hit)) = self.hits.next() else {
             return Ok(None);
@@ -126,7 +172,12 @@ impl Iterator for Rows {
     }
 }
 
-fn find(search: &Search, query: &Query, wanted: Wanted) -> Result<Found, QueryError> {
+fn find(
+    search: &Search,
+    query: &Query,
+    wanted: Wanted,
+    after: Option<&Position>,
+) -> Result<Found, QueryError> {
     if let Some(index) = search.followed_index()? {
         catch_up(search, &index)?;
     }
@@ -144,13 +195,13 @@ fn find(search: &Search, query: &Query, wanted: Wanted) -> Result<Found, QueryEr
         }
         masked.sort_unstable();
         let parts = [(contents, &masked[..]), (&temporary.contents, &[])];
-        search_parts(search, query, &parts, wanted)
+        search_parts(search, query, &parts, wanted, after)
     })?;
     if let Some(found) = found {
         return Ok(found);
     }
     search.scan(|document| temporary.add(key_of(document)?, parsed(document)?))?;
-    search_parts(search, query, &[(&temporary.contents, &[])], wanted)
+    search_parts(search, query, &[(&temporary.contents, &[])], wanted, after)
 }
 
 /// Runs indexing steps on the search's thread until the index is built and its backlog is short.
@@ -230,6 +281,7 @@ fn search_parts(
     query: &Query,
     parts: &[(&Contents, &[u32])],
     wanted: Wanted,
+    after: Option<&Position>,
 ) -> Result<Found, QueryError> {
     let keys: Vec<_> = (parts.iter())
         .map(|&(contents, _)| move |number| contents.key(number).map_or(&[][..], |key| key))
@@ -251,11 +303,13 @@ fn search_parts(
         document,
     });
     let searched: Vec<Part<'_>> = searched.collect();
-    let results = text_search::search(query, &searched, wanted, &|| search.is_stopped());
+    let results =
+        text_search::search_after(query, &searched, wanted, after, &|| search.is_stopped());
     search.check_interrupt()?;
     failure.take().map_or(Ok(()), Err)?;
     let Results {
         hits,
+        last,
         meta,
         presenter,
     } = results?;
@@ -266,6 +320,7 @@ fn search_parts(
     };
     Ok(Found {
         hits: hits.into_iter().map(with_key).collect(),
+        last,
         meta,
         presenter,
     })

@@ -22,6 +22,7 @@ pub struct Outcomes {
     /// The work that was evaluated, in the units of a [`Window`].
     pub(super) work: usize,
     pub(super) has_met_memory_limit: bool,
+    pub(super) image_bytes: usize,
     /// Whether a statement may depend on an earlier one's duplicate key or eviction.
     pub(super) may_predict: bool,
     pub(super) warning: Option<ValidationWarning>,
@@ -52,6 +53,11 @@ impl Outcomes {
     /// Whether the entry has ended early because of [`super::EvaluationOptions::bytes_max`].
     pub fn has_met_memory_limit(&self) -> bool {
         self.has_met_memory_limit
+    }
+
+    /// The size of the stored document that apply will return for a `findAndModify`, or 0.
+    pub fn image_bytes(&self) -> usize {
+        self.image_bytes
     }
 
     /// The window for the request's next evaluation, given apply's reply to this one.

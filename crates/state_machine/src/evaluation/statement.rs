@@ -21,7 +21,9 @@ use super::view::{Assumed, Source};
 use crate::apply::{check_size, id_of};
 use crate::catalog::time_series::{MeasurementKey, TimeSeries};
 use crate::catalog::{IdKey, IndexEntry};
-use crate::command::{Delta, Digest, EmptyTimestamps, Ending, MatchChange, Upsert, WriteStep};
+use crate::command::{
+    Delta, Digest, EmptyTimestamps, Ending, Image, MatchChange, Upsert, WriteStep,
+};
 
 /// Roughly the size of a step in the log, besides its `_id` and contents.
 const STEP_BYTES: usize = 32;
@@ -355,6 +357,9 @@ impl Evaluator<'_> {
         if !change.matches(before)? {
             return Ok(None);
         }
+        if change.parsed.image != Image::None {
+            self.outcomes.image_bytes = before.as_bytes().len();
+        }
         let Some(update) = &change.parsed.update else {
             self.view.write(id, before, None)?;
             return Ok(Some(MatchChange::Delete));
@@ -377,6 +382,9 @@ impl Evaluator<'_> {
         };
         let after = self.complete(after, Some(before))?;
         check_size(&after)?;
+        if change.parsed.image == Image::After {
+            self.outcomes.image_bytes = after.as_bytes().len();
+        }
         let (diff, is_moved) = match (self.series(), MeasurementKey::parse(id.as_bytes())) {
             (Some(series), Some(key)) => (
                 None,

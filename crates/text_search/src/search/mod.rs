@@ -75,10 +75,23 @@ pub struct Wanted {
     pub sequence_tokens: bool,
 }
 
+/// The place of a hit in the order of one query.
+#[derive(Debug, Clone)]
+pub struct Position(Vec<u8>);
+
+impl Position {
+    /// The size of the hit's sort key.
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+}
+
 /// The outcome of [`search`].
 pub struct Results {
     /// The hits in the order of the query's `sort`, by default by descending score.
     pub hits: Vec<Hit>,
+    /// The place of the last hit, for [`search_after`].
+    pub last: Option<Position>,
     /// The metadata document `{count, facet}`, if it was requested.
     pub meta: Option<RawDocumentBuf>,
     /// Projects and highlights the hits' documents once the caller has fetched them.
@@ -99,6 +112,18 @@ pub fn search(
     query: &Query,
     parts: &[Part<'_>],
     wanted: Wanted,
+    stop: &dyn Fn() -> bool,
+) -> Result<Results, DocumentError> {
+    search_after(query, parts, wanted, None, stop)
+}
+
+/// Like [`search`], but returns only hits that follow one from an earlier search with the same
+/// query and documents.
+pub fn search_after(
+    query: &Query,
+    parts: &[Part<'_>],
+    wanted: Wanted,
+    after: Option<&Position>,
     stop: &dyn Fn() -> bool,
 ) -> Result<Results, DocumentError> {
     let definition = &parts
@@ -122,6 +147,7 @@ pub fn search(
     let matches = match wanted.hits {
         Some(limit)
             if !wanted.meta
+                && after.is_none()
                 && query.order.start.is_none()
                 && query.order.leads_with_best_score() =>
         {
@@ -129,7 +155,7 @@ pub fn search(
         }
         _ => corpus.matches(&plan)?,
     };
-    let mut hits = ranking::rank(&corpus, &query.order, &matches, wanted, parts)?;
+    let (mut hits, last) = ranking::rank(&corpus, &query.order, &matches, wanted, after, parts)?;
     if query.wants_score_details {
         let mut bytes = 0;
         for hit in &mut hits {
@@ -163,6 +189,7 @@ pub fn search(
     };
     Ok(Results {
         hits,
+        last,
         meta,
         presenter,
     })

@@ -11,7 +11,7 @@ use bson::RawDocument;
 
 use super::corpus::{Corpus, PerPart, Searched};
 use super::plan::Match;
-use super::{Hit, Part, Wanted};
+use super::{Hit, Part, Position, Wanted};
 use crate::definition::{FieldType, ValueType};
 use crate::index::{Column, Leaf, each_leaf};
 use crate::query::order::{Order, SortField};
@@ -56,8 +56,9 @@ pub(super) fn rank(
     order: &Order,
     matches: &[Vec<Match>],
     wanted: Wanted,
+    after: Option<&Position>,
     parts: &[Part<'_>],
-) -> Result<Vec<Hit>> {
+) -> Result<(Vec<Hit>, Option<Position>)> {
     let columns: Vec<_> = order
         .fields
         .iter()
@@ -65,7 +66,7 @@ pub(super) fn rank(
         .collect::<Result<_>>()?;
     let limit = wanted.hits.unwrap_or(usize::MAX);
     if limit == 0 {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let texts: Vec<_> = (0..order.fields.len())
         .map(|position| only_as_text(corpus, order, position))
@@ -77,7 +78,7 @@ pub(super) fn rank(
     let mut leading = Leading {
         order,
         limit,
-        start,
+        start: after.map(|it| it.0.clone()).or(start),
         heap: BinaryHeap::new(),
         key_bytes: 0,
         score_min: 0.0,
@@ -124,7 +125,8 @@ pub(super) fn rank(
             }
         }
     }
-    Ok(leading.into_hits(wanted.sequence_tokens))
+    let last = leading.heap.peek().map(|it| Position(it.key.clone()));
+    Ok((leading.into_hits(wanted.sequence_tokens), last))
 }
 
 impl Leading<'_> {

@@ -35,6 +35,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "document",
             "platform",
             "query",
+            "query_language",
             "state_machine",
             "text_search",
             "vector_search",

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bson::{Document, Uuid, doc};
+use query_language::resources::MemoryShare;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -216,5 +217,52 @@ async fn one_invalid_definition_fails_the_whole_request() {
     let message = reply.get_str("errmsg").expect("it fails");
     assert!(message.contains("numDimensions"), "{reply}");
     assert_eq!(list(&mut client, doc! {}).await, []);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hits_are_charged_and_paged_while_the_query_memory_is_in_use() {
+    let server = TestServer::start().await;
+    let mut client = server.connect().await;
+    let document =
+        |id: i32| doc! { "_id": id, "t": "red ".repeat(1 + id as usize % 3), "n": id % 50 };
+    let insert = doc! { "insert": "c", "documents": Vec::from_iter((0..4_500).map(document)) };
+    succeed(&mut client, insert).await;
+    succeed(&mut client, create("default")).await;
+    let mut account = server.server.database.operation_memory();
+    let mut others = account.during(MemoryShare::of_operation);
+    let all_spare = others.spare_bytes();
+
+    for sort in [
+        doc! { "score": { "$meta": "searchScore" } },
+        doc! { "n": -1 },
+    ] {
+        let mut ids = async |batch_size: i32| {
+            let search = doc! { "text": { "query": "red", "path": "t" }, "sort": &sort };
+            let pipeline = [
+                doc! { "$search": search },
+                doc! { "$project": { "_id": 1 } },
+            ];
+            let options = doc! { "batchSize": batch_size };
+            let command =
+                doc! { "aggregate": "c", "pipeline": pipeline.to_vec(), "cursor": options };
+            let first = succeed(&mut client, command).await;
+            let spare_bytes = account.during(MemoryShare::of_operation).spare_bytes();
+            let id = cursor(&first).get_i64("id").expect("an id");
+            let rest = succeed(&mut client, doc! { "getMore": id, "collection": "c" }).await;
+            let mut ids = documents(cursor(&first), "firstBatch");
+            ids.extend(documents(cursor(&rest), "nextBatch"));
+            (ids, spare_bytes)
+        };
+        let (expected, spare_bytes) = ids(1_100).await;
+        assert_eq!(expected.len(), 4_500);
+        assert!(
+            all_spare - spare_bytes >= 3_500 * 64,
+            "the hits are charged"
+        );
+        others.count(all_spare);
+        assert!(ids(1).await.0 == expected);
+        others.count(0);
+    }
     server.stop().await;
 }

@@ -40,7 +40,11 @@ impl MapState {
                 for fields in index.keys(&document).unwrap().0 {
                     entries.insert(
                         keyspace::index_entry_key(index.id, index.unique, &fields, id),
-                        keyspace::index_entry_value(index.unique, id),
+                        keyspace::index_entry_value(
+                            index.unique,
+                            id,
+                            &index.entry_types(&document),
+                        ),
                     );
                 }
             }

@@ -217,14 +217,37 @@ pub fn index_entry_key(index_id: u32, unique: bool, fields: &[u8], id: &[u8]) ->
     key
 }
 
-/// The value of an index entry. For a unique index it is the [`id_part`] itself; otherwise it is
-/// the length (u16 BE) of the [`id_part`] that ends the key.
-pub fn index_entry_value(unique: bool, id: &[u8]) -> Vec<u8> {
-    if unique {
+/// Begins the value of a unique index's entry that has types. No [`id_part`] begins with this byte:
+/// no key encoding does, and record ids count up from the bottom of their range.
+const TYPES_MARK: u8 = 0xff;
+
+/// The value of an index entry. `types` is [`crate::IndexEntry::entry_types`] of the document.
+///
+/// For a unique index the value is the [`id_part`], preceded by `TYPES_MARK`, the number of types
+/// and the types if there are any. Otherwise it is the length (u16 BE) of the [`id_part`] that ends
+/// the key, followed by the types.
+pub fn index_entry_value(unique: bool, id: &[u8], types: &[u8]) -> Vec<u8> {
+    if !unique {
+        let length = u16::try_from(id.len()).expect("long `_id`s are shortened");
+        [&length.to_be_bytes(), types].concat()
+    } else if types.is_empty() {
         id.to_vec()
     } else {
-        let length = u16::try_from(id.len()).expect("long `_id`s are shortened");
-        length.to_be_bytes().to_vec()
+        let count = u8::try_from(types.len()).expect("an index has at most 32 fields");
+        [&[TYPES_MARK, count], types, id].concat()
+    }
+}
+
+/// The [`id_part`] in the value of a unique index's entry; `None` if the value is malformed.
+pub(crate) fn unique_entry_id(value: &[u8]) -> Option<&[u8]> {
+    split_unique_value(value).map(|(_, id)| id)
+}
+
+#[inline]
+fn split_unique_value(value: &[u8]) -> Option<(&[u8], &[u8])> {
+    match value {
+        [TYPES_MARK, count, rest @ ..] => rest.split_at_checked(usize::from(*count)),
+        id => Some((&[], id)),
     }
 }
 
@@ -235,6 +258,8 @@ pub struct IndexEntryParts<'a> {
     pub fields: &'a [u8],
     /// The document's [`id_part`].
     pub id: &'a [u8],
+    /// See [`crate::IndexEntry::entry_types`].
+    pub types: &'a [u8],
 }
 
 /// Splits an index entry into its parts; `None` if it is malformed.
@@ -245,15 +270,15 @@ pub fn index_entry_parts<'a>(
     value: &'a [u8],
 ) -> Option<IndexEntryParts<'a>> {
     let rest = key.get(PREFIX_BYTES..)?;
-    if unique {
-        return Some(IndexEntryParts {
-            fields: rest,
-            id: value,
-        });
-    }
-    let id_bytes = u16::from_be_bytes(value.try_into().ok()?) as usize;
-    let (fields, id) = rest.split_at(rest.len().checked_sub(id_bytes)?);
-    Some(IndexEntryParts { fields, id })
+    let ((fields, id), types) = if unique {
+        let (types, id) = split_unique_value(value)?;
+        ((rest, id), types)
+    } else {
+        let (length, types) = value.split_first_chunk()?;
+        let id_bytes = usize::from(u16::from_be_bytes(*length));
+        (rest.split_at(rest.len().checked_sub(id_bytes)?), types)
+    };
+    Some(IndexEntryParts { fields, id, types })
 }
 
 /// The key of the document an entry points to.

@@ -50,10 +50,10 @@ pub use applied_position::AppliedPosition;
 pub use apply::{ValidationWarning, is_statement_recorded, plan_comparison};
 pub use catalog::{
     Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout,
-    FEATURE_LEVEL_COLLATIONS, IdKey, IndexEntry, IndexKind, IndexState, Layout, Namespace,
-    OWN_OPTIONS, Rules, SearchIndexEntry, SearchIndexKind, Sequence, StoredDocument, Timestamps,
-    ValidationLevel, Validator, View, check_index_specs, describe as describe_document,
-    parse_expire_after_seconds,
+    FEATURE_LEVEL_COLLATIONS, FEATURE_LEVEL_ENTRY_TYPES, IdKey, IndexEntry, IndexKind, IndexState,
+    Layout, Namespace, OWN_OPTIONS, Rules, SearchIndexEntry, SearchIndexKind, Sequence,
+    StoredDocument, Timestamps, ValidationLevel, Validator, View, check_index_specs,
+    describe as describe_document, parse_expire_after_seconds,
 };
 pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,

@@ -9,6 +9,7 @@ mod counted_reads;
 mod ddl;
 mod definitions;
 mod editions;
+mod entry_types;
 mod events;
 mod expiry;
 mod extended;

@@ -37,9 +37,11 @@ mod number;
 mod skip;
 #[cfg(test)]
 mod tests;
+mod value_type;
 
-pub use exact::exact;
+pub use exact::{decode, exact};
 pub use skip::skip;
+pub use value_type::ValueType;
 
 use crate::order;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -51,6 +53,17 @@ pub enum Direction {
     Ascending,
     /// High values first.
     Descending,
+}
+
+impl Direction {
+    /// What each byte of a component is XORed with.
+    #[inline]
+    fn inversion(self) -> u8 {
+        match self {
+            Direction::Ascending => 0x00,
+            Direction::Descending => 0xff,
+        }
+    }
 }
 
 /// The first byte of an encoded value. Gaps leave room for future types.

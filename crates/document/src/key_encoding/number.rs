@@ -4,9 +4,10 @@
 //! double are at least that double. The value that equals the double sorts first. The others sort
 //! by the decimal exponent and digits that are appended to their keys.
 
-use super::tag;
+use super::exact::inverted;
+use super::{ValueType, tag};
 use crate::order::{CanonicalMagnitude, Decimal, Signum};
-use bson::Decimal128;
+use bson::{Decimal128, RawBsonRef};
 
 /// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
@@ -54,6 +55,60 @@ pub(super) fn encode_decimal(decimal: Decimal128, key: &mut Vec<u8>) {
         Decimal::Infinity { negative } => key.push(infinity_tag(negative)),
         finite => encode_finite(&finite, key),
     }
+}
+
+/// The integer that equals `double`, if there is one.
+#[inline]
+pub(super) fn as_integer(double: f64) -> Option<i64> {
+    // The cast saturates, and `i64::MAX` is not a double.
+    let integer = double as i64;
+    (integer as f64 == double && integer != i64::MAX).then_some(integer)
+}
+
+/// Decodes the number with the tag `first`. The bytes of `rest` are still XORed with `inversion`.
+#[inline]
+pub(super) fn decode(
+    first: u8,
+    rest: &[u8],
+    inversion: u8,
+    value_type: ValueType,
+) -> Option<RawBsonRef<'static>> {
+    let is_negative = first < tag::ZERO;
+    let inversion = if is_negative { !inversion } else { inversion };
+    let magnitude = match (first, rest.split_at_checked(8)) {
+        (tag::ZERO, _) if rest.is_empty() => 0.0,
+        (tag::NEGATIVE_INFINITY | tag::POSITIVE_INFINITY, _) if rest.is_empty() => f64::INFINITY,
+        (tag::NEGATIVE | tag::POSITIVE, Some((head, []))) => {
+            f64::from_bits(u64::from_be_bytes(inverted(head, inversion)?) >> 1)
+        }
+        (tag::NEGATIVE | tag::POSITIVE, Some((_, tail))) => {
+            let magnitude = long_magnitude(inverted(tail, inversion)?)?;
+            return Some(RawBsonRef::Int64(if is_negative {
+                -magnitude
+            } else {
+                magnitude
+            }));
+        }
+        _ => return None,
+    };
+    let double = if is_negative { -magnitude } else { magnitude };
+    Some(match (value_type, as_integer(double)) {
+        (ValueType::Usual, Some(integer)) => {
+            i32::try_from(integer).map_or(RawBsonRef::Int64(integer), RawBsonRef::Int32)
+        }
+        (ValueType::Int64, Some(integer)) => RawBsonRef::Int64(integer),
+        (ValueType::Usual | ValueType::Double, _) => RawBsonRef::Double(double),
+        _ => return None,
+    })
+}
+
+/// The magnitude of an int64 that is not a double, from its exponent and its 34 digits.
+fn long_magnitude([high, low, digits @ ..]: [u8; TAIL_BYTES]) -> Option<i64> {
+    let exponent = i32::from(u16::from_be_bytes([high, low])) - EXPONENT_OFFSET;
+    let mut padded = [0; 16];
+    padded[16 - DIGIT_BYTES..].copy_from_slice(&digits);
+    let padding = 10_u128.checked_pow(u32::try_from(33 - exponent).ok()?)?;
+    i64::try_from(u128::from_be_bytes(padded) / padding).ok()
 }
 
 fn infinity_tag(negative: bool) -> u8 {

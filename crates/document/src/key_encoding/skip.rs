@@ -7,10 +7,7 @@ pub fn skip(key: &[u8], direction: Direction) -> Option<usize> {
     let mut cursor = Cursor {
         key,
         position: 0,
-        inversion: match direction {
-            Direction::Ascending => 0x00,
-            Direction::Descending => 0xff,
-        },
+        inversion: direction.inversion(),
     };
     let first = cursor.byte()?;
     cursor.value(first)?;

@@ -232,3 +232,65 @@ proptest! {
         prop_assert!(first != 0x00 && first != 0xff);
     }
 }
+
+/// Asserts that `value` is restored bit for bit, and returns whether it was decoded at all.
+fn is_restored(value: RawBsonRef<'_>) -> bool {
+    let stored = ValueType::from_byte(ValueType::of(value).to_byte());
+    DIRECTIONS.into_iter().all(|direction| {
+        let (key, mut buffer) = (encode_compound([(value, direction)]), Vec::new());
+        let decoded = decode(&key, direction, Some(stored), &mut buffer);
+        let is_same = |it| crate::raw::identical(it, value);
+        assert!(
+            decoded.is_none_or(|it| it.is_some_and(is_same)),
+            "{value:?}"
+        );
+        decoded.is_some()
+    })
+}
+
+#[test]
+fn numbers_at_the_limits_of_their_types_are_restored() {
+    for power in [0, 31, 32, 53, 62] {
+        for integer in [-1, 0, 1].map(|it| (1_i64 << power) + it) {
+            for integer in [integer, -integer, i64::MAX - integer, i64::MIN + integer] {
+                assert!(is_restored(RawBsonRef::Int64(integer)));
+                assert!(is_restored(RawBsonRef::Int32(integer as i32)));
+                assert!(is_restored(RawBsonRef::Double(integer as f64)));
+            }
+        }
+    }
+    for double in [0.5, 5e-324, f64::MAX, f64::INFINITY] {
+        assert!(
+            [double, -double]
+                .map(RawBsonRef::Double)
+                .into_iter()
+                .all(is_restored)
+        );
+    }
+    assert!(is_restored(RawBsonRef::Null));
+    for opaque in [
+        RawBsonRef::Double(-0.0),
+        RawBsonRef::Double(f64::NAN),
+        RawBsonRef::Symbol("a"),
+    ] {
+        assert!(!is_restored(opaque));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_key_and_its_type_give_the_original_value(value in any_value(), long: i64, double: f64) {
+        is_restored(value.as_raw_bson_ref());
+        prop_assert!(is_restored(RawBsonRef::Int64(long)));
+        prop_assert!(is_restored(RawBsonRef::Double(double)) || double == 0.0 || double.is_nan());
+    }
+
+    #[test]
+    fn decoding_with_a_type_survives_any_bytes(
+        first in 0x10..0x20_u8, rest in prop::collection::vec(any::<u8>(), 25), length in 0..26_usize, stored: u8,
+    ) {
+        let (key, mut buffer) = ([&[first], &rest[..length]].concat(), Vec::new());
+        let decoded = decode(&key, Direction::Ascending, Some(ValueType::from_byte(stored)), &mut buffer);
+        prop_assert!(decoded.is_none() || [0, 8, 25].contains(&length));
+    }
+}

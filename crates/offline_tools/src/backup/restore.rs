@@ -318,6 +318,8 @@ impl<D: Disk> Work<'_, D> {
             || machine.reader().catalog().needs_feature_level_9();
         let feature_floor = if machine.reader().catalog().has_supplemented_collation() {
             Some(state_machine::FEATURE_LEVEL_COLLATIONS)
+        } else if machine.reader().catalog().has_entry_types() {
+            Some(state_machine::FEATURE_LEVEL_ENTRY_TYPES)
         } else if engine.stats().has_deltas {
             Some(node::FEATURE_LEVEL_TABLE_DELTAS)
         } else if has_level_9_formats {

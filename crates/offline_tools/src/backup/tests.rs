@@ -187,7 +187,7 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
 
 #[test]
 fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
-    for level in [8, 9] {
+    for level in [8, 9, 10] {
         let mut machine = machine_at_level(8, 2);
         let Command::Write(WriteCommand { namespace, .. }) = insert(0) else {
             unreachable!("an insert is a write");
@@ -201,8 +201,11 @@ fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
         let data_dir = directory.path().join("new");
         restore_into(&data_dir, &backup(&machine), None).expect("restored");
         let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
-        let at_level_8 = identity.expect("present").check_floor(&data_dir, 8);
-        assert_eq!(at_level_8.is_ok(), level == 8);
+        let identity = identity.expect("present");
+        for opened_at in [8, 9, 10] {
+            let is_opened = identity.check_floor(&data_dir, opened_at).is_ok();
+            assert_eq!(is_opened, level <= opened_at);
+        }
     }
 }
 

@@ -94,7 +94,11 @@ impl EntryOrder {
     fn parts<'e>(&self, (key, value): &'e Entry) -> Option<IndexEntryParts<'e>> {
         if self.index.is_id() {
             let id = keyspace::id_part(key);
-            return Some(IndexEntryParts { fields: id, id });
+            return Some(IndexEntryParts {
+                types: &[],
+                fields: id,
+                id,
+            });
         }
         keyspace::index_entry_parts(self.index.unique, key, value)
     }

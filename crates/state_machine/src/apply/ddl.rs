@@ -9,8 +9,8 @@ use document::Edition;
 use super::overlay::Overlay;
 use super::{Stop, search_indexes, uniqueness};
 use crate::catalog::{
-    Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace,
-    Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
+    Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexKind, IndexRequest, IndexState, Layout,
+    Namespace, Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
     validate_namespace_in,
 };
 use crate::command::{IndexChange, IndexSelection};
@@ -437,6 +437,9 @@ fn add_index(
         }
     };
     let mut index = request.into_entry(id, state);
+    index.has_types = overlay.new_indexes_have_types && index.kind.is_ordered();
+    index.records_ambiguous_names =
+        overlay.new_indexes_have_types && matches!(index.kind, IndexKind::Wildcard(_));
     if index.prepares_unique() {
         index.shadow = Some(Shadow::new(overlay.catalog_mut().take_index_id(), empty));
     }

@@ -253,6 +253,8 @@ fn change_entries(
     let id = keyspace::id_part(key);
     let mut new_keys = new.map(|new| NewKeys::of(collection, new, key));
     let mut edits: Vec<Edit> = Vec::new();
+    // Entries that keep their keys but get other types. Shadows, which have no types, ignore them.
+    let mut retyped: Vec<Edit> = Vec::new();
     let mut new_arrays = Vec::new();
     let takes_long_keys = collection.takes_long_keys(overlay.edition);
     // Compare the whole key: editions before the third count its prefix towards the limit.
@@ -289,8 +291,19 @@ fn change_entries(
                 edits.push((entry, None));
             }
         }
+        let Some(new) = new.filter(|_| !added.is_empty()) else {
+            continue;
+        };
+        let types = index.entry_types(new);
+        let value = || Some(keyspace::index_entry_value(index.unique, id, &types));
         for fields in difference(&added, &removed) {
-            edits.push(entry_for(overlay, collection, index, fields, key, new)?);
+            let entry = entry_for(overlay, collection, index, fields, key, new)?;
+            edits.push((entry, value()));
+        }
+        for entry in retyped_entries(index, old, &types, (&removed, &added), id) {
+            if owns_entry(overlay, index, &entry, id)? {
+                retyped.push((entry, value()));
+            }
         }
     }
     if let Some(keys) = &mut new_keys {
@@ -298,7 +311,7 @@ fn change_entries(
         keys.check_total(overlay, unaffected)?;
     }
     shadow_entries::mirror_edits(overlay, collection, id, &edits)?;
-    write_edits(overlay, edits);
+    write_edits(overlay, edits.into_iter().chain(retyped));
     for (index_id, arrays) in new_arrays {
         array_paths::record(overlay, collection.id, index_id, arrays);
     }
@@ -306,6 +319,27 @@ fn change_entries(
         set_long_keys(overlay, collection.id);
     }
     Ok(())
+}
+
+/// The storage keys of the entries that both versions of a document have, if their types differ, as
+/// after an update from `1` to `1.0` or from null to missing.
+fn retyped_entries(
+    index: &IndexEntry,
+    old: Option<&RawDocument>,
+    new_types: &[u8],
+    (old_keys, new_keys): (&[Vec<u8>], &[Vec<u8>]),
+    id: &[u8],
+) -> Vec<Vec<u8>> {
+    let kept = new_keys.iter();
+    let mut kept = kept
+        .filter(|it| old_keys.binary_search(it).is_ok())
+        .peekable();
+    let is_retyped = |old| index.entry_types(old) != new_types;
+    if !(index.has_types && kept.peek().is_some() && old.is_some_and(is_retyped)) {
+        return Vec::new();
+    }
+    kept.map(|fields| keyspace::index_entry_key(index.id, index.unique, fields, id))
+        .collect()
 }
 
 /// The fields that an update changes; `None`, meaning all fields, before the third edition. Those
@@ -351,32 +385,31 @@ fn write_edits(overlay: &mut Overlay<'_>, edits: impl IntoIterator<Item = Edit>)
     }
 }
 
-/// Builds the index entry for one key of a document. Fails if the key is too long or would violate
-/// uniqueness.
+/// The storage key of the index entry for one key of a document. Fails if the key is too long or
+/// would violate uniqueness.
 pub(super) fn entry_for(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
     index: &IndexEntry,
     fields: &[u8],
     key: &[u8],
-    document: Option<&RawDocument>,
-) -> Result<Edit, Stop> {
+    document: &RawDocument,
+) -> Result<Vec<u8>, Stop> {
     let id = keyspace::id_part(key);
     let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
     if keyspace::is_long(fields) && !collection.takes_long_keys(overlay.edition) {
         return Err(too_long(collection, index, fields.len()));
     }
-    let value = keyspace::index_entry_value(index.unique, id);
     if index.unique
         && let Some(holder) = overlay.get(&entry).or_fault()?
-        && *holder != *value
+        && keyspace::unique_entry_id(&holder) != Some(id)
     {
         return Err(collision(collection, index, fields, document).into());
     }
     if shadow_entries::is_taken(overlay, index, fields)? {
         return Err(collision(collection, index, fields, document).into());
     }
-    Ok((entry, Some(value)))
+    Ok(entry)
 }
 
 /// Whether `entry` belongs to the document `id`, and so may be deleted. While a unique index is
@@ -392,7 +425,7 @@ fn owns_entry(
         return Ok(true);
     }
     let holder = overlay.get(entry).or_fault()?;
-    Ok(holder.is_some_and(|holder| *holder == *id))
+    Ok(holder.is_some_and(|holder| keyspace::unique_entry_id(&holder) == Some(id)))
 }
 
 pub(super) fn set_long_keys(overlay: &mut Overlay<'_>, collection_id: u32) {
@@ -420,32 +453,30 @@ fn collision(
     collection: &CollectionEntry,
     index: &IndexEntry,
     fields: &[u8],
-    document: Option<&RawDocument>,
+    document: &RawDocument,
 ) -> CommandError {
     let paths: Vec<&Path> = index.fields.iter().map(|(path, _)| path).collect();
     let mut colliding = Vec::new();
-    if let Some(document) = document {
-        // Cannot fail: `fields` is one of this document's keys.
-        each_index_tuple(document, &paths, |values| {
-            if !colliding.is_empty() {
-                return;
-            }
-            let mut key = Vec::new();
-            for (value, (_, direction)) in values.iter().zip(&index.fields) {
-                let value = collated(index.collation.as_ref(), *value);
-                key_encoding::encode(value.as_ref(), *direction, &mut key);
-            }
-            if key == fields {
-                colliding = values;
-            }
-        })
-        .ok();
-        if matches!(index.kind, IndexKind::Geo(_)) {
-            // Geospatial keys hold cell ids, so the search above found nothing. Report the field
-            // values instead.
-            let value = |path: &&Path| path.get(document).unwrap_or(RawBsonRef::Null);
-            colliding = paths.iter().map(value).collect();
+    // Cannot fail: `fields` is one of this document's keys.
+    each_index_tuple(document, &paths, |values| {
+        if !colliding.is_empty() {
+            return;
         }
+        let mut key = Vec::new();
+        for (value, (_, direction)) in values.iter().zip(&index.fields) {
+            let value = collated(index.collation.as_ref(), *value);
+            key_encoding::encode(value.as_ref(), *direction, &mut key);
+        }
+        if key == fields {
+            colliding = values;
+        }
+    })
+    .ok();
+    if matches!(index.kind, IndexKind::Geo(_)) {
+        // Geospatial keys hold cell ids, so the search above found nothing. Report the field
+        // values instead.
+        let value = |path: &&Path| path.get(document).unwrap_or(RawBsonRef::Null);
+        colliding = paths.iter().map(value).collect();
     }
     duplicate_key(&collection.namespace, index, &colliding)
 }

@@ -208,13 +208,12 @@ fn scan(
         let (key, stored) = entry.or_fault()?;
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
         let (keys, multikey) = NewKeys::of(collection, document, &key).for_build(overlay, index)?;
+        let (id, types) = (keyspace::id_part(&key), index.entry_types(document));
         for fields in &keys {
-            let (entry, value) =
-                documents::entry_for(overlay, collection, index, fields, &key, Some(document))?;
-            if let Some(value) = value {
-                overlay.budget.charge_index_entry(entry.len() + value.len());
-                overlay.put(entry, value);
-            }
+            let entry = documents::entry_for(overlay, collection, index, fields, &key, document)?;
+            let value = keyspace::index_entry_value(index.unique, id, &types);
+            overlay.budget.charge_index_entry(entry.len() + value.len());
+            overlay.put(entry, value);
         }
         if keys.iter().any(|key| keyspace::is_long(key)) {
             documents::set_long_keys(overlay, collection.id);

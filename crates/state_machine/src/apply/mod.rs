@@ -114,10 +114,13 @@ pub(crate) fn run(
     sessions: &mut SessionCache,
     position: (u64, u64),
     edition: Edition,
+    new_indexes_have_types: bool,
     command: Command,
 ) -> Result<Effect, StorageFault> {
-    let changes = ChangeRecord::new(edition);
-    run_on(base, catalog, sessions, position, edition, command, changes)
+    let mut overlay = Overlay::new(base, catalog.clone(), position, edition);
+    overlay.changes = ChangeRecord::new(edition);
+    overlay.new_indexes_have_types = new_indexes_have_types;
+    run_in(overlay, base, catalog, sessions, command)
 }
 
 /// Like `run`, but reads from any `Base`, such as a transaction's view.
@@ -132,6 +135,18 @@ pub(crate) fn run_on(
 ) -> Result<Effect, StorageFault> {
     let mut overlay = Overlay::new(base, catalog.clone(), position, edition);
     overlay.changes = changes;
+    run_in(overlay, base, catalog, sessions, command)
+}
+
+/// Runs `command` in a new overlay of `base` and `catalog`.
+fn run_in(
+    mut overlay: Overlay<'_>,
+    base: &dyn Base,
+    catalog: &Arc<Catalog>,
+    sessions: &mut SessionCache,
+    command: Command,
+) -> Result<Effect, StorageFault> {
+    let (position, edition) = (overlay.position, overlay.edition);
     let outcome = evaluate(&mut overlay, sessions, command);
     match outcome {
         Ok(reply) => {

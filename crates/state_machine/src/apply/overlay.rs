@@ -80,6 +80,8 @@ pub(super) struct Overlay<'a> {
     pub(super) position: (u64, u64),
     /// The set of rules under which the command is applied, determined by its format version.
     pub(super) edition: Edition,
+    /// See [`crate::Command::creates_indexes_with_types`].
+    pub(super) new_indexes_have_types: bool,
     base: Arc<Catalog>,
     changed: Option<Catalog>,
     writes: WriteBuffer,
@@ -110,6 +112,7 @@ impl<'a> Overlay<'a> {
             below,
             position,
             edition,
+            new_indexes_have_types: false,
             base,
             changed: None,
             writes: WriteBuffer::default(),

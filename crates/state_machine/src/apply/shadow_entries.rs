@@ -63,7 +63,11 @@ pub(super) fn mirror_edits(
                 continue;
             }
             let fields = &key[prefix.len()..key.len() - suffix_bytes];
-            let entry = IndexEntryParts { fields, id };
+            let entry = IndexEntryParts {
+                fields,
+                id,
+                types: &[],
+            };
             write(overlay, index, shadow, entry, value.is_some())?;
             if let Some(added) = &mut overlay.added_by_commit
                 && value.is_some()
@@ -85,12 +89,12 @@ pub(super) fn write(
     overlay: &mut Overlay<'_>,
     index: &IndexEntry,
     shadow: &Shadow,
-    IndexEntryParts { fields, id }: IndexEntryParts<'_>,
+    IndexEntryParts { fields, id, .. }: IndexEntryParts<'_>,
     is_added: bool,
 ) -> Result<(), Stop> {
     let key = shadow.key(fields);
     if index.unique {
-        let value = is_added.then(|| keyspace::index_entry_value(false, id));
+        let value = is_added.then(|| keyspace::index_entry_value(false, id, &[]));
         set(overlay, [&key[..], id].concat(), value);
         return Ok(());
     }

@@ -102,7 +102,8 @@ fn collect(
                     if multikey {
                         run.arrays.add(run.index, document);
                     }
-                    let added_bytes = run.add(&keys, keyspace::id_part(&key));
+                    let types = run.index.entry_types(document);
+                    let added_bytes = run.add(&keys, keyspace::id_part(&key), &types);
                     overlay.budget.charge_index_entry(added_bytes);
                     entries += keys.len().max(1);
                     place += 1;
@@ -127,7 +128,7 @@ fn collect(
 struct Run<'i> {
     index: &'i IndexEntry,
     /// The concatenated entries: for each, the stored form of its fields, then its document's
-    /// storage key without the prefix.
+    /// storage key without the prefix, then its types.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
     arrays: NewArrays,
@@ -141,12 +142,17 @@ struct Entry {
     head: u128,
     start: usize,
     fields_bytes: u32,
-    id_bytes: u32,
+    id_bytes: u16,
+    type_bytes: u8,
 }
 
 impl Entry {
     fn whole(self, bytes: &[u8]) -> &[u8] {
-        &bytes[self.start..][..(self.fields_bytes + self.id_bytes) as usize]
+        &bytes[self.start..][..self.fields_bytes as usize + usize::from(self.id_bytes)]
+    }
+
+    fn types(self, bytes: &[u8]) -> &[u8] {
+        &bytes[self.start + self.whole(bytes).len()..][..usize::from(self.type_bytes)]
     }
 
     fn fields_and_id(self, bytes: &[u8]) -> (&[u8], &[u8]) {
@@ -166,7 +172,7 @@ impl<'i> Run<'i> {
     }
 
     /// Adds the keys of one document, and returns the size of their entries.
-    fn add(&mut self, keys: &[Vec<u8>], id: &[u8]) -> usize {
+    fn add(&mut self, keys: &[Vec<u8>], id: &[u8], types: &[u8]) -> usize {
         let before = self.bytes.len();
         for key in keys {
             self.has_long_keys |= keyspace::is_long(key);
@@ -177,8 +183,10 @@ impl<'i> Run<'i> {
                 head: keyspace::head(&self.bytes[start..]),
                 start,
                 fields_bytes: fields.len() as u32,
-                id_bytes: id.len() as u32,
+                id_bytes: id.len() as u16,
+                type_bytes: types.len() as u8,
             });
+            self.bytes.extend_from_slice(types);
         }
         self.bytes.len() - before + keys.len() * keyspace::PREFIX_BYTES
     }
@@ -210,7 +218,7 @@ impl<'i> Run<'i> {
         }
         for (fields, id) in parts() {
             let holder = overlay.get(&self.key(fields, id)).or_fault()?;
-            if holder.is_some_and(|holder| *holder != *id) {
+            if holder.is_some_and(|holder| keyspace::unique_entry_id(&holder) != Some(id)) {
                 return Ok(true);
             }
         }
@@ -227,7 +235,8 @@ impl<'i> Run<'i> {
     fn write(self, overlay: &mut Overlay<'_>, collection_id: u32) {
         for entry in &self.entries {
             let (fields, id) = entry.fields_and_id(&self.bytes);
-            let value = keyspace::index_entry_value(self.index.unique, id);
+            let value =
+                keyspace::index_entry_value(self.index.unique, id, entry.types(&self.bytes));
             overlay.put(self.key(fields, id), value);
         }
         if self.has_long_keys {

@@ -12,7 +12,7 @@ use bson::{RawBsonRef, RawDocument};
 use document::path::split_first;
 use document::{Edition, raw};
 
-use super::{CollectionEntry, IndexEntry, IndexKind};
+use super::{CollectionEntry, IndexEntry, IndexKind, ambiguous_names};
 
 /// The limits on the recorded paths of one index. They are needed because each new path rewrites
 /// the catalog record, and a wildcard index can have any number of paths.
@@ -73,7 +73,12 @@ impl NewArrays {
                     visit_along(document, path.as_str(), 0, &mut visit);
                 }
             }
-            IndexKind::Wildcard(wildcard) => wildcard.visit_arrays(document, &mut visit),
+            IndexKind::Wildcard(wildcard) => {
+                wildcard.visit_arrays(document, &mut visit);
+                if index.finds_ambiguous_names(wildcard, document) {
+                    visit(ambiguous_names::MARKER_PATH);
+                }
+            }
             _ => {}
         }
     }

@@ -75,7 +75,7 @@ impl IndexEntry {
         if stemming == Stemming::AllWords || !self.is_ready() && self.build.is_some() {
             return Ok(stemming);
         }
-        let expected = keyspace::index_entry_value(self.unique, id);
+        let expected = keyspace::index_entry_value(self.unique, id, &self.entry_types(document));
         for key in self.keys_with(document, stemming).unwrap_or_default().0 {
             let entry = keyspace::index_entry_key(self.id, self.unique, &key, id);
             if get(&entry)?.as_deref() != Some(&expected[..]) {

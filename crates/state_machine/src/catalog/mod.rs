@@ -9,6 +9,7 @@
 //!
 //! An *edition* (`document::Edition`) is the set of rules under which a log entry is applied.
 
+mod ambiguous_names;
 mod array_paths;
 mod attachment;
 mod builds;
@@ -18,6 +19,7 @@ mod changed_fields;
 mod collation;
 mod counters;
 mod default_layout;
+mod entry_types;
 mod expiry;
 pub mod geo;
 mod geo_keys;
@@ -57,6 +59,7 @@ pub use capped::{Cap, CappedWindow};
 pub use collation::FEATURE_LEVEL_COLLATIONS;
 pub use counters::CollectionCounts;
 pub use default_layout::DefaultLayout;
+pub use entry_types::FEATURE_LEVEL_ENTRY_TYPES;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
 pub use layout::{IdKey, Layout, StoredDocument};
@@ -119,6 +122,10 @@ pub struct IndexEntry {
     pub partial: Option<PartialFilter>,
     /// The collation for strings; `None` compares bytes.
     pub collation: Option<Collation>,
+    /// Whether its entries store the types of their values; see `entry_types.rs`.
+    pub has_types: bool,
+    /// Set for a wildcard index of the same age; see `ambiguous_names.rs`.
+    pub(crate) records_ambiguous_names: bool,
     /// Whether the index is hidden from the planner.
     pub hidden: bool,
     /// The TTL, counted from the date in the indexed field; never negative.

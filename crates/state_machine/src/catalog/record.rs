@@ -42,6 +42,9 @@ const VERSION_OF_LAYOUTS: u8 = 7;
 const VERSION_OF_BUILDS: u8 = 8;
 /// Used for a collection, view or index with a supplemented collation. The encoding is unchanged.
 const VERSION_OF_COLLATIONS: u8 = 9;
+/// Used for a collection with an index whose entries have types, or that records ambiguous field
+/// names.
+const VERSION_OF_ENTRY_TYPES: u8 = 10;
 
 /// Introduces an index's optional `Shadow`, which is encoded before the index state.
 const SHADOW_TAG: u8 = 2;
@@ -51,6 +54,10 @@ const BUILD_TAG: u8 = 3;
 const ARRAY_PATHS_TAG: u8 = 4;
 /// Introduces the optional search indexes, which are encoded after the layout.
 const SEARCH_INDEXES_TAG: u8 = 5;
+/// Marks an index whose entries have types. It is encoded before the array paths.
+const ENTRY_TYPES_TAG: u8 = 6;
+/// Marks a wildcard index that records ambiguous field names, at the same place.
+const AMBIGUOUS_NAMES_TAG: u8 = 7;
 
 /// The fault for corrupt data in the local engine.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -172,6 +179,9 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose readers maintain `index` correctly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index.has_types || index.records_ambiguous_names {
+        return VERSION_OF_ENTRY_TYPES;
+    }
     if index.build.is_some()
         || index.array_paths != ArrayPaths::Unrecorded
         || stop_words(index) == StopWords::Mongo
@@ -243,6 +253,12 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     output.bool(index.sparse);
     output.bool(index.hidden);
     output.bool(index.multikey);
+    if index.has_types {
+        output.u8(ENTRY_TYPES_TAG);
+    }
+    if index.records_ambiguous_names {
+        output.u8(AMBIGUOUS_NAMES_TAG);
+    }
     encode_array_paths(output, &index.array_paths);
     if let Some(build) = index.build {
         output.u8(BUILD_TAG);
@@ -274,7 +290,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_COLLATIONS).contains(&version) {
+    if !(VERSION..=VERSION_OF_ENTRY_TYPES).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -342,6 +358,8 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         sparse: input.bool("sparse")?,
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
+        has_types: decode_mark(input, ENTRY_TYPES_TAG)?,
+        records_ambiguous_names: decode_mark(input, AMBIGUOUS_NAMES_TAG)?,
         array_paths: decode_array_paths(input)?,
         build: decode_build(input)?,
         documents_indexed: 0,
@@ -360,6 +378,14 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
             }
         },
     })
+}
+
+/// Whether the next byte is `tag`, which is then consumed.
+fn decode_mark(input: &mut Input<'_>, tag: u8) -> Result<bool, DecodeError> {
+    if input.remaining().first() != Some(&tag) {
+        return Ok(false);
+    }
+    input.u8("index format").map(|_| true)
 }
 
 fn encode_array_paths(output: &mut Output, recorded: &ArrayPaths) {

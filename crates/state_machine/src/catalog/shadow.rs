@@ -217,11 +217,13 @@ impl IndexEntry {
     }
 
     /// Toggles `unique`, and adopts the entries of the shadow `shadow_id` as the index's own.
+    /// Those have no types, because `Holders` could not keep them.
     pub(crate) fn into_other_layout(self, shadow_id: u32) -> IndexEntry {
         let index = self.with_prepare_unique(None);
         IndexEntry {
             id: shadow_id,
             unique: !index.unique,
+            has_types: false,
             spec: with_flag(&index.spec, cstr!("unique"), !index.unique),
             ..index
         }

@@ -447,6 +447,8 @@ impl IndexRequest {
             state,
             build: None,
             documents_indexed: 0,
+            has_types: false,
+            records_ambiguous_names: false,
             multikey: false,
             array_paths: Default::default(),
             shadow: None,

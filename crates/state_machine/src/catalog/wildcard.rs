@@ -263,7 +263,7 @@ impl Wildcard {
     }
 
     /// The encoded keys of a document, sorted and without duplicates, and whether any indexed value
-    /// lies in an array.
+    /// lies in an array or has an ambiguous name (`ambiguous_names.rs`).
     pub(super) fn keys(
         &self,
         index: &IndexEntry,
@@ -286,6 +286,7 @@ impl Wildcard {
             too_long: None,
         };
         found.fields(document);
+        found.multikey = found.multikey || index.finds_ambiguous_names(self, document);
         if self.position > 0 && found.values == 0 && found.too_long.is_none() {
             found.insert(found.key(RawBsonRef::MinKey, RawBsonRef::MinKey));
         }

@@ -14,7 +14,7 @@ use query_language::resources::outside_operation;
 
 use super::timing::{FEATURE_LEVEL_TIMING, Timing, VERSION_OF_TIMING};
 use super::{Command, KnownCollection};
-use crate::catalog::option_versions;
+use crate::catalog::{FEATURE_LEVEL_ENTRY_TYPES, option_versions};
 
 /// One version of the encoding that [`Command::encode`] produces.
 pub(super) struct Format {
@@ -77,8 +77,8 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: FEATURE_LEVEL_IDENTITIES,
         edition: Edition::Fourth,
     },
-    // The `Timing` envelope, `CompareData`, results that name the log index of each read, and commits
-    // with deltas or in parts.
+    // The `Timing` envelope, `CompareData`, results that name the log index of each read, commits with
+    // deltas or in parts, and indexes whose entries have types.
     Format {
         version: VERSION_OF_TIMING,
         feature_level: FEATURE_LEVEL_TIMING,
@@ -174,13 +174,30 @@ impl Command {
 
     /// The format version in which this command is encoded for a cluster at `feature_level`.
     pub(super) fn version_for(&self, feature_level: u32) -> u8 {
-        // Results also fit the previous format, without the log indexes of their reads.
-        if matches!(self, Command::Results(_))
+        // These also fit the previous format: results without the log indexes of their reads, and
+        // indexes without types.
+        if (matches!(self, Command::Results(_)) || self.creates_indexes())
             && feature_level >= format(VERSION_OF_COMPARISONS).feature_level
         {
             return VERSION_OF_COMPARISONS;
         }
         self.version_in(Command::edition_for(feature_level))
+    }
+
+    fn creates_indexes(&self) -> bool {
+        match self {
+            Command::CreateIndexes { .. } | Command::StartIndexBuild { .. } => true,
+            Command::CommitTransaction(commit) => commit.collections.iter().any(|it| {
+                matches!(&it.collection, KnownCollection::Created { indexes, .. } if !indexes.is_empty())
+            }),
+            _ => false,
+        }
+    }
+
+    /// Whether the indexes that an encoded command creates store types in their entries. The
+    /// command's own version decides, so an envelope does not change the result.
+    pub(crate) fn creates_indexes_with_types(bytes: &[u8]) -> bool {
+        Command::feature_level_of(Timing::split(bytes).1) >= FEATURE_LEVEL_ENTRY_TYPES
     }
 
     /// The oldest format version that has the rules of `edition` and can express this command.

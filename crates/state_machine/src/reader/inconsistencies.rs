@@ -152,7 +152,8 @@ impl Snapshot {
             .map_or(Vec::new(), |(keys, _)| keys);
         let called_for = keys
             .iter()
-            .any(|fields| keyspace::shortened(fields) == parts.fields);
+            .any(|fields| keyspace::shortened(fields) == parts.fields)
+            && document.is_some_and(|it| index.entry_types(it) == parts.types);
         Ok((!called_for).then(|| {
             let id = document.map_or(String::new(), id_of);
             format!("that does not match the document with _id {id}")

@@ -171,7 +171,7 @@ impl Snapshot {
             else {
                 return Ok(None);
             };
-            let value = keyspace::index_entry_value(index.unique, id);
+            let value = keyspace::index_entry_value(index.unique, id, &index.entry_types(document));
             for fields in keys {
                 let key = keyspace::index_entry_key(index.id, index.unique, &fields, id);
                 sum.add(&key, &value);

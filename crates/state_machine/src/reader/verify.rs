@@ -105,9 +105,10 @@ impl Snapshot {
             {
                 found.not_multikey.push(index.name.clone());
             }
+            let expected =
+                keyspace::index_entry_value(index.unique, id, &index.entry_types(document));
             for fields in fields {
                 let entry_key = keyspace::index_entry_key(index.id, index.unique, &fields, id);
-                let expected = keyspace::index_entry_value(index.unique, id);
                 if self.get_key(&entry_key)?.as_deref() == Some(&expected[..]) {
                     present += 1;
                 } else {

@@ -17,7 +17,8 @@ fn start(fields: &[&str]) -> Command {
 
 fn apply(host: &mut Host, command: &Command) -> Reply {
     let index = host.machine.applied().index + 1;
-    let applied = host.machine.apply(index, 1, &command.encode());
+    let encoded = command.encode_for(crate::FEATURE_LEVEL_IDENTITIES);
+    let applied = host.machine.apply(index, 1, &encoded.expect("readable"));
     applied.expect("the engine is sound")
 }
 

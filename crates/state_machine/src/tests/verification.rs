@@ -115,7 +115,7 @@ fn an_extra_index_entry_is_reported() {
     plant(
         &host,
         planted,
-        Some(keyspace::index_entry_value(false, &part)),
+        Some(keyspace::index_entry_value(false, &part, &[])),
     );
     let found = verify(&host);
     assert_eq!(found.superfluous.get("a"), Some(&1));

@@ -3,7 +3,7 @@
 use std::ops::{Range, RangeInclusive};
 
 use bson::spec::ElementType;
-use bson::{DateTime, RawBsonRef};
+use bson::{DateTime, RawBsonRef, RawDocument};
 
 use crate::cells::{self, Cells};
 use crate::integers::Input;
@@ -163,6 +163,58 @@ impl<B: AsRef<[u8]>> Block<B> {
         Some(())
     }
 
+    /// Whether some row lacks the field.
+    pub fn is_missing_in_a_row(&self, name: &str) -> bool {
+        self.named(name).map(|(_, it)| it.count).sum::<usize>() < self.rows
+    }
+
+    /// For each row, the result of `test` on a document with only the field `name` of that row. A
+    /// repeated value may be tested only once. `None` as soon as `test` returns that.
+    pub fn test_rows(
+        &self,
+        name: &str,
+        mut test: impl FnMut(&RawDocument) -> Option<bool>,
+    ) -> Option<Vec<bool>> {
+        let mut test = |bytes: &[u8]| test(RawDocument::from_bytes(bytes).ok()?);
+        let missing_passes = self.is_missing_in_a_row(name) && test(&[5, 0, 0, 0, 0])?;
+        let mut rows = vec![missing_passes; self.rows];
+        for (at, column) in self.named(name) {
+            let (mut cells, mut passes) = (self.cells(at)?, false);
+            let (mut row, mut previous) = (Vec::new(), Vec::new());
+            for (flag, has_cell) in rows.iter_mut().zip(self.rows_with(at)?) {
+                if !has_cell {
+                    continue;
+                }
+                row.clear();
+                row.extend([0; 4]);
+                row.extend_from_slice(self.part(&column.head));
+                cells.append_next(&mut row)?;
+                row.push(0);
+                let length = u32::try_from(row.len()).ok()?;
+                row[..4].copy_from_slice(&length.to_le_bytes());
+                if row != previous {
+                    passes = test(&row)?;
+                    std::mem::swap(&mut row, &mut previous);
+                }
+                *flag = passes;
+            }
+        }
+        Some(rows)
+    }
+
+    /// For each row, whether it has a cell in the column at `at`.
+    fn rows_with(&self, at: usize) -> Option<Vec<bool>> {
+        if self.columns[at].count == self.rows {
+            return Some(vec![true; self.rows]);
+        }
+        let shapes = self.shapes()?.into_iter();
+        let has_column: Vec<bool> = shapes.map(|it| it.contains(&(at as u8))).collect();
+        let shapes = self.list(&self.shape_numbers)?.into_iter();
+        shapes
+            .map(|it| has_column.get(usize::try_from(it).ok()?).copied())
+            .collect()
+    }
+
     /// The value of a field in each row; `None` if any value is not a [`Number`].
     pub fn numbers(&self, name: &str) -> Option<Vec<Number>> {
         let mut numbers = vec![None; self.rows];
@@ -175,10 +227,8 @@ impl<B: AsRef<[u8]>> Block<B> {
                 }
                 continue;
             }
-            let shapes = self.shapes()?.into_iter();
-            let has_column: Vec<bool> = shapes.map(|it| it.contains(&(at as u8))).collect();
-            for (value, shape) in numbers.iter_mut().zip(self.list(&self.shape_numbers)?) {
-                if *has_column.get(usize::try_from(shape).ok()?)? {
+            for (value, has_cell) in numbers.iter_mut().zip(self.rows_with(at)?) {
+                if has_cell {
                     *value = Some(next()?);
                 }
             }

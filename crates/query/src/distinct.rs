@@ -1,10 +1,10 @@
 //! `distinct`: reads the documents, or one entry per value of an index that begins with the path.
-//! If a key is ambiguous (keys do not distinguish numeric types), its document is fetched.
+//! If a value cannot be decoded from its entry, the document is fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocument};
+use bson::{RawArrayBuf, RawBsonRef, RawDocument};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{LeafArrays, Path};
@@ -211,7 +211,9 @@ impl SkippingScan<'_> {
         let position = position_of(&scan.index, path).expect("the index was chosen for the path");
         let direction = scan.index.fields[position].1;
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let mut passed_over = 0;
+        let has_plain_values =
+            !scan.index.may_hold_arrays(path.as_str()) && scan.index.collation.is_none();
+        let (mut passed_over, mut buffer) = (0, Vec::new());
         for entry in self.state.range(Bound::Included(from), end) {
             let (key, value) = entry?;
             self.counts.keys += 1;
@@ -239,15 +241,17 @@ impl SkippingScan<'_> {
                 continue;
             }
             passed_over = 0;
-            if let Some(value) =
-                field.and_then(|(field, _)| decode_exact_value(&scan.index, path, field, direction))
-            {
-                values.add(value.as_raw_bson_ref())?;
-                continue;
-            }
             let Some(parts) = keyspace::index_entry_parts(scan.index.unique, &key, &value) else {
                 continue;
             };
+            let value_type = scan.index.type_in(&parts, position);
+            let decoded = field.filter(|_| has_plain_values).and_then(|(field, _)| {
+                key_encoding::decode(field, direction, value_type, &mut buffer)
+            });
+            if let Some(value) = decoded {
+                values.add_if_present(value)?;
+                continue;
+            }
             if field.is_none()
                 && scan.index.multikey
                 && !self.read_for_long_keys.insert(parts.id.to_vec())
@@ -263,19 +267,6 @@ impl SkippingScan<'_> {
         }
         Ok(None)
     }
-}
-
-/// Decodes an index field, if its encoding determines the value exactly.
-fn decode_exact_value(
-    index: &IndexEntry,
-    path: &Path,
-    field: &[u8],
-    direction: Direction,
-) -> Option<RawBson> {
-    if index.may_hold_arrays(path.as_str()) || index.collation.is_some() {
-        return None;
-    }
-    key_encoding::exact(field, direction)
 }
 
 impl DistinctRequest {
@@ -340,16 +331,19 @@ impl Values {
         let mut result = Ok(());
         path.any(document, LeafArrays::Whole, &mut |value| {
             result = match value {
-                None if self.missing_is_null => self.add(RawBsonRef::Null),
-                None => Ok(()),
                 Some(RawBsonRef::Array(members)) => {
                     raw::sound_members(members).try_for_each(|value| self.add(value))
                 }
-                Some(value) => self.add(value),
+                value => self.add_if_present(value),
             };
             result.is_err()
         });
         result
+    }
+
+    fn add_if_present(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
+        let value = value.or(self.missing_is_null.then_some(RawBsonRef::Null));
+        value.map_or(Ok(()), |it| self.add(it))
     }
 
     fn add(&mut self, value: RawBsonRef<'_>) -> Result<(), DocumentError> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use document::Collation;
-use document::path::Path;
+use document::path::{Path, split_first};
 use query_language::Context;
 use query_language::aggregation::GroupEnds;
 use query_language::filter::Filter;
@@ -61,6 +61,10 @@ pub(crate) struct ParsedFind {
     pub collation: Option<Collation>,
     /// The top-level fields that are needed if there is no projection; `None` for all.
     pub needed: Option<BTreeSet<String>>,
+    /// Like `needed`, but with dotted paths where only part of a field is needed.
+    pub needed_paths: Option<BTreeSet<String>>,
+    /// See [`Requirements::ignores_order`].
+    pub ignores_order: bool,
     /// The top-level fields that the filter, the sort and the consumer of the rows need; `None` for
     /// all.
     pub stored_fields: Option<BTreeSet<String>>,
@@ -118,6 +122,8 @@ impl ParsedFind {
             is_of_write: request.is_of_write,
             collation,
             needed: None,
+            needed_paths: None,
+            ignores_order: false,
             stored_fields: None,
             group_ends: None,
             takes_columns: false,
@@ -126,23 +132,22 @@ impl ParsedFind {
         })
     }
 
-    /// The top-level fields needed to build rows; `None` for all.
-    fn needed_fields(&self) -> Option<BTreeSet<String>> {
+    /// The paths needed to build rows; `None` for all.
+    fn paths_of_rows(&self) -> Option<BTreeSet<String>> {
         if self.shape.return_key || self.shape.show_record_id {
             return None;
         }
         match &self.projection {
-            Some(projection) => {
-                let included = projection.included_fields()?;
-                Some(included.into_iter().map(str::to_owned).collect())
-            }
-            None => self.needed.clone(),
+            Some(projection) => projection.included_paths(),
+            None => self.needed_paths.clone(),
         }
     }
 
-    /// Declares that only these top-level fields of the rows are read.
-    pub fn needing(mut self, fields: impl IntoIterator<Item = String>) -> ParsedFind {
-        self.needed = Some(fields.into_iter().collect());
+    /// Declares that only the values at these paths are read, in any order.
+    pub fn needing<const N: usize>(mut self, paths: [&str; N]) -> ParsedFind {
+        self.needed = Some(paths.map(|it| split_first(it).0.to_owned()).into());
+        self.needed_paths = Some(paths.map(str::to_owned).into());
+        self.ignores_order = self.limit.is_none();
         self
     }
 
@@ -153,7 +158,7 @@ impl ParsedFind {
             separates_missing: true,
             ends: Vec::new(),
         });
-        ParsedFind { group_ends, ..self }.needing(path.components().next().map(str::to_owned))
+        ParsedFind { group_ends, ..self }.needing([path.as_str()])
     }
 
     pub fn shape(&self) -> QueryShape<'_> {
@@ -190,7 +195,8 @@ impl ParsedFind {
         let wanted = Requirements {
             filter: &self.filter,
             sort: self.sort.as_ref(),
-            needed: self.needed_fields(),
+            needed: self.paths_of_rows(),
+            ignores_order: self.ignores_order,
             collation: self.collation.as_ref(),
             rows_max: self.limit.map(|limit| limit.saturating_add(self.skip)),
             skip: self.skip,

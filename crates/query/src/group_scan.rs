@@ -378,7 +378,10 @@ impl GroupRows {
             return Ok(Visit::Mismatch);
         }
         let covering = planned.plan.covering.as_ref();
-        if let Some(row) = covering.and_then(|covering| covering.of_entry(key, value)) {
+        if let Some(row) = covering.and_then(|covering| covering.untested_row(key, value)) {
+            if !planned.plan.covers_filter && !planned.find.filter.try_matches(&row)? {
+                return Ok(Visit::Mismatch);
+            }
             self.counts.matched += 1;
             return Ok(Visit::Match(row.into()));
         }

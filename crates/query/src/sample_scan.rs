@@ -9,19 +9,17 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use bson::{RawBsonRef, RawDocument};
-use document::raw;
 use query_language::aggregation::LeadingSample;
 use query_language::resources::MemoryShare;
 use state_machine::catalog::Layout;
-use state_machine::{EntryScan, ReadableState, Slice, keyspace};
+use state_machine::{EntryScan, ReadableState, Slice};
 
 use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::interrupt::Interrupt;
 use crate::plan::Access;
-use crate::plan::bounds::end_of;
 use crate::row::Row;
+use crate::scan::numbering::{Numbering, all_documents};
 use crate::scan::step::ScanCounts;
 
 /// A lookup costs about as much as scanning this many documents.
@@ -49,15 +47,6 @@ pub(crate) struct SampleRows {
     is_scanning: bool,
     counts: ScanCounts,
     _share: MemoryShare,
-}
-
-/// The range of integers (record ids or `_id`s) on which a collection's keys are based.
-struct Numbering {
-    collection_id: u32,
-    is_clustered: bool,
-    first: i64,
-    /// The number of integers from the first document's id to the last document's, inclusive.
-    span: u64,
 }
 
 impl SampleRows {
@@ -188,53 +177,4 @@ impl SampleRows {
         self.taken
             .contains(&numbering.first.wrapping_add_unsigned(low))
     }
-}
-
-impl Numbering {
-    fn of(
-        state: &dyn ReadableState,
-        collection_id: u32,
-        is_clustered: bool,
-    ) -> Result<Option<Numbering>, QueryError> {
-        let number = |(key, document): (Slice, Slice)| {
-            if !is_clustered {
-                return i64::try_from(keyspace::record_id(&key)?).ok();
-            }
-            match raw::field(RawDocument::from_bytes(&document[..]).ok()?, "_id")? {
-                RawBsonRef::Int32(id) => Some(i64::from(id)),
-                RawBsonRef::Int64(id) => Some(id),
-                _ => None,
-            }
-        };
-        let first = all_documents(state, collection_id).next().transpose()?;
-        let last = all_documents(state, collection_id)
-            .next_back()
-            .transpose()?;
-        let end = last.and_then(number).and_then(|last| last.checked_add(1));
-        Ok(first
-            .and_then(number)
-            .zip(end)
-            .map(|(first, end)| Numbering {
-                collection_id,
-                is_clustered,
-                first,
-                span: end.abs_diff(first),
-            }))
-    }
-
-    fn key(&self, number: i64) -> Vec<u8> {
-        if self.is_clustered {
-            keyspace::document_key(self.collection_id, RawBsonRef::Int64(number))
-        } else {
-            keyspace::record_key(self.collection_id, number.cast_unsigned())
-        }
-    }
-}
-
-/// The documents of a collection with their keys.
-pub(crate) fn all_documents(state: &dyn ReadableState, collection_id: u32) -> EntryScan {
-    let prefix = keyspace::documents_prefix(collection_id);
-    let end = end_of(&prefix);
-    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-    state.range(Bound::Included(&prefix), end)
 }

@@ -131,11 +131,13 @@ fn filter() -> impl Strategy<Value = Document> {
     ];
     let all = prop::collection::vec(leaf.boxed(), 1..3).prop_map(|all| doc! { "$and": all });
     let any = prop::collection::vec(all.clone(), 2..4).prop_map(|any| doc! { "$or": any });
+    let both = (all.clone(), any.clone()).prop_map(|(all, any)| doc! { "$and": [all, any] });
     prop_oneof![
         1 => Just(doc! {}),
-        6 => all.clone(),
-        2 => any.clone(),
-        3 => (all, any).prop_map(|(all, any)| doc! { "$and": [all, any] }),
+        2 => (all.clone(), both.clone()).prop_map(|(all, both)| doc! { "$or": [all, both] }),
+        6 => all,
+        2 => any,
+        3 => both,
     ]
 }
 

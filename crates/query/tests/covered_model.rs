@@ -337,16 +337,26 @@ proptest! {
 
 #[test]
 fn a_covered_query_fetches_documents_only_for_ambiguous_index_entries() {
+    check_fetched_documents(9);
+    check_fetched_documents(10);
+}
+
+/// An index from below feature level 10 stores no types.
+fn check_fetched_documents(feature_level: u32) {
+    let has_types = feature_level >= 10;
     let documents = (0..20).map(|number| {
         let text = format!("{}", number % 4);
         doc! { "b": DateTime::from_millis(number), "a": text }
     });
     let case = Case {
         documents: documents.collect(),
-        indexes: vec![(doc! { "a": 1, "b": -1 }, doc! {})],
+        indexes: Vec::new(),
         queries: Vec::new(),
     };
     let mut database = database(&case, true);
+    database.feature_level = feature_level;
+    let spec = doc! { "key": { "a": 1, "b": -1 }, "name": "index" };
+    database.create_index(raw(&spec)).unwrap();
     let query = Query {
         filter: doc! { "a": { "$gte": "2" } },
         sort: Some(doc! { "a": 1, "b": -1 }),
@@ -382,13 +392,10 @@ fn a_covered_query_fetches_documents_only_for_ambiguous_index_entries() {
     assert_eq!(covered(&database.reader(), &on_keys), (true, 0));
     let typed = doc! { "a": { "$gte": "2", "$type": "string" } };
     let tested = of(typed, query.projection.clone());
-    assert!(
-        !covered(&database.reader(), &tested).0,
-        "the index does not tell what matches"
-    );
+    assert_eq!(covered(&database.reader(), &tested).0, has_types);
 
-    // The index entries for null, missing and a number are ambiguous, so exactly these three
-    // documents are fetched.
+    // Without types, the entries for null, missing and a number are ambiguous, so exactly these
+    // three documents are fetched.
     for fields in [
         doc! { "a": "3", "b": null },
         doc! { "a": "3" },
@@ -401,7 +408,8 @@ fn a_covered_query_fetches_documents_only_for_ambiguous_index_entries() {
             .write(WritePlanner::insert(WriteOptions::new(namespace()), insert))
             .unwrap();
     }
-    assert_eq!(covered(&database.reader(), &query), (true, 3));
+    let fetched = if has_types { 0 } else { 3 };
+    assert_eq!(covered(&database.reader(), &query), (true, fetched));
     let found = rows(query::find(
         &database.reader().snapshot(),
         find(&query, None),

@@ -132,7 +132,7 @@ fn count_and_distinct_report_their_plan_and_examined_counts() {
     };
     query::distinct(&snapshot, distinct).unwrap();
     let (plan, keys, documents) = heard.all();
-    assert_eq!((plan.as_str(), documents), ("DISTINCT_SCAN { a: 1 }", 10));
+    assert_eq!((plan.as_str(), documents), ("DISTINCT_SCAN { a: 1 }", 0));
     assert!(keys >= 10, "{keys}");
 }
 

@@ -18,6 +18,7 @@ use state_machine::{Command, Reply, SeriesSearch, Snapshot, keyspace};
 use storage_engine::{Engine, LsmEngine, Options};
 
 use crate::parallel_model::{Client, Mode};
+use crate::pipelines::measure;
 use crate::support::{Database, delete, namespace, pipeline, raw, rows};
 
 const STEP_MS: i64 = 47_000;
@@ -98,6 +99,29 @@ fn measurement(random: &mut Random, series: usize, step: i64) -> Document {
         1..300 => document.insert("w", step as i32),
         _ => None,
     };
+    // Constant for whole blocks, except in the first series.
+    let names = [
+        bson!("ok"),
+        bson!("Ok"),
+        bson!("failed"),
+        bson!(true),
+        Bson::Null,
+        bson!(["failed"]),
+    ];
+    let state = if series == 0 {
+        pick(random, &names)
+    } else {
+        names[(step / 250) as usize].clone()
+    };
+    let nested = [
+        bson!({ "n": tenths }),
+        bson!({ "n": state.clone() }),
+        bson!([{ "n": 7 }]),
+        bson!({}),
+        bson!(7),
+    ];
+    document.insert("o", pick(random, &nested[..=series]));
+    document.extend((series != 3).then(|| ("state".to_owned(), state)));
     document
 }
 
@@ -123,6 +147,10 @@ fn filter(random: &mut Random) -> Document {
         doc! { "$or": [{ "i": 1 }, { "d": { "$gt": number } }] },
         doc! { "w": pick(random, &[Bson::Null, bson!("text"), bson!(f64::NAN)]) },
         doc! { "$expr": { "$lt": ["$w", number] } },
+        doc! { "state": pick(random, &[bson!("failed"), bson!({ "$ne": "ok" }), bson!({ "$regex": "k$" }), bson!(true), Bson::Null]) },
+        doc! { "o.n": pick(random, &[bson!(7), bson!({ "$lt": number }), bson!("Ok"), bson!({ "$exists": false })]) },
+        doc! { "o": { "$elemMatch": { "n": 7 } } },
+        doc! { "$or": [{ "state": "failed", "v": { "$lt": number } }, { "m.s": 2, "t": { "$gt": at(step) } }, { "o.n": number }] },
     ];
     let parts = [
         pick(random, &by_meta),
@@ -408,4 +436,109 @@ fn last_point_distinct_meta_and_rare_value_queries_examine_few_documents() {
         4 * 5
     );
     assert!(of(&[doc! { "$match": { "v": { "$gt": 90 } } }]) <= 1_024);
+}
+
+#[test]
+fn blocks_without_a_match_are_skipped_for_any_type_and_path_and_in_a_disjunction() {
+    let mut series = Series::new();
+    let reading = |n: i32| {
+        let is_rare = n == 5_000;
+        let state = if is_rare {
+            "failed".to_owned()
+        } else {
+            format!("ok {}", n % 9)
+        };
+        let mut reading = doc! { "t": at((n / 4).into()), "m": n % 4, "state": state, "flag": is_rare, "o": { "n": n }, "v": n };
+        reading.extend((!is_rare).then(|| ("usual".to_owned(), bson!(1))));
+        reading
+    };
+    series.insert((0..8_000).map(reading));
+    series.compact();
+    for filter in [
+        doc! { "state": "failed" },
+        doc! { "state": { "$regex": "ile" } },
+        doc! { "flag": true },
+        doc! { "o.n": 5_000 },
+        doc! { "usual": null },
+        doc! { "$or": [{ "v": { "$lt": 0 } }, { "state": "failed", "m": 0 }] },
+    ] {
+        let stages = [
+            doc! { "$match": filter },
+            doc! { "$project": { "_id": 0, "v": 1 } },
+        ];
+        let (found, work) = measure(&series.database, pipeline(&stages));
+        assert!(
+            found == [doc! { "v": 5_000 }] && work.documents <= 1_024,
+            "{stages:?} {work:?}"
+        );
+    }
+}
+
+#[test]
+fn a_secondary_index_is_used_only_where_it_is_cheaper_than_the_key_order() {
+    let mut series = Series::new();
+    let reading = |n: i32| doc! { "t": at((n / 20).into()), "m": { "id": n % 20, "site": n % 2 }, "v": n * 7 % 1_000, "w": n };
+    series.insert((0..6_000).map(reading));
+    let matching = |filter: Document| doc! { "$match": filter };
+    let latest = |count: i32| [doc! { "$sort": { "t": -1 } }, doc! { "$limit": count }];
+    let total = doc! { "$group": { "_id": null, "sum": { "$sum": "$w" } } };
+    let cases = [
+        (
+            vec![matching(doc! { "m.id": 3, "t": { "$gte": at(100) } })],
+            "CLUSTERED_IXSCAN",
+        ),
+        (
+            vec![matching(doc! { "m.site": 1 }), total.clone()],
+            "CLUSTERED_IXSCAN",
+        ),
+        (
+            vec![matching(doc! { "v": { "$gt": 100 } }), total.clone()],
+            "COLLSCAN",
+        ),
+        (
+            vec![
+                matching(doc! { "$or": [{ "v": { "$gt": 100 } }, { "t": at(0) }] }),
+                total.clone(),
+            ],
+            "COLLSCAN",
+        ),
+        (
+            [&[matching(doc! { "m.id": 99 })], &latest(1)[..]].concat(),
+            "CLUSTERED_IXSCAN",
+        ),
+        (vec![matching(doc! { "v": 14 }), total], "IXSCAN { v: 1 }"),
+        (vec![matching(doc! { "t": at(7) })], "IXSCAN { t: 1 }"),
+        (latest(10).to_vec(), "IXSCAN { t: 1 }"),
+    ];
+    let answer = |series: &Series, stages: &[Document]| {
+        let (found, work) = measure(&series.database, pipeline(stages));
+        let mut values = Vec::from_iter(
+            found
+                .iter()
+                .map(|it| format!("{:?}", it.get("sum").or(it.get("t")))),
+        );
+        values.sort();
+        (values, work)
+    };
+    let expected = Vec::from_iter(cases.iter().map(|it| answer(&series, &it.0).0));
+    for key in [
+        doc! { "t": 1 },
+        doc! { "m.site": 1, "t": 1 },
+        doc! { "v": 1 },
+    ] {
+        let spec = doc! { "name": key.to_string(), "key": key };
+        series.database.create_index(raw(&spec)).unwrap();
+    }
+    for has_blocks in [false, true] {
+        if has_blocks {
+            series.compact();
+        }
+        for ((stages, plan), expected) in cases.iter().zip(&expected) {
+            let (found, work) = answer(&series, stages);
+            assert!(
+                found == *expected && work.plans[0].starts_with(plan),
+                "{has_blocks} {stages:?} {work:?}"
+            );
+        }
+    }
 }

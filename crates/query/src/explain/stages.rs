@@ -85,9 +85,10 @@ pub(super) fn winning_plan(
     };
     if !counts_entries
         && (planned.plan.covering.is_some() || planned.selects_entries())
-        && let Some(stage) = entries(&planned.plan.access)?
+        && let Some(mut stage) = entries(&planned.plan.access)?
     {
         if planned.plan.covering.is_some() {
+            stage.extend(filter.map(|it| ("filter".to_owned(), it.into())));
             return Ok(stages_above(find, must_sort, true, stage));
         }
         let selected = sorted_and_skipped(find, must_sort, stage);

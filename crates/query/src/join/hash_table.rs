@@ -20,7 +20,7 @@ use super::{Foreign, or_null};
 use crate::error::QueryError;
 use crate::find::ParsedFind;
 use crate::row::Row;
-use crate::sample_scan::all_documents;
+use crate::scan::numbering::all_documents;
 use crate::usage;
 
 /// The memory limit for cached copies of documents.

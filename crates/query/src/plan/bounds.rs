@@ -27,6 +27,12 @@ pub(crate) enum KeyRange {
 }
 
 impl KeyRange {
+    /// The least key in the range.
+    pub fn start(&self) -> &[u8] {
+        let (KeyRange::Point(key) | KeyRange::Span(key, _)) = self;
+        key
+    }
+
     /// Whether a bound of the range exceeds the length at which stored keys are truncated.
     pub fn has_long_end(&self) -> bool {
         let is_long = |key: &[u8]| keyspace::is_long(keyspace::id_part(key));

@@ -62,6 +62,35 @@ impl<'a> Conjunction<'a> {
         }
     }
 
+    /// The branches of each disjunction that `bounds` do not express, if it has at most
+    /// `branches_max`. None for the conjunction of a branch.
+    pub fn disjunctions(&self, branches_max: usize) -> impl Iterator<Item = Vec<Conjunction<'a>>> {
+        let filter = match self.source {
+            Source::Filter(filter) if self.has_disjunction => Some(filter),
+            _ => None,
+        };
+        // Splitting one disjunction takes time in proportion to the whole filter.
+        let all = filter
+            .into_iter()
+            .flat_map(Filter::disjunctions)
+            .take(branches_max);
+        all.filter(move |it| it.len() <= branches_max)
+            .map(|branches| {
+                let branches = branches.into_iter();
+                branches
+                    .map(|it| Conjunction::of_disjunct(it, self.collation))
+                    .collect()
+            })
+    }
+
+    /// The branch of a disjunction that this is made from, if any.
+    pub fn disjunct(&self) -> Option<&Disjunct<'a>> {
+        match &self.source {
+            Source::Filter(_) => None,
+            Source::Disjunct(disjunct) => Some(disjunct),
+        }
+    }
+
     /// Whether any condition is unsatisfiable.
     pub fn is_unsatisfiable(&self) -> bool {
         self.bounds.iter().any(|bounds| bounds.intervals.is_empty())

@@ -141,13 +141,20 @@ pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
 }
 
 /// Whether different paths can have the same entry. A wildcard index has the same entry for
-/// `{"a.b": 1}` as for `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not
-/// prove a match, and even a document without arrays can have several entries for one path.
+/// `{"a.b": 1}` as for `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So even a
+/// document without arrays can have several entries for one path.
 pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     matches!(
         index.kind,
         IndexKind::WildcardPrefix { .. } | IndexKind::WildcardPath { .. }
     )
+}
+
+/// Whether an entry of this wildcard form proves that its document has that value, and no other, at
+/// the form's path.
+pub(crate) fn proves_path(index: &IndexEntry) -> bool {
+    matches!(&index.kind, IndexKind::WildcardPath { path, with_subpaths: false, .. }
+        if !index.may_have_ambiguous_names() && !index.may_hold_arrays(path))
 }
 
 /// Converts value intervals to intervals of the values that the index stores.

@@ -1,6 +1,7 @@
 //! The plan types: an access path and the work that remains after it, and the index bounds
 //! that they are made of. `planner` chooses a plan and `scan` executes it.
 
+mod block_filter;
 pub(crate) mod bounds;
 pub(crate) mod conjunction;
 pub(crate) mod covering;
@@ -32,7 +33,8 @@ pub(crate) struct Plan {
     /// Whether the access path returns only matching documents, so that a count need not fetch
     /// them.
     pub covers_filter: bool,
-    /// Set if rows are built from index entries alone, which implies `covers_filter`.
+    /// Set if rows are built from index entries alone. Without `covers_filter`, they have the
+    /// fields that the filter reads.
     pub covering: Option<Covering>,
     /// The rejected plans: each access, and whether it would need a sort.
     pub rejected: Vec<(Access, bool)>,
@@ -78,6 +80,15 @@ pub(crate) enum Access {
 }
 
 impl Access {
+    /// The scans of an index access or a union; empty for any other access.
+    pub fn index_scans(&self) -> &[IndexScan] {
+        match self {
+            Access::Index(scan) => std::slice::from_ref(scan),
+            Access::Union(union) => &union.branches,
+            _ => &[],
+        }
+    }
+
     /// The ids of the indexes that this access path scans.
     fn index_ids(&self) -> Vec<u32> {
         match self {

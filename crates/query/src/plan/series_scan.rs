@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range, RangeInclusive};
 
-use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
+use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use document::Collation;
 use document::key_encoding::{self, Direction};
-use document::order::{TypeClass, type_class};
 use document::path::{Path, index_keys_in};
 use query_language::filter::{Interval, OnArrays, PathBounds};
 use state_machine::catalog::time_series::{SERIES_BYTES_MAX, TimeSeries};
 use state_machine::{ColumnBlock, Piece, ReadableState, keyspace};
 
+use super::block_filter::BlockFilter;
+pub(crate) use super::block_filter::constants_of;
 use super::bounds::{self, KeyRange};
 use super::conjunction::Conjunction;
 use super::key_check::KeyCheck;
@@ -43,9 +44,8 @@ pub(crate) struct SeriesScan {
     pub fields: Option<BTreeSet<String>>,
     meta_field: Option<String>,
     conditions: Vec<MetaCondition>,
-    /// Bounds on top-level fields other than the time and meta fields. A match has a value within
-    /// the intervals of each.
-    value_bounds: Vec<(String, Vec<Interval>)>,
+    /// The conditions that the key order does not serve.
+    values: BlockFilter,
 }
 
 /// How many matches a scan must return from each end of a series, in addition to any that tie with
@@ -78,7 +78,9 @@ impl SeriesScan {
             fields: None,
             meta_field: series.meta_field.clone(),
             conditions: Vec::new(),
-            value_bounds: Vec::new(),
+            values: BlockFilter::new(conjunction, |path| {
+                path == series.time_field || series.is_meta_path(path)
+            }),
         };
         let mut times = bounds::everything();
         for conjunct in &conjunction.bounds {
@@ -87,12 +89,6 @@ impl SeriesScan {
                 scan.decides_by_series &= conjunct.exact;
             } else if !series.is_meta_path(&conjunct.path) {
                 scan.decides_by_series = false;
-                if conjunct.intervals.iter().all(is_of_numbers_or_dates)
-                    && !conjunct.path.contains('.')
-                {
-                    scan.value_bounds
-                        .push((conjunct.path.to_string(), conjunct.intervals.clone()));
-                }
             } else if !matches!(conjunct.on_arrays, OnArrays::Invalid) {
                 let collation = conjunction.collation.filter(|_| conjunct.collated);
                 scan.add_condition(conjunct, collation);
@@ -121,12 +117,12 @@ impl SeriesScan {
 
     /// Whether the scan may be able to skip column blocks by their headers.
     pub fn skips_blocks(&self) -> bool {
-        self.is_bounded() || !self.value_bounds.is_empty()
+        self.is_bounded() || !self.values.is_empty()
     }
 
     /// Whether the scan needs only some of the rows or columns in its time range.
     pub fn is_selective(&self) -> bool {
-        self.fields.is_some() || !self.value_bounds.is_empty()
+        self.fields.is_some() || self.values.has_numeric_condition()
     }
 
     /// Declares that only these top-level fields are read.
@@ -139,22 +135,24 @@ impl SeriesScan {
         self.fields = Some(fields);
     }
 
-    /// Whether `value_bounds` can be used to skip blocks, judged by whether the first column block
-    /// records a minimum and maximum for a bounded field.
+    /// Whether the scan has conditions on values, and column blocks to test them on.
     pub fn skips_by_values(&self, state: &dyn ReadableState) -> Result<bool, QueryError> {
-        if self.value_bounds.is_empty() {
-            return Ok(false);
-        }
-        let mut names = self.value_bounds.iter().map(|(name, _)| name);
-        let block = self.first_block(state)?;
-        Ok(block.is_some_and(|block| names.any(|it| block.extremes(it).is_some())))
+        Ok(!self.values.is_empty() && self.first_block(state)?.is_some())
     }
 
-    /// A copy of the scan without `value_bounds`, which reads every measurement of its series and
-    /// time range.
+    /// A copy of the scan that reads every measurement of its series and time range.
     pub fn without_value_bounds(&self) -> SeriesScan {
         SeriesScan {
-            value_bounds: Vec::new(),
+            values: BlockFilter::default(),
+            ..self.clone()
+        }
+    }
+
+    /// A copy of the scan that offers each column block that its header does not rule out.
+    pub fn by_headers(&self) -> SeriesScan {
+        SeriesScan {
+            direction: ScanDirection::Forward,
+            offers_columns: true,
             ..self.clone()
         }
     }
@@ -193,28 +191,9 @@ impl SeriesScan {
         Some(start..end.max(start))
     }
 
-    /// One flag per row of the block: false if `value_bounds` show that the row cannot match.
+    /// One flag per row of the block: false if its values show that the row cannot match.
     pub fn rows_with_values(&self, block: &ColumnBlock) -> Vec<bool> {
-        let mut rows = vec![true; block.rows()];
-        for (name, intervals) in &self.value_bounds {
-            let Some((least, greatest)) = approximate_hull(intervals) else {
-                continue;
-            };
-            // Branchless, so that the loops are vectorized. A NaN never excludes its row.
-            let test =
-                |(row, value): (&mut bool, f64)| *row &= !((value < least) | (value > greatest));
-            let rows = rows.iter_mut();
-            if let Some(values) = block.doubles(name) {
-                rows.zip(values).for_each(test);
-            } else if let Some(values) = block.integers(name) {
-                rows.zip(values.into_iter().map(f64::from)).for_each(test);
-            } else if let Some(values) = block.numbers(name) {
-                let values = values.into_iter().map(|it| it.and_then(approximate));
-                rows.zip(values.map(|it| it.unwrap_or(f64::NAN)))
-                    .for_each(test);
-            }
-        }
-        rows
+        self.values.rows(block)
     }
 
     /// False if the meta value of a block shows that its series has no match.
@@ -224,20 +203,9 @@ impl SeriesScan {
                 .is_none_or(|meta| self.includes_series_of(&meta))
     }
 
-    /// False if the block's minima and maxima show that none of its rows can match.
+    /// False if the block's header shows that none of its rows can match.
     pub fn includes_values_of(&self, block: &ColumnBlock) -> bool {
-        self.value_bounds.iter().all(|(name, intervals)| {
-            let overlaps = |[least, greatest]: &[RawBsonRef<'_>; 2]| {
-                let values = Interval {
-                    lower: Bound::Included((*least).into()),
-                    upper: Bound::Included((*greatest).into()),
-                };
-                !bounds::intersect(intervals, &[values]).is_empty()
-            };
-            block
-                .extremes(name)
-                .is_none_or(|all| all.iter().any(overlaps))
-        })
+        self.values.may_match(block)
     }
 
     /// False if no measurement in the series of `measurement` can match. Equal meta values have
@@ -260,67 +228,6 @@ impl SeriesScan {
             });
         }
     }
-}
-
-fn is_of_numbers_or_dates(interval: &Interval) -> bool {
-    let class = |end: &Bound<RawBson>| match end {
-        Bound::Included(value) | Bound::Excluded(value) => {
-            Some(type_class(value.as_raw_bson_ref()))
-        }
-        Bound::Unbounded => None,
-    };
-    [&interval.lower, &interval.upper]
-        .iter()
-        .all(|end| matches!(class(end), Some(TypeClass::Number | TypeClass::DateTime)))
-}
-
-/// Converts a non-decimal number or a date to the nearest double. Rounding never reverses the order
-/// of two values.
-fn approximate(value: RawBsonRef<'_>) -> Option<f64> {
-    match value {
-        RawBsonRef::Double(double) => Some(double),
-        RawBsonRef::Int32(integer) => Some(integer.into()),
-        RawBsonRef::Int64(integer) => Some(integer as f64),
-        RawBsonRef::DateTime(date) => Some(date.timestamp_millis() as f64),
-        _ => None,
-    }
-}
-
-/// The inclusive minimum and maximum of the [`approximate`] values in `intervals`, ignoring NaN.
-fn approximate_hull(intervals: &[Interval]) -> Option<(f64, f64)> {
-    let end = |bound: &Bound<RawBson>| match bound {
-        Bound::Included(value) | Bound::Excluded(value) => {
-            let value = value.as_raw_bson_ref();
-            // NaN sorts below all numbers in BSON, so `max` maps it to negative infinity.
-            Some((
-                type_class(value),
-                approximate(value)?.max(f64::NEG_INFINITY),
-            ))
-        }
-        Bound::Unbounded => None,
-    };
-    let empty = (f64::INFINITY, f64::NEG_INFINITY);
-    intervals
-        .iter()
-        .try_fold(empty, |(least, greatest), interval| {
-            let (lower, upper) = (end(&interval.lower)?, end(&interval.upper)?);
-            (lower.0 == upper.0).then_some((least.min(lower.1), greatest.max(upper.1)))
-        })
-}
-
-/// Builds a document from the fields `names`; `None` unless each is constant in `block`.
-pub(crate) fn constants_of<'n>(
-    block: &ColumnBlock,
-    names: impl IntoIterator<Item = &'n String>,
-) -> Option<RawDocumentBuf> {
-    let mut bytes = vec![0; 4];
-    for name in names {
-        block.append_constant(name, &mut bytes)?;
-    }
-    bytes.push(0);
-    let length = u32::try_from(bytes.len()).ok()?;
-    bytes[..4].copy_from_slice(&length.to_le_bytes());
-    RawDocumentBuf::from_bytes(bytes).ok()
 }
 
 /// The range of keys that start with `prefix`, which must be a prefix of document keys.

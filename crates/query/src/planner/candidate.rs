@@ -1,7 +1,6 @@
 //! Evaluates one index against a conjunction of conditions.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use document::key_encoding::Direction;
@@ -166,8 +165,12 @@ impl Candidate {
                 || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
             sound: is_sound(index, conjunction),
             covers_filter: bounds.is_exact
-                && !index_kind::has_ambiguous_paths(index)
-                && (!index.multikey || index.kind.is_ordered() && decides_long_keys()),
+                && match index_kind::has_ambiguous_paths(index) {
+                    true => {
+                        index_kind::proves_path(index) && (!index.multikey || decides_long_keys())
+                    }
+                    false => !index.multikey || index.kind.is_ordered() && decides_long_keys(),
+                },
             is_widened: false,
             is_dominated: false,
             scan,
@@ -183,6 +186,11 @@ impl Candidate {
     /// Whether the scan is both correct and useful.
     pub fn is_eligible(&self) -> bool {
         self.sound && (self.is_bounded() || self.gives_order || self.leaves_out)
+    }
+
+    /// Whether the scan finds every matching document.
+    pub fn is_sound(&self) -> bool {
+        self.sound
     }
 
     /// Whether the scan reads only part of the index.
@@ -220,17 +228,13 @@ impl Candidate {
         rank(self).cmp(&rank(other))
     }
 
-    /// Makes this a covered scan if the index has all `needed` fields, and the sort fields too if
-    /// the rows still have to be sorted.
-    pub fn covering(
-        mut self,
-        layout: Layout,
-        needed: &BTreeSet<String>,
-        sort: Option<&SortSpec>,
-    ) -> Candidate {
-        if self.covers_filter && self.exploded.is_none() {
-            let sort = sort.filter(|_| !self.gives_order);
-            self.covering = Covering::new(layout, &self.scan.index, needed, sort);
+    /// Makes this a covered scan if the index has all needed paths, those of the sort if the rows
+    /// still have to be sorted, and those of the filter if the bounds do not decide it.
+    pub fn covering(mut self, layout: Layout, wanted: &Requirements<'_>) -> Candidate {
+        if let Some(needed) = wanted.needed.as_ref().filter(|_| self.exploded.is_none()) {
+            let sort = wanted.sort.filter(|_| !self.gives_order);
+            let filter = (!self.covers_filter).then_some(wanted.filter);
+            self.covering = Covering::new(layout, &self.scan, needed, sort, filter);
         }
         self
     }

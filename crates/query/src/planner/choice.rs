@@ -80,8 +80,8 @@ pub(super) fn best_plan(
         let plans = rivals
             .iter()
             .map(|at| candidates[*at].clone().into_plan(wanted));
-        let plans = plans.chain(others.iter().cloned()).collect();
-        winner = trial_runs::winner(state, collection, wanted, plans, favorite)?;
+        let plans: Vec<Plan> = plans.chain(others.iter().cloned()).collect();
+        winner = trial_runs::winner(state, collection, wanted, &plans, favorite)?;
     }
     let Some(&position) = rivals.get(winner) else {
         return Ok(Plan {

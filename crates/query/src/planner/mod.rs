@@ -2,7 +2,8 @@
 //!
 //! An equality on `_id`, a hint, `$text` and `$near` each determine the plan. Otherwise `choice`
 //! decides among the ready indexes (`candidate`), unions of index scans for the branches of a
-//! disjunction (`union`), and a collection scan.
+//! disjunction (`union`), and a collection scan. If the winner reads much of the collection,
+//! `whole_scan` looks for a cheaper way to do that.
 
 mod cached_choice;
 pub(crate) mod candidate;
@@ -17,10 +18,13 @@ mod point_read;
 pub(crate) mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
+mod selectivity;
+mod series_cost;
 pub(crate) mod text_search;
 pub(crate) mod time_series;
 mod trial_runs;
 mod union;
+mod whole_scan;
 
 pub use index_filters::AllowedIndexes;
 pub use plan_cache::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
@@ -88,7 +92,8 @@ pub(crate) fn choose(
         };
         return Ok(collection_scan(wanted, direction));
     }
-    choice::best_plan(state, collection, &conjunction, wanted)
+    let plan = choice::best_plan(state, collection, &conjunction, wanted)?;
+    whole_scan::reconsider(state, collection, &conjunction, wanted, plan)
 }
 
 /// Plans a scan of the hinted index between the find's `min` and `max`.
@@ -165,10 +170,7 @@ fn scans_of<'a>(
         others.map(|it| Candidate::of_bounds(collection, index, conjunction, it, wanted.sort));
     std::iter::once(first)
         .chain(others)
-        .map(|it| match &wanted.needed {
-            Some(needed) => it.covering(collection.layout, needed, wanted.sort),
-            None => it,
-        })
+        .map(|it| it.covering(collection.layout, wanted))
 }
 
 /// The fast path for an `_id` lookup, the most frequent find.

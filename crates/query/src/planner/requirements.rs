@@ -12,14 +12,17 @@ use state_machine::catalog::IndexEntry;
 use super::key_limits::KeyLimits;
 use super::query_shape::QueryShape;
 use crate::interrupt::Interrupt;
+use crate::plan::Plan;
 use crate::request::Hint;
 
 /// The parts of a find that affect plan selection.
 pub(crate) struct Requirements<'a> {
     pub filter: &'a Filter,
     pub sort: Option<&'a SortSpec>,
-    /// The top-level fields that are needed; `None` for all.
+    /// The dotted paths that are needed; `None` for all.
     pub needed: Option<BTreeSet<String>>,
+    /// Whether the consumer reads all rows, and its result does not depend on their order.
+    pub ignores_order: bool,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
     /// The sum of the skip and the limit; `None` without a limit.
@@ -44,6 +47,16 @@ pub(crate) struct Requirements<'a> {
 impl Requirements<'_> {
     pub fn wants_order(&self) -> bool {
         self.sort.is_some_and(|sort| !sort.is_empty())
+    }
+
+    /// Whether only the number of rows is needed.
+    pub fn is_count(&self) -> bool {
+        self.needed.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// Whether `plan` fetches the documents that its index entries point to.
+    pub fn fetches_for(&self, plan: &Plan) -> bool {
+        plan.covering.is_none() && !(plan.covers_filter && self.is_count())
     }
 
     /// Whether no index filter excludes `index`.

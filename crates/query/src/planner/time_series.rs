@@ -2,27 +2,22 @@
 
 use document::key_encoding::Direction;
 use document::{DocumentError, ErrorKind, order};
-use query_language::filter::OnArrays;
 use query_language::sort::SortSpec;
 use state_machine::catalog::time_series::{BUCKETS_PREFIX, TimeSeries};
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, ReadableState};
 
 use super::requirements::Requirements;
+use super::series_cost;
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::series_scan::{SeriesEnds, SeriesScan, span_of};
 use crate::plan::{Access, IndexScan, Plan, bounds};
 use crate::request::{Hint, ScanDirection};
-use crate::scan::entries::Entries;
 use crate::scan::measurements::Measurements;
 use crate::scan::step::ScanStep;
 
 /// The maximum keys that the planner reads to determine whether only one series matches.
 const PROBED_KEYS_MAX: usize = 20_000;
-/// The number of measurements whose fetches cost much more than one step from series to series.
-const FETCHES_PER_STEP: usize = 32;
-/// An index scan with fewer keys is kept without a comparison.
-const COMPARED_KEYS_MIN: usize = 256;
 
 /// The plan for `wanted`. With `needs_keys`, the plan's scan must report the storage key of every
 /// measurement, as a write requires.
@@ -45,6 +40,10 @@ pub(crate) fn choose(
     let mut indexes = collection.indexes.iter();
     if !indexes.any(|index| index.is_series_order() && is_hinted(index, wanted.hint)) {
         let plan = super::choose(state, collection, wanted)?;
+        let is_scan_cheaper = |scan: &SeriesScan| {
+            let (query, scan) = ((&conjunction, wanted), (scan, ends.is_some()));
+            series_cost::is_scan_cheaper(state, (collection, series), query, &plan, scan)
+        };
         let is_kept = match &plan.access {
             Access::Nothing => true,
             Access::Collection(direction) => {
@@ -55,17 +54,13 @@ pub(crate) fn choose(
                     && time_order(series, wanted).is_none()
                     && !scan.skips_by_values(state)?
             }
+            Access::Index(_) if wanted.hint.is_some() => true,
             Access::Index(index) => {
                 let is_whole = bounds::is_everything(&index.bounds[0]);
                 let has_rival = scan.names_series || is_grouped && is_whole;
-                let is_replaceable = wanted.takes_columns
-                    && scan.decides_by_series
-                    && !is_grouped
-                    && reads_no_more(series, &plan, index, &conjunction, wanted);
-                wanted.hint.is_some()
-                    || adds_bounds(series, index)
-                    || !(has_rival || is_replaceable && has_long_series(state, &scan, index)?)
+                (!has_rival || adds_bounds(series, index)) && !is_scan_cheaper(&scan)?
             }
+            Access::Union(_) => !needs_keys && !is_scan_cheaper(&scan)?,
             _ => !needs_keys,
         };
         if is_kept {
@@ -156,57 +151,6 @@ fn adds_bounds(series: &TimeSeries, scan: &IndexScan) -> bool {
             && !series.is_meta_path(path.as_str())
             && bounds::is_selective(intervals)
     })
-}
-
-/// Whether a scan in key order would read at most the measurements that the index scan of `plan`
-/// fetches, provided that this [adds no bounds](adds_bounds).
-fn reads_no_more(
-    series: &TimeSeries,
-    plan: &Plan,
-    scan: &IndexScan,
-    conjunction: &Conjunction<'_>,
-    wanted: &Requirements<'_>,
-) -> bool {
-    let is_counted = plan.covers_filter && wanted.needed.as_ref().is_some_and(|it| it.is_empty());
-    let may_stop_early = !plan.must_sort && (wanted.wants_order() || wanted.rows_max.is_some());
-    let mut fields = scan.index.fields.iter().zip(&scan.bounds);
-    !(is_counted || may_stop_early || plan.covering.is_some())
-        && scan.index.kind.is_ordered()
-        && !scan.index.sparse
-        && scan.index.partial.is_none()
-        && conjunction
-            .bounds
-            .iter()
-            .all(|it| it.pattern.is_none() && !matches!(it.on_arrays, OnArrays::Invalid))
-        && fields.all(|((path, _), intervals)| match path.as_str() {
-            path if path == series.time_field => intervals.len() == 1,
-            path => series.is_meta_path(path) || bounds::is_everything(intervals),
-        })
-}
-
-/// Whether visiting every series of `scan` costs less than fetching the entries of `index`. Both are
-/// counted in turn, so the comparison costs a fraction of the fetches.
-fn has_long_series(
-    state: &dyn ReadableState,
-    scan: &SeriesScan,
-    index: &IndexScan,
-) -> Result<bool, QueryError> {
-    let mut entries = Entries::new(index.clone(), None);
-    let mut measurements = Measurements::new(scan.without_value_bounds());
-    for key in 0..PROBED_KEYS_MAX * FETCHES_PER_STEP {
-        query_language::interruption::count(1)?;
-        if matches!(entries.next(state)?, ScanStep::End) {
-            break;
-        }
-        if key >= COMPARED_KEYS_MIN && key.is_multiple_of(FETCHES_PER_STEP) {
-            match measurements.next(state, None)? {
-                ScanStep::Item(_) => _ = measurements.leave_series(),
-                ScanStep::Skipped => {}
-                ScanStep::End => return Ok(true),
-            }
-        }
-    }
-    Ok(false)
 }
 
 /// The scan direction that returns one series in the requested order; `None` unless the sort is by

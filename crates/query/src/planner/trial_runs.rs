@@ -4,18 +4,18 @@
 //! cheapest, and no other plan has run much beyond that cost. Most trials read only keys, and add
 //! the cost of the documents that they would fetch. That keeps the trials at a fraction of the
 //! query's cost. Documents are fetched only by a plan that stops at a limit and needs them for its
-//! filter, and only until it has enough matches to extrapolate.
-
-use std::collections::BTreeSet;
+//! filter, and only until it has enough matches to extrapolate. Such a trial costs as much as the
+//! plan itself, so it is abandoned early if it finds few matches.
 
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
 use super::requirements::Requirements;
+use super::selectivity;
 use crate::error::QueryError;
 use crate::plan::{Access, Plan};
-use crate::scan::Scan;
 use crate::scan::step::ScanStep;
+use crate::scan::{Scan, key_sort};
 
 /// Maximum indexes in a trial, taken in rank order. The same limit applies separately to exclusion
 /// scans (as for `$ne`).
@@ -23,15 +23,20 @@ pub(super) const CONTENDERS_MAX: usize = 8;
 /// Estimated costs. The unit is one step from an index key to the next.
 const SEEK_COST: u64 = 10;
 const FETCH_COST: u64 = 10;
-const SCANNED_DOCUMENT_COST: u64 = 3;
+const SORTED_ENTRY_COST: u64 = 3;
+pub(super) const SCANNED_DOCUMENT_COST: u64 = 3;
 
+/// Up to this limit, the fetches after a sort of index entries are neglected.
+const SORTED_ENTRIES_MAX: u64 = 100;
 /// The number of matches after which the cost of reaching a limit is extrapolated.
 const SAMPLE_MATCHES: u64 = 16;
+/// A trial that fetches documents may always spend this fraction of the cheapest plan's cost,
+/// because its matches may be clustered.
+const FETCHING_FRACTION: u64 = 4;
 /// The number of scan steps that a plan runs before the costs are compared again.
 const TURN_STEPS: usize = 4;
 /// The minimum cost budget of the trials; the budget is the collection's document count if that is
-/// larger. Once all plans exceed it, the plan that the caller of `winner` prefers (`favorite`)
-/// wins. There is no budget if a plan stops at a limit.
+/// larger. Once all plans exceed it, a sample of the documents decides. There is no budget if a plan stops at a limit.
 const COST_MAX_MIN: u64 = 100_000;
 
 /// The position of the cheapest plan in `plans`. The plan at `favorite` wins unless another is
@@ -40,13 +45,13 @@ pub(super) fn winner(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
     wanted: &Requirements<'_>,
-    plans: Vec<Plan>,
+    plans: &[Plan],
     favorite: usize,
 ) -> Result<usize, QueryError> {
     let counts = state.counts(&collection.namespace);
     let documents = counts.map_or(0, |counts| counts.documents);
-    let trial = |plan| Trial::new(state, collection, wanted, plan, documents);
-    let mut trials: Vec<Trial> = plans.into_iter().map(trial).collect();
+    let trial = |plan: &Plan| Trial::new(state, collection, wanted, plan.clone(), documents);
+    let mut trials: Vec<Trial> = plans.iter().map(trial).collect();
     let cost_max = match trials.iter().any(|trial| trial.rows_max.is_some()) {
         true => u64::MAX,
         false => documents.max(COST_MAX_MIN),
@@ -54,27 +59,54 @@ pub(super) fn winner(
     loop {
         let weighed = |(position, trial): &(usize, &mut Trial)| {
             let is_rival = *position != favorite;
-            (trial.cost.saturating_mul(4 + u64::from(is_rival)), is_rival)
+            (
+                trial
+                    .expected_cost()
+                    .saturating_mul(4 + u64::from(is_rival)),
+                is_rival,
+            )
         };
         let cheapest = trials.iter_mut().enumerate().min_by_key(weighed);
         let (position, trial) = cheapest.expect("a contest has plans");
-        if trial.cost == u64::MAX || !trial.is_finished && trial.cost > cost_max {
+        if trial.cost == u64::MAX {
             return Ok(favorite);
+        }
+        if !trial.is_finished && trial.cost > cost_max {
+            return by_sample(state, collection, (plans, &trials), favorite);
         }
         if trial.is_finished {
             return Ok(position);
         }
-        match trial.take_turn() {
-            // Disqualify only this plan: another plan may never read the document on which the
-            // expression failed.
-            Err(QueryError::Command(_)) => trial.cost = u64::MAX,
-            outcome => outcome?,
-        }
+        trial.take_turn()?;
     }
 }
 
+/// Decides between plans that are all too long for their trials. The favorite wins unless a sample
+/// shows that it fetches far more of the collection than another.
+fn by_sample(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    (plans, trials): (&[Plan], &[Trial]),
+    favorite: usize,
+) -> Result<usize, QueryError> {
+    let accesses: Vec<&Access> = plans.iter().map(|it| &it.access).collect();
+    let is_open = |at: &usize| !trials[*at].is_finished && trials[*at].cost < u64::MAX;
+    let is_possible = is_open(&favorite) && accesses.iter().all(|it| selectivity::is_supported(it));
+    let shares = is_possible.then(|| selectivity::shares(state, collection, &accesses));
+    let Some(shares) = shares.transpose()?.flatten() else {
+        return Ok(favorite);
+    };
+    // Every trial has already cost about one unit per document of the collection.
+    let cost = |at: usize| (shares[at] * (1 + trials[at].document_cost) as f64).max(1.0);
+    let open = (0..plans.len()).filter(is_open);
+    let cheapest = open.min_by(|left, right| cost(*left).total_cmp(&cost(*right)));
+    Ok(cheapest
+        .filter(|it| 2.0 * cost(*it) < cost(favorite))
+        .unwrap_or(favorite))
+}
+
 /// The trial run of one plan.
-struct Trial {
+pub(super) struct Trial {
     scan: Scan,
     /// The number of matches after which the plan stops; `None` without a limit or with a blocking
     /// sort.
@@ -86,12 +118,12 @@ struct Trial {
     /// The part of `cost` that does not grow with the rows.
     initial_cost: u64,
     matches: u64,
-    cost: u64,
-    is_finished: bool,
+    pub cost: u64,
+    pub is_finished: bool,
 }
 
 impl Trial {
-    fn new(
+    pub fn new(
         state: &dyn ReadableState,
         collection: &CollectionEntry,
         wanted: &Requirements<'_>,
@@ -99,11 +131,21 @@ impl Trial {
         documents: u64,
     ) -> Trial {
         let rows_max = wanted.rows_max.filter(|_| !plan.must_sort);
-        let is_counted = wanted.needed.as_ref().is_some_and(BTreeSet::is_empty);
-        let fetch_cost = match plan.covering.is_some() || plan.covers_filter && is_counted {
-            true => 0,
+        // A sort of index entries fetches only the documents within the limit.
+        let sorts_entries = plan.must_sort
+            && plan.covers_filter
+            && wanted
+                .rows_max
+                .is_some_and(|rows| rows <= SORTED_ENTRIES_MAX)
+            && collection.time_series().is_none()
+            && wanted
+                .sort
+                .is_some_and(|it| key_sort::is_possible(&plan.access, it, wanted.collation));
+        let fetch_cost = match wanted.fetches_for(&plan) {
+            false => 0,
+            true if sorts_entries => SORTED_ENTRY_COST,
             // A plan that covers the filter skips rows without fetching them.
-            false => rows_max
+            true => rows_max
                 .filter(|rows| plan.covers_filter && *rows > 0)
                 .map_or(FETCH_COST, |rows| {
                     (rows - wanted.skip)
@@ -139,11 +181,36 @@ impl Trial {
                 wanted.resources,
                 wanted.filter.clone(),
                 wanted.interrupt.clone(),
-            ),
+            )
+            .covered_by(plan.covering),
         }
     }
 
-    fn take_turn(&mut self) -> Result<(), QueryError> {
+    /// The cost so far or, while documents are being fetched, an optimistic guess at the cost of a
+    /// full sample of matches: as if the next document matched.
+    fn expected_cost(&self) -> u64 {
+        let is_fetching = self.reads_documents && self.document_cost == FETCH_COST;
+        let Some(rows_max) = self.rows_max.filter(|_| is_fetching && !self.is_finished) else {
+            return self.cost;
+        };
+        let spent = self.cost - self.initial_cost;
+        let guess = spent.saturating_mul(rows_max.min(SAMPLE_MATCHES) + 1) / (self.matches + 1);
+        let guess = guess.clamp(spent, spent.saturating_mul(FETCHING_FRACTION));
+        guess.saturating_add(self.initial_cost)
+    }
+
+    /// Runs the plan for a few steps.
+    pub fn take_turn(&mut self) -> Result<(), QueryError> {
+        match self.run_steps() {
+            // Disqualify only this plan: another plan may never read the document on which the
+            // expression failed.
+            Err(QueryError::Command(_)) => self.cost = u64::MAX,
+            outcome => outcome?,
+        }
+        Ok(())
+    }
+
+    fn run_steps(&mut self) -> Result<(), QueryError> {
         for _ in 0..TURN_STEPS {
             let before = self.scan.counts;
             let step = match self.reads_documents {

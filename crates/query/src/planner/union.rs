@@ -1,5 +1,6 @@
 //! Plans for a filter with a disjunction: an index scan for each branch, which also uses the bounds
-//! of the enclosing conditions. The scans are merged if each provides the requested order.
+//! of the enclosing conditions. A branch with a disjunction of its own may get several scans. The
+//! scans are merged if each provides the requested order.
 
 use query_language::filter::Disjunct;
 use query_language::interruption;
@@ -20,6 +21,8 @@ const DISJUNCTIONS_MAX: usize = 3;
 /// The maximum number of branches for which indexes are probed. With more branches, each branch's
 /// indexes are chosen by rank alone.
 const PROBED_BRANCHES_MAX: usize = 8;
+/// The maximum number of branches that are planned for the disjunctions nested in one disjunction.
+const NESTED_BRANCHES_MAX: usize = 64;
 
 /// The union plans for the disjunctions in which an index narrows every branch. For each
 /// disjunction, a plan that merges ordered scans precedes a plan that needs a blocking sort.
@@ -30,7 +33,13 @@ pub(super) fn plans(
 ) -> Result<Vec<Plan>, QueryError> {
     let mut plans = Vec::new();
     for disjuncts in wanted.filter.disjunctions().take(DISJUNCTIONS_MAX) {
-        plans.extend(plans_of(state, collection, disjuncts, wanted)?);
+        let mut planner = UnionPlanner {
+            state,
+            collection,
+            wanted,
+            nested_left: NESTED_BRANCHES_MAX,
+        };
+        plans.extend(planner.plans(disjuncts)?);
     }
     Ok(plans)
 }
@@ -48,47 +57,132 @@ pub(super) fn has_exclusion(plan: &Plan) -> bool {
     ordered.any(|scan| !bounds::is_selective(&scan.bounds[0]))
 }
 
-fn plans_of<'a>(
-    state: &dyn ReadableState,
-    collection: &CollectionEntry,
-    disjuncts: Vec<Disjunct<'a>>,
-    wanted: &Requirements<'a>,
-) -> Result<Vec<Plan>, QueryError> {
-    let is_probed = disjuncts.len() <= PROBED_BRANCHES_MAX;
-    let mut narrowest = Vec::new();
-    let mut ordered = wanted.wants_order().then(Vec::new);
-    for disjunct in disjuncts {
-        interruption::count(STEPS_PER_BRANCH)?;
-        let conjunction = Conjunction::of_disjunct(disjunct, wanted.collation);
-        if conjunction.is_unsatisfiable() {
-            continue;
+/// Index scans that together find all matches of some branches.
+struct Scans {
+    narrowest: Vec<Candidate>,
+    /// An alternative in which each scan provides the requested order.
+    ordered: Option<Vec<Candidate>>,
+}
+
+/// Plans one disjunction, and those nested in its branches.
+struct UnionPlanner<'a> {
+    state: &'a dyn ReadableState,
+    collection: &'a CollectionEntry,
+    wanted: &'a Requirements<'a>,
+    /// How many more branches of nested disjunctions may be planned. It also bounds the recursion.
+    nested_left: usize,
+}
+
+impl<'a> UnionPlanner<'a> {
+    fn plans(&mut self, disjuncts: Vec<Disjunct<'a>>) -> Result<Vec<Plan>, QueryError> {
+        let Some(Scans { narrowest, ordered }) = self.of_branches(disjuncts)? else {
+            return Ok(Vec::new());
+        };
+        if ordered.is_some() && narrowest.iter().all(|best| best.gives_order) {
+            return Ok(vec![plan_of(narrowest, true, self.wanted)]);
         }
-        let mut candidates = super::candidates(collection, &conjunction, wanted);
+        let merged = ordered.map(|ordered| plan_of(ordered, true, self.wanted));
+        let sorted = plan_of(narrowest, false, self.wanted);
+        Ok(merged.into_iter().chain([sorted]).collect())
+    }
+
+    /// `None` if no index narrows one of the branches.
+    fn of_branches(&mut self, disjuncts: Vec<Disjunct<'a>>) -> Result<Option<Scans>, QueryError> {
+        let is_probed = disjuncts.len() <= PROBED_BRANCHES_MAX;
+        let mut all = Scans {
+            narrowest: Vec::new(),
+            ordered: self.wanted.wants_order().then(Vec::new),
+        };
+        for disjunct in disjuncts {
+            interruption::count(STEPS_PER_BRANCH)?;
+            let conjunction = Conjunction::of_disjunct(disjunct, self.wanted.collation);
+            if conjunction.is_unsatisfiable() {
+                continue;
+            }
+            let mut scans = self.of_branch(&conjunction, is_probed)?;
+            if conjunction.has_disjunction && (is_probed || scans.is_none()) {
+                scans = self.with_nested(&conjunction, scans)?;
+            }
+            let Some(scans) = scans else {
+                return Ok(None);
+            };
+            all.narrowest.extend(scans.narrowest);
+            match (&mut all.ordered, scans.ordered) {
+                (Some(ordered), Some(more)) => ordered.extend(more),
+                _ => all.ordered = None,
+            }
+        }
+        Ok(Some(all))
+    }
+
+    /// The best single scan for a branch.
+    fn of_branch(
+        &self,
+        conjunction: &Conjunction<'_>,
+        is_probed: bool,
+    ) -> Result<Option<Scans>, QueryError> {
+        let mut candidates = super::candidates(self.collection, conjunction, self.wanted);
         candidates.retain(|it| it.is_eligible() && it.is_bounded() || it.is_exclusion());
-        candidates.retain(|it| serves_branch(it, &conjunction));
+        candidates.retain(|it| serves_branch(it, conjunction));
         candidates.sort_by_key(|it| !it.is_bounded());
-        match (&mut ordered, candidates.iter().find(|it| it.gives_order)) {
-            (Some(ordered), Some(best)) => ordered.push(best.clone()),
-            _ => ordered = None,
-        }
+        let ordered = candidates.iter().find(|it| it.gives_order).cloned();
         candidates.retain(|candidate| !candidate.is_widened);
         if is_probed {
             mark_dominated(&mut candidates);
             if probe::can_change_choice(&candidates) {
-                prefer_cheapest(state, collection, wanted, &mut candidates)?;
+                prefer_cheapest(self.state, self.collection, self.wanted, &mut candidates)?;
             }
         }
-        match candidates.into_iter().next() {
-            Some(best) => narrowest.push(best),
-            None => return Ok(Vec::new()),
+        Ok(candidates.into_iter().next().map(|best| Scans {
+            narrowest: vec![best],
+            ordered: ordered.map(|it| vec![it]),
+        }))
+    }
+
+    /// The cheaper of `best` and the unions for the disjunctions within a branch.
+    fn with_nested(
+        &mut self,
+        conjunction: &Conjunction<'a>,
+        mut best: Option<Scans>,
+    ) -> Result<Option<Scans>, QueryError> {
+        // Each part repeats the conditions of the branch.
+        let disjunct = conjunction
+            .disjunct()
+            .filter(|it| it.condition_count() <= NESTED_BRANCHES_MAX);
+        let is_short =
+            |scans: &Scans| probe::ends_within(self.state, &scans.narrowest[0], u64::MAX);
+        if best.as_ref().map_or(Ok(false), is_short)? {
+            return Ok(best);
         }
+        let disjunctions = disjunct.into_iter().flat_map(Disjunct::disjunctions);
+        for parts in disjunctions.take(DISJUNCTIONS_MAX) {
+            let Some(left) = self.nested_left.checked_sub(parts.len().max(1)) else {
+                break;
+            };
+            self.nested_left = left;
+            best = match (best, self.of_branches(parts)?) {
+                (Some(best), Some(nested)) => Some(self.cheaper(best, nested)?),
+                (best, nested) => best.or(nested),
+            };
+        }
+        Ok(best)
     }
-    if ordered.is_some() && narrowest.iter().all(|best| best.gives_order) {
-        return Ok(vec![plan_of(narrowest, true, wanted)]);
+
+    fn cheaper(&self, first: Scans, second: Scans) -> Result<Scans, QueryError> {
+        let wanted = self.wanted;
+        // Trials of whole branches could cost more than a query that stops at its limit.
+        if wanted.rows_max.is_some() && !wanted.wants_order() {
+            return Ok(first);
+        }
+        let plans = [&first, &second].map(|it| plan_of(it.narrowest.clone(), false, wanted));
+        let (mut winner, loser) =
+            match trial_runs::winner(self.state, self.collection, wanted, &plans, 0)? {
+                0 => (first, second),
+                _ => (second, first),
+            };
+        winner.ordered = winner.ordered.or(loser.ordered);
+        Ok(winner)
     }
-    let merged = ordered.map(|ordered| plan_of(ordered, true, wanted));
-    let sorted = plan_of(narrowest, false, wanted);
-    Ok(merged.into_iter().chain([sorted]).collect())
 }
 
 /// Moves the best scan for a branch to the front.
@@ -110,7 +204,7 @@ fn prefer_cheapest(
     let plans = rivals
         .iter()
         .map(|at| candidates[*at].clone().into_plan(wanted));
-    let winner = trial_runs::winner(state, collection, wanted, plans.collect(), 0)?;
+    let winner = trial_runs::winner(state, collection, wanted, &Vec::from_iter(plans), 0)?;
     candidates[..=rivals[winner]].rotate_right(1);
     Ok(())
 }

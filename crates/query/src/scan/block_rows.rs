@@ -19,7 +19,8 @@ pub(super) struct BlockRows {
     /// The end offsets in `bytes` of each entry's key and value.
     ends: std::vec::IntoIter<(usize, usize)>,
     position: usize,
-    /// The number of rows in the time range that the scan's value bounds excluded.
+    /// The number of rows in the time range that the scan's value bounds excluded; 0 if they
+    /// excluded all, so that the block was skipped.
     pub excluded: u64,
 }
 
@@ -58,7 +59,11 @@ impl BlockRows {
             bytes: Slice::from(bytes),
             ends: ends.into_iter(),
             position: 0,
-            excluded: (rows.len() - count) as u64,
+            excluded: if count > 0 {
+                (rows.len() - count) as u64
+            } else {
+                0
+            },
         })
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod key_sort;
 mod long_keys;
 pub(crate) mod measurements;
 mod nearest;
+pub(crate) mod numbering;
 pub(crate) mod parallel;
 pub(crate) mod range;
 pub(crate) mod returned_key;
@@ -54,7 +55,7 @@ pub(crate) struct Scan {
     average_document_bytes: usize,
     /// `None` when every document found matches.
     filter: Option<Filter>,
-    /// Set for a covered scan, whose rows are built from entries and need no filter.
+    /// Set for a covered scan, whose rows are built from entries.
     covering: Option<Covering>,
     source: Source,
     /// The number of rows still to be skipped without fetching their documents.
@@ -89,7 +90,7 @@ enum Source {
 enum RowContent {
     /// A document that is yet to be tested.
     Document(Slice),
-    /// A matching row built from an index entry.
+    /// A row built from an index entry.
     OfEntry(RawDocumentBuf),
 }
 
@@ -143,8 +144,7 @@ impl Scan {
         }
     }
 
-    /// Builds rows from index entries where possible. Valid only for an access that covers its
-    /// filter.
+    /// Builds rows from index entries where possible.
     pub fn covered_by(mut self, covering: Option<Covering>) -> Scan {
         self.covering = covering;
         self
@@ -363,6 +363,12 @@ impl Scan {
         let document = match self.step()? {
             ScanStep::Item(RowContent::Document(document)) => document,
             ScanStep::Item(RowContent::OfEntry(row)) => {
+                if let Some(filter) = &self.filter
+                    && self.covering.as_ref().is_some_and(Covering::needs_filter)
+                    && !filter.try_matches(&row)?
+                {
+                    return Ok(ScanStep::Skipped);
+                }
                 self.counts.matched += 1;
                 return Ok(ScanStep::Item(Row::from(row)));
             }
@@ -421,9 +427,7 @@ impl Scan {
                 ScanStep::Item(entry) => {
                     self.counts.keys += 1;
                     let covering = self.covering.as_ref();
-                    if let Some(row) =
-                        covering.and_then(|covering| covering.of_entry(&entry.0, &entry.1))
-                    {
+                    if let Some(row) = covering.and_then(|it| it.untested_row(&entry.0, &entry.1)) {
                         return Ok(match entries.is_first_of_document(&entry) {
                             true => ScanStep::Item(RowContent::OfEntry(row)),
                             false => ScanStep::Skipped,

@@ -19,10 +19,10 @@ use crate::support::{Database, namespace, raw, rows};
 
 /// The plans that an aggregation reported, and the numbers of keys and documents that it examined.
 #[derive(Debug, Default, Clone)]
-struct Work {
-    plans: Vec<String>,
-    keys: u64,
-    documents: u64,
+pub(crate) struct Work {
+    pub plans: Vec<String>,
+    pub keys: u64,
+    pub documents: u64,
 }
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Owner for Meter {
     }
 }
 
-fn measure(database: &Database, mut request: AggregateRequest) -> (Vec<Document>, Work) {
+pub(crate) fn measure(database: &Database, mut request: AggregateRequest) -> (Vec<Document>, Work) {
     let meter = Arc::new(Meter::default());
     request.interrupt = Interrupt::of(Arc::clone(&meter));
     let rows = rows(query::aggregate(&database.reader().snapshot(), request)).unwrap();
@@ -61,7 +61,10 @@ fn create(database: &mut Database, name: &str, options: &Document) {
 }
 
 /// A database whose test collection has these options and documents.
-fn database(options: &Document, documents: impl IntoIterator<Item = Document>) -> Database {
+pub(crate) fn database(
+    options: &Document,
+    documents: impl IntoIterator<Item = Document>,
+) -> Database {
     let mut database = Database::new();
     create(&mut database, &namespace().collection, options);
     let documents: Vec<_> = documents.into_iter().map(|it| raw(&it)).collect();
@@ -73,7 +76,7 @@ fn database(options: &Document, documents: impl IntoIterator<Item = Document>) -
     database
 }
 
-fn layout(is_clustered: bool) -> Document {
+pub(crate) fn layout(is_clustered: bool) -> Document {
     if is_clustered {
         doc! { "clusteredIndex": { "key": { "_id": 1 }, "unique": true } }
     } else {
@@ -81,12 +84,12 @@ fn layout(is_clustered: bool) -> Document {
     }
 }
 
-fn case_insensitive() -> Document {
+pub(crate) fn case_insensitive() -> Document {
     doc! { "locale": "en", "strength": 2 }
 }
 
 /// Documents with these fields, numbered by `_id`.
-fn numbered(fields: &[Document]) -> impl Iterator<Item = Document> {
+pub(crate) fn numbered(fields: &[Document]) -> impl Iterator<Item = Document> {
     fields.iter().zip(0..).map(|(fields, id)| {
         let mut document = doc! { "_id": id };
         document.extend(fields.clone());

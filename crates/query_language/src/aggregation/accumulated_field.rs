@@ -191,6 +191,29 @@ impl AccumulatedField {
         !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_needs(fields)
     }
 
+    /// Like [`AccumulatedField::add_needs`] for dotted paths.
+    pub fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        let sorted = self.sort.iter().flat_map(|sort| sort.fields());
+        paths.extend(sorted.map(|field| field.path.clone()));
+        !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_paths(paths)
+    }
+
+    /// Whether the result depends on the order of the documents, other than in rounding, in the
+    /// choice among equal values and in the order of a set.
+    pub fn needs_order(&self) -> bool {
+        !matches!(
+            self.name,
+            "$sum"
+                | "$count"
+                | "$avg"
+                | "$min"
+                | "$max"
+                | "$addToSet"
+                | "$stdDevPop"
+                | "$stdDevSamp"
+        )
+    }
+
     /// Whether the result is the number of documents: `{$sum: 1}` and `{$count: {}}`.
     pub fn counts(&self) -> bool {
         self.name == "$sum" && matches!(self.argument.as_constant(), Some(RawBson::Int32(1)))

@@ -23,4 +23,34 @@ impl Pipeline {
             Stage::Other(stage) => stage.needs(later),
         })
     }
+
+    /// Like [`Pipeline::needs`], but with dotted paths where the stages read only part of a field,
+    /// so that an index on those paths can provide the input.
+    pub(super) fn needed_paths(&self) -> Needs {
+        let stages = self.stages.iter().rev();
+        stages.fold(None, |later, stage| match stage.as_ref() {
+            Stage::Match { filter, .. } => {
+                let mut paths = later?;
+                filter.add_paths(&mut paths).then_some(paths)
+            }
+            Stage::Sort(sort) => {
+                let mut paths = later.filter(|_| !sort.is_by_score())?;
+                paths.extend(sort.fields().iter().map(|it| it.path.clone()));
+                Some(paths)
+            }
+            Stage::Skip(_) | Stage::Limit(_) => later,
+            Stage::Other(stage) => stage.needed_paths(later),
+        })
+    }
+
+    /// Whether the order of the input can affect the output, other than in rounding and in the
+    /// choice among equal values.
+    pub(super) fn needs_order(&self) -> bool {
+        let stages = self.stages.iter().rev();
+        stages.fold(true, |later, stage| match stage.as_ref() {
+            Stage::Match { .. } => later,
+            Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => true,
+            Stage::Other(stage) => stage.needs_order(later),
+        })
+    }
 }

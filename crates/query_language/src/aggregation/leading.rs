@@ -35,6 +35,10 @@ pub struct LeadingFind {
     /// The top-level fields that the rest of the pipeline reads; other fields may be omitted.
     /// `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
+    /// Like `needed`, but with dotted paths where only part of a field is read.
+    pub needed_paths: Option<BTreeSet<String>>,
+    /// Whether the result is the same in whichever order the documents are found.
+    pub ignores_order: bool,
     /// The top-level fields that the filter, the sort and the rest read; `None` if they may read
     /// any field.
     pub stored_fields: Option<BTreeSet<String>>,
@@ -147,7 +151,13 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         super::pushdown::add_needs(&filter_document, &pipeline.context, &mut fields)
             .then_some(fields)
     });
+    let is_whole = sort.is_none() && (skip, limit) == (0, None);
     let leading = LeadingFind {
+        needed_paths: match count {
+            Some(_) => Some(BTreeSet::new()),
+            None => rest.needed_paths(),
+        },
+        ignores_order: is_whole && (count.is_some() || !rest.needs_order()),
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,
         filter_document,
         sort,

@@ -12,7 +12,7 @@ use super::borrowed::BorrowedDocuments;
 use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
-use super::needs::Needs;
+use super::needs::{Needs, with_paths};
 use super::unwinding::{Consumer, Unwinding};
 use crate::context::{Available, Context, DocumentStream, NearSource, TextScores};
 use crate::filter::Filter;
@@ -159,6 +159,20 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// fields `later` of its output. `None` means the whole document.
     fn needs(&self, _later: Needs) -> Needs {
         None
+    }
+
+    /// Like [`RunStage::needs`], where `later` and the result may have dotted paths.
+    fn needed_paths(&self, later: Needs) -> Needs {
+        let later =
+            later.and_then(|it| with_paths(Some(BTreeSet::new()), it.iter().map(|it| &**it)));
+        // A name with a dot, which `$getField` can read, is not a path.
+        self.needs(later)
+            .filter(|fields| !fields.iter().any(|it| it.contains('.')))
+    }
+
+    /// Whether the order of the input matters, given whether that of the output does.
+    fn needs_order(&self, _later: bool) -> bool {
+        true
     }
 
     /// Set for a `$group` that needs only the first or last document of each group.

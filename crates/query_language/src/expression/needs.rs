@@ -46,6 +46,28 @@ impl Expression {
         }
     }
 
+    /// Like [`Expression::add_needs`], but adds dotted paths where it can. The value does not
+    /// depend on the other fields of the documents along them.
+    pub(crate) fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        match &self.node {
+            Node::Path(names) | Node::RootPath(names) if !names.is_empty() => {
+                paths.insert(names.join("."));
+                !names.iter().any(|name| name.contains('.'))
+            }
+            Node::Object(members) => members.iter().all(|(_, value)| value.add_paths(paths)),
+            Node::Array(items) => items.iter().all(|item| item.add_paths(paths)),
+            Node::Operator { operands, .. } => operands.iter().all(|it| it.add_paths(paths)),
+            _ => {
+                let mut fields = BTreeSet::new();
+                // A name with a dot, which `$getField` can read, is not a path.
+                let is_known =
+                    self.add_needs(&mut fields) && !fields.iter().any(|it| it.contains('.'));
+                paths.append(&mut fields);
+                is_known
+            }
+        }
+    }
+
     /// The input path whose value appears at `path` in the resulting document; `None` if that is
     /// not certain.
     pub(crate) fn origin(&self, path: &str) -> Option<String> {

@@ -284,6 +284,7 @@ fn in_every_branch<'a>(
         });
     }
     for bounds in &mut common {
+        bounds.is_inferred = true;
         bounds.intervals = intervals::union(std::mem::take(&mut bounds.intervals), false).intervals;
     }
     common

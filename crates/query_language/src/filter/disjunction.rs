@@ -103,6 +103,47 @@ impl<'a> Disjunct<'a> {
         (all, own_count)
     }
 
+    /// Splits the branch at each disjunction among its own conditions, like
+    /// [`Filter::disjunctions`]. The other conditions of the branch count as each part's own.
+    pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'a>>> {
+        let part = |own, expression| Disjunct {
+            own,
+            expression,
+            beside: Arc::clone(&self.beside),
+        };
+        let of_operators = self.own.iter().filter(|it| matches!(it, Node::Or(_)));
+        let of_operators = of_operators.map(move |node| {
+            let others = self.own.iter().filter(|it| !std::ptr::eq(**it, *node));
+            let mut branches = Vec::new();
+            collect_branches(node, &mut branches);
+            let with_others =
+                |own: Vec<_>| own.into_iter().chain(others.clone().copied()).collect();
+            let branches = branches.into_iter();
+            branches
+                .map(|own| part(with_others(own), self.expression))
+                .collect()
+        });
+        let expressions = self.own.iter().filter_map(|node| match node {
+            Node::Expression(expression) if self.expression.is_none() => Some(&**expression),
+            _ => None,
+        });
+        let of_expressions =
+            expressions
+                .flat_map(expression_bounds::disjunctions)
+                .map(move |branches| {
+                    let branches = branches.into_iter();
+                    branches
+                        .map(|it| part(self.own.clone(), Some(it)))
+                        .collect()
+                });
+        of_operators.chain(of_expressions)
+    }
+
+    /// The number of the branch's own conditions.
+    pub fn condition_count(&self) -> usize {
+        self.own.len()
+    }
+
     /// As [`Filter::geo_conditions`].
     pub fn geo_conditions(&self) -> Vec<GeoCondition> {
         geo_conditions::conditions_of(self.own.iter().chain(&self.beside.geo).copied())

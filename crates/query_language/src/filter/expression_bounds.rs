@@ -186,6 +186,7 @@ fn index_bounds(values: Satisfying<'_>) -> Option<PathBounds<'_>> {
     Some(PathBounds {
         exact: holds_missing == holds_null,
         collated: values.collated,
+        is_inferred: true,
         ..PathBounds::new(path, keys, on_arrays)
     })
 }

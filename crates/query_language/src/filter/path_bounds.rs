@@ -31,6 +31,9 @@ pub struct PathBounds<'a> {
     /// Whether other bounds of the same conjunct are at least as tight, so that a scan need not
     /// enforce these.
     pub is_redundant: bool,
+    /// Whether the bounds come from `$expr` or from an `$or` in `$elemMatch`. MongoDB derives few of
+    /// those, so no application relies on the order in which an index returns their matches.
+    pub is_inferred: bool,
 }
 
 /// The validity of bounds for documents with arrays along the path.
@@ -65,6 +68,7 @@ impl<'a> PathBounds<'a> {
             on_arrays,
             pattern: None,
             is_redundant: false,
+            is_inferred: false,
         }
     }
 }

@@ -70,6 +70,22 @@ impl Node {
             _ => None,
         }
     }
+
+    /// Adds the included paths at or below `path`, which is this node's. Returns false if there is
+    /// an operator among them.
+    fn add_included(&self, path: String, paths: &mut BTreeSet<String>) -> bool {
+        match self {
+            Node::Include => {
+                paths.insert(path);
+                true
+            }
+            Node::Exclude => true,
+            Node::Below(fields) => fields
+                .iter()
+                .all(|(name, node)| node.add_included(format!("{path}.{name}"), paths)),
+            Node::Operator(_) => false,
+        }
+    }
 }
 
 /// The part of the projection that applies to one embedded document.
@@ -130,21 +146,39 @@ impl Projection {
         is_plain && self.computed.is_empty()
     }
 
-    /// The included top-level fields, if the result consists of nothing else. An index on those
-    /// fields can cover the projection.
-    pub fn included_fields(&self) -> Option<Vec<&str>> {
-        let plain = self
-            .root
-            .iter()
-            .all(|(_, node)| matches!(node, Node::Include | Node::Exclude));
-        if self.mode == Mode::Exclusion || !plain || !self.computed.is_empty() {
-            return None;
+    /// The included paths, if the result consists of nothing else. An index on those paths can
+    /// cover the projection.
+    pub fn included_paths(&self) -> Option<BTreeSet<String>> {
+        let mut paths = BTreeSet::new();
+        let mut fields = self.root.iter();
+        let is_inclusion = self.mode == Mode::Inclusion && self.computed.is_empty();
+        (is_inclusion && fields.all(|(name, node)| node.add_included(name.to_owned(), &mut paths)))
+            .then_some(paths)
+    }
+
+    /// Like [`Projection::needs`] for dotted paths. `computed` are the fields that a `$project`
+    /// assigns after this projection.
+    pub(crate) fn needed_paths(
+        &self,
+        later: Option<BTreeSet<String>>,
+        computed: &Assignments<Expression>,
+    ) -> Option<BTreeSet<String>> {
+        if self.mode == Mode::Exclusion {
+            return later;
         }
-        let included = self
-            .root
-            .iter()
-            .filter(|(_, node)| matches!(node, Node::Include));
-        Some(included.map(|(name, _)| name).collect())
+        let mut paths = BTreeSet::new();
+        for (name, node) in self.root.iter() {
+            let is_in_field = |path: &String| document::path::split_first(path).0 == name;
+            if computed.below(name).is_some() {
+                // The assignment descends into the field's old value, if that is an array.
+                paths.insert(name.to_owned());
+            } else if later.as_ref().is_none_or(|it| it.iter().any(is_in_field))
+                && !node.add_included(name.to_owned(), &mut paths)
+            {
+                return None;
+            }
+        }
+        Some(paths)
     }
 
     /// Whether every condition on `path` gives the same answer before and after the projection.

@@ -116,13 +116,19 @@ proptest! {
 }
 
 #[test]
-fn only_top_level_inclusions_can_be_covered_by_an_index() {
+fn only_inclusions_can_be_covered_by_an_index() {
     let fields = |specification: Document| {
         let projection = Projection::parse(&raw(&specification)).expect("valid");
-        projection.included_fields().map(|fields| fields.join(" "))
+        projection
+            .included_paths()
+            .map(|paths| Vec::from_iter(paths).join(" "))
     };
     assert_eq!(fields(doc! { "a": 1, "_id": 0 }), Some("a".to_owned()));
-    assert_eq!(fields(doc! { "a": 1 }), Some("a _id".to_owned()));
-    assert_eq!(fields(doc! { "a.b": 1 }), None);
+    assert_eq!(fields(doc! { "a": 1 }), Some("_id a".to_owned()));
+    assert_eq!(
+        fields(doc! { "a.b": 1, "c": { "d": 1 } }),
+        Some("_id a.b c.d".to_owned())
+    );
+    assert_eq!(fields(doc! { "a.b": { "$slice": 1 }, "c": 1 }), None);
     assert_eq!(fields(doc! { "a": 0 }), None);
 }

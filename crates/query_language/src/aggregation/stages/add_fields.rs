@@ -131,6 +131,26 @@ impl RunStage for AddFields {
         is_known.then_some(fields)
     }
 
+    fn needed_paths(&self, later: Needs) -> Needs {
+        // An old value that is replaced decides only the field's position, and the fields of a row
+        // from an index are not in document order anyway.
+        let mut paths = later?;
+        paths.retain(|path| self.fields.spares(path));
+        let parents = self.fields.names();
+        paths.extend(
+            parents
+                .filter(|it| self.fields.below(it).is_some())
+                .map(str::to_owned),
+        );
+        let values = self.fields.leaves();
+        let is_known = values.iter().all(|value| value.add_paths(&mut paths));
+        is_known.then_some(paths)
+    }
+
+    fn needs_order(&self, later: bool) -> bool {
+        later
+    }
+
     fn origin(&self, path: &str) -> Option<String> {
         self.fields.origin(path)
     }

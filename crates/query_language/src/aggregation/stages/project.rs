@@ -76,6 +76,17 @@ impl RunStage for Project {
         known.then_some(fields)
     }
 
+    fn needed_paths(&self, later: Needs) -> Needs {
+        let mut paths = self.projection.needed_paths(later, &self.computed)?;
+        let computed = self.computed.leaves();
+        let known = computed.iter().all(|value| value.add_paths(&mut paths));
+        known.then_some(paths)
+    }
+
+    fn needs_order(&self, later: bool) -> bool {
+        later
+    }
+
     fn origin(&self, path: &str) -> Option<String> {
         match self.computed.spares(path) {
             true => self.projection.keeps(path).then(|| path.to_owned()),

@@ -69,6 +69,14 @@ impl RunStage for SortByCount {
         self.group.needs(None)
     }
 
+    fn needed_paths(&self, _: Needs) -> Needs {
+        self.group.needed_paths(None)
+    }
+
+    fn needs_order(&self, _: bool) -> bool {
+        false
+    }
+
     fn sink(&self) -> Option<Box<dyn Sink>> {
         Some(Box::new(Counts {
             groups: self.group.sink()?,

@@ -199,6 +199,19 @@ impl RunStage for Group {
         known.then_some(fields)
     }
 
+    fn needed_paths(&self, _: Needs) -> Needs {
+        let mut paths = BTreeSet::new();
+        let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
+        let known = self.inner.id.expression.add_paths(&mut paths)
+            && accumulators.all(|accumulator| accumulator.add_paths(&mut paths));
+        known.then_some(paths)
+    }
+
+    fn needs_order(&self, _: bool) -> bool {
+        let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
+        accumulators.any(AccumulatedField::needs_order)
+    }
+
     fn key_origin(&self, path: &str) -> Option<String> {
         let mut names = path.split('.');
         let mut key = Some(&self.inner.id.expression).filter(|_| names.next() == Some("_id"))?;

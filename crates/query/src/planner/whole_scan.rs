@@ -1,0 +1,170 @@
+//! Chooses how to read much or all of a large collection.
+//!
+//! A collection scan replaces an index that would fetch a large share of the documents, and an
+//! index that covers the query replaces a collection scan. Both change the order of the rows.
+//! Applications rely on the order that MongoDB's plan gives, even without a sort, so a plan is
+//! replaced only if the consumer ignores the order, or if MongoDB's order is arbitrary too.
+
+use state_machine::ReadableState;
+use state_machine::catalog::{CollectionEntry, IndexEntry};
+
+use super::candidate::Candidate;
+use super::requirements::Requirements;
+use super::{collection_scan, selectivity};
+use crate::error::QueryError;
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{Access, IndexScan, Plan};
+use crate::request::ScanDirection;
+use crate::scan::entries::Entries;
+use crate::scan::range::RangeScan;
+use crate::scan::step::ScanStep;
+
+/// In a smaller collection, the choice would cost much of what it can save.
+const DOCUMENTS_MIN: u64 = 4_000;
+/// Fetching a larger share of the documents costs more than scanning all of them.
+const FETCHED_SHARE_MAX: f64 = 0.4;
+/// A scan is sampled only if it has this many keys, or a quarter as many as there are documents.
+const LONG_SCAN_KEYS: u64 = 4_000;
+/// The maximum number of key ranges whose lengths are probed.
+const PROBED_RANGES_MAX: usize = 4;
+/// The number of entries from which the rows of a covering index are judged.
+const PROBED_ENTRIES: usize = 16;
+/// Building a row from an index entry costs about as much as scanning a document of this many
+/// times the entry's size.
+const DOCUMENT_BYTES_PER_ENTRY_BYTE: usize = 8;
+
+/// Returns `plan`, or a cheaper one that reads the whole collection or a whole index.
+pub(super) fn reconsider(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+    wanted: &Requirements<'_>,
+    mut plan: Plan,
+) -> Result<Plan, QueryError> {
+    let documents = || {
+        state
+            .counts(&collection.namespace)
+            .map_or(0, |it| it.documents)
+    };
+    let is_large = || collection.time_series().is_none() && documents() >= DOCUMENTS_MIN;
+    if may_be_replaced(&plan, conjunction, wanted)
+        && is_large()
+        && is_long(state, &plan.access, LONG_SCAN_KEYS.min(documents() / 4))?
+        && let Some(shares) = selectivity::shares(state, collection, &[&plan.access])?
+        && shares[0] > FETCHED_SHARE_MAX
+    {
+        plan.rejected.insert(0, (plan.access, plan.must_sort));
+        plan = Plan {
+            rejected: plan.rejected,
+            ..collection_scan(wanted, ScanDirection::Forward)
+        };
+    }
+    if matches!(plan.access, Access::Collection(_))
+        && wanted.ignores_order
+        && wanted.needed.is_some()
+        && is_large()
+        && let Some(covered) = covering_scan(state, collection, conjunction, wanted)?
+    {
+        let rejected = plan.rejected;
+        return Ok(Plan {
+            rejected,
+            ..covered
+        });
+    }
+    Ok(plan)
+}
+
+/// Whether `plan` fetches all documents within its bounds, in an order that nothing relies on.
+fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirements<'_>) -> bool {
+    let is_inferred = |scan: &IndexScan| {
+        let on_index = |path: &str| scan.index.fields.iter().any(|it| it.0.as_str() == path);
+        let mut used = conjunction.bounds.iter().filter(|it| on_index(&it.path));
+        used.clone().next().is_some() && used.all(|it| it.is_inferred)
+    };
+    let has_range = |scan: &IndexScan| !bounds::are_points(&scan.bounds[0]);
+    let is_order_free = match &plan.access {
+        Access::Index(scan) => !scan.index.is_id() && (wanted.ignores_order || is_inferred(scan)),
+        // A union of lookups is common and rarely long, so it is not worth a probe.
+        Access::Union(union) => wanted.ignores_order || union.branches.iter().any(has_range),
+        _ => false,
+    };
+    // With a limit, the scan may stop early, or fetch only the documents that sort first.
+    let fetches_all = match wanted.rows_max {
+        Some(_) => plan.must_sort && !plan.covers_filter,
+        None => plan.must_sort || !wanted.wants_order(),
+    };
+    is_order_free
+        && fetches_all
+        && wanted.fetches_for(plan)
+        && wanted.group_ends.is_none()
+        && selectivity::is_supported(&plan.access)
+}
+
+/// Whether the access appears to have at least `keys_min` keys, judging by a few of its ranges.
+fn is_long(state: &dyn ReadableState, access: &Access, keys_min: u64) -> Result<bool, QueryError> {
+    // A scan with a key check may seek over most of its ranges.
+    let scans = access.index_scans().iter().filter(|it| it.check.is_none());
+    let ranges = scans.flat_map(|it| &it.ranges);
+    let step = ranges.clone().count().div_ceil(PROBED_RANGES_MAX).max(1);
+    let mut keys = 0;
+    for range in ranges.step_by(step) {
+        let KeyRange::Span(from, to) = range else {
+            keys += step as u64;
+            continue;
+        };
+        let mut entries = RangeScan::new(state, from.clone(), to.clone(), ScanDirection::Forward);
+        entries.next_value(state, &mut |_, _| {
+            keys += step as u64;
+            keys >= keys_min
+        })?;
+        if keys >= keys_min {
+            break;
+        }
+    }
+    Ok(keys >= keys_min)
+}
+
+/// The scan of the covering index with the fewest fields, if that is cheaper than the collection.
+fn covering_scan(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+    wanted: &Requirements<'_>,
+) -> Result<Option<Plan>, QueryError> {
+    let indexes = collection.ready_indexes();
+    let indexes: Vec<_> = indexes
+        .filter(|it| !it.hidden && wanted.allows(it))
+        .collect();
+    // An index that begins with a group key can replace the collection scan by a `DISTINCT_SCAN`,
+    // which no other index may displace.
+    let keys = wanted.group_ends.map_or(&[][..], |it| &it.keys);
+    let has_runs = |index: &IndexEntry| keys.iter().any(|it| it == index.fields[0].0.as_str());
+    let needs_runs = indexes.iter().any(|it| has_runs(it));
+    let best = indexes
+        .into_iter()
+        .filter(|it| it.has_types && !it.multikey && (!needs_runs || has_runs(it)))
+        .map(|it| {
+            Candidate::new(collection, it, conjunction, None).covering(collection.layout, wanted)
+        })
+        .filter(|it| it.is_sound() && it.covering.is_some())
+        .min_by_key(|it| it.scan.index.fields.len());
+    let Some((best, covering)) = best
+        .as_ref()
+        .and_then(|it| Some((it, it.covering.as_ref()?)))
+    else {
+        return Ok(None);
+    };
+    let (mut entries, mut bytes) = (Entries::new(best.scan.clone(), None), 0);
+    for _ in 0..PROBED_ENTRIES {
+        if let ScanStep::Item((key, value)) = entries.next(state)? {
+            if covering.untested_row(&key, &value).is_none() {
+                return Ok(None);
+            }
+            bytes += key.len();
+        }
+    }
+    let is_smaller = bytes * DOCUMENT_BYTES_PER_ENTRY_BYTE
+        <= PROBED_ENTRIES * collection.average_document_bytes();
+    Ok(is_smaller.then(|| best.clone().into_plan(wanted)))
+}

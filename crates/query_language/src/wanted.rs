@@ -77,6 +77,24 @@ impl Wanted {
         Some(fields.iter().map(|(name, _)| name.to_owned()).collect())
     }
 
+    /// The dotted paths whose values are enough, if no array lies on the way to them. `None` for the
+    /// whole document, or if a name has a dot.
+    pub fn paths(&self) -> Option<BTreeSet<String>> {
+        let Wanted::Fields(fields) = self else {
+            return None;
+        };
+        let mut paths = BTreeSet::new();
+        // The fields of a row that is built from such paths are not in document order anyway.
+        for (name, part) in fields.iter().filter(|it| !matches!(it.1, Wanted::Position)) {
+            (!name.contains('.')).then_some(())?;
+            match part.paths().filter(|it| !it.is_empty()) {
+                Some(below) => paths.extend(below.iter().map(|it| format!("{name}.{it}"))),
+                None => paths.extend([name.to_owned()]),
+            }
+        }
+        Some(paths)
+    }
+
     pub fn is_whole(&self) -> bool {
         matches!(self, Wanted::Whole)
     }

@@ -28,3 +28,14 @@ pub(super) fn of_stage(stage: &Stage, mut later: Wanted, context: &Context) -> W
     };
     later.or_whole(is_known)
 }
+
+/// Whether the order of the input of `stages` can affect their output, other than in rounding and in
+/// the choice among equal values.
+pub(super) fn needs_order(stages: &[Arc<Stage>]) -> bool {
+    let stages = stages.iter().rev();
+    stages.fold(true, |later, stage| match stage.as_ref() {
+        Stage::Match { .. } => later,
+        Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => true,
+        Stage::Other(stage) => stage.needs_order(later),
+    })
+}

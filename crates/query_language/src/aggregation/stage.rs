@@ -193,6 +193,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
         false
     }
 
+    /// Whether the order of the input matters, given whether that of the output does.
+    fn needs_order(&self, _later: bool) -> bool {
+        true
+    }
+
     /// Set for a `$group` that needs only the first or last document of each group.
     fn group_ends(&self) -> Option<GroupEnds> {
         None

@@ -78,6 +78,19 @@ impl Expression {
         }
     }
 
+    /// Like [`Expression::add_needs`], as dotted paths.
+    pub(crate) fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        let mut wanted = Wanted::shape();
+        let is_known = self.add_needs(&mut wanted);
+        match wanted.or_whole(is_known).paths() {
+            Some(mut read) => {
+                paths.append(&mut read);
+                true
+            }
+            None => false,
+        }
+    }
+
     /// The input path whose value appears at `path` in the resulting document; `None` if that is
     /// not certain.
     pub(crate) fn origin(&self, path: &str) -> Option<String> {

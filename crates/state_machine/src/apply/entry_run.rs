@@ -1,5 +1,6 @@
 //! The entries that one step of a build adds to one index, without an allocation for each.
 
+use bson::RawDocument;
 use storage_engine::SortedEntries;
 
 use crate::catalog::IndexEntry;
@@ -38,11 +39,18 @@ impl EntryRun {
         self.entries.len()
     }
 
-    /// Adds the `keys` of the document whose storage key ends in `id`. Returns the bytes that they
+    /// Adds the `keys` of `document`, whose storage key ends in `id`. Returns the bytes that they
     /// cost the work budget.
-    pub(super) fn add(&mut self, index: &IndexEntry, keys: &[Vec<u8>], id: &[u8]) -> usize {
+    pub(super) fn add(
+        &mut self,
+        index: &IndexEntry,
+        keys: &[Vec<u8>],
+        document: &RawDocument,
+        id: &[u8],
+    ) -> usize {
         let prefix = keyspace::index_prefix(index.id);
-        let value = keyspace::index_entry_value(index.unique, id);
+        let types = index.entry_types(document);
+        let value = keyspace::index_entry_value(index.unique, id, &types);
         let mut cost = 0;
         for key in keys {
             let (start, fields) = (self.bytes.len(), keyspace::shortened(key));
@@ -59,7 +67,7 @@ impl EntryRun {
                 value_bytes: value.len() as u32,
             });
             self.bytes.extend_from_slice(&value);
-            cost += PREFIX_BYTES + fields.len() + id.len();
+            cost += PREFIX_BYTES + fields.len() + id.len() + types.len();
         }
         cost
     }

@@ -184,7 +184,7 @@ impl Preparation<'_> {
                 }
             }
             cost.entries += keys.len().max(1);
-            cost.index_bytes += run.add(index, &keys, id);
+            cost.index_bytes += run.add(index, &keys, document, id);
             cost.input_bytes = budget.input_bytes();
             if cost.index_bytes.max(cost.input_bytes) > DOCUMENT_COST_MAX {
                 return None;

@@ -151,7 +151,9 @@ fn collect(
                         run.arrays.add(run.index, document);
                     }
                     run.has_long_keys |= keys.iter().any(|it| keyspace::is_long(it));
-                    let added_bytes = run.entries.add(run.index, &keys, keyspace::id_part(&key));
+                    let added_bytes =
+                        run.entries
+                            .add(run.index, &keys, document, keyspace::id_part(&key));
                     overlay.budget.charge_index_entry(added_bytes);
                     cost.entries += keys.len().max(1);
                     place += 1;
@@ -207,7 +209,8 @@ impl<'i> Run<'i> {
         }
         for (key, value) in self.entries.iter() {
             let holder = overlay.get(key).or_fault()?;
-            if holder.is_some_and(|holder| *holder != *value) {
+            let id = keyspace::unique_entry_id(value);
+            if holder.is_some_and(|holder| keyspace::unique_entry_id(&holder) != id) {
                 return Ok(true);
             }
         }

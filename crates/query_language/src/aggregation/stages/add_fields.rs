@@ -142,6 +142,10 @@ impl RunStage for AddFields {
         self.fields.add_touched(paths)
     }
 
+    fn needs_order(&self, later: bool) -> bool {
+        later
+    }
+
     fn origin(&self, path: &str) -> Option<String> {
         self.fields.origin(path)
     }

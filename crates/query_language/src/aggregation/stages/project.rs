@@ -88,6 +88,10 @@ impl RunStage for Project {
         self.computed.is_empty() && self.projection.add_excluded(paths)
     }
 
+    fn needs_order(&self, later: bool) -> bool {
+        later
+    }
+
     fn origin(&self, path: &str) -> Option<String> {
         match self.computed.spares(path) {
             true => self.projection.keeps(path).then(|| path.to_owned()),

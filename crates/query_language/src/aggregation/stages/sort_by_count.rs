@@ -74,6 +74,10 @@ impl RunStage for SortByCount {
         self.group.wants(Wanted::Whole)
     }
 
+    fn needs_order(&self, _: bool) -> bool {
+        false
+    }
+
     fn sink(&self) -> Option<Box<dyn Sink>> {
         Some(Box::new(Counts {
             groups: self.group.sink()?,

@@ -192,6 +192,11 @@ impl RunStage for Group {
         fields.or_whole(known)
     }
 
+    fn needs_order(&self, _: bool) -> bool {
+        let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
+        accumulators.any(AccumulatedField::needs_order)
+    }
+
     fn key_origin(&self, path: &str) -> Option<String> {
         let mut names = path.split('.');
         let mut key = Some(&self.inner.id.expression).filter(|_| names.next() == Some("_id"))?;

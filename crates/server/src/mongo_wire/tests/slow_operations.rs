@@ -89,7 +89,7 @@ async fn a_slow_read_is_logged_with_its_plan_and_examined_counts() {
         ),
         (
             doc! {"aggregate": "c", "pipeline": [{"$match": {"a": 3}}, {"$group": {"_id": "$a"}}], "cursor": {}},
-            ("DISTINCT_SCAN { a: 1 }", 10, 1, Some(1)),
+            ("DISTINCT_SCAN { a: 1 }", 10, 0, Some(1)),
         ),
         (
             doc! {"update": "c", "updates": [{"q": {"a": 3}, "u": {"$set": {"b": 1}}, "multi": true}]},

@@ -194,6 +194,7 @@ impl ParsedFind {
         };
         let wanted = Requirements {
             filter: &self.filter,
+            filter_document: &self.filter_document,
             sort: self.sort.as_ref(),
             needed: self.paths_of_rows(),
             ignores_order: self.ignores_order,

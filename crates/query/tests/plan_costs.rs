@@ -100,7 +100,10 @@ fn a_scan_replaces_an_unselective_index_unless_the_order_of_its_rows_is_visible(
     index(&mut database, &doc! { "k": 1 }, doc! {});
     let either = |left: i32, right: i32| doc! { "m": { "$elemMatch": { "$or": [{ "x": left }, { "x": right }] } } };
     let group = Some(doc! { "$group": { "_id": "$m", "n": { "$sum": 1 } } });
+    // A collection scan would divide by zero.
+    let guarded = doc! { "$expr": { "$divide": [1, "$k"] }, "k": { "$gt": 0 } };
     for (filter, next, expected_plan, lookups_max) in [
+        (guarded, group.clone(), "IXSCAN", 3_600),
         (either(0, 1), None, "COLLSCAN", 64),
         (either(8, 9), None, "IXSCAN", 40),
         (either(0, 1), Some(doc! { "$limit": 5 }), "IXSCAN", 5),

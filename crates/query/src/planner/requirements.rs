@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use document::Collation;
+use bson::{RawBsonRef, RawDocument};
+use document::{Collation, raw};
 use query_language::aggregation::GroupEnds;
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
@@ -18,6 +19,7 @@ use crate::request::Hint;
 /// The parts of a find that affect plan selection.
 pub(crate) struct Requirements<'a> {
     pub filter: &'a Filter,
+    pub filter_document: &'a RawDocument,
     pub sort: Option<&'a SortSpec>,
     /// The dotted paths that are needed; `None` for all.
     pub needed: Option<BTreeSet<String>>,
@@ -49,6 +51,12 @@ impl Requirements<'_> {
         self.sort.is_some_and(|sort| !sort.is_empty())
     }
 
+    /// Whether the filter can fail on some document, as by a division by zero. A scan must not
+    /// replace an index then, because the index may be what keeps such documents from the filter.
+    pub fn filter_may_fail(&self) -> bool {
+        may_fail(self.filter_document.into(), false)
+    }
+
     /// Whether only the number of rows is needed.
     pub fn is_count(&self) -> bool {
         self.needed.as_ref().is_some_and(BTreeSet::is_empty)
@@ -64,4 +72,18 @@ impl Requirements<'_> {
         let allowed = self.allowed_indexes.as_ref();
         allowed.is_none_or(|ids| ids.contains(&index.id))
     }
+}
+
+/// Whether a part of a filter has an expression other than comparisons and logical operators. The
+/// filter's parser limits the depth of the recursion.
+fn may_fail(part: RawBsonRef<'_>, is_expression: bool) -> bool {
+    let mut elements = raw::as_container(part).into_iter().flat_map(raw::elements);
+    elements.any(|element| match element.name {
+        "$expr" => may_fail(element.value(), true),
+        "$literal" => false,
+        "$and" | "$or" | "$not" | "$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte" => {
+            may_fail(element.value(), is_expression)
+        }
+        name => is_expression && name.starts_with('$') || may_fail(element.value(), is_expression),
+    })
 }

@@ -64,6 +64,9 @@ pub(super) fn is_scan_cheaper(
         }
         index.take_turn()?;
     }
+    if wanted.filter_may_fail() {
+        return Ok(false);
+    }
     let fetches = wanted.fetches_for(plan);
     let fetches_from_blocks = fetches && scan.first_block(state)?.is_some();
     let factor = if fetches_from_blocks {

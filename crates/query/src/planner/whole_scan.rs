@@ -98,6 +98,7 @@ fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirem
         && fetches_all
         && wanted.fetches_for(plan)
         && wanted.group_ends.is_none()
+        && !wanted.filter_may_fail()
         && selectivity::is_supported(&plan.access)
 }
 

@@ -1,7 +1,6 @@
 """Compares the work of plans on a large collection: keys and documents examined, and blocking sorts."""
 
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -12,6 +11,7 @@ from values import Document
 
 NAME = "plans"
 _SERIES = "series"
+_INDEXED_SERIES = "indexed_series"
 _QUERIES_PER_INDEX_SET = 150
 # Relative to one key. A document costs less in a collection scan than when it is fetched.
 _FETCH_COST = 10
@@ -31,10 +31,12 @@ class Work:
     documents: int
     stages: tuple[str, ...]
     indexes: tuple[str, ...]
+    # MongoDB seeks over every gap between its keys. We step over short gaps, and count those steps as keys.
+    seeks: int
 
     @property
     def cost(self) -> int:
-        return self.keys + self.documents * (_SCAN_COST if "COLLSCAN" in self.stages else _FETCH_COST)
+        return self.keys + self.seeks * _SEEK_COST + self.documents * (_SCAN_COST if "COLLSCAN" in self.stages else _FETCH_COST)
 
     def exceeds(self, other: "Work") -> bool:
         is_blocking = "SORT" in self.stages and "SORT" not in other.stages
@@ -42,33 +44,6 @@ class Work:
 
     def __str__(self) -> str:
         return f"{self.keys} keys, {self.documents} documents: {' '.join(self.stages + self.indexes)}"
-
-
-@dataclass(frozen=True)
-class KnownExcess:
-    reason: str
-    # Takes the command, MongoDB's work and ours.
-    applies: Callable[[Document, Work, Work], bool]
-
-
-KNOWN_EXCESSES = [
-    KnownExcess(
-        "a key does not tell the type of a number, so `distinct` reads a document for each",
-        lambda command, theirs, _: "DISTINCT_SCAN" in theirs.stages and command["key"] not in ("name", "state"),
-    ),
-    KnownExcess(
-        "a scan steps over short gaps between its keys, where MongoDB counts one key for a seek",
-        lambda _, theirs, ours: ours.documents <= theirs.documents and ours.keys <= _SEEK_COST * theirs.keys,
-    ),
-    KnownExcess(
-        "an index that only we can use for `$expr` is preferred to a collection scan, however many documents match",
-        lambda command, theirs, _: "COLLSCAN" in theirs.stages and "$expr" in str(command),
-    ),
-    KnownExcess(
-        "wildcard entries are ambiguous for empty and dotted field names, so counts and skips read the documents",
-        lambda _, theirs, ours: ours.indexes == ("$**",) and ours.documents <= ours.keys <= 2 * theirs.keys,
-    ),
-]
 
 
 def _stages(stage: Document) -> Iterator[Document]:
@@ -87,7 +62,13 @@ def _work(server: Server, command: Document) -> Work:
         statistics["totalDocsExamined"],
         tuple(dict.fromkeys(it["stage"] for it in stages)),
         tuple(dict.fromkeys(it["indexName"] for it in stages if "indexName" in it)),
+        sum(it.get("seeks", 0) for it in _stages(statistics["executionStages"])),
     )
+
+
+def _value_at(row: Document, path: str) -> Any:
+    name, _, below = path.partition(".")
+    return _value_at(row.get(name, {}), below) if below else row.get(name)
 
 
 def _answer(server: Server, command: Document) -> Any:
@@ -101,60 +82,58 @@ def _answer(server: Server, command: Document) -> Any:
         return server.rows(command)
     if "find" not in command:
         return None
+    if "projection" in command and "limit" not in command:
+        projected = server.rows(command)
+        assert isinstance(projected, list), f"{command}: {projected}"
+        return sorted(repr([_value_at(row, path) for path in command["projection"]]) for row in projected)
     field = next(iter(command["sort"])) if "limit" in command else "_id"
     rows = server.rows({**command, "projection": {field: 1}})
     assert isinstance(rows, list), f"{command}: {rows}"
-    values = [row.get(field) for row in rows]
+    values = [_value_at(row, field) for row in rows]
     return values if "limit" in command else sorted(values)
 
 
 def _load(server: Server, collection: str, index_set: str) -> float:
     """Returns how many documents one examined document stands for."""
-    if index_set == _SERIES:
+    if index_set in (_SERIES, _INDEXED_SERIES):
         documents = large_series.documents()
         server.require({"create": collection, "timeseries": large_series.OPTIONS})
         server.require({"insert": collection, "documents": documents})
+        if index_set == _INDEXED_SERIES:
+            server.require({"createIndexes": collection, "indexes": [{"key": it, "name": "_".join(it)} for it in large_series.INDEXES]})
         # Only cstore's SSTables have column blocks.
         server.require({"compact": collection, "force": True})
         buckets = server.require({"collStats": collection}).get("timeseries", {}).get("bucketCount")
         return len(documents) / buckets if buckets else 1
     server.require({"insert": collection, "documents": large.documents()})
-    options = {"collation": large.COLLATION} if index_set == "collated" else {}
-    indexes = [{"key": key, "name": "_".join(key), **options} for key in large.INDEX_SETS[index_set]]
-    server.require({"createIndexes": collection, "indexes": indexes})
+    server.require({"createIndexes": collection, "indexes": large.index_specifications(index_set)})
     return 1
 
 
 def compare(mongod: Server, cstore: Server, seed: int) -> bool:
-    """Prints every different answer and every excess that is not known. Returns whether there was none."""
-    known: Counter[str] = Counter()
+    """Prints every different answer and every excess. Returns whether there was none."""
     failures = cheaper = 0
-    index_sets = [*large.INDEX_SETS, _SERIES]
+    index_sets = [*large.INDEX_SETS, _SERIES, _INDEXED_SERIES]
     for index_set in index_sets:
         collection, random = f"large_{index_set}", Random(f"{index_set} {seed}")
         bucket_size = _load(mongod, collection, index_set)
         _load(cstore, collection, index_set)
         for _ in range(_QUERIES_PER_INDEX_SET):
-            is_series = index_set == _SERIES
+            is_series = index_set not in large.INDEX_SETS
             command = large_series.query(random, collection) if is_series else large.query(random, collection, index_set)
             theirs, ours = _work(mongod, command), _work(cstore, command)
             if is_series:
-                # Neither system fetches single measurements, and a block of ours can be larger than a bucket.
-                theirs = replace(theirs, keys=0, documents=round(theirs.documents * bucket_size), stages=("COLLSCAN", "SORT"))
-                ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=("COLLSCAN",))
+                # MongoDB reads whole buckets, and a block of ours can be larger than a bucket.
+                theirs = replace(theirs, keys=0, seeks=0, documents=round(theirs.documents * bucket_size), stages=("COLLSCAN", "SORT"))
+                access = "FETCH" if "FETCH" in ours.stages else "COLLSCAN"
+                ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=(access,))
             cheaper += theirs.exceeds(ours)
-            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs, ours)), None)
             is_wrong = _answer(mongod, command) != _answer(cstore, command)
-            if is_wrong or ours.exceeds(theirs) and reason is None:
+            if is_wrong or ours.exceeds(theirs):
                 failures += 1
                 print(f"{'wrong result' if is_wrong else 'excess'}: {command}\n  MongoDB: {theirs}\n  cstore:  {ours}\n")
-            elif reason and ours.exceeds(theirs):
-                known[reason] += 1
         for server in (mongod, cstore):
             server.require({"drop": collection})
     queries = _QUERIES_PER_INDEX_SET * len(index_sets)
-    print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB")
-    for reason, count in known.items():
-        print(f"  {count} with a known excess: {reason}")
-    print(flush=True)
+    print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB\n", flush=True)
     return failures == 0

@@ -6,6 +6,7 @@ from random import Random
 from values import Document
 
 OPTIONS = {"timeField": "t", "metaField": "m", "granularity": "minutes"}
+INDEXES: list[Document] = [{"t": 1}, {"m.site": 1, "t": 1}, {"v": 1}]
 _DEVICES = 5
 _MINUTES = 3_000
 

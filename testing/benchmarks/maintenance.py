@@ -243,6 +243,7 @@ def size_mib(directory: Path) -> float:
 
 
 def busy_capped(run: Run) -> None:
+    """A round takes minutes, because the member gets a fraction of a core."""
     _, db = run.member("data")
     db.create_collection("log", capped=True, size=20 << 20)
     run.occupy_cpus(3)
@@ -275,6 +276,7 @@ def main() -> None:
                     run = Run(stack, program.resolve(), Path(directory), args.port, args.orders)
                     CASES[case](run)
                 results[program].append(run.figures)
+                print(f"{case}, round {number + 1}, {program.name}: {run.figures}", file=sys.stderr, flush=True)
         print(f"| {case} | " + " | ".join(it.name for it in results) + " |")
         for name in run.figures:
             own, *others = (statistics.median(it[name] for it in rounds) for rounds in results.values())

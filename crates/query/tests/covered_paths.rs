@@ -213,10 +213,12 @@ fn a_covering_index_replaces_a_collection_scan_only_if_it_is_smaller_and_order_i
         index(&mut database, &doc! { "kind": 1, "in.n": 1 }, &doc! {});
         database
     };
-    let (narrow, wide) = (load(0), load(400));
+    // Only the widest collection exceeds the engine's cache.
+    let (narrow, cached, wide) = (load(0), load(400), load(4_300));
     for (database, accumulator, plan) in [
         (&wide, "$sum", "IXSCAN"),
         (&wide, "$last", "COLLSCAN"),
+        (&cached, "$sum", "COLLSCAN"),
         (&narrow, "$sum", "COLLSCAN"),
     ] {
         let stages = [doc! { "$group": { "_id": "$in.n", "v": { accumulator: "$kind" } } }];

@@ -21,6 +21,10 @@ pub(crate) const PLACEHOLDER: &str = ".";
 const DEPTH_MAX: usize = 16;
 /// A larger tree is not copied, because stages that rename fields could multiply its size.
 const COPIED_NODES_MAX: usize = 128;
+/// A tree that copies are added to becomes the whole value beyond this size.
+const GROWN_NODES_MAX: usize = 1024;
+/// A name counts as one more node for each multiple of this length.
+const NODE_NAME_BYTES: usize = 64;
 
 /// Collects the paths that an expression or a stage reads.
 pub(crate) trait ReadPaths {
@@ -77,24 +81,6 @@ impl Wanted {
         Some(fields.iter().map(|(name, _)| name.to_owned()).collect())
     }
 
-    /// The dotted paths whose values are enough, if no array lies on the way to them. `None` for the
-    /// whole document, or if a name has a dot.
-    pub fn paths(&self) -> Option<BTreeSet<String>> {
-        let Wanted::Fields(fields) = self else {
-            return None;
-        };
-        let mut paths = BTreeSet::new();
-        // The fields of a row that is built from such paths are not in document order anyway.
-        for (name, part) in fields.iter().filter(|it| !matches!(it.1, Wanted::Position)) {
-            (!name.contains('.')).then_some(())?;
-            match part.paths().filter(|it| !it.is_empty()) {
-                Some(below) => paths.extend(below.iter().map(|it| format!("{name}.{it}"))),
-                None => paths.extend([name.to_owned()]),
-            }
-        }
-        Some(paths)
-    }
-
     pub fn is_whole(&self) -> bool {
         matches!(self, Wanted::Whole)
     }
@@ -133,10 +119,22 @@ impl Wanted {
     fn nodes_left(&self, nodes: usize) -> Option<usize> {
         let left = nodes.checked_sub(1)?;
         match self {
-            Wanted::Fields(fields) => fields
-                .iter()
-                .try_fold(left, |left, it| it.1.nodes_left(left)),
+            Wanted::Fields(fields) => fields.iter().try_fold(left, |left, it| {
+                it.1.nodes_left(left.checked_sub(it.0.len() / NODE_NAME_BYTES)?)
+            }),
             _ => Some(left),
+        }
+    }
+
+    /// Also wants what `result` does of the value at a path.
+    pub fn add_copy<'n>(&mut self, names: impl IntoIterator<Item = &'n str>, result: &Wanted) {
+        if self.is_whole() {
+            return;
+        }
+        self.add(names, result.at([]));
+        let has_fields = matches!(result, Wanted::Fields(fields) if !fields.is_empty());
+        if has_fields && self.nodes_left(GROWN_NODES_MAX).is_none() {
+            *self = Wanted::Whole;
         }
     }
 

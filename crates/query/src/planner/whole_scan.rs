@@ -5,8 +5,8 @@
 //! Applications rely on the order that MongoDB's plan gives, even without a sort, so a plan is
 //! replaced only if the consumer ignores the order, or if MongoDB's order is arbitrary too.
 
-use state_machine::ReadableState;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
+use state_machine::{Layout, ReadableState};
 
 use super::candidate::Candidate;
 use super::requirements::Requirements;
@@ -142,6 +142,14 @@ fn covering_scan(
     let keys = wanted.group_ends.map_or(&[][..], |it| &it.keys);
     let has_runs = |index: &IndexEntry| keys.iter().any(|it| it == index.fields[0].0.as_str());
     let needs_runs = indexes.iter().any(|it| has_runs(it));
+    // Documents that fit the cache are scanned in parallel, and from then on as vectors.
+    let bytes = state.counts(&collection.namespace).map_or(0, |it| it.bytes);
+    let is_cached = state
+        .derived_cache()
+        .is_some_and(|it| bytes <= it.capacity_bytes());
+    if is_cached && !needs_runs && matches!(collection.layout, Layout::RecordId { .. }) {
+        return Ok(None);
+    }
     let best = indexes
         .into_iter()
         .filter(|it| it.has_types && !it.multikey && (!needs_runs || has_runs(it)))

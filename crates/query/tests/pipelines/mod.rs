@@ -5,6 +5,7 @@
 mod bound_current;
 mod group_model;
 mod join_model;
+mod partial_rows;
 mod rewrite_model;
 mod sampling;
 mod saved_work;

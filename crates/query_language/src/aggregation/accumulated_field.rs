@@ -1,6 +1,7 @@
 //! An output field of `$group`: an accumulator and its arguments.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -188,6 +189,13 @@ impl AccumulatedField {
         let sorted = self.sort.iter().flat_map(|sort| sort.fields());
         sorted.for_each(|field| fields.add_dotted(&field.path));
         !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_needs(fields)
+    }
+
+    /// Like [`AccumulatedField::add_needs`] for dotted paths.
+    pub fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        let sorted = self.sort.iter().flat_map(|sort| sort.fields());
+        paths.extend(sorted.map(|field| field.path.clone()));
+        !self.sort.as_ref().is_some_and(SortSpec::is_by_score) && self.argument.add_paths(paths)
     }
 
     /// Whether the result depends on the order of the documents, other than in rounding, in the

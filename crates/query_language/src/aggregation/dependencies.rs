@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::needs::{add_filtered, add_sorted};
+use super::needs::{Needs, add_filtered, add_sorted};
 use super::stage::Stage;
 use crate::context::Context;
 use crate::wanted::Wanted;
@@ -27,6 +27,24 @@ pub(super) fn of_stage(stage: &Stage, mut later: Wanted, context: &Context) -> W
         Stage::Skip(_) | Stage::Limit(_) => true,
     };
     later.or_whole(is_known)
+}
+
+/// The dotted paths that an index must hold to provide the input of `stages`.
+pub(super) fn needed_paths(stages: &[Arc<Stage>]) -> Needs {
+    let stages = stages.iter().rev();
+    stages.fold(None, |later, stage| match stage.as_ref() {
+        Stage::Match { filter, .. } => {
+            let mut paths = later?;
+            filter.add_paths(&mut paths).then_some(paths)
+        }
+        Stage::Sort(sort) => {
+            let mut paths = later.filter(|_| !sort.is_by_score())?;
+            paths.extend(sort.fields().iter().map(|it| it.path.clone()));
+            Some(paths)
+        }
+        Stage::Skip(_) | Stage::Limit(_) => later,
+        Stage::Other(stage) => stage.needed_paths(later),
+    })
 }
 
 /// Whether the order of the input of `stages` can affect their output, other than in rounding and in

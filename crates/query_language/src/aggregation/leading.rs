@@ -140,7 +140,7 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
     let leading = LeadingFind {
         needed_paths: match count {
             Some(_) => Some(BTreeSet::new()),
-            None => wanted.paths(),
+            None => super::dependencies::needed_paths(&rest.stages),
         },
         ignores_order: is_whole
             && (count.is_some() || !super::dependencies::needs_order(&rest.stages)),

@@ -345,7 +345,10 @@ impl Pipeline {
         mut stream: DocumentStream,
     ) -> DocumentStream {
         while let Some((run, end)) = runs.pop_if(|(_, end)| *end < next) {
-            stream = run.end(stream, end == position, self.context.resources());
+            // Selecting the best rows reads one row ahead, which would move an enclosing run on to
+            // its next document too early.
+            let is_sorted_next = end == position && runs.is_empty();
+            stream = run.end(stream, is_sorted_next, self.context.resources());
             stream = stages::bounded(stream, &self.context);
         }
         stream

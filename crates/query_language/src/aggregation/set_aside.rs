@@ -74,15 +74,16 @@ impl Aside {
 }
 
 impl OpenRun {
-    /// Completes the rows. `is_whole_run` is false if only the first stages of the run made them.
+    /// Completes the rows. `is_sorted_next` says whether they go straight to the sort of
+    /// [`Aside::best`].
     pub fn end(
         self,
         rows: DocumentStream,
-        is_whole_run: bool,
+        is_sorted_next: bool,
         resources: &QueryResources,
     ) -> DocumentStream {
         let mut rows = Completed {
-            is_sorted_next: is_whole_run,
+            is_sorted_next,
             run: self,
             rows: rows.fuse(),
             resources: resources.clone(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bson::raw::RawDocument;
 use bson::{Bson, RawDocumentBuf};
+use document::path::split_first;
 use document::{DocumentError, raw};
 
 use super::batch_stage::BatchStage;
@@ -191,6 +192,20 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// the paths of those and returns true.
     fn add_touched(&self, _paths: &mut dyn ReadPaths) -> bool {
         false
+    }
+
+    /// The dotted paths that an index must hold to provide the input, given those of the output.
+    /// Unlike [`RunStage::wants`], it lists a parent whose type matters, which an index does not store.
+    fn needed_paths(&self, later: Needs) -> Needs {
+        let top_level = |paths: BTreeSet<String>| {
+            let names = paths.iter().map(|it| split_first(it).0.to_owned());
+            names.collect()
+        };
+        // A name with a dot, which `$getField` can read, is not a path.
+        let fields = self
+            .wants(Wanted::of_top_level(later.map(top_level)))
+            .top_level();
+        fields.filter(|fields| !fields.iter().any(|it| it.contains('.')))
     }
 
     /// Whether the order of the input matters, given whether that of the output does.

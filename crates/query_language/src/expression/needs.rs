@@ -51,7 +51,7 @@ impl Expression {
         let whole = &Wanted::Whole;
         let parts: &[&Wanted] = match &self.node {
             Node::Path(names) | Node::RootPath(names) => {
-                return input.add(names.iter().map(String::as_str), result.at([]));
+                return input.add_copy(names.iter().map(String::as_str), result);
             }
             Node::Object(members) => {
                 for (name, value) in members {
@@ -78,16 +78,25 @@ impl Expression {
         }
     }
 
-    /// Like [`Expression::add_needs`], as dotted paths.
+    /// Like [`Expression::add_needs`], but adds dotted paths where it can. The value does not
+    /// depend on the other fields of the documents along them.
     pub(crate) fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
-        let mut wanted = Wanted::shape();
-        let is_known = self.add_needs(&mut wanted);
-        match wanted.or_whole(is_known).paths() {
-            Some(mut read) => {
-                paths.append(&mut read);
-                true
+        match &self.node {
+            Node::Path(names) | Node::RootPath(names) if !names.is_empty() => {
+                paths.insert(names.join("."));
+                !names.iter().any(|name| name.contains('.'))
             }
-            None => false,
+            Node::Object(members) => members.iter().all(|(_, value)| value.add_paths(paths)),
+            Node::Array(items) => items.iter().all(|item| item.add_paths(paths)),
+            Node::Operator { operands, .. } => operands.iter().all(|it| it.add_paths(paths)),
+            _ => {
+                let mut fields = BTreeSet::new();
+                // A name with a dot, which `$getField` can read, is not a path.
+                let is_known =
+                    self.add_needs(&mut fields) && !fields.iter().any(|it| it.contains('.'));
+                paths.append(&mut fields);
+                is_known
+            }
         }
     }
 

@@ -172,6 +172,10 @@ impl Expression {
         let environment = Environment::of(empty_document());
         let mut values = Vec::with_capacity(operands.len());
         inputs.frame.map_rows(&varying, rows.len(), |row, out| {
+            // Operands can share one vector, so the result may be many times larger than they are.
+            inputs
+                .frame
+                .check(varying.iter().map(|it| it.value_bytes(row)).sum())?;
             values.clear();
             let mut has_null = false;
             for (operand, vector) in operands.iter().zip(&vectors) {

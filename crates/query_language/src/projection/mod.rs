@@ -159,6 +159,31 @@ impl Projection {
             .then_some(paths)
     }
 
+    /// The dotted input paths that `later` needs. `computed` are the fields that a `$project`
+    /// assigns after this projection.
+    pub(crate) fn needed_paths(
+        &self,
+        later: Option<BTreeSet<String>>,
+        computed: &Assignments<Expression>,
+    ) -> Option<BTreeSet<String>> {
+        if self.mode == Mode::Exclusion {
+            return later;
+        }
+        let mut paths = BTreeSet::new();
+        for (name, node) in self.root.iter() {
+            let is_in_field = |path: &String| document::path::split_first(path).0 == name;
+            if computed.below(name).is_some() {
+                // The assignment descends into the field's old value, if that is an array.
+                paths.insert(name.to_owned());
+            } else if later.as_ref().is_none_or(|it| it.iter().any(is_in_field))
+                && !node.add_included(name.to_owned(), &mut paths)
+            {
+                return None;
+            }
+        }
+        Some(paths)
+    }
+
     /// Whether every condition on `path` gives the same answer before and after the projection.
     pub(crate) fn keeps(&self, path: &str) -> bool {
         let mut fields = &self.root;

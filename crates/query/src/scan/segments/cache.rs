@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use query_language::batch::{ColumnPath, Vector};
 use state_machine::DerivedCache;
 
-/// The memory of an entry beside its vector.
-const ENTRY_BYTES: usize = 256;
+/// The memory of an entry beside its vector, with its path, which a program keeps short.
+const ENTRY_BYTES: usize = 512;
 /// After vectors were of no use to a query, this many with the same columns do not try them.
 const SKIPPED_QUERIES: u32 = 32;
 

@@ -25,6 +25,10 @@ use crate::sort::SortSpec;
 const STEPS_MAX: usize = 256;
 /// Bounds the recursion over paths.
 const DEPTH_MAX: usize = 32;
+/// Bounds the size and the nesting of a [`Shape`].
+const FIELDS_MAX: usize = 1024;
+/// Shapes and the keys of cached columns hold copies of names.
+const PATH_BYTES_MAX: usize = 256;
 
 /// A filter and stages that run on vectors.
 #[derive(Debug, Default)]
@@ -180,6 +184,7 @@ struct Compiler {
     /// The steps of the current stage.
     steps: Vec<Step>,
     step_count: usize,
+    field_count: usize,
     /// The input of the current stage.
     root: Shape,
     levels: usize,
@@ -192,6 +197,7 @@ impl Compiler {
             program: Program::default(),
             steps: Vec::new(),
             step_count: 0,
+            field_count: 0,
             root: Shape::document(),
             levels: 1,
             computed: 0,
@@ -265,6 +271,7 @@ impl Compiler {
     ) -> Option<Shape> {
         let mut fields = Vec::new();
         for (name, selection) in selections {
+            self.count_field(name)?;
             let value = input.field(name);
             let value = match selection {
                 Selection::Kept => value,
@@ -290,6 +297,7 @@ impl Compiler {
     ) -> Option<Shape> {
         let mut fields = Vec::new();
         for (name, assignment) in assignments.iter() {
+            self.count_field(name)?;
             let value = match assignment {
                 Assignment::Value(expression) => self.value(expression)?,
                 Assignment::Below(below) => {
@@ -309,6 +317,9 @@ impl Compiler {
             self.require(&root, Requirement::Document)?;
             return Some(root);
         };
+        fields
+            .iter()
+            .try_for_each(|(name, _)| self.count_field(name))?;
         let names: BTreeSet<&String> = fields.iter().map(|(name, _)| name).collect();
         let value = |(name, it): &(String, Expression)| Some((name.clone(), self.value(it)?));
         let values: Vec<_> = fields.iter().map(value).collect::<Option<_>>()?;
@@ -344,7 +355,7 @@ impl Compiler {
     }
 
     fn at(&self, path: &str) -> Option<Shape> {
-        let is_shallow = path.split('.').nth(DEPTH_MAX).is_none();
+        let is_shallow = path.len() <= PATH_BYTES_MAX && path.split('.').nth(DEPTH_MAX).is_none();
         is_shallow.then(|| self.root.at(path))
     }
 
@@ -363,7 +374,7 @@ impl Compiler {
         let (level, descents) = match value.clone() {
             Shape::Missing => return Some(Source::Missing),
             Shape::Computed { number, below } => return Some(Source::Computed { number, below }),
-            Shape::Stored { level, descents } if descents.len() <= DEPTH_MAX => (level, descents),
+            Shape::Stored { level, descents } if is_short(&descents) => (level, descents),
             Shape::Stored { .. } | Shape::Changed(_) => return None,
         };
         let (path, columns) = (ColumnPath { descents, content }, &mut self.program.columns);
@@ -377,9 +388,22 @@ impl Compiler {
         (column < COLUMNS_MAX).then_some(Source::Column { column, level })
     }
 
+    fn count_field(&mut self, name: &str) -> Option<()> {
+        self.field_count += 1;
+        (self.field_count <= FIELDS_MAX && name.len() <= PATH_BYTES_MAX).then_some(())
+    }
+
     fn add(&mut self, step: Step) -> Option<()> {
         self.steps.push(step);
         self.step_count += 1;
         (self.step_count <= STEPS_MAX).then_some(())
     }
+}
+
+fn is_short(descents: &[Descent]) -> bool {
+    let bytes = descents.iter().map(|descent| match descent {
+        Descent::Field(name) => name.len(),
+        Descent::Members { .. } => 0,
+    });
+    descents.len() <= DEPTH_MAX && bytes.sum::<usize>() <= PATH_BYTES_MAX
 }

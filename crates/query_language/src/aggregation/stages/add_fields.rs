@@ -7,6 +7,7 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
 use crate::aggregation::batch_stage::BatchStage;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
@@ -140,6 +141,22 @@ impl RunStage for AddFields {
 
     fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
         self.fields.add_touched(paths)
+    }
+
+    fn needed_paths(&self, later: Needs) -> Needs {
+        // An old value that is replaced decides only the field's position, and the fields of a row
+        // from an index are not in document order anyway.
+        let mut paths = later?;
+        paths.retain(|path| self.fields.spares(path));
+        let parents = self.fields.iter().map(|(name, _)| name);
+        paths.extend(
+            parents
+                .filter(|it| self.fields.below(it).is_some())
+                .map(str::to_owned),
+        );
+        let values = self.fields.leaves();
+        let is_known = values.iter().all(|(_, value)| value.add_paths(&mut paths));
+        is_known.then_some(paths)
     }
 
     fn needs_order(&self, later: bool) -> bool {

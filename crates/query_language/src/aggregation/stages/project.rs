@@ -8,6 +8,7 @@ use document::raw::DocumentWriter;
 use document::{DocumentError, Edition};
 
 use crate::aggregation::batch_stage::BatchStage;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
@@ -86,6 +87,15 @@ impl RunStage for Project {
 
     fn add_touched(&self, paths: &mut dyn ReadPaths) -> bool {
         self.computed.is_empty() && self.projection.add_excluded(paths)
+    }
+
+    fn needed_paths(&self, later: Needs) -> Needs {
+        let mut paths = self.projection.needed_paths(later, &self.computed)?;
+        let computed = self.computed.leaves();
+        let known = computed
+            .iter()
+            .all(|(_, value)| value.add_paths(&mut paths));
+        known.then_some(paths)
     }
 
     fn needs_order(&self, later: bool) -> bool {

@@ -7,6 +7,7 @@ use document::{DocumentError, raw};
 use super::{group, sorting};
 use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::borrowed::BorrowedDocuments;
+use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{RunStage, Sink, Stage};
 use crate::context::{Context, DocumentStream};
 use crate::resources::QueryResources;
@@ -72,6 +73,10 @@ impl RunStage for SortByCount {
 
     fn wants(&self, _: Wanted) -> Wanted {
         self.group.wants(Wanted::Whole)
+    }
+
+    fn needed_paths(&self, _: Needs) -> Needs {
+        self.group.needed_paths(None)
     }
 
     fn needs_order(&self, _: bool) -> bool {

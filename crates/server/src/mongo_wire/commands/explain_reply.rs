@@ -8,7 +8,7 @@ use bson::{Bson, Document};
 use database::read_point::ReadView;
 use database::values;
 use document::raw::DocumentWriter;
-use query::{ExplainRequest, ExplainedCommand, Verbosity};
+use query::{ExplainRequest, ExplainedCommand, Interrupt, Verbosity};
 use state_machine::Namespace;
 
 use super::command_shape;
@@ -20,7 +20,7 @@ use crate::mongo_wire::{indirect_reads, read_point};
 pub(super) async fn answer(
     invocation: &Invocation<'_>,
     command: &RawDocument,
-    explained: ExplainedCommand,
+    mut explained: ExplainedCommand,
     verbosity: Verbosity,
 ) -> Result<Answer, Failure> {
     let snapshot = read_point::snapshot(invocation).await?;
@@ -41,6 +41,10 @@ pub(super) async fn answer(
     };
     let view = ReadView::Applied(snapshot);
     let view = indirect_reads::complete(invocation.server, view, namespace, pipeline)?;
+    // Only the limits apply: the explained command's plan and counts are not this operation's.
+    let operation = invocation.context.interrupt();
+    *interrupt_of(&mut explained) = Interrupt::new(move || operation.reason())
+        .with_search(invocation.server.database.search_provider());
     let request = ExplainRequest {
         explained,
         verbosity,
@@ -84,6 +88,16 @@ pub(super) fn namespace_of(explained: &ExplainedCommand) -> &Namespace {
         ExplainedCommand::Count(count) => &count.namespace,
         ExplainedCommand::Distinct(distinct) => &distinct.namespace,
         ExplainedCommand::Write(write) => &write.find.namespace,
+    }
+}
+
+fn interrupt_of(explained: &mut ExplainedCommand) -> &mut Interrupt {
+    match explained {
+        ExplainedCommand::Find(find) => &mut find.interrupt,
+        ExplainedCommand::Aggregate(aggregate, _) => &mut aggregate.interrupt,
+        ExplainedCommand::Count(count) => &mut count.interrupt,
+        ExplainedCommand::Distinct(distinct) => &mut distinct.interrupt,
+        ExplainedCommand::Write(write) => &mut write.find.interrupt,
     }
 }
 

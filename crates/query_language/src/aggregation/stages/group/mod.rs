@@ -192,6 +192,14 @@ impl RunStage for Group {
         fields.or_whole(known)
     }
 
+    fn needed_paths(&self, _: Needs) -> Needs {
+        let mut paths = BTreeSet::new();
+        let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
+        let known = self.inner.id.expression.add_paths(&mut paths)
+            && accumulators.all(|accumulator| accumulator.add_paths(&mut paths));
+        known.then_some(paths)
+    }
+
     fn needs_order(&self, _: bool) -> bool {
         let mut accumulators = self.inner.fields.iter().map(|field| &field.specification);
         accumulators.any(AccumulatedField::needs_order)

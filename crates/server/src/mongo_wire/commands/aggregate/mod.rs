@@ -290,8 +290,7 @@ pub(super) fn explained(
     let mut stages = pipeline(request)?;
     let output = parse_output(request, &stages)?;
     let shown = stages.pop_if(|_| output.is_some()).map(ToOwned::to_owned);
-    let mut aggregate = parse(server, request, &stages)?;
-    aggregate.interrupt = Interrupt::never().with_search(server.database.search_provider());
+    let aggregate = parse(server, request, &stages)?;
     let write_need = output.as_ref().map_or(Need::LOGIN, output_need);
     let need = read_need(server, &aggregate)?.and(write_need);
     Ok((ExplainedCommand::Aggregate(aggregate, shown), need))

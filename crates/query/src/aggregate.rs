@@ -89,6 +89,9 @@ pub fn aggregate(
                     .clone()
                     .map_or(Preparation::Whole, Preparation::Fields)
             });
+            if rest.has_limit() {
+                rows.expect_early_end();
+            }
             PipelineInput::Find(SharedRows::new(rows))
         }
     };

@@ -225,6 +225,12 @@ impl FindRows {
         }
     }
 
+    /// Declares that the consumer may stop after a few rows. Call it after `prepare_with`.
+    pub fn expect_early_end(&mut self) {
+        self.resources
+            .take_if(|_| matches!(self.order, Order::AsScanned));
+    }
+
     /// Whether the find has neither a skip nor a limit, so that every match becomes a row.
     pub fn is_whole_scan(&self) -> bool {
         self.skip == 0 && self.remaining.is_none()

@@ -12,7 +12,9 @@ use crate::row::Row;
 /// The limits of a batch.
 pub(crate) const ROWS_MAX: usize = 1024;
 pub(crate) const ROW_BYTES_MAX: usize = 256 << 10;
-/// Fewer bytes do not pay for compiling a program and allocating its vectors.
+/// Fewer rows or bytes do not pay for compiling a program and allocating its vectors, unless the
+/// batch is full.
+const ROWS_MIN: usize = 48;
 const ROW_BYTES_MIN: usize = 4 << 10;
 
 /// Compiles the program once there are enough rows, and stops trying while batches are declined.
@@ -55,7 +57,8 @@ impl RowBatches {
     ) -> Option<Output> {
         if self.program.is_none() {
             let bytes: usize = rows.iter().map(|it| it.as_bytes().len()).sum();
-            (bytes >= ROW_BYTES_MIN).then_some(())?;
+            (rows.len() >= ROWS_MIN && bytes >= ROW_BYTES_MIN || bytes >= ROW_BYTES_MAX)
+                .then_some(())?;
             let Some(program) = compile() else {
                 self.stop();
                 return None;

@@ -79,7 +79,11 @@ impl IndexProbe {
         for field in fields {
             let prefix = [&keyspace::index_prefix(index.id)[..], &field].concat();
             if index.unique && index.fields.len() == 1 {
-                ids.extend(state.get_key(&prefix)?.map(|id| id.to_vec()));
+                let value = state.get_key(&prefix)?;
+                let parts = value
+                    .as_deref()
+                    .and_then(|it| keyspace::index_entry_parts(true, &prefix, it));
+                ids.extend(parts.map(|parts| parts.id.to_vec()));
                 continue;
             }
             let end = end_of(&prefix);

@@ -70,3 +70,55 @@ fn planning_and_batches_take_memory_in_proportion_to_the_request() {
         assert!(bytes < 20 << 20, "{bytes}");
     }
 }
+
+#[test]
+fn a_join_finds_numbers_of_any_type_through_a_unique_index() {
+    let key =
+        |id: i32| [bson!(id), bson!(i64::from(id)), bson!(f64::from(id))][id as usize % 3].clone();
+    let mut database = database(&doc! {}, (0..90).map(|id| doc! { "_id": id, "a": key(id) }));
+    let index = doc! { "key": { "a": 1 }, "name": "a", "unique": true };
+    database.create_index(raw(&index)).unwrap();
+    let stages = [
+        doc! { "$lookup": { "from": "things", "localField": "_id", "foreignField": "a", "as": "j" } },
+        doc! { "$unwind": "$j" },
+        doc! { "$replaceWith": "$j" },
+    ];
+    let expected = Vec::from_iter((0..90).map(|id| doc! { "_id": id, "a": key(id) }));
+    assert_eq!(measure(&database, pipeline(&stages)).0, expected);
+}
+
+#[test]
+fn a_filter_after_unwind_saves_copies_of_a_field_that_a_later_stage_reads() {
+    let document = doc! { "pad": "x".repeat(100_000), "a": Vec::from_iter(0..1_000) };
+    let database = database(&doc! {}, [document]);
+    let filtered = [doc! { "$unwind": "$a" }, doc! { "$match": { "a": 5 } }];
+    let reading = [
+        &filtered[..],
+        &[doc! { "$set": { "n": { "$strLenBytes": "$pad" } } }],
+    ]
+    .concat();
+    for stages in [reading, vec![doc! { "$facet": { "f": filtered.to_vec() } }]] {
+        let run = || assert_eq!(measure(&database, pipeline(&stages)).0.len(), 1);
+        let bytes = allocation_counter::measure(run).bytes_total;
+        assert!(bytes < 5 << 20, "{bytes} for {stages:?}");
+    }
+}
+
+#[test]
+fn a_filter_does_not_see_the_values_that_a_view_redacts() {
+    let mut database = database(&doc! {}, [doc! { "hr": { "secret": true, "salary": 5 } }]);
+    let redact = doc! { "$redact": { "$cond": ["$secret", "$$PRUNE", "$$DESCEND"] } };
+    super::create(
+        &mut database,
+        "public",
+        &doc! { "viewOn": "things", "pipeline": [redact] },
+    );
+    let index = doc! { "key": { "hr.salary": 1 }, "name": "salary" };
+    database.create_index(raw(&index)).unwrap();
+    for salary in [4, 5] {
+        let mut request = pipeline(&[doc! { "$match": { "hr.salary": salary } }]);
+        request.namespace = state_machine::Namespace::new("test", "public");
+        let (found, work) = measure(&database, request);
+        assert_eq!((found.len(), work.keys, work.documents), (0, 0, 1));
+    }
+}

@@ -24,6 +24,8 @@ const ASIDE_BYTES_MIN: usize = 1 << 10;
 const ASIDE_FOR_FILTER_BYTES_MIN: usize = 4 << 10;
 /// A longer run is divided, so that the analysis stays linear in the number of stages.
 const RUN_STAGES_MAX: usize = 32;
+/// Each hint has its own copy of the wanted paths.
+const HINTS_MAX: usize = 64;
 /// The largest limit of a sort for which the best rows of each document are selected beforehand.
 const BEST_ROWS_MAX: usize = 1_000;
 
@@ -57,14 +59,16 @@ impl Hints {
                 stages[at] = Arc::new(informed);
             }
             later = dependencies::of_stage(&stages[at], later, context);
-            if let Some(narrowing) = Narrowing::before(&stages[at..], &later) {
+            if hints.narrowings.len() < HINTS_MAX
+                && let Some(narrowing) = Narrowing::before(&stages[at..], &later)
+            {
                 hints
                     .narrowings
                     .push((Arc::clone(&stages[at]), Arc::new(narrowing)));
             }
         }
         let mut start = 0;
-        while start < stages.len() {
+        while start < stages.len() && hints.asides.len() < HINTS_MAX {
             start += hints.plan_run(&stages[start..], context).max(1);
         }
         (hints, later)
@@ -77,6 +81,21 @@ impl Hints {
         }
         let touched = stages.iter().take(RUN_STAGES_MAX);
         let mut touched = Vec::from_iter(touched.map_while(|it| touched_by(it, context)));
+        // A later stage may read the large fields, which the discarded members need not carry.
+        let filters_members =
+            |at: &usize| is_unwind(&stages[at - 1]) && matches!(*stages[*at], Stage::Match { .. });
+        if let Some(at) = (1..touched.len()).find(filters_members) {
+            let is_read_later = |paths: &Wanted| {
+                paths.top_level().is_none_or(|names| {
+                    names
+                        .iter()
+                        .any(|name| touched[..=at].iter().all(|it| it.field(name).is_none()))
+                })
+            };
+            if touched[at + 1..].iter().any(is_read_later) {
+                touched.truncate(at + 1);
+            }
+        }
         let (run, after) = stages.split_at(touched.len());
         let mut all = Wanted::shape();
         let best = after.split_first().and_then(|(next, rest)| {

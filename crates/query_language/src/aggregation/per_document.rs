@@ -2,7 +2,6 @@
 //! independently on parts of the input.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use bson::raw::RawArray;
 use document::raw;
@@ -75,15 +74,5 @@ impl Pipeline {
                 rest,
             }
         })
-    }
-
-    fn part(&self, positions: Range<usize>) -> Pipeline {
-        let mut part = self.clone();
-        part.stages = self.stages[positions.clone()].to_vec();
-        part.meter = part
-            .meter
-            .map(|(meter, first)| (meter, first + positions.start));
-        part.written = self.written[positions].to_vec();
-        part
     }
 }

@@ -177,6 +177,17 @@ impl Pipeline {
         self.stages.len()
     }
 
+    /// Whether a `$limit` precedes the first stage that reads all of its input.
+    pub fn has_limit(&self) -> bool {
+        let streams = |stage: &&Arc<Stage>| match &***stage {
+            Stage::Sort(_) => false,
+            Stage::Other(stage) => stage.batch_stage().is_none() || stage.is_stateless(),
+            _ => true,
+        };
+        let mut streaming = self.stages.iter().take_while(streams);
+        streaming.any(|it| matches!(**it, Stage::Limit(_)))
+    }
+
     /// The memory and disk that the stages may use.
     pub fn resources(&self) -> &QueryResources {
         self.context.resources()
@@ -293,6 +304,11 @@ impl Pipeline {
                     Some(sink) => (sink, next),
                     None => (pushed::buffer(resources), position),
                 },
+                _ if let Some(run) = self.run_with_aside(position, next) => {
+                    position += run.stages.len();
+                    pushed.add_streaming(stage, Box::new(move |input| run.run(input)));
+                    continue;
+                }
                 _ => {
                     let (one, all) = (Arc::clone(&stage), Arc::clone(&all));
                     let run = move |input| {
@@ -309,6 +325,30 @@ impl Pipeline {
             return pushed.ending_in(sink, rest);
         }
         pushed
+    }
+
+    /// The stages from `position` on for which fields are set aside, if none of them has a state. The
+    /// first step ends at `next`.
+    fn run_with_aside(&self, position: usize, next: usize) -> Option<Pipeline> {
+        self.stages[position].as_other()?;
+        let end = position + self.hints.aside(&self.stages[position..])?.0;
+        let is_stateless = |stage: &Arc<Stage>| match &**stage {
+            Stage::Other(stage) => stage.is_stateless(),
+            stage => matches!(stage, Stage::Match { .. }),
+        };
+        let is_possible = next <= end && self.stages[position..end].iter().all(is_stateless);
+        is_possible.then(|| self.part(position..end))
+    }
+
+    /// The stages at `positions`.
+    pub(super) fn part(&self, positions: Range<usize>) -> Pipeline {
+        let mut part = self.clone();
+        part.stages = self.stages[positions.clone()].to_vec();
+        part.meter = part
+            .meter
+            .map(|(meter, first)| (meter, first + positions.start));
+        part.written = self.written[positions].to_vec();
+        part
     }
 
     /// Runs the stages starting at `position`.

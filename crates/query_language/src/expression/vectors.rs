@@ -127,9 +127,27 @@ impl Expression {
                     Method::Operator(operands)
                 }
                 Evaluate::Lazily(_) | Evaluate::Deferring(..) => Method::Interpreted,
+                // The interpreter skips the operands after a null.
+                Evaluate::UntilNull(_) | Evaluate::AfterNonNull(..)
+                    if operands.iter().skip(1).any(Expression::may_be_costly) =>
+                {
+                    Method::Interpreted
+                }
                 _ => Method::Operator(operands),
             },
             _ => Method::Interpreted,
+        }
+    }
+
+    /// Whether evaluating it may take much longer than reading its inputs.
+    fn may_be_costly(&self) -> bool {
+        match &self.node {
+            Node::Prepared(_) | Node::Operator { name: "$range", .. } => true,
+            Node::Object(fields) => fields.iter().any(|(_, it)| it.may_be_costly()),
+            Node::Array(operands) | Node::Operator { operands, .. } => {
+                operands.iter().any(Expression::may_be_costly)
+            }
+            _ => false,
         }
     }
 

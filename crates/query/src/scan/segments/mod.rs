@@ -12,6 +12,7 @@ mod job;
 
 use std::sync::Arc;
 
+use document::DocumentError;
 use query_language::aggregation::{Output, Program, TopRows};
 use query_language::batch::Declined;
 use query_language::filter::Filter;
@@ -384,7 +385,9 @@ impl Segments {
             selection
                 .fetcher
                 .fetch(&*scan.state, scan.collection_id, &id.to_be_bytes())?;
-        let document = document.expect("a segment lists the documents of its snapshot");
+        let document = document.ok_or_else(|| {
+            DocumentError::bad_value("a cached vector lists a document that its snapshot lacks")
+        })?;
         self.owed.documents -= examined;
         self.owed.matched -= 1;
         scan.counts.documents += examined;

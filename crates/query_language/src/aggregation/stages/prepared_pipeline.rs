@@ -28,8 +28,16 @@ const STAGES_WITH_PARAMETERS: [&str; 9] = [
     "$set",
 ];
 /// Operators whose choice among equal values, or whose speed, depends on which operands are constant.
-const OPERATORS_WITHOUT_PARAMETERS: [&str; 5] =
-    ["$max", "$min", "$reduce", "$setIntersection", "$setUnion"];
+const OPERATORS_WITHOUT_PARAMETERS: [&str; 8] = [
+    "$max",
+    "$min",
+    "$reduce",
+    "$regexFind",
+    "$regexFindAll",
+    "$regexMatch",
+    "$setIntersection",
+    "$setUnion",
+];
 /// A parameter is copied whenever it is read, and an array is searched without a set.
 const VALUE_BYTES_MAX: usize = 1 << 10;
 const ARRAY_BYTES_MAX: usize = 128;

@@ -14,6 +14,8 @@ use crate::expression::{Expression, Value};
 #[derive(Debug)]
 struct Redact {
     expression: Arc<Expression>,
+    /// Stages that are parsed leniently may belong to a view.
+    may_be_of_view: bool,
 }
 
 /// The system variables of `$redact`; the expression must return one of them.
@@ -27,6 +29,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         .without_bound_current();
     Ok(Stage::Other(Box::new(Redact {
         expression: Arc::new(Expression::parse(argument, &context)?),
+        may_be_of_view: !context.is_strict(),
     })))
 }
 
@@ -43,7 +46,12 @@ impl RunStage for Redact {
     }
 
     fn inherited_conditions(&self) -> Inherited {
-        Inherited::OnScalars
+        // Explain counts the rows that pass a filter, which would reveal the values that a view hides.
+        if self.may_be_of_view {
+            Inherited::None
+        } else {
+            Inherited::OnScalars
+        }
     }
 
     fn is_stateless(&self) -> bool {

@@ -14,9 +14,9 @@ use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
-use crate::interruption;
 use crate::pattern::{Groups, Pattern};
 use crate::wanted::ReadPaths;
+use crate::{failure, interruption};
 
 const REGEX: NamedParameters = NamedParameters {
     not_object: 51103,
@@ -186,6 +186,11 @@ impl Compute for Search {
                 SearchMode::All => RawBson::Array(RawArrayBuf::new()),
             }));
         };
+        // Finding the groups of a match takes a slower engine than finding whether there is one.
+        if matches!(self.mode, SearchMode::Whether) && self.edition > Edition::LAST_FROZEN {
+            let is_found = failure::checked(|| Ok(pattern.matches(RawBsonRef::String(text))))?;
+            return Ok(Some(RawBson::Boolean(is_found)));
+        }
         let mut matches = pattern.captures(text);
         let mut position = Position::default();
         Ok(Some(match self.mode {

@@ -36,7 +36,8 @@ const FETCHING_FRACTION: u64 = 4;
 /// The number of scan steps that a plan runs before the costs are compared again.
 const TURN_STEPS: usize = 4;
 /// The minimum cost budget of the trials; the budget is the collection's document count if that is
-/// larger. Once all plans exceed it, a sample of the documents decides. There is no budget if a plan stops at a limit.
+/// larger. Once all plans exceed it, a sample of the documents decides. There is no budget if a
+/// plan stops at a limit.
 const COST_MAX_MIN: u64 = 100_000;
 
 /// The position of the cheapest plan in `plans`. The plan at `favorite` wins unless another is

@@ -372,3 +372,21 @@ fn what_exceeds_the_memory_of_a_batch_is_left_to_the_interpreter() {
         }
     }
 }
+
+#[test]
+fn a_field_of_large_values_is_not_copied_into_the_cache() {
+    for (large_every, is_cached) in [(1, false), (100, true)] {
+        let mut database = Database::new();
+        let length = |id: usize| [1, 4_000][usize::from(id.is_multiple_of(large_every))];
+        let document = |id: usize| doc! { "_id": id as i32, "text": "x".repeat(length(id)) };
+        insert(&mut database, (0..300).map(document));
+        let state = Counted::of(&database, true);
+        let group = doc! { "_id": null, "bytes": { "$sum": { "$strLenBytes": "$text" } } };
+        let (expected, ..) = state.run(&interpreted(vec![], group.clone()));
+        let query = grouped(vec![], group);
+        assert_eq!(state.run(&query).0, expected);
+        let (rows, _, read) = state.run(&query);
+        assert_eq!(rows, expected);
+        assert_eq!(read < 300, is_cached, "{read}");
+    }
+}

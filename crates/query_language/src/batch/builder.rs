@@ -13,6 +13,10 @@ use crate::key_table::KeyTable;
 const CODED_ROWS_MIN: usize = 16;
 /// The search ends once the distinct values exceed half of those seen by this many.
 const CODED_SLACK: usize = 48;
+/// Values that are larger on average cost more to copy than the interpreter needs to read them.
+const VALUE_BYTES_MAX: usize = 1 << 10;
+/// Keeps a large value among the first from deciding that average.
+const BULK_SLACK_BYTES: usize = 32 << 10;
 
 /// A vector under construction.
 pub(crate) struct Builder {
@@ -104,6 +108,12 @@ impl Builder {
     pub(super) fn spoil(&mut self) {
         self.typed = Some(Vector::Irregular);
         self.mixed = EncodedValues::default();
+    }
+
+    pub(super) fn spoil_if_bulky(&mut self) {
+        if self.mixed.used_bytes() > self.rows * VALUE_BYTES_MAX + BULK_SLACK_BYTES {
+            self.spoil();
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -116,6 +116,7 @@ impl Extractor<'_> {
         self.unchecked_bytes += bytes.len();
         if self.unchecked_bytes > CHECK_INTERVAL_BYTES {
             self.unchecked_bytes = 0;
+            self.columns.iter_mut().for_each(Builder::spoil_if_bulky);
             if self.columns.iter().map(Builder::bytes).sum::<usize>() > self.bytes_max {
                 return Err(Declined::TooLarge);
             }

@@ -124,7 +124,7 @@ pub struct IndexEntry {
     pub collation: Option<Collation>,
     /// Whether its entries store the types of their values; see `entry_types.rs`.
     pub has_types: bool,
-    /// Set for a wildcard index of the same age; see `ambiguous_names.rs`.
+    /// Set for a wildcard index that was created at feature level 10; see `ambiguous_names.rs`.
     pub(crate) records_ambiguous_names: bool,
     /// Whether the index is hidden from the planner.
     pub hidden: bool,

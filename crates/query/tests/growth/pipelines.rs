@@ -179,7 +179,12 @@ fn is_any(stage: &str, names: &str) -> bool {
 
 #[test]
 fn every_stage_is_linear() {
-    assert_linear(&stages(), &[LARGER_DOCUMENTS, MORE_DOCUMENTS], 40, 8);
+    // The executors have different constant costs, so all sizes of a comparison must get the same
+    // one. Three documents stay below the 256 KiB that start batch execution, and 16 exceed them.
+    for documents in [3, 16] {
+        let scales = [LARGER_DOCUMENTS, MORE_DOCUMENTS];
+        assert_linear(&stages(), &scales, 40, documents);
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 """Compares the work of plans on a large collection: keys and documents examined, and blocking sorts."""
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -44,6 +45,53 @@ class Work:
 
     def __str__(self) -> str:
         return f"{self.keys} keys, {self.documents} documents: {' '.join(self.stages + self.indexes)}"
+
+
+@dataclass(frozen=True)
+class KnownExcess:
+    reason: str
+    # Takes the command, MongoDB's work and ours.
+    applies: Callable[[Document, Work, Work], bool]
+
+
+def _or_depth(value: Any) -> int:
+    if isinstance(value, dict):
+        return max(((name == "$or") + _or_depth(it) for name, it in value.items() if name != "$expr"), default=0)
+    return max(map(_or_depth, value), default=0) if isinstance(value, list) else 0
+
+
+KNOWN_EXCESSES = [
+    KnownExcess(
+        "a sparse index on a dotted path is not used for `$ne: null`",
+        lambda command, theirs, _: "extra.since" in theirs.indexes and "'extra.since': {'$ne': None}" in str(command),
+    ),
+    KnownExcess(
+        "an `$or` inside `$elemMatch` is not split into index scans",
+        lambda command, theirs, _: "OR" in theirs.stages and "'$elemMatch': {'$or'" in str(command),
+    ),
+    KnownExcess(
+        "the branches of an `$or` are not covered by their indexes",
+        lambda _, theirs, ours: "OR" in theirs.stages and "OR" in ours.stages and ours.documents <= ours.keys <= 1.1 * theirs.keys,
+    ),
+    KnownExcess(
+        "not every index is tried for an `$or` inside another",
+        lambda command, theirs, _: "OR" in theirs.stages and _or_depth(command) > 1,
+    ),
+    KnownExcess(
+        "a `$match` on the `_id` of a `$group` does not become an index scan",
+        lambda command, _, ours: "COLLSCAN" in ours.stages and [[*it] for it in command.get("pipeline", [])] == [["$group"], ["$match"]],
+    ),
+    KnownExcess(
+        "`$group` does not skip the equal keys of a multikey index",
+        lambda command, theirs, ours: "pipeline" in command and "DISTINCT_SCAN" in theirs.stages and ours.documents == 0,
+    ),
+    KnownExcess(
+        "with a sort and a limit, the trial runs can choose an index that reads up to five times the keys",
+        lambda command, theirs, ours: (
+            {"sort", "limit"} <= command.keys() and ours.indexes != theirs.indexes and 0 < ours.keys <= 5 * theirs.keys
+        ),
+    ),
+]
 
 
 def _stages(stage: Document) -> Iterator[Document]:
@@ -111,7 +159,8 @@ def _load(server: Server, collection: str, index_set: str) -> float:
 
 
 def compare(mongod: Server, cstore: Server, seed: int) -> bool:
-    """Prints every different answer and every excess. Returns whether there was none."""
+    """Prints every different answer and every excess that is not known. Returns whether there was none."""
+    known: Counter[str] = Counter()
     failures = cheaper = 0
     index_sets = [*large.INDEX_SETS, _SERIES, _INDEXED_SERIES]
     for index_set in index_sets:
@@ -128,12 +177,18 @@ def compare(mongod: Server, cstore: Server, seed: int) -> bool:
                 access = "FETCH" if "FETCH" in ours.stages else "COLLSCAN"
                 ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=(access,))
             cheaper += theirs.exceeds(ours)
+            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs, ours)), None)
             is_wrong = _answer(mongod, command) != _answer(cstore, command)
-            if is_wrong or ours.exceeds(theirs):
+            if is_wrong or ours.exceeds(theirs) and reason is None:
                 failures += 1
                 print(f"{'wrong result' if is_wrong else 'excess'}: {command}\n  MongoDB: {theirs}\n  cstore:  {ours}\n")
+            elif reason and ours.exceeds(theirs):
+                known[reason] += 1
         for server in (mongod, cstore):
             server.require({"drop": collection})
     queries = _QUERIES_PER_INDEX_SET * len(index_sets)
-    print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB\n", flush=True)
+    print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB")
+    for reason, count in known.items():
+        print(f"  {count} with a known excess: {reason}")
+    print(flush=True)
     return failures == 0

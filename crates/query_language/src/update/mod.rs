@@ -59,7 +59,7 @@ pub struct Update {
 enum Body {
     Replacement(RawDocumentBuf),
     Modifiers(Modifiers),
-    Pipeline(Pipeline),
+    Pipeline(Box<Pipeline>),
 }
 
 #[derive(Debug, Clone)]
@@ -108,7 +108,7 @@ impl Update {
                         "arrayFilters may not be specified for pipeline-style updates",
                     ));
                 }
-                let body = Body::Pipeline(pipeline::parse(stages, context)?);
+                let body = Body::Pipeline(Box::new(pipeline::parse(stages, context)?));
                 return Ok(Update { body, edition });
             }
             _ => {

@@ -20,6 +20,13 @@ use state_machine::{Command, Namespace, Reply};
 
 use crate::support::{Database, namespace, raw, rows};
 
+/// A request with the strict syntax that a client's command has.
+fn from_client(stages: &[Document]) -> AggregateRequest {
+    let mut request = crate::support::pipeline(stages);
+    request.context = request.context.with_strict_syntax(true);
+    request
+}
+
 /// The plans that an aggregation reported, and the numbers of keys and documents that it examined.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Work {

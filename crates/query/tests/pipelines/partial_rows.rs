@@ -116,7 +116,7 @@ fn a_filter_does_not_see_the_values_that_a_view_redacts() {
     let index = doc! { "key": { "hr.salary": 1 }, "name": "salary" };
     database.create_index(raw(&index)).unwrap();
     for salary in [4, 5] {
-        let mut request = pipeline(&[doc! { "$match": { "hr.salary": salary } }]);
+        let mut request = super::from_client(&[doc! { "$match": { "hr.salary": salary } }]);
         request.namespace = state_machine::Namespace::new("test", "public");
         let (found, work) = measure(&database, request);
         assert_eq!((found.len(), work.keys, work.documents), (0, 0, 1));

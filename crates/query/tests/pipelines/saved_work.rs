@@ -261,7 +261,7 @@ fn a_filter_after_redact_or_a_union_reaches_the_index_if_it_holds_before() {
         (&union, doc! { "user": 3, "state": { "$ne": 0 } }, 98, 98),
     ] {
         let stages = [first.clone(), doc! { "$match": filter }];
-        let (found, work) = measure(&database, pipeline(&stages));
+        let (found, work) = measure(&database, super::from_client(&stages));
         assert_eq!(found, run(&database, &separated(&stages)), "{stages:?}");
         assert_eq!(
             (found.len(), work.documents),

@@ -13,7 +13,10 @@ use crate::support::{pipeline, raw};
 fn explain(stages: &[Document], writing: Option<Document>, verbosity: Verbosity) -> Document {
     let database = database(&doc! {}, (0..10).map(|id| doc! { "_id": id, "a": [1, 2] }));
     let request = ExplainRequest {
-        explained: ExplainedCommand::Aggregate(pipeline(stages), writing.as_ref().map(raw)),
+        explained: ExplainedCommand::Aggregate(
+            super::from_client(stages),
+            writing.as_ref().map(raw),
+        ),
         verbosity,
     };
     let readings = AtomicU64::new(0);

@@ -32,7 +32,7 @@ pub(crate) struct KeySort {
 
 enum Input {
     Index(Box<Entries>, EntryOrder),
-    Union(Union),
+    Union(Box<Union>),
 }
 
 impl Input {
@@ -91,7 +91,7 @@ impl KeySort {
                 let order = EntryOrder::new(&scan, Some(&sort));
                 Input::Index(Box::new(Entries::new(scan, None)), order)
             }
-            Access::Union(scan) => Input::Union(Union::new(scan, Some(&sort), resources)),
+            Access::Union(scan) => Input::Union(Box::new(Union::new(scan, Some(&sort), resources))),
             other => unreachable!("only index entries have sort keys: {other:?}"),
         };
         KeySort {

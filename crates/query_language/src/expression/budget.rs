@@ -119,9 +119,12 @@ mod tests {
     use crate::{Context, interruption};
 
     fn refused(expression: Document) -> i32 {
+        refused_in(&Context::checking(), expression)
+    }
+
+    fn refused_in(context: &Context, expression: Document) -> i32 {
         let expression = RawDocumentBuf::try_from(expression).expect("BSON");
-        let parsed =
-            Expression::parse((&*expression).into(), &Context::checking()).expect("parses");
+        let parsed = Expression::parse((&*expression).into(), context).expect("parses");
         let nothing = RawDocumentBuf::new();
         let error = parsed.evaluate(&nothing).expect_err("it takes too much");
         error.kind.code()
@@ -175,7 +178,13 @@ mod tests {
     #[test]
     fn nested_loops_fail_at_the_iteration_limit() {
         let range = doc! { "$range": [0, 100_000] };
-        let inner = doc! { "$size": { "$filter": { "input": range.clone(), "cond": false } } };
-        assert_eq!(refused(doc! { "$map": { "input": range, "in": inner } }), 2);
+        let nested = |condition: Bson| {
+            let inner = doc! { "$filter": { "input": &range, "as": "inner", "cond": condition } };
+            doc! { "$map": { "input": &range, "in": { "$size": inner } } }
+        };
+        assert_eq!(refused(nested(doc! { "$not": "$$this" }.into())), 2);
+        // Later editions compute an inner loop once if it does not depend on the outer one.
+        let logged = Context::checking().in_edition(document::Edition::LAST_FROZEN);
+        assert_eq!(refused_in(&logged, nested(false.into())), 2);
     }
 }

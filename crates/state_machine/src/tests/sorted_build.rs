@@ -187,7 +187,8 @@ fn every_step_is_the_same_however_its_keys_were_prepared() {
         let (namespace, specs) = (places(), specs.iter().cloned().map(raw).collect());
         host.apply(&Command::CreateIndexes { namespace, specs });
         let snapshot = host.snapshot();
-        let (index_id, limit) = (snapshot.collection(&places()).unwrap().indexes[1].id, 1_100);
+        let collection = snapshot.collection(&places()).expect("it exists");
+        let (index_id, limit) = (collection.indexes[1].id, 1_100);
         let mut steps = Vec::new();
         let more = Reply::Catalog(CatalogReply::IndexBuild(IndexBuildProgress::More));
         while host.apply(&Command::IndexBuildChunk { index_id, limit }) == more {

@@ -108,7 +108,7 @@ impl Case {
         // Ignore case only without indexes. Otherwise the plan would decide which of two equal
         // strings becomes a group's `_id`.
         let ignores_case = !has_indexes && random.chance(1, 4);
-        let (mut collation, mut context) = (doc! {}, Context::at(0, 1));
+        let (mut collation, mut context) = (doc! {}, Context::at(0, 1).with_strict_syntax(true));
         if ignores_case {
             collation.insert("collation", case_insensitive());
             context = context.with_collation(Collation::parse(&raw(&case_insensitive())).unwrap());
@@ -248,7 +248,7 @@ impl Case {
         stages: &[Document],
         in_view: usize,
     ) -> Result<Vec<Document>, QueryError> {
-        let mut request = pipeline(&stages[in_view..]);
+        let mut request = super::from_client(&stages[in_view..]);
         request.namespace = self.view(&stages[..in_view]);
         request.hint = self.hint();
         request.interrupt = Interrupt::of(Arc::clone(&self.meter));

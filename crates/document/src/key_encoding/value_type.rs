@@ -1,10 +1,9 @@
 //! What a key leaves open about its value. Index entries store this as one byte per field, so the
 //! bytes and the rules that choose them must never change.
 
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::RawBsonRef;
 
 use super::number;
-use crate::path::{Path, field};
 
 /// The byte of [`ValueType::Null`]. That of `MissingBelow(n)` is `n` higher.
 const NULL: u8 = 4;
@@ -44,24 +43,13 @@ impl ValueType {
         }
     }
 
-    /// The type of the value at `path`. With an array along the path the document has several
-    /// values there; the result is then `Usual`, and says nothing about them.
-    pub fn at(mut document: &RawDocument, path: &Path) -> ValueType {
-        let mut names = path.components().enumerate().peekable();
-        while let Some((parents, name)) = names.next() {
-            match (field(document, name), names.peek()) {
-                (Some(value), None) => return ValueType::of(value),
-                (Some(RawBsonRef::Document(inner)), Some(_)) => document = inner,
-                (Some(RawBsonRef::Array(_)), Some(_)) => break,
-                _ if parents == 0 => break,
-                _ => {
-                    let parents = u8::try_from(parents).ok();
-                    let parents = parents.filter(|it| it.checked_add(NULL).is_some());
-                    return parents.map_or(ValueType::Opaque, ValueType::MissingBelow);
-                }
-            }
+    /// The type of a missing field whose path leads through `parents` embedded documents.
+    pub(crate) fn missing_below(parents: usize) -> ValueType {
+        match u8::try_from(parents) {
+            Ok(0) => ValueType::Usual,
+            Ok(parents) if parents.checked_add(NULL).is_some() => ValueType::MissingBelow(parents),
+            _ => ValueType::Opaque,
         }
-        ValueType::Usual
     }
 
     /// The stored form.

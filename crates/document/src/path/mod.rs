@@ -9,6 +9,7 @@ mod index;
 mod key_set;
 #[cfg(test)]
 mod tests;
+mod value_type;
 
 pub use index::{
     KeyRules, each_index_tuple, index_keys, index_keys_by, index_keys_in, index_tuples,

@@ -21,6 +21,7 @@ mod position;
 mod proximity;
 mod rank;
 mod read_fields;
+mod read_paths;
 #[cfg(test)]
 mod tests;
 mod text;

@@ -1,37 +1,6 @@
-//! The fields on which a filter depends.
-
-use std::collections::BTreeSet;
+//! The top-level fields on which the text of a filter depends.
 
 use bson::{RawBsonRef, RawDocument};
-
-use super::Filter;
-use super::node::Node;
-
-impl Filter {
-    /// Adds the dotted paths that the filter reads to `paths`. Returns false if it may read any.
-    pub fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
-        add_paths(&self.root, paths)
-    }
-}
-
-/// The parser limits the depth of the recursion.
-fn add_paths(node: &Node, paths: &mut BTreeSet<String>) -> bool {
-    match node {
-        Node::And(nodes) => nodes.iter().all(|it| add_paths(it, paths)),
-        Node::EqualitySet(set) => set.tests.iter().all(|it| add_paths(it, paths)),
-        Node::Or(branches) => branches.iter().all(|it| add_paths(it, paths)),
-        Node::Not(negated) => add_paths(negated, paths),
-        Node::Test(path, _) => {
-            if !paths.contains(path.as_str()) {
-                paths.insert(path.as_str().to_owned());
-            }
-            true
-        }
-        Node::Always(_) => true,
-        Node::Expression(expression) => expression.add_paths(paths),
-        Node::Text(_) | Node::Custom(_) => false,
-    }
-}
 
 /// Whether a filter may read a top-level field that passes `test`.
 pub fn may_read_any(filter: &RawDocument, test: &dyn Fn(&str) -> bool) -> bool {

@@ -12,7 +12,7 @@ const PRECISION_BYTES: usize = 4;
 
 /// The keys from `from` (inclusive) to `to` (exclusive).
 #[derive(Debug, Clone)]
-pub(in crate::scan) struct Keys {
+pub(crate) struct Keys {
     pub from: Vec<u8>,
     pub to: Vec<u8>,
 }
@@ -52,7 +52,7 @@ impl Keys {
 }
 
 /// Adjacent ranges in the order of the scan.
-pub(in crate::scan) type Ranges = Box<dyn Iterator<Item = Keys> + Send>;
+pub(crate) type Ranges = Box<dyn Iterator<Item = Keys> + Send>;
 
 /// Adjacent ascending ranges: the first starts at `from`, and each ends at the next key of `ends`.
 pub(super) fn listed(mut from: Vec<u8>, ends: Vec<Vec<u8>>) -> Ranges {

@@ -26,7 +26,7 @@ const BUSY_RANGES_MAX: u32 = 3;
 const CLOSED: u64 = u64::MAX;
 
 /// The work on one range, which any thread can do.
-pub(in crate::scan) trait RangeJob: Send + Sync + 'static {
+pub(crate) trait RangeJob: Send + Sync + 'static {
     type Outcome: Send;
 
     /// Evaluates one range, unless `should_stop` becomes true first.
@@ -37,7 +37,7 @@ pub(in crate::scan) trait RangeJob: Send + Sync + 'static {
 }
 
 /// The query's end of the window. Dropping it stops the workers without waiting for them.
-pub(in crate::scan) struct ReadAhead<J: RangeJob> {
+pub(crate) struct ReadAhead<J: RangeJob> {
     shared: Arc<Shared<J>>,
     /// The memory reserved for the window and for the range whose rows are being returned.
     share: MemoryShare,

@@ -68,7 +68,9 @@ def index_specifications(index_set: str) -> list[Document]:
         first = next(iter(key))
         if index_set == "partial" and first in _PARTIAL_FILTERS:
             return {"partialFilterExpression": _PARTIAL_FILTERS[first]}
-        return {"collated": {"collation": COLLATION}, "sparse": {"sparse": True}}.get(index_set, {})
+        if index_set == "collated":
+            return {"collation": COLLATION}
+        return {"sparse": True} if index_set == "sparse" else {}
 
     return [{"key": key, "name": "_".join(key), **options(key)} for key in INDEX_SETS[index_set]]
 

@@ -43,7 +43,7 @@ impl Sample {
     fn new(scale: Scale, members: i32, documents: i32) -> Sample {
         let members = members * scale.array;
         let document = |id: i32| {
-            // Equal arrays would be evaluated once per batch, and batches of large documents are short.
+            // Equal arrays are evaluated once per batch, which would favor small documents.
             let xs = Vec::from_iter((0..members).map(|n| (n * 37 + id) % members));
             let fields =
                 Document::from_iter((0..scale.fields * 60).map(|n| (format!("f{n}"), n.into())));

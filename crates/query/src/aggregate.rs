@@ -390,15 +390,27 @@ impl Collections for OtherCollections {
         join::is_narrowed_by(&*self.state, &namespace, field, other)
     }
 
-    fn fetches_too_much(&self, filter: &RawDocument, context: &Context) -> bool {
+    fn fetches_too_much(
+        &self,
+        filter: &RawDocument,
+        needed: Option<BTreeSet<String>>,
+        context: &Context,
+    ) -> bool {
         let state = &*self.state;
         let stages = bson::RawArrayBuf::from_iter([bson::rawdoc! { "$match": filter.to_owned() }]);
         let probe = || {
-            let parsed =
+            let mut parsed =
                 ParsedPipeline::parse(self.request(&self.own.collection, &stages, context))?;
-            let Access::Index(scan) = &parsed.find.plan(state)?.plan.access else {
+            parsed.find.needed_paths = needed;
+            let plan = parsed.find.plan(state)?.plan;
+            let Access::Index(scan) = &plan.access else {
                 return Ok(false);
             };
+            if let Some(covering) = &plan.covering
+                && probe::is_first_entry_covered(state, scan, covering)?
+            {
+                return Ok(false);
+            }
             let keys_max = state.counts(&self.own).map_or(0, |it| it.documents) / FETCH_COST;
             Ok::<_, QueryError>(probe::count_entries(state, scan, keys_max + 1)? > keys_max)
         };

@@ -24,7 +24,6 @@ pub(crate) fn count_matches(
     }
     let resources = planned.find.resources.clone();
     let mut scan = planned.scan(state);
-    scan.is_count = true;
     if !covered {
         scan.allow_workers(|| Preparation::for_fields([]), &resources);
     }

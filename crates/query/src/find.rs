@@ -247,19 +247,25 @@ impl ParsedFind {
 impl PlannedFind {
     /// Whether rows are sorted and skipped as index entries, before their documents are read.
     pub fn selects_entries(&self) -> bool {
-        let is_series = self
-            .collection
+        if self.plan.must_sort {
+            return self.keyed_branches().is_some();
+        }
+        self.plan.covers_filter && matches!(self.plan.access, Access::Index(_) | Access::Union(_))
+    }
+
+    /// See [`key_sort::keyed_branches`].
+    fn keyed_branches(&self) -> Option<Vec<bool>> {
+        let find = &self.find;
+        self.collection
             .as_ref()
-            .is_some_and(|it| it.time_series().is_some());
-        let (access, collation) = (&self.plan.access, self.find.collation.as_ref());
-        let sorts_entries = || {
-            let sort = self.find.sort.as_ref();
-            self.find.limit.is_some()
-                && sort.is_some_and(|sort| key_sort::is_possible(access, sort, collation))
-        };
-        self.plan.covers_filter
-            && matches!(access, Access::Index(_) | Access::Union(_))
-            && (!self.plan.must_sort || !is_series && sorts_entries())
+            .filter(|it| it.time_series().is_none())?;
+        let keep = find.limit?.saturating_add(find.skip);
+        key_sort::keyed_branches(
+            &self.plan,
+            find.sort.as_ref()?,
+            keep,
+            find.collation.as_ref(),
+        )
     }
 
     /// Starts only the scan, which returns the matches in access path order, without sort, skip,
@@ -345,7 +351,8 @@ impl PlannedFind {
         if selects_entries {
             let sorted = sort.zip(limit).map(|((sort, resources), limit)| {
                 let keep = limit.saturating_add(skip);
-                KeySort::new(self.plan.access.clone(), sort, keep, &resources)
+                let are_keyed = self.keyed_branches().expect("the entries are sorted");
+                KeySort::new(self.plan.access.clone(), are_keyed, sort, keep, &resources)
             });
             let scan = self.scan(state).sorted_by(sorted).skipping(skip);
             return FindRows::new(scan, None, 0, limit, shaping).with_workers(resources);

@@ -68,7 +68,8 @@ impl GroupScan {
         let is_suitable = |index: &IndexEntry| {
             index.kind.is_ordered()
                 && !index.is_id()
-                && !index.multikey
+// Otherwise a document could be fetched for each of its entries.
+&& (!index.multikey || planned.plan.covers_filter && !group.separates_missing)
                 && index.collation == find.collation
                 && !index.fields.iter().any(|(path, _)| path.has_positions())
         };
@@ -84,6 +85,7 @@ impl GroupScan {
                 // any accumulator, because it keeps each group in collection order.
                 let may_give_order = |index: &IndexEntry| {
                     group.keys.len() == 1
+                        && !index.multikey
                         && (index.fields.len() == 1 || group.ends.iter().all(is_first))
                 };
                 let indexes = collection.ready_indexes().filter(|index| {
@@ -96,7 +98,7 @@ impl GroupScan {
                     .filter_map(|it| GroupScan::over(candidate::whole(collection, it), group));
                 scans
                     .filter(|it| it.run_fields <= group.keys.len())
-                    .min_by_key(|it| it.scan.index.fields.len())
+                    .min_by_key(|it| (it.scan.index.multikey, it.scan.index.fields.len()))
             }
             _ => None,
         }
@@ -115,6 +117,12 @@ impl GroupScan {
         }
         let are_last = group.ends.iter().map(|end| is_last(&scan, run_fields, end));
         let are_last: Vec<bool> = are_last.collect::<Option<_>>()?;
+        // A document takes the place of its first entry, so a run's last entry may not be its last document.
+        if scan.index.multikey
+            && (are_last.contains(&true) || depends_on_arrays(&scan, run_fields, group))
+        {
+            return None;
+        }
         let runs_are_groups = !group.separates_missing
             && (0..run_fields).all(|field| {
                 is_fixed(&scan, field) || group.keys.iter().any(|it| it == fields[field].0.as_str())
@@ -158,6 +166,18 @@ impl GroupScan {
             counts: ScanCounts::default(),
         }
     }
+}
+
+/// Whether the entries of one document may differ in their run, or in a field that the `$group` reads
+/// from the order of the index.
+fn depends_on_arrays(scan: &IndexScan, run_fields: usize, group: &GroupEnds) -> bool {
+    let varying = (0..run_fields).filter(|it| !is_fixed(scan, *it));
+    let sorted = group.ends.iter().flat_map(|it| it.sort_by.iter().flatten());
+    varying
+        .map(|it| scan.index.fields[it].0.as_str())
+        .chain(group.keys.iter().map(String::as_str))
+        .chain(sorted.map(|it| it.0.as_str()))
+        .any(|it| scan.index.may_hold_arrays(it))
 }
 
 fn is_fixed(scan: &IndexScan, field: usize) -> bool {

@@ -84,7 +84,7 @@ fn filter() -> impl Strategy<Value = Document> {
 }
 
 /// A form of the rows that shows every type, but not the order of rows or of fields.
-fn unordered(found: &[Document]) -> Vec<String> {
+pub(crate) fn unordered(found: &[Document]) -> Vec<String> {
     fn text(value: &Bson) -> String {
         match value.as_document() {
             Some(fields) => {

@@ -34,5 +34,7 @@ mod support;
 mod suspension;
 mod text_model;
 mod time_series;
+mod union_model;
+mod union_plans;
 mod update_rules;
 mod write_planning;

@@ -54,41 +54,11 @@ class KnownExcess:
     applies: Callable[[Document, Work, Work], bool]
 
 
-def _or_depth(value: Any) -> int:
-    if isinstance(value, dict):
-        return max(((name == "$or") + _or_depth(it) for name, it in value.items() if name != "$expr"), default=0)
-    return max(map(_or_depth, value), default=0) if isinstance(value, list) else 0
-
-
 KNOWN_EXCESSES = [
     KnownExcess(
-        "a sparse index on a dotted path is not used for `$ne: null`",
-        lambda command, theirs, _: "extra.since" in theirs.indexes and "'extra.since': {'$ne': None}" in str(command),
-    ),
-    KnownExcess(
-        "an `$or` inside `$elemMatch` is not split into index scans",
-        lambda command, theirs, _: "OR" in theirs.stages and "'$elemMatch': {'$or'" in str(command),
-    ),
-    KnownExcess(
-        "the branches of an `$or` are not covered by their indexes",
-        lambda _, theirs, ours: "OR" in theirs.stages and "OR" in ours.stages and ours.documents <= ours.keys <= 1.1 * theirs.keys,
-    ),
-    KnownExcess(
-        "not every index is tried for an `$or` inside another",
-        lambda command, theirs, _: "OR" in theirs.stages and _or_depth(command) > 1,
-    ),
-    KnownExcess(
-        "a `$match` on the `_id` of a `$group` does not become an index scan",
-        lambda command, _, ours: "COLLSCAN" in ours.stages and [[*it] for it in command.get("pipeline", [])] == [["$group"], ["$match"]],
-    ),
-    KnownExcess(
-        "`$group` does not skip the equal keys of a multikey index",
-        lambda command, theirs, ours: "pipeline" in command and "DISTINCT_SCAN" in theirs.stages and ours.documents == 0,
-    ),
-    KnownExcess(
-        "with a sort and a limit, the trial runs can choose an index that reads up to five times the keys",
-        lambda command, theirs, ours: (
-            {"sort", "limit"} <= command.keys() and ours.indexes != theirs.indexes and 0 < ours.keys <= 5 * theirs.keys
+        "`DISTINCT_SCAN` steps over short runs of equal keys, where MongoDB seeks without reporting it",
+        lambda _, theirs, ours: (
+            "DISTINCT_SCAN" in theirs.stages and "DISTINCT_SCAN" in ours.stages and ours.cost <= _SEEK_COST * theirs.keys
         ),
     ),
 ]

@@ -84,7 +84,7 @@ pub(super) fn winning_plan(
         _ => Ok(None),
     };
     if !counts_entries
-        && (planned.plan.covering.is_some() || planned.selects_entries())
+        && (planned.plan.covering.is_some() || filter.is_none() && planned.selects_entries())
         && let Some(mut stage) = entries(&planned.plan.access)?
     {
         if planned.plan.covering.is_some() {

@@ -100,6 +100,28 @@ impl Covering {
         Some(covering)
     }
 
+    /// Builds empty rows, from an index of any kind whose entries all belong to matches.
+    pub fn for_count(scan: &IndexScan) -> Covering {
+        Covering {
+            index: Arc::clone(&scan.index),
+            members: Vec::new(),
+            read_fields: 0,
+            id: false,
+            overhead_bytes: 0,
+            has_more: false,
+            needs_filter: false,
+        }
+    }
+
+    /// Gives a row that `other` has built for the same paths the field order of this covering.
+    pub fn reordered(&self, row: RawDocumentBuf, other: &Covering) -> RawDocumentBuf {
+        if self.index.id == other.index.id || self.read_fields <= 1 {
+            row
+        } else {
+            self.of_document(&row)
+        }
+    }
+
     /// Whether rows have only the needed fields.
     pub fn is_all(&self) -> bool {
         !self.has_more
@@ -121,6 +143,9 @@ impl Covering {
     /// The row for an entry, to be tested if the covering [needs that](Self::needs_filter); `None`
     /// if a value cannot be decoded exactly.
     pub fn untested_row(&self, key: &[u8], value: &[u8]) -> Option<RawDocumentBuf> {
+        if self.members.is_empty() && !self.id {
+            return Some(RawDocumentBuf::new());
+        }
         let parts = keyspace::index_entry_parts(self.index.unique, key, value)?;
         if keyspace::is_long(parts.fields) || (self.id && keyspace::is_long(parts.id)) {
             return None;

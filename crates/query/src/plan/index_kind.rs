@@ -150,11 +150,12 @@ pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     )
 }
 
-/// Whether an entry of this wildcard form proves that its document has that value, and no other, at
-/// the form's path.
+/// Whether an entry of this wildcard form proves that its document has that value at the form's
+/// path, or in an array there. Ambiguous names inside arrays are not recorded, so no parent may be one.
 pub(crate) fn proves_path(index: &IndexEntry) -> bool {
     matches!(&index.kind, IndexKind::WildcardPath { path, with_subpaths: false, .. }
-        if !index.may_have_ambiguous_names() && !index.may_hold_arrays(path))
+        if !index.may_have_ambiguous_names()
+            && !path.rsplit_once('.').is_some_and(|(parent, _)| index.may_hold_arrays(parent)))
 }
 
 /// Converts value intervals to intervals of the values that the index stores.

@@ -34,7 +34,7 @@ pub(crate) struct Plan {
     /// them.
     pub covers_filter: bool,
     /// Set if rows are built from index entries alone. Without `covers_filter`, they have the
-    /// fields that the filter reads.
+    /// fields that the filter reads. A union has that of its first branch here.
     pub covering: Option<Covering>,
     /// The rejected plans: each access, and whether it would need a sort.
     pub rejected: Vec<(Access, bool)>,
@@ -87,6 +87,11 @@ impl Access {
             Access::Union(union) => &union.branches,
             _ => &[],
         }
+    }
+
+    /// Whether this is a union whose branch at `position` needs no documents.
+    pub fn covers_branch(&self, position: usize) -> bool {
+        matches!(self, Access::Union(it) if matches!(it.coverings.get(position), Some(Some(_))))
     }
 
     /// The ids of the indexes that this access path scans.
@@ -167,6 +172,9 @@ pub(crate) struct UnionScan {
     pub branches: Vec<IndexScan>,
     /// For each branch, whether all of its entries belong to matching documents.
     pub are_exact: Vec<bool>,
+    /// For each branch, how rows are built from its entries; empty if no branch is covered. A covered
+    /// branch is exact, and all have the same paths.
+    pub coverings: Vec<Option<Covering>>,
     /// Whether each branch is in the requested order, so that they are merge-sorted.
     pub merge: bool,
 }

@@ -3,6 +3,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
+use bson::RawBsonRef;
 use document::key_encoding::Direction;
 use query_language::filter::{Interval, KeyPattern};
 use query_language::sort::SortSpec;
@@ -35,7 +36,7 @@ pub(crate) struct Candidate {
     /// Whether the field after the point fields has a range that is selective enough for a seek.
     pub has_range: bool,
     /// Whether the index itself excludes documents that cannot match.
-    leaves_out: bool,
+    pub leaves_out: bool,
     pub gives_order: bool,
     /// Set if the sort order requires a merge: one scan for each combination of values of the
     /// leading fields.
@@ -163,7 +164,7 @@ impl Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
             leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str())
                 || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
-            sound: is_sound(index, conjunction),
+            sound: is_sound(index, conjunction) || excludes_omitted(&scan),
             covers_filter: bounds.is_exact
                 && match index_kind::has_ambiguous_paths(index) {
                     true => {
@@ -204,7 +205,7 @@ impl Candidate {
         let index = &self.scan.index;
         self.sound
             && index.kind.is_ordered()
-            && !(index.unique && index.fields.len() == 1)
+            && !(index.unique && index.fields.len() == 1 && !index.sparse)
             && !bounds::is_everything(&self.scan.bounds[0])
     }
 
@@ -231,7 +232,8 @@ impl Candidate {
     /// Makes this a covered scan if the index has all needed paths, those of the sort if the rows
     /// still have to be sorted, and those of the filter if the bounds do not decide it.
     pub fn covering(mut self, layout: Layout, wanted: &Requirements<'_>) -> Candidate {
-        if let Some(needed) = wanted.needed.as_ref().filter(|_| self.exploded.is_none()) {
+        let is_possible = self.exploded.is_none() || self.may_cover_branch(layout);
+        if let Some(needed) = wanted.needed.as_ref().filter(|_| is_possible) {
             let sort = wanted.sort.filter(|_| !self.gives_order);
             let filter = (!self.covers_filter).then_some(wanted.filter);
             self.covering = Covering::new(layout, &self.scan, needed, sort, filter);
@@ -239,8 +241,18 @@ impl Candidate {
         self
     }
 
+    /// Whether a union may build rows from the entries of this scan.
+    pub fn may_cover_branch(&self, layout: Layout) -> bool {
+        self.covers_filter && self.scan.index.has_types && layout != Layout::TimeSeries
+    }
+
     pub fn into_plan(mut self, wanted: &Requirements<'_>) -> Plan {
-        let (covers_filter, covering) = (self.covers_filter, self.covering.take());
+        let covers_filter = self.covers_filter;
+        let covering = if self.exploded.is_some() {
+            self.covering.clone()
+        } else {
+            self.covering.take()
+        };
         let must_sort = wanted.wants_order() && !self.gives_order;
         match self.into_access() {
             Access::Nothing => Plan::nothing(),
@@ -261,6 +273,9 @@ impl Candidate {
         match self.exploded {
             Some(branches) => Access::Union(UnionScan {
                 are_exact: vec![self.covers_filter; branches.len()],
+                coverings: self
+                    .covering
+                    .map_or_else(Vec::new, |it| vec![Some(it); branches.len()]),
                 branches,
                 merge: true,
             }),
@@ -296,6 +311,21 @@ pub(crate) fn is_sound(index: &IndexEntry, conjunction: &Conjunction<'_>) -> boo
     }
     let mut fields = index.fields.iter();
     !index.sparse || fields.any(|(path, _)| conjunction.needs(path.as_str()))
+}
+
+/// Whether the bounds exclude every document that a sparse index omits, whose keys would all be null.
+/// That needs a path without arrays: `{a: [1]}` matches `{"a.b": {$ne: null}}`. An index records the
+/// arrays of the documents that it omits as sparse too.
+fn excludes_omitted(scan: &IndexScan) -> bool {
+    let index = &scan.index;
+    let mut fields = index.fields.iter().zip(&scan.bounds);
+    index.kind.is_ordered()
+        && index.partial.is_none()
+        && fields.any(|((path, _), intervals)| {
+            !path.has_positions()
+                && !index.may_hold_arrays(path.as_str())
+                && !intervals.iter().any(|it| it.contains(RawBsonRef::Null))
+        })
 }
 
 /// A full index scan.

@@ -15,6 +15,7 @@ use state_machine::catalog::CollectionEntry;
 use super::candidate::{Candidate, dominates, mark_dominated};
 use super::requirements::Requirements;
 use super::trial_runs::CONTENDERS_MAX;
+use super::union::Unions;
 use super::{cached_choice, collection_scan, intersection, probe, trial_runs, union};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
@@ -47,13 +48,11 @@ pub(super) fn best_plan(
     // `time_series` compares the chosen plan with a scan in the collection's key order, and can do
     // that only for a single index scan.
     let is_series = collection.time_series().is_some();
-    let mut others = Vec::new();
+    let mut unions = Unions::default();
     if conjunction.has_disjunction && !is_series || !candidates.iter().any(Candidate::is_bounded) {
-        others = union::plans(state, collection, wanted)?;
+        unions = union::plans(state, collection, wanted)?;
     }
-    let wide_unions: Vec<Plan> = others
-        .extract_if(.., |it| union::has_exclusion(it))
-        .collect();
+    let mut others = unions.narrow;
     let rivals: Vec<usize> = (0..candidates.len())
         .filter(|at| !candidates[*at].is_dominated)
         .filter(|at| {
@@ -71,7 +70,7 @@ pub(super) fn best_plan(
     if rivals.is_empty() && others.is_empty() {
         others.push(collection_scan(wanted, ScanDirection::Forward));
     }
-    others.extend(wide_unions);
+    others.extend(unions.wide);
     let exclusions = exclusions.into_iter().take(CONTENDERS_MAX);
     others.extend(exclusions.map(|exclusion| exclusion.into_plan(wanted)));
 

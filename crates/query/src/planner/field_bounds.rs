@@ -99,6 +99,13 @@ impl FieldBounds {
             all.push(intervals);
         }
         let required = conjunction.bounds.iter().filter(|it| !it.is_redundant);
+        // The filter of a partial index can enforce a condition on a field that the index lacks.
+        let required = required.filter(|bounds| {
+            !index.partial.as_ref().is_some_and(|partial| {
+                index.fields.iter().all(|it| it.0.as_str() != bounds.path)
+                    && partial.implies_condition(bounds)
+            })
+        });
         FieldBounds {
             intervals: all,
             patterns,

@@ -24,6 +24,7 @@ pub(crate) mod text_search;
 pub(crate) mod time_series;
 mod trial_runs;
 mod union;
+mod union_plan;
 mod whole_scan;
 
 pub use index_filters::AllowedIndexes;

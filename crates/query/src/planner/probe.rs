@@ -6,6 +6,7 @@ use state_machine::ReadableState;
 use super::candidate::Candidate;
 use crate::error::QueryError;
 use crate::plan::IndexScan;
+use crate::plan::covering::Covering;
 use crate::scan::entries::Entries;
 use crate::scan::step::ScanStep;
 
@@ -69,4 +70,16 @@ pub(crate) fn count_entries(
         query_language::interruption::count(1)?;
     }
     Ok(keys)
+}
+
+/// Whether the scan's first entry gives a row without its document.
+pub(crate) fn is_first_entry_covered(
+    state: &dyn ReadableState,
+    scan: &IndexScan,
+    covering: &Covering,
+) -> Result<bool, QueryError> {
+    let first = Entries::new(scan.clone(), None).next(state)?;
+    Ok(
+        matches!(first, ScanStep::Item((key, value)) if covering.untested_row(&key, &value).is_some()),
+    )
 }

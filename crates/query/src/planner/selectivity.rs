@@ -53,9 +53,9 @@ pub(super) fn shares(
         sampled += 1;
         for (count, access) in hits.iter_mut().zip(accesses) {
             let scans = access.index_scans();
-            let is_found =
-                scans.is_empty() || scans.iter().any(|it| finds(collection, it, document));
-            *count += u32::from(is_found);
+            let first = scans.iter().position(|it| finds(collection, it, document));
+            *count +=
+                u32::from(scans.is_empty() || first.is_some_and(|it| !access.covers_branch(it)));
         }
         if sampled == DOCUMENTS || sampled == DOCUMENTS_MIN && hits.iter().all(|it| *it <= 1) {
             let share = |count| f64::from(count) / f64::from(sampled);

@@ -142,6 +142,7 @@ fn union(
         true => Access::Nothing,
         false => Access::Union(UnionScan {
             are_exact: vec![false; branches.len()],
+            coverings: Vec::new(),
             branches,
             merge: false,
         }),

@@ -5,7 +5,8 @@
 //! the cost of the documents that they would fetch. That keeps the trials at a fraction of the
 //! query's cost. Documents are fetched only by a plan that stops at a limit and needs them for its
 //! filter, and only until it has enough matches to extrapolate. Such a trial costs as much as the
-//! plan itself, so it is abandoned early if it finds few matches.
+//! plan itself, so it is abandoned early if it finds few matches. Before it loses, its remaining
+//! keys are counted, because its scan may end long before the limit.
 
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
@@ -58,14 +59,14 @@ pub(super) fn winner(
         false => documents.max(COST_MAX_MIN),
     };
     loop {
+        let keys = trials
+            .iter()
+            .map(|it| it.scan.counts.keys)
+            .max()
+            .unwrap_or(0);
         let weighed = |(position, trial): &(usize, &mut Trial)| {
             let is_rival = *position != favorite;
-            (
-                trial
-                    .expected_cost()
-                    .saturating_mul(4 + u64::from(is_rival)),
-                is_rival,
-            )
+            (weighted(trial.expected_cost(keys), is_rival), is_rival)
         };
         let cheapest = trials.iter_mut().enumerate().min_by_key(weighed);
         let (position, trial) = cheapest.expect("a contest has plans");
@@ -76,10 +77,29 @@ pub(super) fn winner(
             return by_sample(state, collection, (plans, &trials), favorite);
         }
         if trial.is_finished {
-            return Ok(position);
+            return recount(&mut trials, position, favorite);
         }
         trial.take_turn()?;
     }
+}
+
+fn weighted(cost: u64, is_rival: bool) -> u64 {
+    cost.saturating_mul(4 + u64::from(is_rival))
+}
+
+/// Returns `leader`, or a plan that was only estimated to cost more, but whose whole scan costs less.
+fn recount(trials: &mut [Trial], leader: usize, favorite: usize) -> Result<usize, QueryError> {
+    let (mut best, mut least) = (leader, weighted(trials[leader].cost, leader != favorite));
+    // The leader's cost may be an estimate too, which matters once another plan has beaten it.
+    for position in (0..trials.len()).filter(|it| *it != leader).chain([leader]) {
+        let weight = weighted(1, position != favorite);
+        if position != best
+            && let Some(cost) = trials[position].whole_cost_below(least / weight)?
+        {
+            (best, least) = (position, cost * weight);
+        }
+    }
+    Ok(best)
 }
 
 /// Decides between plans that are all too long for their trials. The favorite wins unless a sample
@@ -115,6 +135,10 @@ pub(super) struct Trial {
     reads_documents: bool,
     /// The cost of fetching the document of an entry within the bounds.
     document_cost: u64,
+    /// Replaces `document_cost` for each branch of a union.
+    branch_costs: Vec<u64>,
+    /// The cost of the steps so far, without extrapolation; `None` unless an index scan is under way.
+    counted_cost: Option<u64>,
     collection_documents: u64,
     /// The part of `cost` that does not grow with the rows.
     initial_cost: u64,
@@ -133,15 +157,16 @@ impl Trial {
     ) -> Trial {
         let rows_max = wanted.rows_max.filter(|_| !plan.must_sort);
         // A sort of index entries fetches only the documents within the limit.
-        let sorts_entries = plan.must_sort
-            && plan.covers_filter
-            && wanted
-                .rows_max
-                .is_some_and(|rows| rows <= SORTED_ENTRIES_MAX)
-            && collection.time_series().is_none()
-            && wanted
-                .sort
-                .is_some_and(|it| key_sort::is_possible(&plan.access, it, wanted.collation));
+        let keep = wanted.rows_max.filter(|rows| {
+            plan.must_sort
+                && rows - wanted.skip <= SORTED_ENTRIES_MAX
+                && collection.time_series().is_none()
+        });
+        let are_keyed = wanted
+            .sort
+            .zip(keep)
+            .and_then(|(sort, keep)| key_sort::keyed_branches(&plan, sort, keep, wanted.collation));
+        let sorts_entries = are_keyed.as_ref().is_some_and(|it| !it.contains(&false));
         let fetch_cost = match wanted.fetches_for(&plan) {
             false => 0,
             true if sorts_entries => SORTED_ENTRY_COST,
@@ -165,8 +190,16 @@ impl Trial {
             }
             _ => (0, 0, true),
         };
+        let branches = plan.access.index_scans().len();
+        let branch_cost = |at: usize| match &are_keyed {
+            _ if plan.access.covers_branch(at) => 0,
+            Some(are_keyed) if are_keyed[at] => document_cost.min(SORTED_ENTRY_COST),
+            _ => document_cost,
+        };
         Trial {
             rows_max,
+            branch_costs: (0..branches.max(1)).map(branch_cost).collect(),
+            counted_cost: (branches > 0).then_some(cost),
             reads_documents: rows_max.is_some() && !plan.covers_filter,
             document_cost,
             collection_documents: documents,
@@ -188,9 +221,11 @@ impl Trial {
     }
 
     /// The cost so far or, while documents are being fetched, an optimistic guess at the cost of a
-    /// full sample of matches: as if the next document matched.
-    fn expected_cost(&self) -> u64 {
-        let is_fetching = self.reads_documents && self.document_cost == FETCH_COST;
+    /// full sample of matches: as if the next document matched. There is no guess until this trial has
+    /// cost more than the `keys` that the longest trial has read.
+    fn expected_cost(&self, keys: u64) -> u64 {
+        let is_fetching =
+            self.reads_documents && self.document_cost == FETCH_COST && self.cost > keys;
         let Some(rows_max) = self.rows_max.filter(|_| is_fetching && !self.is_finished) else {
             return self.cost;
         };
@@ -205,10 +240,24 @@ impl Trial {
         match self.run_steps() {
             // Disqualify only this plan: another plan may never read the document on which the
             // expression failed.
-            Err(QueryError::Command(_)) => self.cost = u64::MAX,
+            Err(QueryError::Command(_)) => (self.cost, self.counted_cost) = (u64::MAX, None),
             outcome => outcome?,
         }
         Ok(())
+    }
+
+    /// Ends the trial by counting the rest of its keys. Returns the cost of the whole scan, if that
+    /// is below `cost_max`.
+    fn whole_cost_below(&mut self, cost_max: u64) -> Result<Option<u64>, QueryError> {
+        let Some(cost) = self.counted_cost.filter(|_| self.rows_max.is_some()) else {
+            return Ok(None);
+        };
+        (self.cost, self.rows_max) = (cost, None);
+        (self.reads_documents, self.is_finished) = (false, false);
+        while !self.is_finished && self.cost < cost_max {
+            self.take_turn()?;
+        }
+        Ok((self.cost < cost_max).then_some(self.cost))
     }
 
     fn run_steps(&mut self) -> Result<(), QueryError> {
@@ -220,9 +269,13 @@ impl Trial {
             };
             let is_item = u64::from(matches!(step, ScanStep::Item(())));
             let documents = is_item.max(self.scan.counts.documents - before.documents);
-            self.cost += self.scan.counts.keys - before.keys + documents * self.document_cost;
+            self.cost += self.scan.counts.keys - before.keys
+                + documents * self.branch_costs[self.scan.last_branch()];
             self.matches += is_item;
             self.is_finished = matches!(step, ScanStep::End);
+            self.counted_cost = self
+                .counted_cost
+                .and((!self.is_finished).then_some(self.cost));
             if let Some(rows_max) = self.rows_max
                 && self.matches >= rows_max.min(SAMPLE_MATCHES)
             {

@@ -9,20 +9,29 @@ use state_machine::catalog::CollectionEntry;
 
 use super::candidate::{Candidate, mark_dominated};
 use super::requirements::Requirements;
+use super::union_plan::plan_of;
 use super::{probe, trial_runs};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
-use crate::plan::{Access, Plan, UnionScan, bounds};
+use crate::plan::{Access, Plan, bounds};
 
 /// The steps charged to [`interruption`] for planning one branch of a disjunction.
 const STEPS_PER_BRANCH: usize = 100;
 /// The maximum number of disjunctions in one filter for which unions are planned.
 const DISJUNCTIONS_MAX: usize = 3;
-/// The maximum number of branches for which indexes are probed. With more branches, each branch's
-/// indexes are chosen by rank alone.
+/// The maximum number of branches for which indexes are probed. With more branches, indexes are
+/// chosen by rank alone, except in as many branches with a disjunction of their own.
 const PROBED_BRANCHES_MAX: usize = 8;
 /// The maximum number of branches that are planned for the disjunctions nested in one disjunction.
 const NESTED_BRANCHES_MAX: usize = 64;
+
+/// The union plans of a filter.
+#[derive(Default)]
+pub(super) struct Unions {
+    pub narrow: Vec<Plan>,
+    /// Those that may read most of an index, and are used only if they win a trial run.
+    pub wide: Vec<Plan>,
+}
 
 /// The union plans for the disjunctions in which an index narrows every branch. For each
 /// disjunction, a plan that merges ordered scans precedes a plan that needs a blocking sort.
@@ -30,23 +39,32 @@ pub(super) fn plans(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
     wanted: &Requirements<'_>,
-) -> Result<Vec<Plan>, QueryError> {
-    let mut plans = Vec::new();
+) -> Result<Unions, QueryError> {
+    let mut unions = Unions::default();
     for disjuncts in wanted.filter.disjunctions().take(DISJUNCTIONS_MAX) {
         let mut planner = UnionPlanner {
             state,
             collection,
             wanted,
             nested_left: NESTED_BRANCHES_MAX,
+            may_stop_early: wanted.rows_max.is_some(),
+            has_skipped_trials: false,
+            has_member_branch: false,
         };
-        plans.extend(planner.plans(disjuncts)?);
+        for plan in planner.plans(disjuncts)? {
+            if planner.has_member_branch || has_exclusion(&plan) {
+                unions.wide.push(plan);
+            } else {
+                unions.narrow.push(plan);
+            }
+        }
     }
-    Ok(plans)
+    Ok(unions)
 }
 
 /// Whether a branch of the union only excludes some values, as for `$ne`, and so may read most of
 /// its index.
-pub(super) fn has_exclusion(plan: &Plan) -> bool {
+fn has_exclusion(plan: &Plan) -> bool {
     let Access::Union(union) = &plan.access else {
         return false;
     };
@@ -71,34 +89,56 @@ struct UnionPlanner<'a> {
     wanted: &'a Requirements<'a>,
     /// How many more branches of nested disjunctions may be planned. It also bounds the recursion.
     nested_left: usize,
+    /// Whether the union may stop at a limit. Trial runs of whole branches could then cost more than
+    /// the query.
+    may_stop_early: bool,
+    has_skipped_trials: bool,
+    /// Whether an `$or` inside `$elemMatch` has been split.
+    has_member_branch: bool,
 }
 
 impl<'a> UnionPlanner<'a> {
     fn plans(&mut self, disjuncts: Vec<Disjunct<'a>>) -> Result<Vec<Plan>, QueryError> {
-        let Some(Scans { narrowest, ordered }) = self.of_branches(disjuncts)? else {
+        let (layout, wanted) = (self.collection.layout, self.wanted);
+        let copy = (self.may_stop_early && wanted.wants_order()).then(|| disjuncts.clone());
+        let mut scans = self.of_branches(disjuncts)?;
+        // A blocking sort reads every branch to its end after all.
+        if let Some(disjuncts) = copy
+            && self.has_skipped_trials
+            && scans.as_ref().is_some_and(|it| it.ordered.is_none())
+        {
+            (self.may_stop_early, self.nested_left) = (false, NESTED_BRANCHES_MAX);
+            scans = self.of_branches(disjuncts)?.or(scans);
+        }
+        let Some(Scans { narrowest, ordered }) = scans else {
             return Ok(Vec::new());
         };
         if ordered.is_some() && narrowest.iter().all(|best| best.gives_order) {
-            return Ok(vec![plan_of(narrowest, true, self.wanted)]);
+            return Ok(vec![plan_of(narrowest, true, layout, wanted)]);
         }
-        let merged = ordered.map(|ordered| plan_of(ordered, true, self.wanted));
-        let sorted = plan_of(narrowest, false, self.wanted);
+        let merged = ordered.map(|ordered| plan_of(ordered, true, layout, wanted));
+        let sorted = plan_of(narrowest, false, layout, wanted);
         Ok(merged.into_iter().chain([sorted]).collect())
     }
 
     /// `None` if no index narrows one of the branches.
     fn of_branches(&mut self, disjuncts: Vec<Disjunct<'a>>) -> Result<Option<Scans>, QueryError> {
-        let is_probed = disjuncts.len() <= PROBED_BRANCHES_MAX;
+        let are_few = disjuncts.len() <= PROBED_BRANCHES_MAX;
+        let mut nesting = 0;
         let mut all = Scans {
             narrowest: Vec::new(),
             ordered: self.wanted.wants_order().then(Vec::new),
         };
         for disjunct in disjuncts {
             interruption::count(STEPS_PER_BRANCH)?;
+            self.has_member_branch |= disjunct.is_in_member();
             let conjunction = Conjunction::of_disjunct(disjunct, self.wanted.collation);
             if conjunction.is_unsatisfiable() {
                 continue;
             }
+            nesting += usize::from(conjunction.has_disjunction);
+            let is_probed =
+                are_few || conjunction.has_disjunction && nesting <= PROBED_BRANCHES_MAX;
             let mut scans = self.of_branch(&conjunction, is_probed)?;
             if conjunction.has_disjunction && (is_probed || scans.is_none()) {
                 scans = self.with_nested(&conjunction, scans)?;
@@ -117,20 +157,22 @@ impl<'a> UnionPlanner<'a> {
 
     /// The best single scan for a branch.
     fn of_branch(
-        &self,
+        &mut self,
         conjunction: &Conjunction<'_>,
         is_probed: bool,
     ) -> Result<Option<Scans>, QueryError> {
         let mut candidates = super::candidates(self.collection, conjunction, self.wanted);
-        candidates.retain(|it| it.is_eligible() && it.is_bounded() || it.is_exclusion());
+        candidates.retain(|it| {
+            it.is_eligible() && (it.is_bounded() || it.leaves_out) || it.is_exclusion()
+        });
         candidates.retain(|it| serves_branch(it, conjunction));
         candidates.sort_by_key(|it| !it.is_bounded());
         let ordered = candidates.iter().find(|it| it.gives_order).cloned();
         candidates.retain(|candidate| !candidate.is_widened);
         if is_probed {
             mark_dominated(&mut candidates);
-            if probe::can_change_choice(&candidates) {
-                prefer_cheapest(self.state, self.collection, self.wanted, &mut candidates)?;
+            if candidates.iter().skip(1).any(|it| !it.is_dominated) {
+                self.prefer_cheapest(&mut candidates)?;
             }
         }
         Ok(candidates.into_iter().next().map(|best| Scans {
@@ -174,7 +216,8 @@ impl<'a> UnionPlanner<'a> {
         if wanted.rows_max.is_some() && !wanted.wants_order() {
             return Ok(first);
         }
-        let plans = [&first, &second].map(|it| plan_of(it.narrowest.clone(), false, wanted));
+        let plans = [&first, &second]
+            .map(|it| plan_of(it.narrowest.clone(), false, self.collection.layout, wanted));
         let (mut winner, loser) =
             match trial_runs::winner(self.state, self.collection, wanted, &plans, 0)? {
                 0 => (first, second),
@@ -183,30 +226,34 @@ impl<'a> UnionPlanner<'a> {
         winner.ordered = winner.ordered.or(loser.ordered);
         Ok(winner)
     }
-}
 
-/// Moves the best scan for a branch to the front.
-fn prefer_cheapest(
-    state: &dyn ReadableState,
-    collection: &CollectionEntry,
-    wanted: &Requirements<'_>,
-    candidates: &mut [Candidate],
-) -> Result<(), QueryError> {
-    // Trial runs are used only if the branch is read to its end; they could cost more than a query
-    // that stops at its limit.
-    let is_read_whole = wanted.rows_max.is_none()
-        || wanted.wants_order() && !candidates.iter().any(|it| it.gives_order);
-    if probe::prefer_shortest(state, candidates)?.is_some() || !is_read_whole {
-        return Ok(());
+    /// Moves the best scan for a branch to the front.
+    fn prefer_cheapest(&mut self, candidates: &mut [Candidate]) -> Result<(), QueryError> {
+        let (state, collection, wanted) = (self.state, self.collection, self.wanted);
+        if probe::prefer_shortest(state, candidates)?.is_some() {
+            return Ok(());
+        }
+        if self.may_stop_early
+            && (!wanted.wants_order() || candidates.iter().any(|it| it.gives_order))
+        {
+            self.has_skipped_trials = true;
+            return Ok(());
+        }
+        let rivals = (0..candidates.len()).filter(|at| !candidates[*at].is_dominated);
+        let rivals: Vec<usize> = rivals.take(trial_runs::CONTENDERS_MAX).collect();
+        let plans = rivals.iter().map(|at| Plan {
+            access: Access::Index(candidates[*at].scan.clone()),
+            ..plan_of(
+                vec![candidates[*at].clone()],
+                false,
+                collection.layout,
+                wanted,
+            )
+        });
+        let winner = trial_runs::winner(state, collection, wanted, &Vec::from_iter(plans), 0)?;
+        candidates[..=rivals[winner]].rotate_right(1);
+        Ok(())
     }
-    let rivals = (0..candidates.len()).filter(|at| !candidates[*at].is_dominated);
-    let rivals: Vec<usize> = rivals.take(trial_runs::CONTENDERS_MAX).collect();
-    let plans = rivals
-        .iter()
-        .map(|at| candidates[*at].clone().into_plan(wanted));
-    let winner = trial_runs::winner(state, collection, wanted, &Vec::from_iter(plans), 0)?;
-    candidates[..=rivals[winner]].rotate_right(1);
-    Ok(())
 }
 
 /// Whether the scan uses the branch's own conditions. A scan that uses only the enclosing
@@ -223,39 +270,4 @@ fn serves_branch(candidate: &Candidate, conjunction: &Conjunction<'_>) -> bool {
         || fields.any(|((path, _), intervals)| {
             !bounds::is_everything(intervals) && own.iter().any(|it| it.path == path.as_str())
         })
-}
-
-fn plan_of(candidates: Vec<Candidate>, merge: bool, wanted: &Requirements<'_>) -> Plan {
-    let covers_filter = candidates.iter().all(|it| it.covers_filter);
-    let (mut branches, mut are_exact) = (Vec::new(), Vec::new());
-    for candidate in candidates {
-        if candidate.scan.bounds.iter().any(Vec::is_empty) {
-            continue;
-        }
-        let is_exact = candidate.covers_filter;
-        if merge {
-            match candidate.into_access() {
-                Access::Index(scan) => branches.push(scan),
-                Access::Union(exploded) => branches.extend(exploded.branches),
-                other => unreachable!("a candidate with keys scans an index: {other:?}"),
-            }
-        } else {
-            branches.push(candidate.scan);
-        }
-        are_exact.resize(branches.len(), is_exact);
-    }
-    if branches.is_empty() {
-        return Plan::nothing();
-    }
-    Plan {
-        access: Access::Union(UnionScan {
-            branches,
-            are_exact,
-            merge,
-        }),
-        must_sort: wanted.wants_order() && !merge,
-        covers_filter,
-        covering: None,
-        rejected: Vec::new(),
-    }
 }

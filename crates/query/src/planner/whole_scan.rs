@@ -86,7 +86,11 @@ fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirem
     let is_order_free = match &plan.access {
         Access::Index(scan) => !scan.index.is_id() && (wanted.ignores_order || is_inferred(scan)),
         // A union of lookups is common and rarely long, so it is not worth a probe.
-        Access::Union(union) => wanted.ignores_order || union.branches.iter().any(has_range),
+        Access::Union(union) => {
+            wanted.ignores_order
+                || union.branches.iter().any(has_range)
+                || union.branches.iter().all(is_inferred)
+        }
         _ => false,
     };
     // With a limit, the scan may stop early, or fetch only the documents that sort first.

@@ -39,7 +39,7 @@ use crate::request::ScanDirection;
 use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
-use key_sort::KeySort;
+use key_sort::{KeySort, Sorted};
 use measurements::Measurements;
 use nearest::Nearest;
 use range::RangeScan;
@@ -64,8 +64,6 @@ pub(crate) struct Scan {
     /// Set if the scan returns measurement keys instead of documents, as for a write. Holds the id
     /// part of the last key read.
     measurement_key: Option<Vec<u8>>,
-    /// Whether the rows are only counted, so that empty documents may be returned in their place.
-    pub is_count: bool,
     pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
@@ -86,8 +84,18 @@ enum Source {
     Entries(Box<Entries>),
     SortedEntries(Box<KeySort>),
     Nearest(Box<Nearest>),
-    Union(Union),
+    Union(Box<Union>),
     Intersection(Box<Intersection>),
+}
+
+impl Source {
+    fn union(&self) -> Option<&Union> {
+        match self {
+            Source::Union(union) => Some(union),
+            Source::SortedEntries(sort) => sort.union(),
+            _ => None,
+        }
+    }
 }
 
 /// The source of a row.
@@ -127,7 +135,7 @@ impl Scan {
                 Some(nearest) => Source::Nearest(Box::new(nearest)),
                 None => Source::Entries(Box::new(Entries::new(scan, sort_resources))),
             },
-            Access::Union(scan) => Source::Union(Union::new(scan, sort, resources)),
+            Access::Union(scan) => Source::Union(Box::new(Union::new(scan, sort, resources))),
             Access::Intersection(scan) => Source::Intersection(Box::new(Intersection::new(scan))),
         };
         Scan {
@@ -139,7 +147,6 @@ impl Scan {
             source,
             skip: 0,
             measurement_key: None,
-            is_count: false,
             interrupt,
             steps: 0,
             counts: ScanCounts::default(),
@@ -164,7 +171,7 @@ impl Scan {
     /// Sorts the index entries before their documents are fetched.
     pub fn sorted_by(mut self, sort: Option<KeySort>) -> Scan {
         if let Some(sort) = sort {
-            self.source = Source::SortedEntries(Box::new(sort));
+            self.source = Source::SortedEntries(Box::new(sort.testing(self.filter.take())));
         }
         self
     }
@@ -239,6 +246,11 @@ impl Scan {
         };
         self.counts.keys += u64::from(!matches!(step, ScanStep::End));
         Ok(step)
+    }
+
+    /// The branch of a union that gave the latest item; 0 for any other access.
+    pub fn last_branch(&self) -> usize {
+        self.source.union().map_or(0, |it| it.last_branch)
     }
 
     /// See [`crate::Suspend`].
@@ -402,7 +414,11 @@ impl Scan {
         if let Some(key) = &self.measurement_key {
             return Ok(ScanStep::Item(measurements::candidate_row(key)?.into()));
         }
-        Ok(ScanStep::Item(match &self.covering {
+        let shape = self
+            .covering
+            .as_ref()
+            .or_else(|| self.source.union()?.shape.as_ref());
+        Ok(ScanStep::Item(match shape {
             Some(covering) => Row::from(covering.of_document(&row)),
             None => row,
         }))
@@ -460,9 +476,18 @@ impl Scan {
                 ScanStep::End => ScanStep::End,
             },
             Source::SortedEntries(sort) => match sort.next(state, &mut self.counts)? {
-                ScanStep::Item((branch, entry)) => {
-                    let covering = self.covering.as_ref();
-                    if let Some(row) = covering.and_then(|it| it.of_entry(&entry.0, &entry.1)) {
+                ScanStep::Item(Sorted::Document(document)) => {
+                    return Ok(ScanStep::Item(RowContent::Document(document)));
+                }
+                ScanStep::Item(Sorted::Entry(branch, entry)) => {
+                    let row = match sort.union() {
+                        Some(union) => union.covered_row(branch, &entry),
+                        None => self
+                            .covering
+                            .as_ref()
+                            .and_then(|it| it.of_entry(&entry.0, &entry.1)),
+                    };
+                    if let Some(row) = row {
                         return Ok(ScanStep::Item(RowContent::OfEntry(row)));
                     }
                     let document = sort.document(branch, &entry, state)?;
@@ -504,16 +529,17 @@ impl Scan {
                     RowContent::Document(fetched.document)
                 }));
             }
-            Source::Union(union) => {
-                match union.next_document(state, &mut self.counts, self.is_count)? {
-                    ScanStep::Item(Some(document)) => ScanStep::Item(document),
-                    ScanStep::Item(None) => {
-                        return Ok(ScanStep::Item(RowContent::OfEntry(RawDocumentBuf::new())));
+            Source::Union(union) => match union.next(state, &mut self.counts)? {
+                ScanStep::Item((branch, entry)) => {
+                    if let Some(row) = union.covered_row(branch, &entry) {
+                        return Ok(ScanStep::Item(RowContent::OfEntry(row)));
                     }
-                    ScanStep::Skipped => ScanStep::Skipped,
-                    ScanStep::End => ScanStep::End,
+                    let document = union.order(branch).document(&entry, state)?;
+                    document.map_or(ScanStep::Skipped, ScanStep::Item)
                 }
-            }
+                ScanStep::Skipped => ScanStep::Skipped,
+                ScanStep::End => ScanStep::End,
+            },
         };
         if let ScanStep::Item(_) = document {
             self.counts.documents += 1;

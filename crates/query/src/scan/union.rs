@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bson::RawDocumentBuf;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::{ReadableState, Slice};
@@ -13,12 +14,17 @@ use super::range::Entry;
 use super::seen::SeenIds;
 use super::step::{ScanCounts, ScanStep};
 use crate::error::QueryError;
+use crate::plan::covering::Covering;
 use crate::plan::{IndexScan, UnionScan};
 
 /// A running union.
 pub(crate) struct Union {
     branches: Vec<(EntryOrder, Entries)>,
-    are_exact: Vec<bool>,
+    coverings: Vec<Option<Covering>>,
+    /// The first of `coverings`. All rows get its field order, so that equal rows compare as equal.
+    pub shape: Option<Covering>,
+    /// The branch of the latest item.
+    pub last_branch: usize,
     /// A stack of the branches that must be advanced. Exhausted branches are neither here nor in
     /// the merge.
     waiting: Vec<usize>,
@@ -43,7 +49,9 @@ impl Union {
         };
         Union {
             waiting: (0..scan.branches.len()).rev().collect(),
-            are_exact: scan.are_exact,
+            shape: scan.coverings.iter().flatten().next().cloned(),
+            coverings: scan.coverings,
+            last_branch: 0,
             branches: scan.branches.into_iter().map(branch).collect(),
             merge: merged_by.map(|sort| Merge {
                 order: sort.clone(),
@@ -53,25 +61,14 @@ impl Union {
         }
     }
 
-    /// Like [`Union::next`], but also fetches the document, which the caller must add to `counts`.
-    /// With `is_count`, the item is `None` if the entry alone proves a match.
-    pub fn next_document(
-        &mut self,
-        state: &dyn ReadableState,
-        counts: &mut ScanCounts,
-        is_count: bool,
-    ) -> Result<ScanStep<Option<Slice>>, QueryError> {
-        Ok(match self.next(state, counts)? {
-            ScanStep::Item((position, _)) if is_count && self.are_exact[position] => {
-                ScanStep::Item(None)
-            }
-            ScanStep::Item((position, entry)) => {
-                let document = self.branches[position].0.document(&entry, state)?;
-                document.map_or(ScanStep::Skipped, |it| ScanStep::Item(Some(it)))
-            }
-            ScanStep::Skipped => ScanStep::Skipped,
-            ScanStep::End => ScanStep::End,
-        })
+    /// The row for an entry of the branch at `position`, if it can be built without the document.
+    pub fn covered_row(&self, position: usize, (key, value): &Entry) -> Option<RawDocumentBuf> {
+        let covering = self.coverings.get(position)?.as_ref()?;
+        Some(
+            self.shape
+                .as_ref()?
+                .reordered(covering.of_entry(key, value)?, covering),
+        )
     }
 
     /// Examines at most one key. An item is an entry and the position of its branch.
@@ -126,6 +123,7 @@ impl Union {
     }
 
     fn give(&mut self, position: usize, entry: Entry) -> ScanStep<(usize, Entry)> {
+        self.last_branch = position;
         let id = self.branches[position].0.id(&entry);
         match id.is_some_and(|id| self.seen.insert(id)) {
             true => ScanStep::Item((position, entry)),

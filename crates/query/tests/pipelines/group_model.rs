@@ -126,8 +126,13 @@ proptest! {
             doc! { "partialFilterExpression": { "a": { "$gte": 1 } } },
         ]),
         (is_clustered, ignores_case) in any::<(bool, bool)>(),
+        arrays in select(vec!["", "", "a", "b", "c"]),
         queries in prop::collection::vec(query(), 12),
     ) {
+        let mut documents = documents;
+        for value in documents.iter_mut().step_by(2).filter_map(|it| it.get_mut(arrays)) {
+            *value = bson!([value.clone(), 1, "b"]);
+        }
         let mut collection = layout(is_clustered);
         let ignores_case = ignores_case && !is_clustered;
         if ignores_case {

@@ -66,9 +66,10 @@ impl Pipeline {
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
     let context = &pipeline.context;
     let is_worthwhile = |filter: &_| {
+        let needed = super::dependencies::needed_paths(&pipeline.stages);
         !context
             .collections()
-            .is_some_and(|it| it.fetches_too_much(filter, context))
+            .is_some_and(|it| it.fetches_too_much(filter, needed, context))
     };
     let mut placed =
         pushdown::reorder(&pipeline.stages, &pipeline.written, context, &is_worthwhile)?;

@@ -108,8 +108,13 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
     }
 
     /// Whether this filter would have an index scan fetch so much of the pipeline's own collection that
-    /// reading all of it is faster.
-    fn fetches_too_much(&self, _filter: &bson::RawDocument, _context: &Context) -> bool {
+    /// reading all of it is faster. The pipeline reads the `needed` paths; `None` for all.
+    fn fetches_too_much(
+        &self,
+        _filter: &bson::RawDocument,
+        _needed: Option<std::collections::BTreeSet<String>>,
+        _context: &Context,
+    ) -> bool {
         false
     }
 }

@@ -57,9 +57,7 @@ impl<'a> FilterBounds<'a> {
                 Node::Not(negated) => all.add_negation(negated),
                 Node::Or(branches) => {
                     let merged = on_one_path(branches);
-                    all.has_disjunction |= merged
-                        .as_ref()
-                        .is_none_or(|it| matches!(it.on_arrays, OnArrays::Invalid));
+                    all.has_disjunction |= !holds_for_arrays(merged.as_ref());
                     all.add(merged);
                 }
                 Node::Expression(expression) => {
@@ -71,6 +69,16 @@ impl<'a> FilterBounds<'a> {
         all
     }
 
+    /// Adds the bounds of one branch of the [`member_disjunctions`] on the array at `path`.
+    pub(super) fn add_member_branch(&mut self, path: &'a Path, branch: &'a Node) {
+        add_member(
+            path,
+            path,
+            &MemberCondition(branch, ValueForm::Fields),
+            &mut self.paths,
+        );
+    }
+
     fn add(&mut self, bounds: Option<PathBounds<'a>>) {
         self.is_complete &= bounds.is_some();
         self.paths.extend(bounds);
@@ -79,6 +87,7 @@ impl<'a> FilterBounds<'a> {
     fn add_test(&mut self, node: &'a Node, path: &'a Path, predicate: &'a dyn Predicate) {
         if let Some(condition) = predicate.member_condition() {
             self.is_complete = false;
+            self.has_disjunction |= !member_disjunctions(node).is_empty();
             return add_member(path, path, &condition, &mut self.paths);
         }
         self.present
@@ -121,6 +130,36 @@ impl<'a> FilterBounds<'a> {
         }
         self.add(bounds);
     }
+}
+
+/// Whether `node` is a disjunction that the bounds of a single scan cannot express.
+pub(super) fn needs_union(node: &Node) -> bool {
+    matches!(node, Node::Or(branches) if !holds_for_arrays(on_one_path(branches).as_ref()))
+}
+
+fn holds_for_arrays(bounds: Option<&PathBounds<'_>>) -> bool {
+    bounds.is_some_and(|it| !matches!(it.on_arrays, OnArrays::Invalid))
+}
+
+/// If `node` is an `$elemMatch`, its path with the branches of each `$or` in it, except those that
+/// only list values of one field.
+pub(super) fn member_disjunctions(node: &Node) -> Vec<(&Path, &[Node])> {
+    let Node::Test(path, predicate) = node else {
+        return Vec::new();
+    };
+    let mut conjuncts = Vec::new();
+    if let Some(MemberCondition(condition, ValueForm::Fields)) = predicate.member_condition() {
+        condition.collect_conjuncts(&mut conjuncts);
+    }
+    let is_list =
+        |bounds: PathBounds<'_>| bounds.intervals.iter().all(|it| it.as_point().is_some());
+    let disjunctions = conjuncts.into_iter().filter_map(|node| match node {
+        Node::Or(branches) if !on_one_path(branches).is_some_and(is_list) => {
+            Some((path, &branches[..]))
+        }
+        _ => None,
+    });
+    disjunctions.collect()
 }
 
 /// The bounds for the negation of a predicate that matches null, such as `$ne: null`. They are

@@ -4,8 +4,9 @@
 use std::sync::{Arc, OnceLock};
 
 use document::Collation;
+use document::path::Path;
 
-use super::bounds::FilterBounds;
+use super::bounds::{FilterBounds, member_disjunctions, needs_union};
 use super::node::{GeoCondition, Node};
 use super::{Filter, expression_bounds, geo_conditions};
 use crate::expression::Expression;
@@ -17,13 +18,22 @@ const INHERITED_INTERVALS_MAX: usize = 100_000;
 const INHERITED_GEO_CONDITIONS_MAX: usize = 4;
 
 /// One branch of a disjunction, combined with its sibling conditions.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Disjunct<'a> {
     /// The conditions of the branch.
     own: Vec<&'a Node>,
-    /// The branch, if the disjunction is part of `$expr`.
-    expression: Option<&'a Expression>,
+    /// The branch, if the disjunction is inside another operator. That operator remains a condition.
+    inner: Option<Inner<'a>>,
     beside: Arc<Beside<'a>>,
+}
+
+/// A branch of a disjunction inside another operator.
+#[derive(Debug, Clone, Copy)]
+enum Inner<'a> {
+    /// In `$expr`.
+    Expression(&'a Expression),
+    /// In the `$elemMatch` on this path.
+    Member(&'a Path, &'a Node),
 }
 
 /// The sibling conditions of a disjunction.
@@ -60,7 +70,7 @@ impl Filter {
 
     /// For each disjunction among the conjuncts, yields the whole filter split into one conjunction
     /// per branch. Every matching document matches at least one of these conjunctions. Disjunctions
-    /// inside `$expr` come last.
+    /// inside `$expr` and `$elemMatch` come last.
     pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'_>>> {
         let of_operators = self.conjuncts().into_iter().filter_map(|node| {
             let Node::Or(_) = node else {
@@ -73,18 +83,11 @@ impl Filter {
             let branches = branches.into_iter().map(|own| (own, None));
             Some(distribute(branches, others))
         });
-        let expressions = self.conjuncts().into_iter().filter_map(|node| match node {
-            Node::Expression(expression) => Some(&**expression),
-            _ => None,
-        });
-        let of_expressions =
-            expressions
-                .flat_map(expression_bounds::disjunctions)
-                .map(|branches| {
-                    let branches = branches.into_iter().map(|it| (Vec::new(), Some(it)));
-                    distribute(branches, self.conjuncts())
-                });
-        of_operators.chain(of_expressions)
+        let inner = self.conjuncts().into_iter().flat_map(inner_disjunctions);
+        of_operators.chain(inner.map(|branches| {
+            let branches = branches.into_iter().map(|it| (Vec::new(), Some(it)));
+            distribute(branches, self.conjuncts())
+        }))
     }
 }
 
@@ -93,8 +96,10 @@ impl<'a> Disjunct<'a> {
     /// branch itself rather than from its sibling conditions.
     pub fn bounds(&self, collation: Option<&Collation>) -> (FilterBounds<'a>, usize) {
         let mut all = FilterBounds::of(self.own.iter().copied(), collation);
-        if let Some(expression) = self.expression {
-            expression_bounds::add(expression, collation, &mut all);
+        match self.inner {
+            Some(Inner::Expression(it)) => expression_bounds::add(it, collation, &mut all),
+            Some(Inner::Member(path, branch)) => all.add_member_branch(path, branch),
+            None => {}
         }
         let own_count = all.paths.len();
         let beside = self.beside.bounds(collation);
@@ -106,12 +111,12 @@ impl<'a> Disjunct<'a> {
     /// Splits the branch at each disjunction among its own conditions, like
     /// [`Filter::disjunctions`]. The other conditions of the branch count as each part's own.
     pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'a>>> {
-        let part = |own, expression| Disjunct {
+        let part = |own, inner| Disjunct {
             own,
-            expression,
+            inner,
             beside: Arc::clone(&self.beside),
         };
-        let of_operators = self.own.iter().filter(|it| matches!(it, Node::Or(_)));
+        let of_operators = self.own.iter().filter(|it| needs_union(it));
         let of_operators = of_operators.map(move |node| {
             let others = self.own.iter().filter(|it| !std::ptr::eq(**it, *node));
             let mut branches = Vec::new();
@@ -120,23 +125,21 @@ impl<'a> Disjunct<'a> {
                 |own: Vec<_>| own.into_iter().chain(others.clone().copied()).collect();
             let branches = branches.into_iter();
             branches
-                .map(|own| part(with_others(own), self.expression))
+                .map(|own| part(with_others(own), self.inner))
                 .collect()
         });
-        let expressions = self.own.iter().filter_map(|node| match node {
-            Node::Expression(expression) if self.expression.is_none() => Some(&**expression),
-            _ => None,
-        });
-        let of_expressions =
-            expressions
-                .flat_map(expression_bounds::disjunctions)
-                .map(move |branches| {
-                    let branches = branches.into_iter();
-                    branches
-                        .map(|it| part(self.own.clone(), Some(it)))
-                        .collect()
-                });
-        of_operators.chain(of_expressions)
+        let unsplit = self.own.iter().copied().filter(|_| self.inner.is_none());
+        of_operators.chain(unsplit.flat_map(inner_disjunctions).map(move |branches| {
+            let branches = branches.into_iter();
+            branches
+                .map(|it| part(self.own.clone(), Some(it)))
+                .collect()
+        }))
+    }
+
+    /// Whether the disjunction is inside `$elemMatch`.
+    pub fn is_in_member(&self) -> bool {
+        matches!(self.inner, Some(Inner::Member(..)))
     }
 
     /// The number of the branch's own conditions.
@@ -171,6 +174,19 @@ impl<'a> Beside<'a> {
     }
 }
 
+/// The branches of each disjunction inside `node`, if that is `$expr` or `$elemMatch`.
+fn inner_disjunctions(node: &Node) -> Vec<Vec<Inner<'_>>> {
+    if let Node::Expression(expression) = node {
+        return expression_bounds::disjunctions(expression)
+            .map(|it| it.into_iter().map(Inner::Expression).collect())
+            .collect();
+    }
+    let disjunctions = member_disjunctions(node).into_iter();
+    disjunctions
+        .map(|(path, branches)| branches.iter().map(|it| Inner::Member(path, it)).collect())
+        .collect()
+}
+
 /// Collects the conjuncts of each branch, flattening nested disjunctions.
 fn collect_branches<'a>(node: &'a Node, branches: &mut Vec<Vec<&'a Node>>) {
     let mut conjuncts = Vec::new();
@@ -186,7 +202,7 @@ fn collect_branches<'a>(node: &'a Node, branches: &mut Vec<Vec<&'a Node>>) {
 }
 
 fn distribute<'a>(
-    branches: impl ExactSizeIterator<Item = (Vec<&'a Node>, Option<&'a Expression>)>,
+    branches: impl ExactSizeIterator<Item = (Vec<&'a Node>, Option<Inner<'a>>)>,
     others: Vec<&'a Node>,
 ) -> Vec<Disjunct<'a>> {
     let has_geo = |node: &&Node| !geo_conditions::conditions_of([*node]).is_empty();
@@ -197,9 +213,9 @@ fn distribute<'a>(
         branch_count: branches.len(),
         bounds: OnceLock::new(),
     });
-    let disjuncts = branches.map(|(own, expression)| Disjunct {
+    let disjuncts = branches.map(|(own, inner)| Disjunct {
         own,
-        expression,
+        inner,
         beside: Arc::clone(&beside),
     });
     disjuncts.collect()

@@ -7,13 +7,26 @@ use bson::raw::RawBsonRef;
 use document::path::LeafArrays;
 
 use super::node::{Node, Predicate};
-use super::{Disjunct, Filter};
+use super::{Disjunct, Filter, OnArrays, PathBounds};
 use crate::intervals::{self, IndexBounds};
 
 impl Filter {
     /// Whether every document that matches this filter provably matches `other`.
     pub fn implies(&self, other: &Filter) -> bool {
         implies(&self.root, &other.root)
+    }
+
+    /// Whether every document that matches this filter provably satisfies the condition from which
+    /// `bounds` were derived.
+    pub fn implies_condition(&self, bounds: &PathBounds<'_>) -> bool {
+        let is_plain =
+            |it: &PathBounds<'_>| matches!(it.on_arrays, OnArrays::Exact) && !it.collated;
+        is_plain(bounds)
+            && self.conjunct_bounds().iter().any(|own| {
+                own.path == bounds.path
+                    && is_plain(own)
+                    && intervals::lie_in(&own.intervals, &bounds.intervals)
+            })
     }
 
     /// Whether only documents that have a value at `path` can match.

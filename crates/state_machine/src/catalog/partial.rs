@@ -12,7 +12,7 @@ use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError, Edition, order};
 use query_language::Context;
-use query_language::filter::{Disjunct, Filter};
+use query_language::filter::{Disjunct, Filter, PathBounds};
 use query_language::interruption::uninterrupted;
 use query_language::resources::outside_operation;
 
@@ -69,6 +69,11 @@ impl PartialFilter {
     ) -> Option<PartialFilter> {
         let parsed = PartialFilter::parse(spec.get(OPTION).ok()??, Edition::LAST_FROZEN).ok()?;
         parsed.in_collation(collation).ok()
+    }
+
+    /// Whether every indexed document satisfies the condition from which `bounds` were derived.
+    pub fn implies_condition(&self, bounds: &PathBounds<'_>) -> bool {
+        self.filter.implies_condition(bounds)
     }
 
     /// This filter with strings compared by the index's collation.

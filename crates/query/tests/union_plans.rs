@@ -145,3 +145,22 @@ fn a_group_uses_the_scalar_field_of_a_multikey_index() {
     ];
     assert_eq!(work(&database, &doc! {}, &one), [1, 500, 0]);
 }
+
+#[test]
+fn a_collection_scan_does_not_replace_a_long_branch_that_fetches_nothing() {
+    let mut database = database(
+        &doc! {},
+        (0..4_000).map(|n| doc! { "n": n, "c": n, "k": 1 }),
+    );
+    for field in ["n", "c"] {
+        database
+            .create_index(raw(&doc! { "key": { field: 1 }, "name": field }))
+            .unwrap();
+    }
+    let filter = doc! { "$or": [{ "n": { "$gte": 2_000 } }, { "c": 1, "k": 1 }] };
+    assert_eq!(
+        work(&database, &filter, &[doc! { "$count": "n" }]),
+        [1, 2_001, 1]
+    );
+    assert_eq!(work(&database, &filter, &page(0, 3)), [3, 2_001, 3]);
+}

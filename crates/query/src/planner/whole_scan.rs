@@ -82,14 +82,22 @@ fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirem
         let mut used = conjunction.bounds.iter().filter(|it| on_index(&it.path));
         used.clone().next().is_some() && used.all(|it| it.is_inferred)
     };
-    let has_range = |scan: &IndexScan| !bounds::are_points(&scan.bounds[0]);
+    // A branch that is sorted by its keys fetches few documents, however long it is.
+    let fetches_range = || {
+        let sort = wanted.sort.zip(wanted.rows_max).filter(|_| plan.must_sort);
+        let are_keyed = sort.and_then(|(sort, keep)| {
+            crate::scan::key_sort::keyed_branches(plan, sort, keep, wanted.collation)
+        });
+        let mut scans = plan.access.index_scans().iter().enumerate();
+        scans.any(|(at, scan)| {
+            are_keyed.as_ref().is_none_or(|it| !it[at]) && !bounds::are_points(&scan.bounds[0])
+        })
+    };
     let is_order_free = match &plan.access {
         Access::Index(scan) => !scan.index.is_id() && (wanted.ignores_order || is_inferred(scan)),
         // A union of lookups is common and rarely long, so it is not worth a probe.
         Access::Union(union) => {
-            wanted.ignores_order
-                || union.branches.iter().any(has_range)
-                || union.branches.iter().all(is_inferred)
+            wanted.ignores_order || fetches_range() || union.branches.iter().all(is_inferred)
         }
         _ => false,
     };

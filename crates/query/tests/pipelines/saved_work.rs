@@ -156,12 +156,14 @@ fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
         assert!(work.documents < 100, "{work:?}: {stages:?}");
     }
 
-    for (first, users, plan) in [
-        (doc! { "$match": {} }, 10, "COLLSCAN"),
-        (doc! { "$sort": { "_id": 1 } }, 1, "IXSCAN { _id"),
+    let uncovered = doc! { "$group": { "_id": "$user", "n": { "$max": "$old" } } };
+    for (first, group, users, plan) in [
+        (doc! { "$match": {} }, &uncovered, 10, "COLLSCAN"),
+        (doc! { "$match": {} }, &totals, 10, "IXSCAN { user"),
+        (doc! { "$sort": { "_id": 1 } }, &totals, 1, "IXSCAN { _id"),
     ] {
         let filter = doc! { "$match": { "_id": { "$in": Vec::from_iter(0..users) } } };
-        let (_, work) = measure(&database, pipeline(&[first, totals.clone(), filter]));
+        let (_, work) = measure(&database, pipeline(&[first, group.clone(), filter]));
         assert!(work.plans[0].starts_with(plan), "{work:?}");
     }
 

@@ -97,8 +97,12 @@ pub async fn create_indexes(
 /// Drives the build of an index to completion, ignoring client interruptions. `index_id` may also
 /// name a shadow index: the copy in another layout that `collMod` builds to convert an index.
 pub(crate) async fn finish(database: &Database, index_id: u32) -> Result<(), Error> {
-    if scan(database, index_id, None).await? == IndexBuildProgress::Complete {
-        catalog_reply(propose(database, &Command::IndexBuildFinish { index_id }).await?)?;
+    while scan(database, index_id, None).await? == IndexBuildProgress::Complete {
+        let reply = propose(database, &Command::IndexBuildFinish { index_id }).await?;
+        // An insert into a time series can restart the build with entries per measurement.
+        let CatalogReply::IndexBuild(IndexBuildProgress::More) = catalog_reply(reply)? else {
+            break;
+        };
     }
     Ok(())
 }

@@ -132,14 +132,21 @@ impl DistinctScan {
                 && index.kind.is_ordered()
                 && !path.has_positions()
                 && index.collation == planned.find.collation;
-            position_of(index, path).filter(|_| has_values)
+            // Entries per series lack the time field.
+            let has_time = index.per_series.as_ref().is_some_and(|it| it.has_time);
+            let stored_fields = index.fields.len() - usize::from(has_time);
+            position_of(index, path).filter(|it| has_values && *it < stored_fields)
         };
         let begins_with_path = |index: &IndexEntry| position_in(index) == Some(0);
-        match &planned.plan.access {
+        let plan = planned.plan.on_indexes();
+        match &plan.access {
             Access::Index(scan) => {
                 // Arrays rule this out: a matching document's array may also have values outside
                 // the index bounds, which the scan would miss.
-                let is_possible = planned.plan.covers_filter
+                let is_possible = plan.covers_filter
+                    && scan
+                        .time_field()
+                        .is_none_or(|it| bounds::is_everything(it.1))
                     && !scan.index.may_hold_arrays(path.as_str())
                     && position_in(&scan.index).is_some()
                     && scan.check.is_none()
@@ -185,7 +192,8 @@ impl SkippingScan<'_> {
         path: &Path,
         values: &mut Values,
     ) -> Result<(), QueryError> {
-        for range in &scan.ranges {
+        let of_series = scan.series_ranges();
+        for range in of_series.as_ref().map_or(&scan.ranges, |it| &it.0) {
             let (from, to) = match range {
                 KeyRange::Point(key) => (key.clone(), bounds::end_of(key)),
                 KeyRange::Span(from, to) => (from.clone(), to.clone()),
@@ -193,6 +201,31 @@ impl SkippingScan<'_> {
             let mut next = Some(from);
             while let Some(from) = next.filter(|from| to.as_ref().is_none_or(|to| from < to)) {
                 next = self.run_from(scan, &from, to.as_deref(), path, values)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the values of the series with this key prefix. One measurement has them all, except
+    /// that the series of null also holds the measurements without a meta field.
+    fn add_series(
+        &mut self,
+        prefix: &[u8],
+        path: &Path,
+        values: &mut Values,
+    ) -> Result<(), QueryError> {
+        let end = keyspace::prefix_end(prefix);
+        for entry in self
+            .state
+            .range(Bound::Included(prefix), end.as_ref().map(Vec::as_slice))
+        {
+            let (_, document) = entry?;
+            query_language::interruption::count(1)?;
+            self.counts.documents += 1;
+            let document = RawDocument::from_bytes(&document).map_err(DocumentError::from)?;
+            values.add_all(document, path)?;
+            if path.as_str().contains('.') || path.get(document).is_some() {
+                break;
             }
         }
         Ok(())
@@ -259,7 +292,9 @@ impl SkippingScan<'_> {
                 continue;
             }
             let document = keyspace::document_key_from_id_part(self.collection_id, parts.id);
-            if let Some(document) = self.state.get_key(&document)? {
+            if scan.index.per_series.is_some() {
+                self.add_series(&document, path, values)?;
+            } else if let Some(document) = self.state.get_key(&document)? {
                 self.counts.documents += 1;
                 let document = RawDocument::from_bytes(&document).map_err(DocumentError::from)?;
                 values.add_all(document, path)?;

@@ -273,6 +273,8 @@ impl PlannedFind {
     pub fn scan(self, state: &dyn ReadableState) -> Scan {
         let series = self.collection.as_ref().and_then(|it| it.time_series());
         let names_measurements = self.find.is_of_write && series.is_some();
+        let indexed = self.plan.on_indexes();
+        let is_exact = indexed.covers_filter && !indexed.access.index_scans().is_empty();
         let (mut access, collection_id) = match self.collection {
             Some(collection) => (self.plan.access, collection.id),
             None => (Access::Nothing, 0),
@@ -281,8 +283,6 @@ impl PlannedFind {
         if let (Access::Series(scan), Some(fields)) = (&mut access, find.stored_fields) {
             scan.read_only(fields);
         }
-        let is_exact =
-            self.plan.covers_filter && matches!(access, Access::Index(_) | Access::Union(_));
         Scan::new(
             state,
             collection_id,

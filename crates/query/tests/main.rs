@@ -29,6 +29,7 @@ mod plan_golden;
 mod planning_anew;
 mod point_read;
 mod search_stages;
+mod series_indexes;
 mod series_model;
 mod support;
 mod suspension;

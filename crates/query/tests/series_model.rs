@@ -23,13 +23,13 @@ use crate::support::{Database, delete, namespace, pipeline, raw, rows};
 
 const STEP_MS: i64 = 47_000;
 
-struct Series {
-    database: Database,
-    engine: Arc<LsmEngine>,
+pub(crate) struct Series {
+    pub database: Database,
+    pub engine: Arc<LsmEngine>,
 }
 
 impl Series {
-    fn new() -> Series {
+    pub fn new() -> Series {
         let options = Options {
             level_0_tables_max: 2,
             ..Options::default()
@@ -44,25 +44,25 @@ impl Series {
         Series { database, engine }
     }
 
-    fn insert(&mut self, documents: impl IntoIterator<Item = Document>) {
+    pub fn insert(&mut self, documents: impl IntoIterator<Item = Document>) {
         let documents = documents.into_iter().map(|it| raw(&it)).collect();
         let planner =
             WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
         assert_eq!(self.database.write(planner).unwrap().errors().count(), 0);
     }
 
-    fn compact(&mut self) {
+    pub fn compact(&mut self) {
         self.engine.flush_all().unwrap();
         self.engine.compact_all().unwrap();
     }
 }
 
-fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> T {
+pub(crate) fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> T {
     choices[random.index(choices.len())].clone()
 }
 
 /// The time of a step. The times lie around 2000-01-01, the reference date of `$dateTrunc`'s bins.
-fn at(step: i64) -> DateTime {
+pub(crate) fn at(step: i64) -> DateTime {
     DateTime::from_millis(946_684_800_000 + (step - 200) * STEP_MS)
 }
 
@@ -228,7 +228,7 @@ fn stages(random: &mut Random) -> Vec<Document> {
     [vec![doc! { "$match": filter(random) }], rest].concat()
 }
 
-fn distinct(key: &str, filter: &Document) -> DistinctRequest {
+pub(crate) fn distinct(key: &str, filter: &Document) -> DistinctRequest {
     DistinctRequest {
         namespace: namespace(),
         key: key.to_owned(),

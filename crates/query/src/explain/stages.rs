@@ -196,6 +196,12 @@ fn access_stage(
             };
             let mut stage = filtered(doc! { "stage": name });
             stage.insert("direction", direction_name(scan.direction));
+            let input = match scan.lookup.as_ref().map(|it| &it.plan.access) {
+                Some(Access::Index(scan)) => index_stage(scan, "IXSCAN")?,
+                Some(Access::Union(scan)) => union_stage(find, scan)?,
+                _ => return Ok(stage),
+            };
+            stage.insert("inputStage", input);
             stage
         }
         Access::Index(scan) if scan.near.is_some() => {

@@ -63,7 +63,7 @@ impl PlannedFind {
     }
 
     fn count_use(&self) {
-        match &self.plan.access {
+        match &self.plan.on_indexes().access {
             Access::Nothing => {}
             Access::Collection(_) => {
                 if let Some(collection) = &self.collection {
@@ -106,7 +106,7 @@ impl PlannedFind {
         if collection.indexes.is_empty() && collection.time_series().is_none() {
             return None;
         }
-        let scans = match &self.plan.access {
+        let scans = match &self.plan.on_indexes().access {
             Access::Nothing | Access::Id(_) | Access::Collection(_) | Access::Series(_) => &[],
             Access::Index(scan) => std::slice::from_ref(scan),
             Access::Union(union) => &union.branches[..],
@@ -117,7 +117,7 @@ impl PlannedFind {
     }
 
     fn summary(&self) -> PlanSummary {
-        match &self.plan.access {
+        match &self.plan.on_indexes().access {
             Access::Nothing => PlanSummary::Nothing,
             Access::Series(scan) if scan.is_bounded() => PlanSummary::Series,
             Access::Collection(_) | Access::Series(_) => PlanSummary::Collection,

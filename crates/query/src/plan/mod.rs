@@ -9,6 +9,7 @@ pub(crate) mod geo_bounds;
 pub(crate) mod index_kind;
 pub(crate) mod index_order;
 pub(crate) mod key_check;
+mod series_bounds;
 pub(crate) mod series_scan;
 
 use std::sync::Arc;
@@ -41,10 +42,20 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    /// The plan whose indexes this one uses: itself, or the plan that has found its series.
+    pub fn on_indexes(&self) -> &Plan {
+        match &self.access {
+            Access::Series(SeriesScan {
+                lookup: Some(it), ..
+            }) => &it.plan,
+            _ => self,
+        }
+    }
+
     /// The ids of the indexes in the winning and rejected plans.
     pub fn index_ids(&self) -> Vec<u32> {
         let rejected = self.rejected.iter().map(|(access, _)| access);
-        let accesses = std::iter::once(&self.access).chain(rejected);
+        let accesses = std::iter::once(&self.on_indexes().access).chain(rejected);
         accesses.flat_map(Access::index_ids).collect()
     }
 

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range, RangeInclusive};
+use std::sync::Arc;
 
 use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use document::Collation;
 use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use query_language::filter::{Interval, OnArrays, PathBounds};
-use state_machine::catalog::time_series::{SERIES_BYTES_MAX, TimeSeries};
+use state_machine::catalog::time_series::{MeasurementKey, SERIES_BYTES_MAX, TimeSeries};
 use state_machine::{ColumnBlock, Piece, ReadableState, keyspace};
 
+use super::Plan;
 use super::block_filter::BlockFilter;
 pub(crate) use super::block_filter::constants_of;
 use super::bounds::{self, KeyRange};
@@ -27,7 +29,9 @@ const PROBED_PIECES_MAX: usize = 8;
 #[derive(Debug, Clone)]
 pub(crate) struct SeriesScan {
     /// The key ranges of the series to scan: ascending, disjoint and half-open.
-    pub spans: Vec<(Vec<u8>, Vec<u8>)>,
+    pub spans: Arc<[(Vec<u8>, Vec<u8>)]>,
+    /// Set if `spans` come from indexes.
+    pub lookup: Option<Arc<IndexLookup>>,
     /// Whether `spans` come from a list of meta values.
     pub names_series: bool,
     /// The time range, in milliseconds since the epoch.
@@ -46,6 +50,14 @@ pub(crate) struct SeriesScan {
     conditions: Vec<MetaCondition>,
     /// The conditions that the key order does not serve.
     values: BlockFilter,
+}
+
+/// The search for the series of a scan, which the planner has run.
+#[derive(Debug)]
+pub(crate) struct IndexLookup {
+    pub plan: Plan,
+    /// The number of index entries that it has examined.
+    pub keys: u64,
 }
 
 /// How many matches a scan must return from each end of a series, in addition to any that tie with
@@ -68,7 +80,8 @@ impl SeriesScan {
     pub fn new(collection_id: u32, series: &TimeSeries, conjunction: &Conjunction<'_>) -> Self {
         let prefix = keyspace::documents_prefix(collection_id);
         let mut scan = SeriesScan {
-            spans: vec![span_of(&prefix)],
+            spans: [span_of(&prefix)].into(),
+            lookup: None,
             names_series: false,
             times: i64::MIN..=i64::MAX,
             direction: ScanDirection::Forward,
@@ -97,7 +110,7 @@ impl SeriesScan {
                     && !conjunct.path.contains('.')
                     && let Some(spans) = meta_spans(&prefix, &conjunct.intervals)
                 {
-                    scan.spans = spans;
+                    scan.spans = spans.into();
                     scan.names_series = bounds::are_points(&conjunct.intervals);
                 }
             }
@@ -105,14 +118,28 @@ impl SeriesScan {
         scan.decides_by_series &= times.len() <= 1;
         match hull(&times) {
             Some(times) => scan.times = times,
-            None => scan.spans.clear(),
+            None => scan.spans = [].into(),
         }
         scan
     }
 
     /// Whether the filter restricts the series or the time range to scan.
     pub fn is_bounded(&self) -> bool {
-        !self.conditions.is_empty() || self.times != (i64::MIN..=i64::MAX) || self.spans.is_empty()
+        !self.conditions.is_empty()
+            || self.times != (i64::MIN..=i64::MAX)
+            || self.spans.is_empty()
+            || self.lookup.is_some()
+    }
+
+    /// The parts of the spans between `from` and `to`.
+    pub fn spans_within<'a>(
+        &'a self,
+        from: &'a [u8],
+        to: &'a [u8],
+    ) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+        let later = &self.spans[self.spans.partition_point(|it| *it.1 <= *from)..];
+        let spans = later.iter().take_while(move |it| *it.0 < *to);
+        spans.map(move |it| (from.max(&it.0[..]).to_vec(), to.min(&it.1[..]).to_vec()))
     }
 
     /// Whether the scan may be able to skip column blocks by their headers.
@@ -230,6 +257,16 @@ impl SeriesScan {
     }
 }
 
+/// The key of a measurement in the series with this key prefix.
+pub(crate) fn key_at(series: &[u8], time_ms: i64, record_id: u64) -> Vec<u8> {
+    MeasurementKey {
+        series,
+        time_ms,
+        record_id,
+    }
+    .encode()
+}
+
 /// The range of keys that start with `prefix`, which must be a prefix of document keys.
 pub(crate) fn span_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let end = bounds::end_of(prefix).expect("the first byte of a key is below 0xff");
@@ -263,7 +300,7 @@ fn meta_spans(prefix: &[u8], intervals: &[Interval]) -> Option<Vec<(Vec<u8>, Vec
 
 /// The smallest range of milliseconds that contains all dates in `intervals`; `None` if they
 /// contain no date.
-fn hull(intervals: &[Interval]) -> Option<RangeInclusive<i64>> {
+pub(super) fn hull(intervals: &[Interval]) -> Option<RangeInclusive<i64>> {
     let date = |ms| RawBson::DateTime(DateTime::from_millis(ms));
     let dates = Interval {
         lower: Bound::Included(date(i64::MIN)),

@@ -54,6 +54,7 @@ pub(crate) fn worthwhile(
 fn is_in_id_order(scan: &IndexScan) -> bool {
     let index = &scan.index;
     !index.unique
+        && index.per_series.is_none()
         && index.kind.is_ordered()
         && !index.is_id()
         && scan.seeking_fields == index.fields.len()

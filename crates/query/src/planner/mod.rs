@@ -20,6 +20,7 @@ pub(crate) mod query_shape;
 pub(crate) mod requirements;
 mod selectivity;
 mod series_cost;
+mod series_lookup;
 pub(crate) mod text_search;
 pub(crate) mod time_series;
 mod trial_runs;

@@ -7,7 +7,7 @@ use state_machine::catalog::time_series::{BUCKETS_PREFIX, TimeSeries};
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, ReadableState};
 
 use super::requirements::Requirements;
-use super::series_cost;
+use super::{series_cost, series_lookup};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::series_scan::{SeriesEnds, SeriesScan, span_of};
@@ -37,14 +37,21 @@ pub(crate) fn choose(
     // filter must be deterministic.
     let ends = SeriesEnds::of(series, wanted).filter(|_| conjunction.is_complete && !needs_keys);
     let is_grouped = ends.is_some() && wanted.rows_max.is_none();
+    let (mut must_sort, mut rejected) = (wanted.wants_order(), Vec::new());
     let mut indexes = collection.indexes.iter();
     if !indexes.any(|index| index.is_series_order() && is_hinted(index, wanted.hint)) {
         let plan = super::choose(state, collection, wanted)?;
+        let narrowed = if scan.names_series && wanted.hint.is_none() {
+            None
+        } else {
+            series_lookup::narrow(state, (&plan, wanted), &mut scan, is_grouped)?
+        };
         let is_scan_cheaper = |scan: &SeriesScan| {
             let (query, scan) = ((&conjunction, wanted), (scan, ends.is_some()));
             series_cost::is_scan_cheaper(state, (collection, series), query, &plan, scan)
         };
         let is_kept = match &plan.access {
+            _ if narrowed.is_some() => false,
             Access::Nothing => true,
             Access::Collection(direction) => {
                 scan.direction = *direction;
@@ -66,17 +73,23 @@ pub(crate) fn choose(
         if is_kept {
             return Ok(plan);
         }
+        if let Some(sorts) = narrowed {
+            (must_sort, rejected) = (sorts, plan.rejected);
+        }
     }
-    let mut must_sort = wanted.sort.is_some_and(|sort| !sort.is_empty());
     if let Some(direction) = time_order(series, wanted)
+        && must_sort
         && !is_grouped
         && let Some(only) = only_series(state, &scan)?
     {
-        (scan.spans, scan.direction, must_sort) = (vec![span_of(&only)], direction, false);
+        (scan.spans, scan.direction, must_sort) = ([span_of(&only)].into(), direction, false);
     }
     scan.ends =
         ends.filter(|_| (must_sort || is_grouped) && scan.direction == ScanDirection::Forward);
-    Ok(plan_of(scan, must_sort))
+    Ok(Plan {
+        rejected,
+        ..plan_of(scan, must_sort)
+    })
 }
 
 fn plan_of(scan: SeriesScan, must_sort: bool) -> Plan {

@@ -11,6 +11,7 @@ use super::gaps::Gap;
 use super::long_keys::{self, RunSorter, Span};
 use super::range::{Entry, RangeScan};
 use super::seen::SeenIds;
+use super::series_entries::SeriesEntries;
 use super::step::ScanStep;
 use crate::error::QueryError;
 use crate::plan::IndexScan;
@@ -24,6 +25,8 @@ const AWAITED_ENTRY_BYTES: usize = 4 * size_of::<Vec<u8>>() + 32;
 
 /// A running scan of one index.
 pub(crate) struct Entries {
+    /// Replaces the scan of `ranges` if the index has entries per series.
+    of_series: Option<Box<SeriesEntries>>,
     ranges: VecDeque<KeyRange>,
     current: Option<RangeScan>,
     /// The range of full (untruncated) keys that `current` scans.
@@ -77,6 +80,7 @@ impl Entries {
         let is_rechecked = scan.index.multikey && !scan.has_key_limits && !scan.gives_order;
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
+            of_series: SeriesEntries::of(&scan).map(Box::new),
             seen: scan.may_repeat().then(SeenIds::default),
             awaited: BTreeMap::new(),
             ranges: scan.ranges.into(),
@@ -101,6 +105,9 @@ impl Entries {
 
     /// Examines the next key.
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
+        if let Some(entries) = &mut self.of_series {
+            return entries.next(state);
+        }
         loop {
             if let Some(runs) = &mut self.runs
                 && let Some(key) = runs.pop()?
@@ -155,7 +162,8 @@ impl Entries {
     /// The entry layout, if the scan is simple enough to run in parallel: it reads key ranges, has
     /// no key check and finds no document twice. The caller must rule out long keys.
     pub(super) fn plain_layout(&self) -> Option<EntryLayout> {
-        let has_spans = matches!(self.ranges.front(), Some(KeyRange::Span(..)));
+        let has_spans =
+            self.of_series.is_none() && matches!(self.ranges.front(), Some(KeyRange::Span(..)));
         (has_spans && self.check.is_none() && self.seen.is_none()).then_some(EntryLayout {
             is_id: self.is_id,
             unique: self.unique,
@@ -181,7 +189,8 @@ impl Entries {
             self.awaited.len() * (AWAITED_ENTRY_BYTES + id.len())
         });
         let seen = self.seen.as_ref().map_or(0, SeenIds::uncharged_bytes);
-        self.ranges.capacity() * size_of::<KeyRange>() + seen + awaited
+        let of_series = self.of_series.as_mut().map_or(0, |it| it.suspend());
+        self.ranges.capacity() * size_of::<KeyRange>() + seen + awaited + of_series
     }
 
     fn checked(

@@ -15,7 +15,7 @@ use super::block_rows::BlockRows;
 use super::range::{Entry, RangeScan};
 use super::step::ScanStep;
 use crate::error::QueryError;
-use crate::plan::series_scan::{SeriesScan, span_of};
+use crate::plan::series_scan::{SeriesScan, key_at, span_of};
 use crate::request::ScanDirection;
 
 /// The number of unwanted keys to step over before seeking. For a short series, stepping to its end
@@ -37,6 +37,8 @@ pub(crate) struct Measurements {
     plan: SeriesScan,
     /// False for a scan of the whole collection, which does not report keys as examined.
     pub is_bounded: bool,
+    /// The index entries that were read to find the series, until they are reported.
+    index_keys: u64,
     /// The key ranges left to read. `rows` is reading the first of them in scan order.
     spans: VecDeque<(Vec<u8>, Vec<u8>)>,
     rows: Option<Rows>,
@@ -54,6 +56,8 @@ pub(crate) struct Measurements {
     probed: u64,
     /// The engine's iterator over pieces; `None` until it is needed, and while suspended.
     pieces: Option<Box<dyn ColumnScan>>,
+    /// A block that `pieces` has returned from beyond the current span.
+    ahead: Option<ColumnBlock>,
     /// The key up to which `rows` reads; `None` if the scan does not use `pieces`.
     piece_end: Option<Vec<u8>>,
     offered: Option<(ColumnBlock, Vec<u8>)>,
@@ -79,12 +83,18 @@ struct Beginning {
 }
 
 impl Measurements {
-    pub fn new(mut plan: SeriesScan) -> Measurements {
+    pub fn new(plan: SeriesScan) -> Measurements {
+        Measurements::over(plan.spans.iter().cloned().collect(), plan)
+    }
+
+    fn over(spans: VecDeque<(Vec<u8>, Vec<u8>)>, plan: SeriesScan) -> Measurements {
         let uses_columns = plan.direction == ScanDirection::Forward
             && (plan.ends.is_none() || plan.skips_blocks());
         Measurements {
             is_bounded: plan.is_bounded(),
-            spans: std::mem::take(&mut plan.spans).into(),
+            spans,
+            index_keys: plan.lookup.as_ref().map_or(0, |it| it.keys),
+            ahead: None,
             plan,
             rows: None,
             series: Vec::new(),
@@ -104,13 +114,12 @@ impl Measurements {
     /// A scan of the keys from `from` to `to`, as one part of a larger scan of `scan_bytes` bytes.
     pub fn part_of(scan_bytes: u64, plan: &SeriesScan, from: Vec<u8>, to: Vec<u8>) -> Measurements {
         Measurements {
-            spans: [(from, to)].into(),
             bytes: scan_bytes.max(RANGE_READ_BYTES_MAX + 1),
-            ..Measurements::new(plan.clone())
+            ..Measurements::over(plan.spans_within(&from, &to).collect(), plan.clone())
         }
     }
 
-    /// The scan's plan. Its `spans` are empty, because `new` has taken them.
+    /// The scan's plan.
     pub fn plan(&self) -> &SeriesScan {
         &self.plan
     }
@@ -120,16 +129,21 @@ impl Measurements {
         self.piece_end.is_some() && self.plan.ends.is_none() && !self.plan.offers_columns
     }
 
-    /// The keys of the current span that follow the last item.
-    pub fn rest_of_span(&self) -> Option<(Vec<u8>, Vec<u8>)> {
-        let (from, to) = self.spans.front()?;
+    /// The keys from after the last item to the end of the last span.
+    pub fn rest(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let (from, to) = (&self.spans.front()?.0, &self.spans.back()?.1);
         let after = [&self.last_key.as_ref()?[..], &[0]].concat();
         Some((after.max(from.clone()), to.clone()))
     }
 
-    /// Continues the current span at `from`.
+    /// Continues a forward scan at `from`.
     pub fn resume_at(&mut self, from: Vec<u8>) {
-        self.move_to(from);
+        while self.spans.front().is_some_and(|it| it.1 <= from) {
+            self.spans.pop_front();
+        }
+        let start = self.spans.front().map(|it| it.0.clone());
+        self.move_to(from.max(start.unwrap_or_default()));
+        self.ahead = None;
         (self.pieces, self.piece_end) = (None, Some(Vec::new()));
     }
 
@@ -149,7 +163,10 @@ impl Measurements {
             if *position >= *to || ends.len() as u64 == ranges_max {
                 break;
             }
-            let (next, more) = match pieces.piece_at(&position, to)? {
+            let Some((start, span_end)) = self.plan.spans_within(&position, to).next() else {
+                break;
+            };
+            let (next, more) = match pieces.piece_at(&start, &span_end)? {
                 Piece::RowsUntil(end) => (end, PIECE_ROWS),
                 Piece::Columns(block) => match self.skip_to(&block) {
                     Some(next) => (next, 0),
@@ -224,6 +241,11 @@ impl Measurements {
         }
     }
 
+    /// The number of keys to report as examined for one step.
+    pub fn take_keys(&mut self) -> u64 {
+        std::mem::take(&mut self.index_keys) + u64::from(self.is_bounded)
+    }
+
     /// The number of documents examined but not returned since the last call.
     pub fn take_probed(&mut self) -> u64 {
         std::mem::take(&mut self.probed)
@@ -264,8 +286,14 @@ impl Measurements {
         };
         // Copy the key, which would otherwise pin its whole block.
         self.last_key = self.last_key.as_deref().map(Slice::new);
-        self.pieces = None;
-        decoded_bytes + self.spans.capacity() * size_of::<(Vec<u8>, Vec<u8>)>()
+        (self.pieces, self.ahead) = (None, None);
+        let key_bytes = self
+            .plan
+            .spans
+            .last()
+            .map_or(0, |it| it.0.len() + it.1.len());
+        let spans = self.plan.spans.len() + self.spans.len();
+        decoded_bytes + spans * (size_of::<(Vec<u8>, Vec<u8>)>() + key_bytes)
     }
 
     fn next_entry(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
@@ -343,15 +371,30 @@ impl Measurements {
         if self.pieces.is_none() {
             self.pieces = state.column_scan();
         }
-        let piece = self
-            .pieces
-            .as_mut()
-            .map(|it| it.piece_at(from, to))
-            .transpose()?;
+        // The spans of a lookup end within or before a block, which is offered only if the request
+        // includes all of it. A range read would expand that block, even to find nothing.
+        let wider = self
+            .plan
+            .lookup
+            .as_ref()
+            .map(|_| span_of(&from[..keyspace::PREFIX_BYTES]).1);
+        let piece = match (
+            self.ahead.take().filter(|it| *from <= *it.last_key()),
+            &mut self.pieces,
+        ) {
+            (Some(block), _) => Some(Piece::Columns(block)),
+            (None, Some(pieces)) => Some(pieces.piece_at(from, wider.as_deref().unwrap_or(to))?),
+            (None, None) => None,
+        };
         let block = match piece {
+            Some(Piece::Columns(block)) if wider.is_some() && *to <= *block.first_key() => {
+                self.ahead = Some(block);
+                self.move_to(to.to_vec());
+                return Ok(false);
+            }
             Some(Piece::Columns(block)) => block,
             Some(Piece::RowsUntil(end)) => {
-                self.piece_end = Some(end);
+                self.piece_end = Some(if *end < *to { end } else { to.to_vec() });
                 return Ok(true);
             }
             None => {
@@ -461,16 +504,6 @@ impl Measurements {
 
 fn key_after(block: &ColumnBlock) -> Vec<u8> {
     [&block.last_key()[..], &[0]].concat()
-}
-
-/// The key of a measurement in the series with this key prefix.
-fn key_at(series: &[u8], time_ms: i64, record_id: u64) -> Vec<u8> {
-    MeasurementKey {
-        series,
-        time_ms,
-        record_id,
-    }
-    .encode()
 }
 
 /// The row that a write's search returns for a measurement: a document whose `_id` is the

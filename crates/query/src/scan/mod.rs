@@ -6,6 +6,7 @@ pub(crate) mod entries;
 mod entry_order;
 pub(crate) mod fetch;
 mod gaps;
+pub(crate) mod indexed_series;
 pub(crate) mod intersection;
 pub(crate) mod key_sort;
 mod long_keys;
@@ -18,6 +19,7 @@ pub(crate) mod returned_key;
 pub(crate) mod row_transform;
 mod seen;
 pub(crate) mod segments;
+mod series_entries;
 pub(crate) mod sorting;
 pub(crate) mod step;
 mod union;
@@ -497,7 +499,7 @@ impl Scan {
                 ScanStep::End => ScanStep::End,
             },
             Source::Measurements(measurements) => {
-                self.counts.keys += u64::from(measurements.is_bounded);
+                self.counts.keys += measurements.take_keys();
                 let step = measurements.next(state, self.filter.as_ref())?;
                 let step = step.map(|(key, document)| {
                     if let Some(last) = &mut self.measurement_key {

@@ -93,7 +93,9 @@ fn ranges<'c>(catalog: &'c Catalog, from: &[u8]) -> Vec<([u8; PREFIX_BYTES], &'c
         let documents = keyspace::documents_prefix(collection.id);
         ranges.push((documents, collection.options.as_bytes()));
         let indexes = collection.ready_indexes();
-        ranges.extend(indexes.map(|it| (keyspace::index_prefix(it.id), it.spec.as_bytes())));
+        ranges.extend(
+            indexes.map(|it| (keyspace::index_prefix(it.entries_id()), it.spec.as_bytes())),
+        );
         if let Layout::RecordId { id_map } = collection.layout
             && collection.index_by_id(id_map).is_none()
         {

@@ -7,7 +7,8 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::Edition;
 
 use super::overlay::Overlay;
-use super::{Stop, search_indexes, uniqueness};
+use super::{Stop, search_indexes, series_entries, uniqueness};
+use crate::catalog::time_series::SeriesIndex;
 use crate::catalog::{
     Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexKind, IndexRequest, IndexState, Layout,
     Namespace, Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
@@ -440,6 +441,10 @@ fn add_index(
     index.has_types = overlay.new_indexes_have_types && index.kind.is_ordered();
     index.records_ambiguous_names =
         overlay.new_indexes_have_types && matches!(index.kind, IndexKind::Wildcard(_));
+    if let Some(series) = collection.time_series() {
+        index.per_series =
+            SeriesIndex::of(series, &index, || overlay.catalog_mut().take_index_id());
+    }
     if index.prepares_unique() {
         index.shadow = Some(Shadow::new(overlay.catalog_mut().take_index_id(), empty));
     }
@@ -491,6 +496,7 @@ pub(super) fn drop_index(
     for index in named.flat_map(|index| collection.build_members(index)) {
         overlay.mark_dropped(DroppedSpace::Index(index.id));
         uniqueness::drop_shadow(overlay, index);
+        series_entries::drop_all(overlay, index);
         remaining = remaining.without_index(index.id);
     }
     overlay.put_collection(remaining)

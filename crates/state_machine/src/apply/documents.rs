@@ -14,7 +14,7 @@ use document::{DocumentError, Edition, key_encoding};
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::write_buffer::Edit;
-use super::{OrFault, Stop, array_paths, capped, shadow_entries};
+use super::{OrFault, Stop, array_paths, capped, series_entries, shadow_entries};
 use crate::catalog::{
     ChangedFields, CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, NewArrays, duplicate_key,
 };
@@ -256,6 +256,7 @@ fn change_entries(
     // Entries that keep their keys but get other types. Shadows, which have no types, ignore them.
     let mut retyped: Vec<Edit> = Vec::new();
     let mut new_arrays = Vec::new();
+    let mut of_series = Vec::new();
     let takes_long_keys = collection.takes_long_keys(overlay.edition);
     // Compare the whole key: editions before the third count its prefix towards the limit.
     let mut has_long_keys = key.len() > KEY_BYTES_MAX;
@@ -282,6 +283,13 @@ fn change_entries(
             new_arrays.extend((!arrays.is_empty()).then_some((index.id, arrays)));
         }
         has_long_keys |= added.iter().any(|key| keyspace::is_long(key));
+        if index.per_series.is_some() {
+            if index.converted().is_some() {
+                edits.extend(converted_edits(index, (&removed, &added), id, new));
+            }
+            of_series.push((index, removed, added));
+            continue;
+        }
         // Where long keys are not allowed, they were never written, so there is nothing to delete.
         let gone =
             difference(&removed, &added).filter(|key| takes_long_keys || !keyspace::is_long(key));
@@ -312,6 +320,13 @@ fn change_entries(
     }
     shadow_entries::mirror_edits(overlay, collection, id, &edits)?;
     write_edits(overlay, edits.into_iter().chain(retyped));
+    for (index, removed, added) in of_series {
+        match new {
+            Some(new) => series_entries::add(overlay, (collection.id, index), &added, (key, new)),
+            None => series_entries::remove(overlay, index, &removed, key),
+        }
+        .or_fault()?;
+    }
     for (index_id, arrays) in new_arrays {
         array_paths::record(overlay, collection.id, index_id, arrays);
     }
@@ -319,6 +334,22 @@ fn change_entries(
         set_long_keys(overlay, collection.id);
     }
     Ok(())
+}
+
+/// The changes to a measurement's own entries in an index that is being converted. A measurement
+/// that keeps its storage key also keeps its index keys.
+pub(super) fn converted_edits(
+    index: &IndexEntry,
+    (removed, added): (&[Vec<u8>], &[Vec<u8>]),
+    id: &[u8],
+    new: Option<&RawDocument>,
+) -> Vec<Edit> {
+    let value = new.map(|it| keyspace::index_entry_value(false, id, &index.entry_types(it)));
+    let keys = if new.is_some() { added } else { removed };
+    let entries = keys
+        .iter()
+        .map(|it| keyspace::index_entry_key(index.id, false, it, id));
+    entries.map(|entry| (entry, value.clone())).collect()
 }
 
 /// The storage keys of the entries that both versions of a document have, if their types differ, as
@@ -373,7 +404,7 @@ pub(super) fn may_change_unique_keys(
     unique.any(|index| is_affected(index, changed.as_ref()))
 }
 
-fn write_edits(overlay: &mut Overlay<'_>, edits: impl IntoIterator<Item = Edit>) {
+pub(super) fn write_edits(overlay: &mut Overlay<'_>, edits: impl IntoIterator<Item = Edit>) {
     for (entry, value) in edits {
         overlay
             .budget

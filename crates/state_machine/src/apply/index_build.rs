@@ -6,7 +6,7 @@
 //!
 //! From the third edition (command format 6) on, `sorted_build` indexes the chunks. The scan in
 //! this file handles one index and one document at a time. It is used for log entries of earlier
-//! editions, and to find the exact error after `sorted_build` has failed.
+//! editions, for entries per series, and to find the exact error after `sorted_build` has failed.
 
 use std::sync::Arc;
 
@@ -14,10 +14,11 @@ use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, Edition};
 
 use super::budget::Budget;
-use super::index_keys::NewKeys;
+use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::sorted_build::{BuiltChunk, CHUNK_BYTES_MAX};
-use super::{OrFault, Stop, array_paths, ddl, documents, sorted_build, uniqueness};
+use super::{OrFault, Stop, array_paths, ddl, documents, series_entries, sorted_build, uniqueness};
+use crate::catalog::time_series::MeasurementKey;
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace, NewArrays};
 use crate::error::CommandError;
 use crate::keyspace;
@@ -70,6 +71,9 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
     let (collection, index) = find(overlay, index_id)?;
     if index.id != index_id {
         let limit = limit.clamp(1, INDEX_BUILD_CHUNK_MAX);
+        if index.converted().is_some() {
+            return convert(overlay, &collection, &index, limit).map(progress);
+        }
         return uniqueness::chunk(overlay, &collection, &index, limit).map(progress);
     }
     if index.is_ready() {
@@ -87,10 +91,13 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
                 scanned: chunk.last,
                 complete: chunk.complete,
             };
-            let collection = change_indexes(overlay, &advanced, |index| {
+            change_indexes(overlay, &advanced, |index| {
                 index.state = state.clone();
                 index.documents_indexed += u64::from(chunk.documents);
             })?;
+            // This may restart the build, which the reply must show.
+            series_entries::finish(overlay).or_fault()?;
+            let (collection, _) = find(overlay, index_id)?;
             Ok(progress(match collection.slowest_build_member(&index) {
                 Some(_) => IndexBuildProgress::More,
                 None => IndexBuildProgress::Complete,
@@ -125,7 +132,7 @@ fn progress(progress: IndexBuildProgress) -> Reply {
     Reply::Catalog(CatalogReply::IndexBuild(progress))
 }
 
-/// The index with this id, or the index whose shadow (`catalog/shadow.rs`) has this id.
+/// The index with this id, or whose shadow (`catalog/shadow.rs`) or entries per series have it.
 fn find(
     overlay: &Overlay<'_>,
     index_id: u32,
@@ -135,7 +142,8 @@ fn find(
         .collections()
         .find_map(|collection| {
             let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
-            let index = indexes.find(|it| it.id == index_id || it.shadow_id() == Some(index_id))?;
+            let ids = |it: &IndexEntry| [Some(it.id), it.shadow_id(), it.series_id()];
+            let index = indexes.find(|it| ids(it).contains(&Some(index_id)))?;
             Some((collection.clone(), index.clone()))
         })
         .ok_or_else(|| CommandError::IndexNotFound {
@@ -154,6 +162,10 @@ fn step(
     limit: u32,
 ) -> Result<(BuiltChunk, Vec<u32>), Stop> {
     let mut limit = limit.clamp(1, SORTED_BUILD_CHUNK_MAX);
+    if index.per_series.is_some() {
+        let chunk = add_series(overlay, collection, index, scanned, limit)?;
+        return Ok((chunk, vec![index.id]));
+    }
     if overlay.edition < Edition::Third {
         limit = limit.min(INDEX_BUILD_CHUNK_MAX);
     } else if let Some(done) =
@@ -165,16 +177,22 @@ fn step(
         // budget, or the scan would stop before it reaches the error.
         overlay.budget = Budget::new(overlay.edition);
     }
-    let chunk = scan(overlay, collection, index, scanned, limit)?;
+    let chunk = scan(
+        overlay,
+        collection,
+        scanned,
+        limit,
+        |overlay, key, document| add_document(overlay, collection, index, key, document),
+    )?;
     Ok((chunk, vec![index.id]))
 }
 
-/// Changes some indexes of one collection, and returns the updated collection.
+/// Changes some indexes of one collection.
 fn change_indexes(
     overlay: &mut Overlay<'_>,
     index_ids: &[u32],
     change: impl Fn(&mut IndexEntry),
-) -> Result<Arc<CollectionEntry>, Stop> {
+) -> Result<(), Stop> {
     // Look the collection up again: the scan may have set flags such as `multikey`.
     let (collection, _) = find(overlay, index_ids[0])?;
     let mut changed = CollectionEntry::clone(&collection);
@@ -185,15 +203,110 @@ fn change_indexes(
             changed = changed.with_index(index);
         }
     }
-    Ok(overlay.put_collection(changed))
+    overlay.put_collection(changed);
+    Ok(())
 }
 
-fn scan(
+/// Adds the series of the next measurements to an index that has entries per series.
+fn add_series(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     index: &IndexEntry,
     scanned: Option<Vec<u8>>,
     limit: u32,
+) -> Result<BuiltChunk, Stop> {
+    let (mut last_series, mut last_types, mut alike) = (Vec::new(), Vec::new(), 0);
+    scan(
+        overlay,
+        collection,
+        scanned,
+        limit,
+        |overlay, key, document| {
+            let series = MeasurementKey::parse(keyspace::id_part(key)).map_or(key, |it| it.series);
+            let types = index.entry_types(document);
+            if series != last_series || types != last_types {
+                (last_series, last_types, alike) = (series.to_vec(), types, 0);
+            }
+            alike += 1;
+            // An entry records only whether there is a second measurement.
+            if alike <= 2 {
+                add_document(overlay, collection, index, key, document)?;
+            }
+            Ok(())
+        },
+    )
+}
+
+/// Gives the next measurements their own entries in an index that is being converted. The index
+/// has accepted them before, so none is rejected.
+fn convert(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    index: &IndexEntry,
+    limit: u32,
+) -> Result<IndexBuildProgress, Stop> {
+    let scanned = index.converted().map(<[u8]>::to_vec);
+    let chunk = scan(
+        overlay,
+        collection,
+        scanned,
+        limit,
+        |overlay, key, document| {
+            let id = keyspace::id_part(key);
+            let keys = index_keys::stored(overlay, collection, index, document, id)?;
+            let edits = documents::converted_edits(index, (&[], &keys), id, Some(document));
+            documents::write_edits(overlay, edits);
+            Ok(())
+        },
+    )?;
+    change_indexes(overlay, &[index.id], |index| match &mut index.per_series {
+        Some(layout) if !chunk.complete => layout.converted.clone_from(&chunk.last),
+        layout => *layout = None,
+    })?;
+    if !chunk.complete {
+        return Ok(IndexBuildProgress::More);
+    }
+    series_entries::drop_all(overlay, index);
+    Ok(IndexBuildProgress::Ready)
+}
+
+fn add_document(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    index: &IndexEntry,
+    key: &[u8],
+    document: &RawDocument,
+) -> Result<(), Stop> {
+    let (keys, multikey) = NewKeys::of(collection, document, key).for_build(overlay, index)?;
+    if index.per_series.is_some() {
+        series_entries::add(overlay, (collection.id, index), &keys, (key, document)).or_fault()?;
+    } else {
+        let (id, types) = (keyspace::id_part(key), index.entry_types(document));
+        for fields in &keys {
+            let entry = documents::entry_for(overlay, collection, index, fields, key, document)?;
+            let value = keyspace::index_entry_value(index.unique, id, &types);
+            overlay.budget.charge_index_entry(entry.len() + value.len());
+            overlay.put(entry, value);
+        }
+    }
+    if keys.iter().any(|key| keyspace::is_long(key)) {
+        documents::set_long_keys(overlay, collection.id);
+    }
+    if multikey {
+        let mut arrays = NewArrays::default();
+        arrays.add(index, document);
+        array_paths::record(overlay, collection.id, index.id, arrays);
+    }
+    Ok(())
+}
+
+/// Visits the documents of one chunk, with their keys.
+fn scan(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    scanned: Option<Vec<u8>>,
+    limit: u32,
+    mut visit: impl FnMut(&mut Overlay<'_>, &[u8], &RawDocument) -> Result<(), Stop>,
 ) -> Result<BuiltChunk, Stop> {
     let entries = overlay.documents_after(collection, scanned.as_deref());
     let (mut last, mut count, mut bytes) = (scanned, 0, 0);
@@ -207,22 +320,7 @@ fn scan(
         }
         let (key, stored) = entry.or_fault()?;
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-        let (keys, multikey) = NewKeys::of(collection, document, &key).for_build(overlay, index)?;
-        let (id, types) = (keyspace::id_part(&key), index.entry_types(document));
-        for fields in &keys {
-            let entry = documents::entry_for(overlay, collection, index, fields, &key, document)?;
-            let value = keyspace::index_entry_value(index.unique, id, &types);
-            overlay.budget.charge_index_entry(entry.len() + value.len());
-            overlay.put(entry, value);
-        }
-        if keys.iter().any(|key| keyspace::is_long(key)) {
-            documents::set_long_keys(overlay, collection.id);
-        }
-        if multikey {
-            let mut arrays = NewArrays::default();
-            arrays.add(index, document);
-            array_paths::record(overlay, collection.id, index.id, arrays);
-        }
+        visit(overlay, &key, document)?;
         last = Some(key.to_vec());
         count += 1;
         bytes += stored.len();

@@ -30,6 +30,7 @@ mod reclaim;
 mod results;
 mod search_indexes;
 mod sequences;
+mod series_entries;
 mod sessions;
 mod shadow_entries;
 mod sorted_build;
@@ -163,6 +164,7 @@ fn run_in(
     let outcome = evaluate(&mut overlay, sessions, command);
     match outcome {
         Ok(reply) => {
+            series_entries::finish(&mut overlay)?;
             legacy::record_writes(&mut overlay)?;
             Ok(overlay.finish(reply))
         }

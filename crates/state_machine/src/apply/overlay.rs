@@ -1,7 +1,7 @@
 //! Buffers one command's writes over a base: the engine as of the previous log index, or a
 //! transaction's view. A key that is changed twice is written once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -84,6 +84,14 @@ pub(super) struct AddedEntry {
     pub(super) shadow_key: Vec<u8>,
 }
 
+/// A series from which the command has deleted measurements.
+#[derive(Default)]
+pub(super) struct ShrunkSeries {
+    pub(super) last_deleted: Vec<u8>,
+    /// The index entries to delete if the series ends up empty.
+    pub(super) entries: BTreeSet<Vec<u8>>,
+}
+
 pub(super) struct Overlay<'a> {
     below: &'a dyn Base,
     /// Log index and term of the command.
@@ -111,6 +119,10 @@ pub(super) struct Overlay<'a> {
     /// The added index entries that must be checked against `prepareUnique`. Set only during a
     /// commit, which defers that check until after its last write.
     pub(super) added_by_commit: Option<Vec<AddedEntry>>,
+    /// By the key prefix of their measurements; see `series_entries.rs`.
+    pub(super) shrunk_series: BTreeMap<Vec<u8>, ShrunkSeries>,
+    /// The collection id, index id and entry prefix of each index key that has gained a series.
+    pub(super) grown_keys: BTreeSet<(u32, u32, Vec<u8>)>,
 }
 
 impl<'a> Overlay<'a> {
@@ -138,6 +150,8 @@ impl<'a> Overlay<'a> {
             validator: None,
             validation_warning: None,
             added_by_commit: None,
+            shrunk_series: BTreeMap::new(),
+            grown_keys: BTreeSet::new(),
         }
     }
 
@@ -225,6 +239,20 @@ impl<'a> Overlay<'a> {
             }
         }
         Ok(own.map(|(key, value)| (key.to_vec(), Slice::from(value))))
+    }
+
+    /// Whether more than `limit` keys start with `prefix`, with this command's own writes.
+    pub(super) fn has_more_keys(&self, prefix: &[u8], limit: usize) -> Result<bool, StorageFault> {
+        let end = keyspace::prefix_end(prefix);
+        let (from, to) = (Bound::Included(prefix), end.as_ref().map(Vec::as_slice));
+        let mut count = self.writes.stored(from, to).count();
+        let mut earlier = self.below.range(from, to);
+        while count <= limit
+            && let Some((key, _)) = earlier.next().transpose()?
+        {
+            count += usize::from(self.writes.get(&key).is_none());
+        }
+        Ok(count > limit)
     }
 
     pub(super) fn is_isolated(&self) -> bool {

@@ -46,6 +46,7 @@ pub(super) fn step(
     limit: u32,
 ) -> Result<Option<(BuiltChunk, Vec<u32>)>, Stop> {
     let indexes = collection.indexes.iter().map(|other| &**other);
+    let indexes = indexes.filter(|other| other.per_series.is_none());
     let companions = indexes.filter(|other| other.id != index.id && other.state == index.state);
     let mut runs: Vec<Run<'_>> = [index]
         .into_iter()

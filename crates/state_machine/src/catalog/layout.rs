@@ -137,12 +137,17 @@ impl CollectionEntry {
     }
 
     /// The distinct index ids under which the collection stores entries, including those of shadows
-    /// (`shadow.rs`) and of the map from `_id` to record id.
+    /// (`shadow.rs`), of entries per series and of the map from `_id` to record id.
     pub(crate) fn index_ids(&self) -> impl Iterator<Item = u32> {
         let indexes = self.indexes.iter().filter(|index| !index.is_id());
         let separate_map = self.id_map().filter(|id| self.index_by_id(*id).is_none());
         let shadows = self.indexes.iter().filter_map(|index| index.shadow_id());
-        indexes.map(|it| it.id).chain(shadows).chain(separate_map)
+        let series = self.indexes.iter().filter_map(|index| index.series_id());
+        indexes
+            .map(|it| it.id)
+            .chain(shadows)
+            .chain(series)
+            .chain(separate_map)
     }
 }
 

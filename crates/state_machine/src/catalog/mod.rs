@@ -124,6 +124,8 @@ pub struct IndexEntry {
     pub collation: Option<Collation>,
     /// Whether its entries store the types of their values; see `entry_types.rs`.
     pub has_types: bool,
+    /// Set if the entries point to the series of a time series, and not to its measurements.
+    pub per_series: Option<time_series::SeriesIndex>,
     /// Set for a wildcard index that was created at feature level 10; see `ambiguous_names.rs`.
     pub(crate) records_ambiguous_names: bool,
     /// Whether the index is hidden from the planner.
@@ -245,7 +247,8 @@ impl CollectionEntry {
 pub struct Catalog {
     collections: BTreeMap<Namespace, Arc<CollectionEntry>>,
     names: BTreeMap<u32, Namespace>,
-    /// Maps the id of each unfinished index or shadow (`shadow.rs`) to its collection's id.
+    /// Maps the id of each unfinished index or shadow (`shadow.rs`), and the series id of each
+    /// index that is being converted, to its collection's id.
     building: BTreeMap<u32, u32>,
     /// Collections with an index whose array paths have not been scanned yet.
     unscanned: BTreeSet<u32>,

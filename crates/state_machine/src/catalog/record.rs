@@ -9,6 +9,7 @@ use document::text::StopWords;
 use storage_engine::{Engine, StorageFault};
 
 use super::spec::{dbref_path, parse_fields};
+use super::time_series::SeriesIndex;
 use super::{
     ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
     IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,
@@ -45,6 +46,8 @@ const VERSION_OF_COLLATIONS: u8 = 9;
 /// Used for a collection with an index whose entries have types, or that records ambiguous field
 /// names.
 const VERSION_OF_ENTRY_TYPES: u8 = 10;
+/// Used for a time series with an index that has entries per series.
+const VERSION_OF_SERIES_INDEXES: u8 = 11;
 
 /// Introduces an index's optional `Shadow`, which is encoded before the index state.
 const SHADOW_TAG: u8 = 2;
@@ -58,6 +61,8 @@ const SEARCH_INDEXES_TAG: u8 = 5;
 const ENTRY_TYPES_TAG: u8 = 6;
 /// Marks a wildcard index that records ambiguous field names, at the same place.
 const AMBIGUOUS_NAMES_TAG: u8 = 7;
+/// Introduces an index's optional `SeriesIndex`, which is encoded after those marks.
+const SERIES_INDEX_TAG: u8 = 8;
 
 /// The fault for corrupt data in the local engine.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -179,6 +184,9 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose readers maintain `index` correctly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index.per_series.is_some() {
+        return VERSION_OF_SERIES_INDEXES;
+    }
     if index.has_types || index.records_ambiguous_names {
         return VERSION_OF_ENTRY_TYPES;
     }
@@ -259,6 +267,12 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     if index.records_ambiguous_names {
         output.u8(AMBIGUOUS_NAMES_TAG);
     }
+    if let Some(layout) = &index.per_series {
+        output.u8(SERIES_INDEX_TAG);
+        output.u32(layout.id);
+        output.bool(layout.has_time);
+        output.optional(layout.converted.as_deref(), Output::bytes);
+    }
     encode_array_paths(output, &index.array_paths);
     if let Some(build) = index.build {
         output.u8(BUILD_TAG);
@@ -290,7 +304,7 @@ pub(crate) fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_ENTRY_TYPES).contains(&version) {
+    if !(VERSION..=VERSION_OF_SERIES_INDEXES).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -360,6 +374,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         multikey: input.bool("multikey")?,
         has_types: decode_mark(input, ENTRY_TYPES_TAG)?,
         records_ambiguous_names: decode_mark(input, AMBIGUOUS_NAMES_TAG)?,
+        per_series: decode_series_index(input)?,
         array_paths: decode_array_paths(input)?,
         build: decode_build(input)?,
         documents_indexed: 0,
@@ -386,6 +401,18 @@ fn decode_mark(input: &mut Input<'_>, tag: u8) -> Result<bool, DecodeError> {
         return Ok(false);
     }
     input.u8("index format").map(|_| true)
+}
+
+fn decode_series_index(input: &mut Input<'_>) -> Result<Option<SeriesIndex>, DecodeError> {
+    const FIELD: &str = "entries per series";
+    if !decode_mark(input, SERIES_INDEX_TAG)? {
+        return Ok(None);
+    }
+    Ok(Some(SeriesIndex {
+        id: input.u32(FIELD)?,
+        has_time: input.bool(FIELD)?,
+        converted: input.optional(FIELD, |input| Ok(input.bytes(FIELD)?.to_vec()))?,
+    }))
 }
 
 fn encode_array_paths(output: &mut Output, recorded: &ArrayPaths) {

@@ -199,12 +199,13 @@ impl IndexEntry {
     }
 
     /// The ids that still need `IndexBuildChunk` commands: first the index's own, then its
-    /// shadow's.
+    /// shadow's. A conversion has the id of the entries per series.
     pub(crate) fn unfinished_ids(&self) -> impl Iterator<Item = u32> + use<> {
         let own = (!self.is_ready()).then_some(self.id);
         let shadow = self.shadow_id();
         own.into_iter()
             .chain(shadow.filter(|_| self.enforcing_shadow().is_none()))
+            .chain(self.converted().and(self.series_id()))
     }
 
     /// Sets `prepareUnique` and the shadow, or clears both if `shadow` is `None`.

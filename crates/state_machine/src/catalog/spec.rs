@@ -448,6 +448,7 @@ impl IndexRequest {
             build: None,
             documents_indexed: 0,
             has_types: false,
+            per_series: None,
             records_ambiguous_names: false,
             multikey: false,
             array_paths: Default::default(),

@@ -31,7 +31,8 @@ impl Snapshot {
 
     /// The estimated uncompressed size of each of a collection's indexes: the mean size of its
     /// first entries times the number of documents. Exact for small indexes; too high for sparse
-    /// ones, too low for multikey ones. A clustered `_id_` has no entries.
+    /// ones, too low for multikey ones. A clustered `_id_` has no entries. Many entries per series
+    /// count with their size on disk.
     ///
     /// # Errors
     /// Fails on a local storage fault.
@@ -45,7 +46,8 @@ impl Snapshot {
                 return Ok(0);
             }
             let (mut count, mut bytes) = (0, 0);
-            for entry in self.prefix(&keyspace::index_prefix(index.id)).take(SAMPLE) {
+            let prefix = keyspace::index_prefix(index.entries_id());
+            for entry in self.prefix(&prefix).take(SAMPLE) {
                 let (key, value) = entry?;
                 count += 1;
                 bytes += (key.len() + value.len()) as u64;
@@ -53,6 +55,8 @@ impl Snapshot {
             Ok(match count {
                 0 => 0,
                 _ if count < SAMPLE as u64 => bytes,
+                // The number of series is not known.
+                _ if index.per_series.is_some() => self.engine().disk_bytes(&prefix)?.max(bytes),
                 _ => bytes * counts.documents.max(count) / count,
             })
         };

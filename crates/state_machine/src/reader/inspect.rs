@@ -14,6 +14,7 @@ use storage_engine::StorageFault;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::full_scan::Batch;
+use super::verify_series::SeriesCheck;
 use super::{FullScan, IndexVerification, Snapshot, begin_digest};
 use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace, next_record_id};
 use crate::keyspace;
@@ -88,11 +89,21 @@ impl Snapshot {
         scan: &FullScan<'_>,
     ) -> Result<Inspection, StorageFault> {
         let indexes = collection.ready_indexes().map(|index| &**index);
-        let indexes: Vec<&IndexEntry> = indexes.filter(|it| verify && !it.is_id()).collect();
+        let indexes = indexes.filter(|it| verify && !it.is_id());
+        let (of_series, indexes): (Vec<_>, Vec<_>) =
+            indexes.partition(|it| it.per_series.is_some());
+        let mut of_series =
+            Vec::from_iter(of_series.into_iter().map(|it| SeriesCheck::new(self, it)));
+        let mut series_read = Ok(());
         let next = verify.then(|| next_record_id(collection.id, |key| self.get_key(key)));
         let next = next.transpose()?.unwrap_or_default();
         let (mut digest, mut found) = (begin_digest(collection), IndexVerification::default());
         let count = |batch: &Batch| {
+            if series_read.is_ok() {
+                series_read = of_series
+                    .iter_mut()
+                    .try_for_each(|it| it.add(batch, &mut found));
+            }
             for (_, document) in batch {
                 digest.update(&**document);
                 found.documents += 1;
@@ -119,6 +130,10 @@ impl Snapshot {
             Ok(())
         };
         scan.read(self.scan(collection.id), count, check)?;
+        series_read?;
+        for check in of_series {
+            check.finish(&mut found)?;
+        }
 
         if has_misfiled.into_inner() {
             self.list_misfiled(collection, next, &mut found)?;

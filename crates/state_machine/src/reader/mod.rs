@@ -16,6 +16,7 @@ mod shared;
 mod snapshot;
 mod state;
 mod verify;
+mod verify_series;
 mod verify_shadow;
 mod versions;
 mod write_stamps;

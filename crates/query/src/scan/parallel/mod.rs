@@ -255,7 +255,7 @@ impl Parallel {
         scan: &Scan,
     ) -> Option<(Keys, Ranges, Vec<u8>)> {
         let (from, to) = measurements
-            .rest_of_span()
+            .rest()
             .filter(|_| self.workers.has_idle_core())?;
         let ranges_max = BREAK_EVEN_RANGES * (1 + scan.counts.documents / self.range_documents);
         let sizes = (self.range_documents, ranges_max);

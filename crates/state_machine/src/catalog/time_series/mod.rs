@@ -8,6 +8,7 @@
 mod collection;
 mod key;
 mod restrictions;
+mod series_index;
 
 use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::DocumentError;
@@ -16,6 +17,7 @@ use document::raw::{self, DocumentWriter};
 use crate::keyspace;
 
 pub use key::{Candidate, MeasurementKey, SERIES_BYTES_MAX};
+pub use series_index::{MERGED_SERIES_MAX, SeriesEntry, SeriesIndex};
 
 /// The prefix that MongoDB adds to a time series' name to form the name of its buckets collection.
 pub const BUCKETS_PREFIX: &str = "system.buckets.";

@@ -138,9 +138,7 @@ impl Measurements {
 
     /// Continues a forward scan at `from`.
     pub fn resume_at(&mut self, from: Vec<u8>) {
-        while self.spans.front().is_some_and(|it| it.1 <= from) {
-            self.spans.pop_front();
-        }
+        self.enter_span_of(&from);
         let start = self.spans.front().map(|it| it.0.clone());
         self.move_to(from.max(start.unwrap_or_default()));
         self.ahead = None;
@@ -310,6 +308,11 @@ impl Measurements {
                 if self.rows.is_some() {
                     continue;
                 }
+                let last = self
+                    .spans
+                    .back()
+                    .filter(|_| from < to && self.joins_spans());
+                let to = last.map_or(to, |it| it.1.clone());
                 let to = self.piece_end.iter().cloned().fold(to, Ord::min);
                 let direction = self.plan.direction;
                 self.rows = (from < to)
@@ -322,6 +325,10 @@ impl Measurements {
                 None => None,
             };
             if let Some(entry) = entry {
+                if self.joins_spans() && !self.enter_span_of(&entry.0) {
+                    self.rows = None;
+                    return Ok(ScanStep::Skipped);
+                }
                 self.bytes += entry.1.len() as u64;
                 return Ok(ScanStep::Item(entry));
             }
@@ -337,6 +344,22 @@ impl Measurements {
                 return Ok(ScanStep::Skipped);
             }
         }
+    }
+
+    /// Whether a range read continues into the next span. The series of a lookup are often
+    /// adjacent, and a seek costs more than the rows of a short series.
+    fn joins_spans(&self) -> bool {
+        self.plan.lookup.is_some()
+            && self.piece_end.is_some()
+            && self.plan.times == (i64::MIN..=i64::MAX)
+    }
+
+    /// Drops the spans before `key`, and returns whether the next one contains it.
+    fn enter_span_of(&mut self, key: &[u8]) -> bool {
+        while self.spans.front().is_some_and(|it| *it.1 <= *key) {
+            self.spans.pop_front();
+        }
+        self.spans.front().is_some_and(|it| *it.0 <= *key)
     }
 
     /// Skips from an empty piece to the next measurement with a single range scan. That lets the
@@ -394,7 +417,7 @@ impl Measurements {
             }
             Some(Piece::Columns(block)) => block,
             Some(Piece::RowsUntil(end)) => {
-                self.piece_end = Some(if *end < *to { end } else { to.to_vec() });
+                self.piece_end = Some(end);
                 return Ok(true);
             }
             None => {

@@ -2,120 +2,24 @@
 //! are scheduled.
 #![allow(clippy::unwrap_used)]
 
+mod client;
+
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
-use std::thread::{self, JoinHandle, ThreadId};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread::{self, ThreadId};
 
 use bson::{Bson, Document, doc, oid::ObjectId};
-use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
+use parking_lot::RwLock;
 use proptest::prelude::*;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
-use query::{
-    AggregateRequest, CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, InterruptReason,
-    Owner, QueryError, ReadableState, ScanDirection, Suspend, Workers,
-};
-use query_language::Context;
-use query_language::resources::MemoryPool;
+use query::{Hint, InterruptReason, QueryError, ReadableState, ScanDirection};
 use state_machine::{
     Catalog, CollectionCounts, Command, EntryScan, Namespace, Slice, Snapshot, StorageFault,
 };
 
-use crate::support::{Database, delete, namespace, pipeline, raw};
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Mode {
-    /// No core is idle.
-    Busy,
-    /// A worker scans as far ahead as allowed and exits before `spawn` returns, so its work is
-    /// reproducible.
-    Inline,
-    /// Like `Inline`, but on another thread, so the worker's steps do not count as the query's.
-    Joined,
-    Threads,
-}
-
-struct TestWorkers {
-    mode: Mode,
-    range_documents: u64,
-    spawned: AtomicU64,
-    threads: Mutex<Vec<JoinHandle<()>>>,
-}
-
-impl Workers for TestWorkers {
-    fn has_idle_core(&self) -> bool {
-        let threads = self.threads.lock();
-        self.mode != Mode::Busy && threads.iter().filter(|it| !it.is_finished()).count() < 3
-    }
-
-    fn is_busy(&self) -> bool {
-        false
-    }
-
-    fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> bool {
-        self.spawned.fetch_add(1, Relaxed);
-        match self.mode {
-            Mode::Threads => self.threads.lock().push(thread::spawn(work)),
-            Mode::Joined => thread::spawn(work).join().unwrap(),
-            Mode::Busy | Mode::Inline => work(),
-        }
-        true
-    }
-
-    fn range_documents(&self) -> u64 {
-        self.range_documents
-    }
-
-    fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool {
-        // Wait without a timeout, so that a lost notification makes the test hang.
-        if self.mode == Mode::Threads {
-            taken.wait(guard);
-        }
-        self.mode == Mode::Threads
-    }
-}
-
-pub struct Client {
-    workers: Arc<TestWorkers>,
-    pool: Arc<MemoryPool>,
-    keys: AtomicU64,
-    examined: AtomicU64,
-    killed: AtomicBool,
-    scans: Mutex<Vec<Weak<dyn Suspend>>>,
-}
-
-impl Owner for Client {
-    fn reason(&self) -> Option<InterruptReason> {
-        self.killed.load(Relaxed).then_some(InterruptReason::Killed)
-    }
-
-    fn examined(&self, keys: u64, documents: u64) {
-        self.keys.fetch_add(keys, Relaxed);
-        self.examined.fetch_add(documents, Relaxed);
-    }
-
-    fn opened(&self, scan: Weak<dyn Suspend>) {
-        self.scans.lock().push(scan);
-    }
-
-    fn workers(&self) -> Option<Arc<dyn Workers>> {
-        Some(self.workers.clone())
-    }
-}
-
-#[derive(Debug, Clone)]
-pub enum Query {
-    Find {
-        filter: Document,
-        sort: Option<Document>,
-        projection: Option<Document>,
-        skip: u64,
-        limit: Option<u64>,
-    },
-    Count(Document, Option<u64>),
-    Distinct(Document, &'static str),
-    Aggregate(Vec<Document>),
-}
+use crate::support::{Database, delete, namespace, raw};
+pub use client::{Client, Mode, Query};
 
 fn find(filter: Document, limit: Option<u64>) -> Query {
     Query::Find {
@@ -124,161 +28,6 @@ fn find(filter: Document, limit: Option<u64>) -> Query {
         projection: None,
         skip: 0,
         limit,
-    }
-}
-
-impl Client {
-    pub fn spawned(&self) -> u64 {
-        self.workers.spawned.load(Relaxed)
-    }
-
-    pub fn examined(&self) -> u64 {
-        self.examined.load(Relaxed)
-    }
-
-    pub fn kill(&self) {
-        self.killed.store(true, Relaxed);
-    }
-
-    pub fn new(mode: Mode, range_documents: u64) -> Arc<Client> {
-        Client::with_memory(mode, range_documents, 1 << 30)
-    }
-
-    pub fn with_memory(mode: Mode, range_documents: u64, bytes: usize) -> Arc<Client> {
-        Arc::new(Client {
-            workers: Arc::new(TestWorkers {
-                mode,
-                range_documents,
-                spawned: AtomicU64::new(0),
-                threads: Mutex::default(),
-            }),
-            pool: MemoryPool::new(bytes),
-            keys: AtomicU64::new(0),
-            examined: AtomicU64::new(0),
-            killed: AtomicBool::new(false),
-            scans: Mutex::default(),
-        })
-    }
-
-    /// Runs the query, and returns its rows as bytes, up to the first error. `after_row` is called
-    /// after each row with the number of rows so far.
-    fn run(
-        self: &Arc<Self>,
-        state: &dyn ReadableState,
-        query: &Query,
-        hint: &Hint,
-        after_row: impl Fn(usize),
-    ) -> Vec<Result<Vec<u8>, String>> {
-        let (namespace, hint) = (namespace(), Some(hint.clone()));
-        let context = Context::at(0, 1).with_memory(self.pool.clone());
-        let interrupt = Interrupt::of(self.clone());
-        let only = |result: Result<Vec<u8>, QueryError>| vec![result.map_err(|it| it.to_string())];
-        let cursor = match query.clone() {
-            Query::Find {
-                filter,
-                sort,
-                projection,
-                skip,
-                limit,
-            } => {
-                let (sort, projection) = (sort.as_ref().map(raw), projection.as_ref().map(raw));
-                let request = FindRequest::new(namespace, raw(&filter));
-                query::find(
-                    state,
-                    FindRequest {
-                        sort,
-                        projection,
-                        skip,
-                        limit,
-                        hint,
-                        context,
-                        interrupt,
-                        ..request
-                    },
-                )
-            }
-            Query::Aggregate(stages) => query::aggregate(
-                state,
-                AggregateRequest {
-                    hint,
-                    context,
-                    interrupt,
-                    ..pipeline(&stages)
-                },
-            ),
-            Query::Count(filter, limit) => {
-                let filter = raw(&filter);
-                let request = CountRequest {
-                    namespace,
-                    filter,
-                    skip: 0,
-                    limit,
-                    hint,
-                    context,
-                    interrupt,
-                };
-                return only(query::count(state, request).map(|it| it.to_le_bytes().to_vec()));
-            }
-            Query::Distinct(filter, key) => {
-                let (filter, key) = (raw(&filter), key.to_owned());
-                let request = DistinctRequest {
-                    namespace,
-                    key,
-                    filter,
-                    hint,
-                    context,
-                    interrupt,
-                };
-                return only(query::distinct(state, request).map(|it| it.as_bytes().to_vec()));
-            }
-        };
-        // A pipeline that only counts is executed before its cursor is returned, so it can fail
-        // here.
-        let cursor = match cursor {
-            Ok(cursor) => cursor,
-            Err(error) => return vec![Err(error.to_string())],
-        };
-        let rows = cursor.zip(1..).map(|(row, count)| {
-            after_row(count);
-            row.map(|row| row.as_bytes().to_vec())
-                .map_err(|it| it.to_string())
-        });
-        rows.collect()
-    }
-
-    pub fn run_forward(
-        self: &Arc<Self>,
-        state: &dyn ReadableState,
-        query: &Query,
-    ) -> Vec<Result<Vec<u8>, String>> {
-        self.run_forward_with(state, query, |_| {})
-    }
-
-    pub fn run_forward_with(
-        self: &Arc<Self>,
-        state: &dyn ReadableState,
-        query: &Query,
-        after_row: impl Fn(usize),
-    ) -> Vec<Result<Vec<u8>, String>> {
-        self.run(
-            state,
-            query,
-            &Hint::Natural(ScanDirection::Forward),
-            after_row,
-        )
-    }
-
-    /// Suspends the cursor, and checks that no thread and no memory remain.
-    pub fn suspend(&self) {
-        for scan in self.scans.lock().iter().filter_map(Weak::upgrade) {
-            scan.suspend();
-        }
-        let threads = std::mem::take(&mut *self.workers.threads.lock());
-        threads.into_iter().for_each(|it| it.join().unwrap());
-        assert!(
-            self.pool.held_bytes() < 1 << 20,
-            "buffers of ranges are still reserved"
-        );
     }
 }
 
@@ -576,7 +325,7 @@ fn workers_fetch_for_each_range_of_an_index_scan() {
     let expected = Client::new(Mode::Busy, u64::MAX).run(&snapshot, &query, &hint, |_| {});
     let client = Client::new(Mode::Inline, 20);
     assert!(client.run(&snapshot, &query, &hint, |_| {}) == expected && expected.len() == 2_000);
-    assert!(client.workers.spawned.load(Relaxed) >= 10);
+    assert!(client.spawned() >= 10);
 }
 
 #[test]
@@ -611,7 +360,7 @@ fn a_busy_machine_or_a_full_pool_starts_no_worker() {
                 .len(),
             80
         );
-        assert_eq!(client.workers.spawned.load(Relaxed), 0);
+        assert_eq!(client.spawned(), 0);
     }
 }
 
@@ -649,7 +398,7 @@ fn a_kill_stops_the_query_and_its_workers() {
     client.suspend();
     let killed = QueryError::Interrupted(InterruptReason::Killed).to_string();
     assert_eq!(rows.last(), Some(&Err(killed)));
-    assert!(client.workers.spawned.load(Relaxed) > 0 && state.read.load(Relaxed) < 250);
+    assert!(client.spawned() > 0 && state.read.load(Relaxed) < 250);
 }
 
 #[test]

@@ -98,6 +98,29 @@ pub fn add(left: Decimal, right: Decimal) -> Decimal {
     if left_coefficient == 0 || right_coefficient == 0 {
         return add_to_zero(left, right, right_exponent);
     }
+    // Most sums are exact, and need no digit vectors.
+    let scale = 10u128.checked_pow(apart.unsigned_abs());
+    if let Some(aligned) = scale.and_then(|it| it.checked_mul(left_coefficient)) {
+        let coefficient = if left_negative == right_negative {
+            aligned.saturating_add(right_coefficient)
+        } else {
+            aligned.abs_diff(right_coefficient)
+        };
+        if (1..COEFFICIENT_END).contains(&coefficient)
+            && (EXPONENT_MIN..=EXPONENT_MAX).contains(&right_exponent)
+        {
+            let negative = if aligned > right_coefficient {
+                left_negative
+            } else {
+                right_negative
+            };
+            return Decimal::Finite {
+                negative,
+                coefficient,
+                exponent: right_exponent,
+            };
+        }
+    }
     let mut high = digits_of(left_coefficient);
     let (mut low, exponent) = if apart > ALIGNMENT_MAX {
         // The smaller operand only decides the rounding direction: use a sticky digit.
@@ -529,6 +552,12 @@ fn drop_low_digits(digits: &mut Vec<u8>, count: usize) {
 
 fn digits_of(mut number: u128) -> Vec<u8> {
     let mut digits = Vec::with_capacity(DIGITS_MAX + 1);
+    while number > u128::from(u64::MAX) {
+        digits.push((number % 10) as u8);
+        number /= 10;
+    }
+    // Dividing 64 bits is several times faster.
+    let mut number = number as u64;
     while number > 0 {
         digits.push((number % 10) as u8);
         number /= 10;

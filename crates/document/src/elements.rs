@@ -10,6 +10,7 @@ use bson::spec::{BinarySubtype, ElementType};
 use serde::Deserialize;
 use serde::de::value::{BorrowedBytesDeserializer, Error};
 
+use crate::encoded::Encoded;
 use crate::raw::array_as_document;
 use crate::steps;
 
@@ -101,6 +102,25 @@ pub fn sound_members(array: &RawArray) -> impl Iterator<Item = RawBsonRef<'_>> {
             None => elements.next_unusual()?.value().ok(),
         }
     })
+}
+
+/// Visits the name, the value and all bytes of each element of an encoded document, as [`elements`]
+/// finds them. Returns `None` at an element of a rare type, at corruption, or if `visit` does.
+#[inline(always)]
+pub fn each_plain<'d>(
+    document: &'d [u8],
+    mut visit: impl FnMut(&'d [u8], Encoded<'d>, &'d [u8]) -> Option<()>,
+) -> Option<()> {
+    let mut at = 4;
+    while at + 1 < document.len() {
+        let span = Span::at(document, at)?;
+        (span.is_name_ascii || str::from_utf8(span.name).is_ok()).then_some(())?;
+        let (kind, bytes) = (span.kind, plain_frame(span.kind, span.rest)?);
+        let end = at + span.name.len() + 2 + bytes.len();
+        visit(span.name, Encoded { kind, bytes }, &document[at..end])?;
+        at = end;
+    }
+    Some(())
 }
 
 impl<'a> Elements<'a> {

@@ -8,7 +8,7 @@ use bson::raw::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
 use bson::spec::{BinarySubtype, ElementType};
 
 use crate::elements::Span;
-pub use crate::elements::{Element, Elements, elements, sound_field, sound_members};
+pub use crate::elements::{Element, Elements, each_plain, elements, sound_field, sound_members};
 use crate::work;
 pub use crate::writer::{ContainerStart, DocumentWriter};
 

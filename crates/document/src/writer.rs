@@ -121,6 +121,17 @@ impl DocumentWriter {
         ContainerStart { element, length }
     }
 
+    /// Writes the length and the terminator of a container around the elements that `write` adds.
+    #[inline]
+    pub fn framed<T>(&mut self, write: impl FnOnce(&mut DocumentWriter) -> T) -> T {
+        let start = self.bytes.len();
+        self.bytes.extend([0; 4]);
+        let result = write(self);
+        self.bytes.push(0);
+        self.set_length(start);
+        result
+    }
+
     /// Whether nothing was written since `begun`.
     pub fn nothing_since(&self, begun: ContainerStart) -> bool {
         self.bytes.len() == begun.length + 4
@@ -147,6 +158,7 @@ impl DocumentWriter {
         RawDocumentBuf::from_bytes(self.bytes).expect("length and terminator were just written")
     }
 
+    #[inline]
     fn set_length(&mut self, start: usize) {
         let length = i32::try_from(self.bytes.len() - start)
             .expect("inputs are bounded far below 2 GiB")
@@ -290,7 +302,13 @@ impl DocumentWriter {
 
     fn index_header(&mut self, kind: ElementType) {
         let (_, pushed) = self.open.last_mut().expect("an array is open");
-        let mut index = std::mem::replace(pushed, *pushed + 1);
+        let index = std::mem::replace(pushed, *pushed + 1);
+        self.member_header(kind, index);
+    }
+
+    /// Writes the type and name of the array member at `index`. Its value must follow.
+    #[inline]
+    pub fn member_header(&mut self, kind: ElementType, mut index: usize) {
         self.bytes.push(kind as u8);
         let start = self.bytes.len();
         loop {

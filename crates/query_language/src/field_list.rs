@@ -43,6 +43,22 @@ impl<T> FieldList<T> {
         Some(&self.entries[self.position(name)?].1)
     }
 
+    /// Like [`FieldList::get`], for a name that has not been decoded.
+    #[inline]
+    pub fn get_by_bytes(&self, name: &[u8]) -> Option<&T> {
+        if !self.places.is_empty() {
+            return self.get(str::from_utf8(name).ok()?);
+        }
+        // Names are short, and most differ early, so a loop is faster than a call of `memcmp`.
+        let is_named = |known: &str| {
+            known.len() == name.len() && known.bytes().zip(name).all(|(a, b)| a == *b)
+        };
+        self.entries
+            .iter()
+            .find(|it| is_named(&it.0))
+            .map(|it| &it.1)
+    }
+
     pub fn get_mut(&mut self, name: &str) -> Option<&mut T> {
         let position = self.position(name)?;
         Some(&mut self.entries[position].1)

@@ -7,6 +7,7 @@
 
 mod array_operators;
 mod parse;
+mod plain_paths;
 mod positional;
 mod reads;
 mod selection;
@@ -23,7 +24,7 @@ use document::DocumentError;
 use document::path::array_position;
 use document::raw::{self, DocumentWriter, Element, elements};
 
-use crate::assignments::Assignments;
+use crate::assignments::{Assignment, Assignments};
 use crate::context::Context;
 use crate::expression::Expression;
 use crate::field_list::FieldList;
@@ -44,6 +45,8 @@ pub struct Projection {
     positional: bool,
     /// Whether an inclusion has `$elemMatch`, whose result is placed like a computed field.
     appends_element_matches: bool,
+    /// Whether `root` has no operator.
+    has_only_paths: bool,
 }
 
 /// Decides which of the fields that the projection does not list are kept.
@@ -280,6 +283,16 @@ impl Projection {
             return document.to_owned();
         }
         let mut out = DocumentWriter::with_capacity(document.as_bytes().len());
+        let has_parents = |it: &Assignments<Expression>| {
+            it.iter().any(|(_, it)| matches!(it, Assignment::Below(_)))
+        };
+        if self.has_only_paths && !computed.is_some_and(has_parents) {
+            let start = out.len();
+            if plain_paths::write(self.mode, &self.root, document.as_bytes(), &mut out).is_some() {
+                return out.finish();
+            }
+            out.truncate(start);
+        }
         let level = Level {
             fields: &self.root,
             computed,

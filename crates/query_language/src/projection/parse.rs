@@ -270,6 +270,7 @@ impl Projection {
         Ok(Projection {
             appends_element_matches: mode == Mode::Inclusion
                 && root.iter().any(|(_, node)| is_element_match(node)),
+            has_only_paths: super::plain_paths::supports(&root),
             mode,
             root,
             computed: Arc::new(Assignments::new()),

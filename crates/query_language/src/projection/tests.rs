@@ -113,6 +113,18 @@ proptest! {
         }
         prop_assert_eq!(project(&specification, &stored), model(&stored, "", &modelled, include));
     }
+
+    #[test]
+    fn the_fast_path_writes_the_bytes_of_the_general_one(
+        document in crate::testing::any_document(),
+        paths in paths(),
+        include in any::<bool>(),
+    ) {
+        let specification = paths.into_iter().map(|it| (it, include.into())).collect();
+        let fast = Projection::parse(&raw(&specification)).expect("valid");
+        let general = Projection { has_only_paths: false, ..fast.clone() };
+        prop_assert_eq!(fast.apply(&document), general.apply(&document));
+    }
 }
 
 #[test]

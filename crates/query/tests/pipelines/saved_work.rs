@@ -455,3 +455,29 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_join_on_a_computed_field_computes_it_once_unless_a_later_stage_saves_more() {
+    let database = database(&doc! {}, (0..100).map(|n| doc! { "_id": n }));
+    let computed = doc! { "$set": { "key": { "$mod": ["$_id", 10] } } };
+    let equal = doc! { "$match": { "$expr": { "$eq": ["$key", "$$u"] } } };
+    for (last, matches, documents) in [
+        (doc! { "$unset": "key" }, 10, 2 * 100),
+        (doc! { "$limit": 1 }, 1, 1 + 2 + 3 + 4 + 5),
+        (doc! { "$match": { "_id": { "$lt": 10 } } }, 1, 5 * 10),
+    ] {
+        let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": [&computed, &equal, &last] };
+        let ids = doc! { "$project": { "o": "$o._id" } };
+        let (found, work) = measure(
+            &database,
+            pipeline(&[doc! { "$limit": 5 }, doc! { "$lookup": join }, ids]),
+        );
+        let row =
+            |n: i32| doc! { "_id": n, "o": Vec::from_iter((0..matches).map(|it| n + 10 * it)) };
+        assert_eq!(
+            (found, work.documents),
+            (Vec::from_iter((0..5).map(row)), 5 + documents),
+            "{last}"
+        );
+    }
+}

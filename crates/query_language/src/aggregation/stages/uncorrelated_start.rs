@@ -1,7 +1,8 @@
 //! Runs the start of a `$lookup`'s sub-pipeline only once, if it uses no variable of `let`.
 //!
-//! The start must end in a stage that reads all of its input. Otherwise a later `$match` might have
-//! used an index. Like the join cache, it takes only memory that the pool can spare.
+//! The start must end in a stage that reads all of its input, or that computes the field which the
+//! join compares. Otherwise a later `$match` might have used an index. Like the join cache, it takes
+//! only memory that the pool can spare.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -40,7 +41,10 @@ impl UncorrelatedStart {
             it.as_document()
                 .is_some_and(|it| GROUPING_STAGES.contains(&name_of(it)))
         };
-        let (start, rest) = stages.split_at(stages[..correlated].iter().rposition(groups)? + 1);
+        let (before, after) = stages.split_at(correlated);
+        let grouped = before.iter().rposition(groups).map(|it| it + 1);
+        let computed = || compares_computed(*before.last()?, after)?.then_some(correlated);
+        let (start, rest) = stages.split_at(grouped.or_else(computed)?);
         let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
         (!rest.iter().any(|it| mentions(*it, &is_metadata))).then(|| UncorrelatedStart {
             start: raw::array_of(start.iter().copied()),
@@ -82,4 +86,36 @@ impl UncorrelatedStart {
         }
         Ok((drawn() == before).then(|| (Arc::new(rows), share)))
     }
+}
+
+/// Whether `rest` begins by comparing a field that `stage` computes, and so needs all of its rows.
+fn compares_computed(stage: RawBsonRef<'_>, rest: &[RawBsonRef<'_>]) -> Option<bool> {
+    let ("$addFields" | "$set" | "$project", RawBsonRef::Document(fields)) = only_field(stage)?
+    else {
+        return None;
+    };
+    let (_, filter) = only_field(rest[0]).filter(|it| it.0 == "$match")?;
+    let (_, comparison) = only_field(filter).filter(|it| it.0 == "$expr")?;
+    let ("$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte" | "$in", operands) =
+        only_field(comparison)?
+    else {
+        return None;
+    };
+    let is_computed = |operand: RawBsonRef<'_>| {
+        let value = raw::field(fields, operand.as_str()?.strip_prefix('$')?)?;
+        Some(only_field(value)?.0.starts_with('$'))
+    };
+    // A filter may move ahead of `stage`, and a limit may end the scan.
+    let saves_rows =
+        |it: &RawBsonRef<'_>| mentions(*it, &|name| matches!(name, "$match" | "$limit"));
+    Some(
+        raw::members(operands.as_array()?).any(|it| is_computed(it) == Some(true))
+            && !rest[1..].iter().any(saves_rows),
+    )
+}
+
+fn only_field(value: RawBsonRef<'_>) -> Option<(&str, RawBsonRef<'_>)> {
+    let mut fields = raw::elements(value.as_document()?);
+    let first = fields.next().filter(|_| fields.next().is_none())?;
+    Some((first.name, first.value()))
 }

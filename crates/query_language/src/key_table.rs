@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 const PROBES_MAX: usize = 24;
 /// The initial number of slots; must be a power of two.
 const SLOTS_MIN: usize = 32;
+/// Keys are sorted by comparing them whole if they are this few, or agree in this many bytes.
+const COMPARED_KEYS_MAX: usize = 8;
+const RADIX_BYTES_MAX: usize = 64;
 /// The fractional bits of π and e.
 const SEEDS: [u64; 2] = [0x243f_6a88_85a3_08d3, 0xb7e1_5162_8aed_2a6a];
 
@@ -74,20 +77,27 @@ impl KeyTable {
 
     /// The numbers of all keys, in the byte order of the keys.
     pub fn in_key_order(&self) -> Vec<usize> {
-        // Sort with a copy of each key's first 8 bytes, which decides most comparisons without a
-        // cache miss.
-        let head = |number: usize| {
-            let key = self.key(number);
-            let mut head = [0; 8];
-            let length = key.len().min(head.len());
-            head[..length].copy_from_slice(&key[..length]);
-            (u64::from_be_bytes(head), number)
-        };
-        let mut heads: Vec<(u64, usize)> = (0..self.ends.len()).map(head).collect();
-        heads.sort_unstable_by(|left, right| {
-            let by_key = || self.key(left.1).cmp(self.key(right.1));
-            left.0.cmp(&right.0).then_with(by_key)
-        });
+        // Sort by a copy of 8 bytes of each key, and each run of ties by the next 8. Comparing whole
+        // keys would miss the cache, and reread their common prefix, in every comparison.
+        let mut heads: Vec<(u64, usize)> = (0..self.ends.len()).map(|it| (0, it)).collect();
+        let mut runs = vec![(0..heads.len(), 0)];
+        while let Some((run, offset)) = runs.pop() {
+            let (mut start, run) = (run.start, &mut heads[run]);
+            for (head, number) in run.iter_mut() {
+                let rest = self.key(*number).get(offset..).unwrap_or_default();
+                let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+                *head = u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded));
+            }
+            run.sort_unstable_by_key(|it| it.0);
+            for ties in run.chunk_by_mut(|left, right| left.0 == right.0) {
+                if ties.len() > COMPARED_KEYS_MAX && offset < RADIX_BYTES_MAX {
+                    runs.push((start..start + ties.len(), offset + 8));
+                } else {
+                    ties.sort_unstable_by_key(|it| self.key(it.1));
+                }
+                start += ties.len();
+            }
+        }
         heads.into_iter().map(|(_, number)| number).collect()
     }
 
@@ -175,8 +185,9 @@ mod tests {
         #[test]
         fn it_behaves_like_an_ordered_map(
             keys in prop::collection::vec(prop::collection::vec(0..2u8, 0..12), 0..300),
+            common in 0..80usize,
         ) {
-            check(keys);
+            check(keys.iter().map(|it| [&vec![0; common * (it.len() % 3)][..], it].concat()));
         }
     }
 

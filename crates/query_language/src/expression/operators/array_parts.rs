@@ -340,10 +340,9 @@ pub(super) fn first_n(operands: &Operands<'_>) -> Computation {
 
 pub(super) fn last_n(operands: &Operands<'_>) -> Computation {
     let (n, array) = n_and_array(operands)?;
-    let length = raw::members(array).count();
-    array_of(raw::array_of(
-        raw::members(array).skip(length.saturating_sub(n)),
-    ))
+    let elements = || raw::elements(raw::array_as_document(array));
+    let last = elements().skip(elements().count().saturating_sub(n));
+    array_of(raw::array_of(last.map(|it| it.value())))
 }
 
 pub(super) fn min_n(operands: &Operands<'_>) -> Computation {

@@ -15,8 +15,11 @@ use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::expression::bytes_of;
 use crate::interruption;
 
-/// The sort key of a value, then the index of its document.
-type Place = (Vec<u8>, usize);
+/// The sort key of a value; `None` if values are ordered by position. An empty key would be slow:
+/// `memcmp` stalls on its dangling pointer on CPUs with AVX-512.
+type Key = Option<Vec<u8>>;
+/// The key of a value, then the index of its document.
+type Place = (Key, usize);
 
 /// The values in a window, for all functions of this module except percentiles.
 pub(super) struct OrderedValues {
@@ -101,21 +104,19 @@ impl OrderedValues {
         field: &AccumulatedField,
         partition: &mut Partition,
         index: usize,
-    ) -> Result<Option<(Vec<u8>, RawBson)>, DocumentError> {
+    ) -> Result<Option<(Key, RawBson)>, DocumentError> {
         let value = partition.evaluate(field.argument(), index)?;
-        let by_value = |value: RawBson| (field.order().key(value.as_raw_bson_ref()), value);
+        let by_value = |value: RawBson| (Some(field.order().key(value.as_raw_bson_ref())), value);
         Ok(match self.pick {
-            Pick::All => value.map(|value| (Vec::new(), value)),
+            Pick::All => value.map(|value| (None, value)),
             Pick::Distinct => value.map(by_value),
-            Pick::Some(Which::First | Which::Last) => {
-                Some((Vec::new(), value.unwrap_or(RawBson::Null)))
-            }
+            Pick::Some(Which::First | Which::Last) => Some((None, value.unwrap_or(RawBson::Null))),
             Pick::Some(_) => value
                 .filter(|value| !matches!(value, RawBson::Null | RawBson::Undefined))
                 .map(by_value),
             Pick::Sorted(_) => {
                 let key = field.sort_key(partition.document(index)?)?;
-                Some((key, value.unwrap_or(RawBson::Null)))
+                Some((Some(key), value.unwrap_or(RawBson::Null)))
             }
         })
     }
@@ -132,20 +133,20 @@ impl OrderedValues {
 
     /// For a window that only grows: whether a new value with this key belongs in the result. If
     /// so, the value that it displaces is removed.
-    fn make_room(&mut self, key: &[u8]) -> bool {
+    fn make_room(&mut self, key: &Key) -> bool {
         let mut places = self.values.keys();
         let displaced = match self.pick {
             Pick::All => return true,
             Pick::Distinct => {
-                let equal = (key.to_vec(), 0)..(key.to_vec(), usize::MAX);
+                let equal = (key.clone(), 0)..(key.clone(), usize::MAX);
                 return self.values.range(equal).next().is_none();
             }
             _ if self.values.len() < self.n => return true,
             Pick::Some(which) | Pick::Sorted(which) => match which {
                 Which::First => None,
                 Which::Last => places.next(),
-                Which::Least => places.next_back().filter(|worst| *key < *worst.0),
-                Which::Greatest => places.next().filter(|worst| *key > *worst.0),
+                Which::Least => places.next_back().filter(|worst| *key < worst.0),
+                Which::Greatest => places.next().filter(|worst| *key > worst.0),
             },
         };
         let displaced = displaced.cloned();
@@ -182,7 +183,7 @@ impl OrderedValues {
 }
 
 fn entry_bytes(place: &Place, value: &RawBson) -> usize {
-    let places = 2 * (size_of::<Place>() + place.0.len());
+    let places = 2 * (size_of::<Place>() + place.0.as_ref().map_or(0, Vec::len));
     places + size_of::<RawBson>() + bytes_of(value.as_raw_bson_ref())
 }
 

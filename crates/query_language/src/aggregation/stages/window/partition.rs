@@ -80,7 +80,7 @@ impl Partition {
     pub fn len_up_to(&mut self, limit: usize) -> Result<usize, DocumentError> {
         while self.documents.len() < limit {
             let belongs = |row: &Result<KeyedDocument, DocumentError>| match (row, &self.id) {
-                (Ok(row), Some(id)) => partition_id(&row.key, self.is_partitioned) == id,
+                (Ok(row), Some(id)) if self.is_partitioned => partition_id(&row.key, true) == id,
                 _ => true,
             };
             let Some(row) = self.input.next_if(belongs).transpose()? else {

@@ -67,7 +67,11 @@ pub fn aggregate(
         return Ok(FindCursor::of_pipeline(rows));
     }
     let needed = find.needed.as_ref().and_then(TopLevelFields::new);
-    let planned = find.plan(state)?;
+    let is_point_read = find.hint.is_none() && find.filter.exact_id().is_some();
+    let split = (!is_point_read)
+        .then(|| rest.split_per_document(per_document))
+        .flatten();
+    let planned = find.plan_with(state, true, split.as_ref())?;
     if rest.is_empty() {
         return Ok(FindCursor::of_find(planned.announced().rows(state)));
     }
@@ -75,10 +79,8 @@ pub fn aggregate(
     let input = match shortcut {
         Some(shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
         None => {
-            let is_point_read = matches!(planned.plan.access, Access::Id(_));
             let mut rows = planned.announced().rows(state);
-            let split = (!is_point_read).then(|| rest.split_per_document(per_document));
-            if let Some(split) = split.flatten() {
+            if let Some(split) = split {
                 let operation = (interrupt.clone(), Arc::clone(&input_failure));
                 let stream = blocking_input::run(SharedRows::new(rows), split, needed, operation);
                 let rows = PipelineRows::new(stream, interrupt, input_failure);

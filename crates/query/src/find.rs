@@ -10,7 +10,7 @@ use bson::RawDocumentBuf;
 use document::Collation;
 use document::path::{Path, split_first};
 use query_language::Context;
-use query_language::aggregation::GroupEnds;
+use query_language::aggregation::{GroupEnds, PerDocumentSplit, Program};
 use query_language::filter::Filter;
 use query_language::projection::{Projection, TopLevelFields};
 use query_language::resources::QueryResources;
@@ -171,18 +171,20 @@ impl ParsedFind {
     }
 
     pub fn plan(self, state: &dyn ReadableState) -> Result<PlannedFind, QueryError> {
-        self.plan_with(state, true)
+        self.plan_with(state, true, None)
     }
 
     /// Plans without using the plan cache.
     pub fn plan_afresh(self, state: &dyn ReadableState) -> Result<PlannedFind, QueryError> {
-        self.plan_with(state, false)
+        self.plan_with(state, false, None)
     }
 
-    fn plan_with(
+    /// `remembers` allows the use of the plan cache. `consumer` has the stages that read the rows.
+    pub fn plan_with(
         mut self,
         state: &dyn ReadableState,
         remembers: bool,
+        consumer: Option<&PerDocumentSplit>,
     ) -> Result<PlannedFind, QueryError> {
         let Some(collection) = state.catalog().collection(&self.namespace) else {
             planner::time_series::reject_buckets(state, &self.namespace)?;
@@ -192,6 +194,8 @@ impl ParsedFind {
                 find: self,
             });
         };
+        let compile =
+            |filter: &Filter| Program::feeding(Some(filter), &consumer?.leading, &consumer?.rest);
         let wanted = Requirements {
             filter: &self.filter,
             filter_document: &self.filter_document,
@@ -206,6 +210,7 @@ impl ParsedFind {
                 .as_ref()
                 .filter(|_| (self.skip, self.limit) == (0, None)),
             takes_columns: self.takes_columns,
+            batch_program: consumer.is_some().then_some(&compile),
             resources: &self.resources,
             interrupt: &self.interrupt,
             hint: self.hint.as_ref(),

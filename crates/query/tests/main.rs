@@ -38,4 +38,5 @@ mod time_series;
 mod union_model;
 mod union_plans;
 mod update_rules;
+mod vector_plans;
 mod write_planning;

@@ -1,7 +1,7 @@
 //! `explain` for a pipeline: its leading find as the stage `$cursor`, and then the other stages.
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
-use query_language::aggregation::{Stopwatch, ranked_source};
+use query_language::aggregation::{Stopwatch, per_document_stages, ranked_source};
 use query_language::projection::TopLevelFields;
 use state_machine::ReadableState;
 
@@ -50,7 +50,8 @@ pub(super) fn explain(
         (None, _) => (ParentStage::Nothing, None),
     };
     let is_one_query = behind.is_empty() || projected.is_some();
-    let planned = find.plan_afresh(state)?;
+    let split = rest.split_per_document(per_document_stages(&written));
+    let planned = find.plan_with(state, false, split.as_ref().filter(|_| count.is_none()))?;
     let reader = Some(&mut later).filter(|_| !is_one_query);
     let mut cursor = match demand.shortcut(&planned, state)? {
         Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity, reader)?,

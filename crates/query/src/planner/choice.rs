@@ -16,7 +16,7 @@ use super::candidate::{Candidate, dominates, mark_dominated};
 use super::requirements::Requirements;
 use super::trial_runs::CONTENDERS_MAX;
 use super::union::Unions;
-use super::{cached_choice, collection_scan, intersection, probe, trial_runs, union};
+use super::{cached_choice, collection_scan, intersection, probe, trial_runs, union, vector_cost};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::{Access, Plan};
@@ -80,6 +80,15 @@ pub(super) fn best_plan(
             .iter()
             .map(|at| candidates[*at].clone().into_plan(wanted));
         let plans: Vec<Plan> = plans.chain(others.iter().cloned()).collect();
+        if vector_cost::beats_all(state, collection, wanted, &plans)? {
+            let beaten = plans
+                .into_iter()
+                .filter(|it| !matches!(it.access, Access::Collection(_)));
+            return Ok(Plan {
+                rejected: beaten.map(|it| (it.access, it.must_sort)).collect(),
+                ..collection_scan(wanted, ScanDirection::Forward)
+            });
+        }
         winner = trial_runs::winner(state, collection, wanted, &plans, favorite)?;
     }
     let Some(&position) = rivals.get(winner) else {

@@ -11,6 +11,7 @@ mod choice;
 mod field_bounds;
 pub(crate) mod index_filters;
 mod intersection;
+mod key_count;
 pub(crate) mod key_limits;
 pub(crate) mod near_search;
 pub(crate) mod plan_cache;
@@ -26,6 +27,7 @@ pub(crate) mod time_series;
 mod trial_runs;
 mod union;
 mod union_plan;
+mod vector_cost;
 mod whole_scan;
 
 pub use index_filters::AllowedIndexes;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::{RawBsonRef, RawDocument};
 use document::{Collation, raw};
-use query_language::aggregation::GroupEnds;
+use query_language::aggregation::{GroupEnds, Program};
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
@@ -15,6 +15,9 @@ use super::query_shape::QueryShape;
 use crate::interrupt::Interrupt;
 use crate::plan::Plan;
 use crate::request::Hint;
+
+/// Compiles a filter together with the stages that consume its matches.
+pub(crate) type CompileProgram<'a> = &'a dyn Fn(&Filter) -> Option<Program>;
 
 /// The parts of a find that affect plan selection.
 pub(crate) struct Requirements<'a> {
@@ -34,6 +37,8 @@ pub(crate) struct Requirements<'a> {
     pub group_ends: Option<&'a GroupEnds>,
     /// Whether the consumer groups all rows, and can take them as columns.
     pub takes_columns: bool,
+    /// Set if the consumer may take the rows of a collection scan as batches.
+    pub batch_program: Option<CompileProgram<'a>>,
     /// The resources for trial runs.
     pub resources: &'a QueryResources,
     pub interrupt: &'a Interrupt,
@@ -60,6 +65,14 @@ impl Requirements<'_> {
     /// Whether only the number of rows is needed.
     pub fn is_count(&self) -> bool {
         self.needed.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// The batch program of a collection scan for `batch_program`'s consumer, or else for a count.
+    pub fn compile(&self) -> Option<Program> {
+        match self.batch_program {
+            Some(compile) => compile(self.filter),
+            None => Program::selecting(Some(self.filter), None),
+        }
     }
 
     /// Whether `plan` fetches the documents that its index entries point to.

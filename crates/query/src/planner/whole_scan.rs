@@ -1,33 +1,31 @@
 //! Chooses how to read much or all of a large collection.
 //!
-//! A collection scan replaces an index that would fetch a large share of the documents, and an
-//! index that covers the query replaces a collection scan. Both change the order of the rows.
+//! A collection scan replaces an index that would fetch a large share of the documents, or a small
+//! share if its vectors are cached (`vector_cost`). An index that covers the query replaces a
+//! collection scan. Both change the order of the rows.
 //! Applications rely on the order that MongoDB's plan gives, even without a sort, so a plan is
 //! replaced only if the consumer ignores the order, or if MongoDB's order is arbitrary too.
 
+use state_machine::ReadableState;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
-use state_machine::{Layout, ReadableState};
 
 use super::candidate::Candidate;
+use super::key_count::KeyCount;
 use super::requirements::Requirements;
+use super::vector_cost::{self, DOCUMENTS_MIN};
 use super::{collection_scan, selectivity};
 use crate::error::QueryError;
-use crate::plan::bounds::{self, KeyRange};
+use crate::plan::bounds;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::{Access, IndexScan, Plan};
 use crate::request::ScanDirection;
 use crate::scan::entries::Entries;
-use crate::scan::range::RangeScan;
 use crate::scan::step::ScanStep;
 
-/// In a smaller collection, the choice would cost much of what it can save.
-const DOCUMENTS_MIN: u64 = 4_000;
 /// Fetching a larger share of the documents costs more than scanning all of them.
 const FETCHED_SHARE_MAX: f64 = 0.4;
 /// A scan is sampled only if it has this many keys, or a quarter as many as there are documents.
 const LONG_SCAN_KEYS: u64 = 4_000;
-/// The maximum number of key ranges whose lengths are probed.
-const PROBED_RANGES_MAX: usize = 4;
 /// The number of entries from which the rows of a covering index are judged.
 const PROBED_ENTRIES: usize = 16;
 /// Building a row from an index entry costs about as much as scanning a document of this many
@@ -42,18 +40,7 @@ pub(super) fn reconsider(
     wanted: &Requirements<'_>,
     mut plan: Plan,
 ) -> Result<Plan, QueryError> {
-    let documents = || {
-        state
-            .counts(&collection.namespace)
-            .map_or(0, |it| it.documents)
-    };
-    let is_large = || collection.time_series().is_none() && documents() >= DOCUMENTS_MIN;
-    if may_be_replaced(&plan, conjunction, wanted)
-        && is_large()
-        && is_long(state, &plan.access, LONG_SCAN_KEYS.min(documents() / 4))?
-        && let Some(shares) = selectivity::shares(state, collection, &[&plan.access])?
-        && shares[0] > FETCHED_SHARE_MAX
-    {
+    if is_scan_cheaper(state, collection, conjunction, wanted, &plan)? {
         plan.rejected.insert(0, (plan.access, plan.must_sort));
         plan = Plan {
             rejected: plan.rejected,
@@ -63,7 +50,9 @@ pub(super) fn reconsider(
     if matches!(plan.access, Access::Collection(_))
         && wanted.ignores_order
         && wanted.needed.is_some()
-        && is_large()
+        && is_large(state, collection)
+        // A scan on vectors that has beaten part of an index must not give way to a whole one.
+        && (plan.rejected.is_empty() || !vector_cost::fits_cache(state, collection))
         && let Some(covered) = covering_scan(state, collection, conjunction, wanted)?
     {
         let rejected = plan.rejected;
@@ -73,6 +62,42 @@ pub(super) fn reconsider(
         });
     }
     Ok(plan)
+}
+
+/// Whether a collection scan, of documents or of vectors, should replace `plan`.
+fn is_scan_cheaper(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+    wanted: &Requirements<'_>,
+    plan: &Plan,
+) -> Result<bool, QueryError> {
+    let by_documents = may_be_replaced(plan, conjunction, wanted);
+    let by_vectors = vector_cost::applies(state, collection, wanted, plan);
+    if !(by_documents || by_vectors) || !is_large(state, collection) {
+        return Ok(false);
+    }
+    let mut count = KeyCount::sampled(state, &plan.access, wanted.interrupt);
+    if by_vectors
+        && count.reaches(vector_cost::KEYS_MIN)?
+        && vector_cost::beats_or_prepares(state, collection, wanted, plan)?
+    {
+        return Ok(true);
+    }
+    Ok(by_documents
+        && count.reaches(LONG_SCAN_KEYS.min(documents(state, collection) / 4))?
+        && selectivity::shares(state, collection, &[&plan.access])?
+            .is_some_and(|it| it[0] > FETCHED_SHARE_MAX))
+}
+
+fn documents(state: &dyn ReadableState, collection: &CollectionEntry) -> u64 {
+    state
+        .counts(&collection.namespace)
+        .map_or(0, |it| it.documents)
+}
+
+fn is_large(state: &dyn ReadableState, collection: &CollectionEntry) -> bool {
+    collection.time_series().is_none() && documents(state, collection) >= DOCUMENTS_MIN
 }
 
 /// Whether `plan` fetches all documents within its bounds, in an order that nothing relies on.
@@ -114,30 +139,6 @@ fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirem
         && selectivity::is_supported(&plan.access)
 }
 
-/// Whether the access appears to have at least `keys_min` keys, judging by a few of its ranges.
-fn is_long(state: &dyn ReadableState, access: &Access, keys_min: u64) -> Result<bool, QueryError> {
-    // A scan with a key check may seek over most of its ranges.
-    let scans = access.index_scans().iter().filter(|it| it.check.is_none());
-    let ranges = scans.flat_map(|it| &it.ranges);
-    let step = ranges.clone().count().div_ceil(PROBED_RANGES_MAX).max(1);
-    let mut keys = 0;
-    for range in ranges.step_by(step) {
-        let KeyRange::Span(from, to) = range else {
-            keys += step as u64;
-            continue;
-        };
-        let mut entries = RangeScan::new(state, from.clone(), to.clone(), ScanDirection::Forward);
-        entries.next_value(state, &mut |_, _| {
-            keys += step as u64;
-            keys >= keys_min
-        })?;
-        if keys >= keys_min {
-            break;
-        }
-    }
-    Ok(keys >= keys_min)
-}
-
 /// The scan of the covering index with the fewest fields, if that is cheaper than the collection.
 fn covering_scan(
     state: &dyn ReadableState,
@@ -155,11 +156,7 @@ fn covering_scan(
     let has_runs = |index: &IndexEntry| keys.iter().any(|it| it == index.fields[0].0.as_str());
     let needs_runs = indexes.iter().any(|it| has_runs(it));
     // Documents that fit the cache are scanned in parallel, and from then on as vectors.
-    let bytes = state.counts(&collection.namespace).map_or(0, |it| it.bytes);
-    let is_cached = state
-        .derived_cache()
-        .is_some_and(|it| bytes <= it.capacity_bytes());
-    if is_cached && !needs_runs && matches!(collection.layout, Layout::RecordId { .. }) {
+    if !needs_runs && vector_cost::fits_cache(state, collection) {
         return Ok(None);
     }
     let best = indexes

@@ -31,8 +31,8 @@ pub(crate) struct Entries {
     current: Option<RangeScan>,
     /// The range of full (untruncated) keys that `current` scans.
     span: Span,
-    /// A lookahead entry: the first after a run of long keys (see `long_keys`). It is processed
-    /// once the sorted run has been returned.
+    /// A lookahead entry: the first after a run of long keys (see `long_keys`), which is processed
+    /// once the sorted run has been returned, or the one at which `pass_plain` stopped.
     ahead: Option<Entry>,
     /// Sorts each run of long keys; `None` if their order does not matter.
     runs: Option<RunSorter>,
@@ -157,6 +157,28 @@ impl Entries {
             };
             self.current = Some(RangeScan::new(state, from, to, self.direction));
         }
+    }
+
+    /// Steps over up to `most` entries that [`Entries::next`] would return for different documents,
+    /// without copying them, and returns their number. It may stop at any entry before that.
+    pub fn pass_plain(&mut self, state: &dyn ReadableState, most: u64) -> Result<u64, QueryError> {
+        let is_plain = self.check.is_none()
+            && self.seen.is_none()
+            && self.runs.is_none()
+            && self.ahead.is_none();
+        let Some(current) = self.current.as_mut().filter(|_| is_plain) else {
+            return Ok(0);
+        };
+        let mut passed = 0;
+        self.ahead = current.next_where(state, &mut |key, _| {
+            let stops = passed == most || key.len() > long_keys::RUN_PREFIX_BYTES;
+            passed += u64::from(!stops);
+            stops
+        })?;
+        if self.ahead.is_none() {
+            self.current = None;
+        }
+        Ok(passed)
     }
 
     /// The entry layout, if the scan is simple enough to run in parallel: it reads key ranges, has

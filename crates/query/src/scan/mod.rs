@@ -44,7 +44,7 @@ use intersection::Intersection;
 use key_sort::{KeySort, Sorted};
 use measurements::Measurements;
 use nearest::Nearest;
-use range::RangeScan;
+use range::{RangeScan, document_bounds};
 use step::{ScanCounts, ScanStep};
 use union::Union;
 
@@ -207,6 +207,7 @@ impl Scan {
     fn count_up_to(&mut self, limit: u64) -> Result<u64, QueryError> {
         let mut count = 0;
         while count < limit {
+            count += self.pass_plain(limit - count - 1)?;
             match self.pass_entry()? {
                 ScanStep::Item(()) => count += 1,
                 ScanStep::Skipped => {}
@@ -214,6 +215,18 @@ impl Scan {
             }
         }
         Ok(count)
+    }
+
+    /// See [`Entries::pass_plain`]. Stops when an interrupt check is due.
+    fn pass_plain(&mut self, most: u64) -> Result<u64, QueryError> {
+        let Source::Entries(entries) = &mut self.source else {
+            return Ok(0);
+        };
+        let until_check = u64::from(self.steps.wrapping_neg() % STEPS_PER_CHECK);
+        let passed = entries.pass_plain(&*self.state, most.min(until_check))?;
+        self.steps = self.steps.wrapping_add(passed as u32);
+        self.counts.keys += passed;
+        Ok(passed)
     }
 
     /// Examines one key without fetching its document. An item is a document not seen before.
@@ -374,6 +387,7 @@ impl Scan {
 
     fn try_advance(&mut self) -> Result<ScanStep<Row>, QueryError> {
         if self.skip > 0 {
+            self.skip -= self.pass_plain(self.skip - 1)?;
             match self.pass_entry()? {
                 ScanStep::Item(()) => self.skip -= 1,
                 ScanStep::Skipped => {}
@@ -558,17 +572,6 @@ fn documents_of(
 ) -> RangeScan {
     let (start, end) = document_bounds(state, collection_id);
     RangeScan::new(state, start, end, direction)
-}
-
-/// The first key that a collection scan may read, and the key at which it ends.
-fn document_bounds(state: &dyn ReadableState, collection_id: u32) -> (Vec<u8>, Option<Vec<u8>>) {
-    let prefix = keyspace::documents_prefix(collection_id);
-    let end = crate::plan::bounds::end_of(&prefix);
-    // A read error can be ignored here: the engine reports the fault to its host, and starting at
-    // the prefix is always correct.
-    let collection = state.catalog().collection_by_id(collection_id);
-    let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());
-    (start.unwrap_or_else(|| prefix.to_vec()), end)
 }
 
 impl Iterator for Scan {

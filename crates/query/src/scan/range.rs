@@ -6,7 +6,7 @@
 
 use std::ops::Bound;
 
-use state_machine::{EntryScan, EntryTest, ForwardScan, ReadableState, Slice};
+use state_machine::{EntryScan, EntryTest, ForwardScan, ReadableState, Slice, keyspace};
 
 use crate::error::QueryError;
 use crate::request::ScanDirection;
@@ -149,6 +149,20 @@ impl RangeScan {
             }
         }
     }
+}
+
+/// The first key that a collection scan may read, and the key at which it ends.
+pub(super) fn document_bounds(
+    state: &dyn ReadableState,
+    collection_id: u32,
+) -> (Vec<u8>, Option<Vec<u8>>) {
+    let prefix = keyspace::documents_prefix(collection_id);
+    let end = crate::plan::bounds::end_of(&prefix);
+    // A read error can be ignored here: the engine reports the fault to its host, and starting at
+    // the prefix is always correct.
+    let collection = state.catalog().collection_by_id(collection_id);
+    let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());
+    (start.unwrap_or_else(|| prefix.to_vec()), end)
 }
 
 fn open(

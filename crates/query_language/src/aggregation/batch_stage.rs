@@ -34,6 +34,8 @@ pub struct Output {
     pub stage_rows: Vec<usize>,
     /// How many values were computed one at a time, rather than by a kernel.
     pub single_steps: usize,
+    /// The part of those in the scan's filter.
+    pub filter_steps: usize,
     /// The position in the batch of each row's document; `None` if each document is one row.
     pub(super) documents: Option<Vec<u32>>,
     /// The values of the expressions of [`BatchStage::Consume`], or of the fields of a sort.

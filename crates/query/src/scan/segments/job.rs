@@ -1,19 +1,33 @@
 //! Runs a program on one segment, on any thread.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bson::RawDocument;
 use query_language::aggregation::{Output, Program};
 use query_language::batch::{Declined, Extraction, Vector};
-use state_machine::{DerivedCache, ReadableState, keyspace};
+use query_language::resources::SHARE_BYTES_FREE;
+use state_machine::{
+    CollectionEntry, DerivedCache, Layout, ReadableState, STAMPED_RECORDS, keyspace,
+};
 
 use super::cache::{ColumnKey, SegmentVersion};
 use crate::large_rows;
 use crate::request::ScanDirection;
 use crate::scan::parallel::boundaries::Keys;
 use crate::scan::parallel::read_ahead::RangeJob;
-use crate::scan::range::RangeScan;
+use crate::scan::range::{RangeScan, document_bounds};
 
+/// A smaller collection does not pay for compiling a program.
+const DOCUMENTS_MIN: u64 = 256;
+/// The target size of a segment's documents.
+const SEGMENT_BYTES: u64 = 4 << 20;
+/// Larger documents, of which a segment would hold fewer than this, are scanned one by one.
+const WIDTH_MIN: u64 = 32;
+/// Each segment costs a seek, so a collection must use at least one in this many record ids.
+const SPARSENESS_MAX: u64 = 8;
+/// The memory of a segment's vectors starts at [`SHARE_BYTES_FREE`], and doubles up to this.
+pub(super) const VECTOR_BYTES_MAX: usize = 8 << 20;
 /// The number of documents between two checks for cancellation.
 const DOCUMENTS_PER_CHECK: usize = 64;
 /// The columns of one scan are cached only if they fit the cache's capacity divided by this.
@@ -56,7 +70,84 @@ impl Evaluated {
     }
 }
 
+/// The number of record ids in a segment; `None` if the collection is not read in segments.
+pub(super) fn segment_width(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+) -> Option<u64> {
+    state
+        .derived_cache()
+        .filter(|_| matches!(collection.layout, Layout::RecordId { .. }))?;
+    let fitting = SEGMENT_BYTES / collection.average_document_bytes().max(1) as u64;
+    let is_large = state.counts(&collection.namespace)?.documents >= DOCUMENTS_MIN;
+    (is_large && fitting >= WIDTH_MIN).then(|| 1 << fitting.min(STAMPED_RECORDS).ilog2())
+}
+
 impl Job {
+    /// The job, and the record ids from the start of the first segment to the last document.
+    pub fn new(
+        state: Arc<dyn ReadableState>,
+        collection: &CollectionEntry,
+        program: Program,
+    ) -> Option<(Job, Range<u64>)> {
+        let width = segment_width(&*state, collection)?;
+        let counts = state.counts(&collection.namespace)?;
+        let (from, to) = document_bounds(&*state, collection.id);
+        // A read error can be ignored here: the plain scan reports it.
+        let outermost = |direction| {
+            let mut range = RangeScan::new(&*state, from.clone(), to.clone(), direction);
+            keyspace::record_id(&range.next(&*state).ok()??.0)
+        };
+        let first = outermost(ScanDirection::Forward)?;
+        let last = outermost(ScanDirection::Backward)?;
+        let end = last.checked_add(STAMPED_RECORDS).map(|_| last + 1)?;
+        (end - first <= SPARSENESS_MAX * counts.documents).then_some(())?;
+        let paths = program.columns().iter().map(Some).chain([None]);
+        let job = Job {
+            state,
+            collection_id: collection.id,
+            collection_bytes: counts.bytes,
+            collection_documents: counts.documents,
+            columns: paths.map(ColumnKey::new).collect(),
+            program: Arc::new(program),
+            width,
+            stable_since: None,
+            bytes_max: SHARE_BYTES_FREE,
+        };
+        Some((job, first - first % width..end))
+    }
+
+    /// The current version of the segment that begins at the record id `first`.
+    pub fn segment(&self, first: u64) -> SegmentVersion {
+        SegmentVersion {
+            collection_id: self.collection_id,
+            first,
+            width: self.width,
+            written_at: self.state.records_written_at(self.collection_id, first),
+        }
+    }
+
+    /// Whether the segment was written after `stable_since`.
+    pub fn is_changing(&self, segment: SegmentVersion) -> bool {
+        self.stable_since.is_some_and(|it| segment.written_at > it)
+    }
+
+    /// The vector of each of `columns`, if it is cached.
+    pub fn cached_columns(&self, segment: SegmentVersion) -> Vec<Option<Arc<Vector>>> {
+        let cache = self.cache_for(segment);
+        self.columns
+            .iter()
+            .map(|it| it.find(cache?, segment))
+            .collect()
+    }
+
+    fn cache_for(&self, segment: SegmentVersion) -> Option<&dyn DerivedCache> {
+        // After a later write, the stamp says nothing about the documents of this snapshot.
+        self.state
+            .derived_cache()
+            .filter(|_| segment.written_at <= self.state.as_of())
+    }
+
     /// The keys of the segment that begins at the record id `first`.
     pub fn keys(&self, first: u64) -> Keys {
         Keys {
@@ -66,23 +157,14 @@ impl Job {
     }
 
     pub fn run(&self, first: u64, should_stop: &dyn Fn() -> bool) -> Result<Evaluated, Declined> {
-        let cache = self.state.derived_cache().ok_or(Declined::Unsuitable)?;
-        let segment = SegmentVersion {
-            collection_id: self.collection_id,
-            first,
-            width: self.width,
-            written_at: self.state.records_written_at(self.collection_id, first),
-        };
-        // After a later write, the stamp says nothing about the documents of this snapshot.
-        let cache = (segment.written_at <= self.state.as_of()).then_some(cache);
-        let find = |it: &ColumnKey| it.find(cache?, segment);
-        let mut found: Vec<Option<Arc<Vector>>> = self.columns.iter().map(find).collect();
+        let segment = self.segment(first);
+        let mut found = self.cached_columns(segment);
         let is_extracted = found.iter().any(Option::is_none);
         if is_extracted {
-            if self.stable_since.is_some_and(|it| segment.written_at > it) {
+            if self.is_changing(segment) {
                 return Err(Declined::Unsuitable);
             }
-            self.extract(segment, &mut found, cache, should_stop)?;
+            self.extract(segment, &mut found, self.cache_for(segment), should_stop)?;
         }
         let mut columns: Vec<Arc<Vector>> = found.into_iter().flatten().collect();
         let ids = columns.pop().expect("the record ids are a column");

@@ -9,6 +9,7 @@
 
 mod cache;
 mod job;
+pub(crate) mod survey;
 
 use std::sync::Arc;
 
@@ -16,32 +17,22 @@ use document::DocumentError;
 use query_language::aggregation::{Output, Program, TopRows};
 use query_language::batch::Declined;
 use query_language::filter::Filter;
-use query_language::resources::{MemoryShare, QueryResources, SHARE_BYTES_FREE};
+use query_language::resources::{MemoryShare, QueryResources};
 use query_language::sort::SortSpec;
-use state_machine::{Layout, STAMPED_RECORDS, keyspace};
+use state_machine::keyspace;
 
 use super::fetch::Fetcher;
 use super::parallel::Parallel;
 use super::parallel::read_ahead::ReadAhead;
-use super::range::RangeScan;
+use super::range::{RangeScan, document_bounds};
 use super::step::ScanCounts;
 use super::{Scan, Source};
 use crate::error::QueryError;
 use crate::request::ScanDirection;
 use crate::row::Row;
-use cache::{ColumnKey, LastUse};
-use job::{Evaluated, Job};
+use cache::LastUse;
+use job::{Evaluated, Job, VECTOR_BYTES_MAX};
 
-/// A smaller collection does not pay for compiling a program.
-const DOCUMENTS_MIN: u64 = 256;
-/// The target size of a segment's documents.
-const SEGMENT_BYTES: u64 = 4 << 20;
-/// Larger documents, of which a segment would hold fewer than this, are scanned one by one.
-const WIDTH_MIN: u64 = 32;
-/// Each segment costs a seek, so a collection must use at least one in this many record ids.
-const SPARSENESS_MAX: u64 = 8;
-/// The memory of a segment's vectors starts at [`SHARE_BYTES_FREE`], and doubles up to this.
-const VECTOR_BYTES_MAX: usize = 8 << 20;
 /// Fetching a document by its key costs as much as scanning it and this many more bytes.
 const FETCH_BYTES: u64 = 1 << 10;
 /// The largest sort limit for which rows are selected by their sort keys.
@@ -131,14 +122,9 @@ impl Scan {
     fn segment_width(&self) -> Option<u64> {
         let is_plain = matches!(&self.source, Source::Documents(it) if it.direction() == ScanDirection::Forward)
             && self.skip == 0
-            && self.covering.is_none()
-            && self.state.derived_cache().is_some();
+            && self.covering.is_none();
         let collection = self.state.catalog().collection_by_id(self.collection_id);
-        let collection =
-            collection.filter(|it| is_plain && matches!(it.layout, Layout::RecordId { .. }))?;
-        let fitting = SEGMENT_BYTES / self.average_document_bytes.max(1) as u64;
-        let is_large = self.state.counts(&collection.namespace)?.documents >= DOCUMENTS_MIN;
-        (is_large && fitting >= WIDTH_MIN).then(|| 1 << fitting.min(STAMPED_RECORDS).ilog2())
+        job::segment_width(&*self.state, collection.filter(|_| is_plain)?)
     }
 
     fn begin_segments(
@@ -147,37 +133,16 @@ impl Scan {
         selection: Option<(Selection, u64)>,
         resources: &QueryResources,
     ) -> Option<()> {
-        let (state, width) = (&*self.state, self.segment_width()?);
-        let collection = state.catalog().collection_by_id(self.collection_id)?;
-        let counts = state.counts(&collection.namespace)?;
-        let (from, to) = super::document_bounds(state, self.collection_id);
-        // A read error can be ignored here: the plain scan reports it.
-        let outermost = |direction| {
-            let mut range = RangeScan::new(state, from.clone(), to.clone(), direction);
-            keyspace::record_id(&range.next(state).ok()??.0)
-        };
-        let (first, last) = (
-            outermost(ScanDirection::Forward)?,
-            outermost(ScanDirection::Backward)?,
-        );
-        let end = last.checked_add(STAMPED_RECORDS).map(|_| last + 1)?;
-        (end - first <= SPARSENESS_MAX * counts.documents).then_some(())?;
-        let paths = program.columns().iter().map(Some).chain([None]);
+        let collection = self.state.catalog().collection_by_id(self.collection_id)?;
+        let (job, ids) = Job::new(Arc::clone(&self.state), collection, program)?;
         let (selection, stable_since) = selection.unzip();
         self.segments = Some(Box::new(Segments {
             job: Job {
-                state: Arc::clone(&self.state),
-                collection_id: self.collection_id,
-                collection_bytes: counts.bytes,
-                collection_documents: counts.documents,
-                columns: paths.map(ColumnKey::new).collect(),
-                program: Arc::new(program),
-                width,
                 stable_since,
-                bytes_max: SHARE_BYTES_FREE,
+                ..job
             },
-            next: first - first % width,
-            end,
+            next: ids.start,
+            end: ids.end,
             selection,
             owed: ScanCounts::default(),
             credit: 0,
@@ -257,7 +222,7 @@ impl Scan {
         if let Some(selection) = segments.selection.filter(|_| self.counts.documents == 0) {
             selection.last_use.was_useless();
         }
-        let (start, end) = super::document_bounds(&*self.state, self.collection_id);
+        let (start, end) = document_bounds(&*self.state, self.collection_id);
         let from = keyspace::record_key(self.collection_id, first).max(start);
         self.source = Source::Documents(RangeScan::new(
             &*self.state,

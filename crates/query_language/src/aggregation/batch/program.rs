@@ -122,6 +122,7 @@ impl Program {
         if let Some(filter) = &self.filter {
             filter.run(&mut frame)?;
         }
+        let filter_steps = frame.single_steps();
         let (matched, mut stage_rows) = (frame.rows(), Vec::with_capacity(self.stages.len()));
         for steps in &self.stages {
             steps.iter().try_for_each(|it| it.run(&mut frame))?;
@@ -133,6 +134,7 @@ impl Program {
             rows: frame.rows(),
             matched,
             stage_rows,
+            filter_steps,
             single_steps: frame.single_steps(),
             documents: frame.into_documents(),
         })

@@ -12,10 +12,10 @@ use state_machine::{
     Catalog, CollectionCounts, EntryScan, Namespace, Slice, Snapshot, StorageFault,
 };
 
-use crate::pipelines::{case_insensitive, database, measure};
-use crate::support::{Database, pipeline, raw, rows};
+use crate::pipelines::{case_insensitive, database, measure, measure_in};
+use crate::support::{Database, pipeline, raw};
 
-/// A snapshot that counts its point reads.
+/// A snapshot that counts its point reads. It has no cached vectors; `vector_plans` tests those.
 #[derive(Clone)]
 struct Counting(Snapshot, Arc<AtomicU64>);
 
@@ -49,8 +49,8 @@ impl ReadableState for Counting {
 /// The plan of a pipeline, its number of rows, and the documents that it looks up.
 fn run(database: &Database, stages: &[Document]) -> (String, usize, u64) {
     let state = Counting(database.reader().snapshot(), Arc::default());
-    let found = rows(query::aggregate(&state, pipeline(stages))).unwrap();
-    let plan = measure(database, pipeline(stages)).1.plans.remove(0);
+    let (found, mut work) = measure_in(&state, pipeline(stages));
+    let plan = work.plans.remove(0);
     (plan, found.len(), state.1.load(Relaxed))
 }
 

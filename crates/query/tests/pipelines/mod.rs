@@ -54,10 +54,17 @@ impl Owner for Meter {
     }
 }
 
-pub(crate) fn measure(database: &Database, mut request: AggregateRequest) -> (Vec<Document>, Work) {
+pub(crate) fn measure(database: &Database, request: AggregateRequest) -> (Vec<Document>, Work) {
+    measure_in(&database.reader().snapshot(), request)
+}
+
+pub(crate) fn measure_in(
+    state: &dyn query::ReadableState,
+    mut request: AggregateRequest,
+) -> (Vec<Document>, Work) {
     let meter = Arc::new(Meter::default());
     request.interrupt = Interrupt::of(Arc::clone(&meter));
-    let rows = rows(query::aggregate(&database.reader().snapshot(), request)).unwrap();
+    let rows = rows(query::aggregate(state, request)).unwrap();
     let work = meter.0.lock().unwrap().clone();
     (rows, work)
 }

@@ -34,6 +34,8 @@ pub mod shortcut;
 mod simulated_disk;
 // Calls `sched_setattr`, `sched_getattr` and `getrusage`, which no library wraps safely.
 #[allow(unsafe_code)]
+mod prefault;
+#[allow(unsafe_code)]
 mod thread;
 // Calls `sync_file_range`.
 #[allow(unsafe_code)]
@@ -47,6 +49,7 @@ pub use entropy::{Entropy, OsEntropy};
 pub use host::Host;
 pub use idle_cores::IdleCores;
 pub use memory::{ProcessMemory, memory_limit_bytes, process_memory, ram_bytes};
+pub use prefault::prefault;
 pub use process_usage::{ProcessUsage, process_usage};
 pub use resources::{
     FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, runnable_threads,

@@ -73,12 +73,24 @@ impl<D: Disk> Files for D {
 /// Reads a range that the caller has checked against the expected length of the file.
 pub(crate) fn read_exact(file: &dyn DiskFile, offset: u64, length: u64) -> io::Result<Slice> {
     let length = u32::try_from(length).map_err(|_| corrupt("a length of 4 GiB or more"))?;
-    Slice::build(length as usize, |bytes| {
-        if file.read_at(bytes, offset)? < bytes.len() {
+    Slice::read(&mut ExactReader { file, offset }, length as usize)
+}
+
+/// Fills each buffer completely, or fails.
+struct ExactReader<'a> {
+    file: &'a dyn DiskFile,
+    offset: u64,
+}
+
+impl io::Read for ExactReader<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        platform::prefault(bytes);
+        if self.file.read_at(bytes, self.offset)? < bytes.len() {
             return Err(corrupt("the file is truncated"));
         }
-        Ok(())
-    })
+        self.offset += bytes.len() as u64;
+        Ok(bytes.len())
+    }
 }
 
 pub(crate) fn corrupt(what: impl Into<String>) -> io::Error {

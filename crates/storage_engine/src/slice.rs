@@ -1,6 +1,7 @@
 //! Immutable bytes that are cheap to clone: short ones are inline, longer ones share an allocation.
 
 use std::cmp::Ordering;
+use std::io;
 use std::ops::{Deref, Range};
 
 use byteview::ByteView;
@@ -48,6 +49,11 @@ impl Slice {
         let mut builder = ByteView::builder(length);
         fill(&mut builder)?;
         Ok(Self(builder.freeze()))
+    }
+
+    /// The next `length` bytes of `reader`. Unlike [`Slice::build`], it does not zero them first.
+    pub(crate) fn read(reader: &mut impl io::Read, length: usize) -> io::Result<Self> {
+        ByteView::from_reader(reader, length).map(Self)
     }
 
     /// Returns a subslice that shares this slice's allocation.

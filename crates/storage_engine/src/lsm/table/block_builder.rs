@@ -111,9 +111,8 @@ impl BlockBuilder {
 
     #[inline]
     fn begin_entry(&mut self) -> bool {
-        let is_restart = self
-            .entries
-            .is_multiple_of(u32::from(self.restart_interval));
+        let is_restart =
+            self.entries as usize == self.restarts.len() * usize::from(self.restart_interval);
         if is_restart {
             self.restarts.push(self.bytes.len() as u32);
         }

@@ -19,6 +19,7 @@ pub(super) fn build(hashes: &[u64]) -> Vec<u8> {
     let bits = bytes as u64 * 8;
     let mut filter = [&MAGIC[..], &bits.to_le_bytes(), &PROBES.to_le_bytes()].concat();
     filter.resize(HEADER_BYTES + bytes, 0);
+    let bits = Modulus::new(bits);
     for hash in hashes {
         for (byte, mask) in probes(*hash, bits, PROBES) {
             filter[byte] |= mask;
@@ -38,7 +39,7 @@ pub(super) fn is_valid(filter: &[u8]) -> bool {
 #[inline]
 pub(super) fn may_contain(filter: &[u8], hash: u64) -> bool {
     let (bits, count) = parameters(filter).expect("the filter was validated");
-    probes(hash, bits, count).all(|(byte, mask)| filter[byte] & mask != 0)
+    probes(hash, Modulus::new(bits), count).all(|(byte, mask)| filter[byte] & mask != 0)
 }
 
 #[inline]
@@ -49,12 +50,54 @@ fn parameters(filter: &[u8]) -> Option<(u64, u64)> {
 
 /// The offset and mask of each bit of a hash, by double hashing.
 #[inline]
-fn probes(mut hash: u64, bits: u64, count: u64) -> impl Iterator<Item = (usize, u8)> {
+fn probes(mut hash: u64, bits: Modulus, count: u64) -> impl Iterator<Item = (usize, u8)> {
     let mut stride = (hash >> 32).wrapping_mul(0x517c_c1b7_2722_0a95);
     (0..count).map(move |probe| {
-        let bit = (hash % bits) as usize;
+        let bit = bits.reduce(hash) as usize;
         hash = hash.wrapping_add(stride);
         stride = stride.wrapping_mul(probe + 1);
         (HEADER_BYTES + bit / 8, 0x80 >> (bit % 8))
     })
+}
+
+/// Remainders by Barrett reduction. On many CPUs, a 64-bit division takes longer than all the rest of
+/// a key's probes.
+#[derive(Clone, Copy)]
+struct Modulus {
+    divisor: u64,
+    reciprocal: u64,
+}
+
+impl Modulus {
+    #[inline]
+    fn new(divisor: u64) -> Self {
+        Self {
+            divisor,
+            reciprocal: u64::MAX / divisor,
+        }
+    }
+
+    #[inline]
+    fn reduce(self, number: u64) -> u64 {
+        // This quotient is exact, or too small by one.
+        let quotient = (u128::from(number) * u128::from(self.reciprocal)) >> u64::BITS;
+        let rest = number - quotient as u64 * self.divisor;
+        rest.min(rest.wrapping_sub(self.divisor))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn reduction_equals_the_remainder(number: u64, divisor: u64, shift in 0..64) {
+            for divisor in [(divisor >> shift).max(1), 1 << shift, u64::MAX] {
+                for number in [number, 0, divisor - 1, number - number % divisor, u64::MAX] {
+                    assert_eq!(Modulus::new(divisor).reduce(number), number % divisor);
+                }
+            }
+        }
+    }
 }

@@ -33,6 +33,9 @@ const MARK_PERIOD: Duration = Duration::from_secs(10);
 /// The maximum encoded size of an index build step. A longer command cannot be a build step, so it
 /// need not be decoded.
 const BUILD_STEP_BYTES_MAX: usize = 64;
+/// A build is left to its client until this long after the client's last step. A client takes large
+/// steps only while nothing else enters the log.
+const CLIENT_STEP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Chooses the next background command; at most one is in flight.
 pub(crate) struct Housekeeping<C: Clock> {
@@ -44,9 +47,10 @@ pub(crate) struct Housekeeping<C: Clock> {
     under_way: Arc<AtomicBool>,
     /// Set when a step of an index build that was proposed here has been applied.
     has_built: Arc<AtomicBool>,
-    /// The number of index build steps that have entered the log since the last proposal, capped at
-    /// 2.
-    build_steps: u32,
+    /// The index whose build step was proposed here, until that step enters the log.
+    own_step: Option<u32>,
+    /// The index of the last other step in this term, and when it entered the log.
+    client_step: Option<(u32, Duration)>,
     /// The last session that the expiry scan has examined; `None` between scans.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
     expiry: Arc<Mutex<ExpiryPace>>,
@@ -95,9 +99,12 @@ fn next_limit(limit: u32, took: Duration) -> u32 {
     }
 }
 
-fn is_build_step(kind: &EntryKind) -> bool {
-    matches!(kind, EntryKind::Command(bytes) if bytes.len() <= BUILD_STEP_BYTES_MAX
-        && matches!(Command::decode(bytes), Ok(Command::IndexBuildChunk { .. })))
+/// The id of the index, if the command is a build step.
+fn built_index(command: &Command) -> Option<u32> {
+    match command {
+        Command::IndexBuildChunk { index_id, .. } => Some(*index_id),
+        _ => None,
+    }
 }
 
 impl<C: Clock> Housekeeping<C> {
@@ -111,7 +118,8 @@ impl<C: Clock> Housekeeping<C> {
             next_session_expiry,
             under_way: Arc::default(),
             has_built: Arc::default(),
-            build_steps: 0,
+            own_step: None,
+            client_step: None,
             session_expiry_after: Arc::default(),
             expiry: Arc::default(),
             last_write: (None, Duration::ZERO),
@@ -129,7 +137,7 @@ impl<C: Clock> Housekeeping<C> {
     /// build step has been applied and no client is driving the build, as after a failover. If a
     /// client is driving it, a second step in flight would only make writes wait longer.
     pub fn continues_build(&self) -> bool {
-        self.build_steps == 1
+        self.client_step.is_none()
             && !self.under_way.load(Ordering::Acquire)
             && self.has_built.swap(false, Ordering::AcqRel)
     }
@@ -154,7 +162,8 @@ impl<C: Clock> Housekeeping<C> {
             return None;
         }
         self.has_built.store(false, Ordering::Release);
-        self.build_steps = 0;
+        self.own_step = built_index(command);
+        self.client_step.take_if(|_| self.own_step.is_some());
         let has_built = self.has_built.clone();
         let (under_way, session_expiry_after) =
             (self.under_way.clone(), self.session_expiry_after.clone());
@@ -205,11 +214,9 @@ impl<C: Clock> Housekeeping<C> {
             } => &persist.entries[..],
             _ => &[],
         });
-        // Count build steps up to two: a second one shows that a client is proposing steps too.
-        if self.under_way.load(Ordering::Acquire) || self.has_built.load(Ordering::Acquire) {
-            let steps = entries.clone().filter(|entry| is_build_step(&entry.kind));
-            self.build_steps = steps.fold(self.build_steps, |count, _| (count + 1).min(2));
-        }
+        entries
+            .clone()
+            .for_each(|entry| self.observe_builds(&entry.kind));
         if !self.expires_sessions {
             return;
         }
@@ -225,9 +232,31 @@ impl<C: Clock> Housekeeping<C> {
         }
     }
 
+    fn observe_builds(&mut self, entry: &EntryKind) {
+        match entry {
+            // A term begins, in which no client has proposed a step yet.
+            EntryKind::Noop => self.client_step = None,
+            EntryKind::Command(bytes) if bytes.len() <= BUILD_STEP_BYTES_MAX => {
+                if let Some(index_id) = Command::decode(bytes).ok().as_ref().and_then(built_index)
+                    && self.own_step.take_if(|own| *own == index_id).is_none()
+                {
+                    self.client_step = Some((index_id, self.clock.monotonic()));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn is_left_to_client(&self, command: &Command) -> bool {
+        self.client_step.is_some_and(|(index_id, seen)| {
+            built_index(command) == Some(index_id)
+                && self.clock.monotonic() < seen + CLIENT_STEP_TIMEOUT
+        })
+    }
+
     fn next_command(&mut self) -> Option<Command> {
         if let Some(command) = self.reader.read().background_command() {
-            return Some(command);
+            return Some(command).filter(|it| !self.is_left_to_client(it));
         }
         if !self.expires_sessions {
             return None;
@@ -366,11 +395,11 @@ mod tests {
         for (steps, continues) in [(1, true), (2, false)] {
             let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
             let reader = Arc::new(RwLock::new(machine.reader()));
-            let mut house = Housekeeping::new(ManualClock::default(), reader);
-            // Any proposal will do: only its reply matters.
-            let Some(Event::Propose { done, .. }) = house.next(crate::FEATURE_LEVEL, Some(None))
+            let clock = ManualClock::default();
+            let mut house = Housekeeping::new(clock.clone(), reader);
+            let Some(Event::Propose { done, .. }) = house.propose(&step, crate::FEATURE_LEVEL)
             else {
-                panic!("a mark of time is due");
+                panic!("nothing is in flight");
             };
             let persist = Some(consensus::Persist {
                 position: consensus::PersistPosition(1),
@@ -390,6 +419,16 @@ mod tests {
             done(ProposeOutcome::Applied { index: 1, reply });
             assert_eq!(house.continues_build(), continues);
             assert!(!house.continues_build());
+
+            assert_eq!(house.is_left_to_client(&step), !continues);
+            let (index_id, limit) = (7, 1);
+            assert!(!house.is_left_to_client(&Command::IndexBuildChunk { index_id, limit }));
+            clock.pass(CLIENT_STEP_TIMEOUT);
+            assert!(!house.is_left_to_client(&step));
+            house.observe_builds(&entry.kind);
+            assert!(house.is_left_to_client(&step));
+            house.observe_builds(&EntryKind::Noop);
+            assert!(!house.is_left_to_client(&step));
         }
     }
 

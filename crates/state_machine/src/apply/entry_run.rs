@@ -48,9 +48,19 @@ impl EntryRun {
         document: &RawDocument,
         id: &[u8],
     ) -> usize {
+        self.add_typed(index, keys, &index.entry_types(document), id)
+    }
+
+    /// Like [`EntryRun::add`], given the document's [`IndexEntry::entry_types`].
+    pub(super) fn add_typed(
+        &mut self,
+        index: &IndexEntry,
+        keys: &[Vec<u8>],
+        types: &[u8],
+        id: &[u8],
+    ) -> usize {
         let prefix = keyspace::index_prefix(index.id);
-        let types = index.entry_types(document);
-        let value = keyspace::index_entry_value(index.unique, id, &types);
+        let value = keyspace::index_entry_value(index.unique, id, types);
         let mut cost = 0;
         for key in keys {
             let (start, fields) = (self.bytes.len(), keyspace::shortened(key));

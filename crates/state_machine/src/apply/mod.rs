@@ -33,6 +33,7 @@ mod sequences;
 mod series_entries;
 mod sessions;
 mod shadow_entries;
+mod single_key;
 mod sorted_build;
 mod uniqueness;
 mod validation_warning;

@@ -6,6 +6,7 @@
 //! result does not depend on how many were prepared, or by which thread.
 
 use std::iter::Fuse;
+use std::slice;
 
 use bson::RawDocument;
 use document::Edition;
@@ -16,6 +17,7 @@ use super::Workers;
 use super::budget::Budget;
 use super::entry_run::EntryRun;
 use super::index_keys;
+use super::single_key::SingleKey;
 use crate::catalog::{CollectionEntry, IndexEntry, NewArrays};
 use crate::keyspace;
 use crate::limits::ENTRY_BYTES_MAX;
@@ -149,11 +151,14 @@ impl Preparation<'_> {
             is_whole: false,
         };
         let (mut own, mut total) = (Cost::default(), before);
+        let mut single = SingleKey::default();
         for (key, stored) in documents {
             if total.reaches(&self.limits) || own.index_bytes >= PART_INDEX_BYTES_MAX {
                 return (part, own);
             }
-            let Some(cost) = self.add_document(&mut part, keyspace::id_part(&key), &stored) else {
+            let Some(cost) =
+                self.add_document(&mut part, &mut single, keyspace::id_part(&key), &stored)
+            else {
                 return (part, own);
             };
             own.add(cost);
@@ -165,7 +170,13 @@ impl Preparation<'_> {
     }
 
     /// `None` unless the document is ordinary. Entries that were added until then are never taken.
-    fn add_document(&self, part: &mut Part, id: &[u8], stored: &[u8]) -> Option<Cost> {
+    fn add_document(
+        &self,
+        part: &mut Part,
+        single: &mut SingleKey,
+        id: &[u8],
+        stored: &[u8],
+    ) -> Option<Cost> {
         let document = RawDocument::from_bytes(stored).ok()?;
         let budget = Budget::new(self.edition);
         let mut cost = Cost {
@@ -174,18 +185,24 @@ impl Preparation<'_> {
             ..Cost::default()
         };
         for (index, run) in self.indexes.iter().zip(&mut part.runs) {
-            let (keys, multikey) =
-                index_keys::of_ordinary(&budget, self.collection, index, document, id)?;
-            if multikey {
-                let mut arrays = NewArrays::default();
-                arrays.add(index, document);
-                if !arrays.is_empty() {
-                    return None;
+            if single.generate(index, document).is_some() {
+                cost.entries += 1;
+                cost.index_bytes +=
+                    run.add_typed(index, slice::from_ref(&single.key), &single.types, id);
+            } else {
+                let (keys, multikey) =
+                    index_keys::of_ordinary(&budget, self.collection, index, document, id)?;
+                if multikey {
+                    let mut arrays = NewArrays::default();
+                    arrays.add(index, document);
+                    if !arrays.is_empty() {
+                        return None;
+                    }
                 }
+                cost.entries += keys.len().max(1);
+                cost.index_bytes += run.add(index, &keys, document, id);
+                cost.input_bytes = budget.input_bytes();
             }
-            cost.entries += keys.len().max(1);
-            cost.index_bytes += run.add(index, &keys, document, id);
-            cost.input_bytes = budget.input_bytes();
             if cost.index_bytes.max(cost.input_bytes) > DOCUMENT_COST_MAX {
                 return None;
             }

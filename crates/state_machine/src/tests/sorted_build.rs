@@ -205,6 +205,56 @@ fn every_step_is_the_same_however_its_keys_were_prepared() {
     }
 }
 
+#[test]
+fn the_shortcut_for_single_keys_gives_the_same_keys_and_types() {
+    let values = [
+        Bson::Int32(1),
+        Bson::Int64(1),
+        Bson::Double(-0.0),
+        Bson::Double(f64::NAN),
+        Bson::Null,
+        Bson::MinKey,
+        "Ä".into(),
+        Bson::Symbol("a".into()),
+        doc! { "0": 2.0 }.into(),
+        doc! { "0": { "x": "b" } }.into(),
+        doc! {}.into(),
+    ];
+    let document = |n: i32| {
+        let (a, b) = (n as usize % values.len(), n as usize / values.len());
+        // Arrays come last, because they end the preparation.
+        let b = values.get(b).cloned().unwrap_or_else(|| vec![n].into());
+        doc! { "_id": n, "a": values[a].clone(), "b": b }
+    };
+    let specs = [
+        doc! { "name": "plain", "key": { "a": -1, "b": 1 } },
+        doc! { "name": "dotted", "key": { "b.0": 1, "a": 1, "_id": 1 }, "unique": true },
+        doc! { "name": "collated", "key": { "b": 1 }, "collation": { "locale": "de", "strength": 1 } },
+    ];
+    let contents = |workers: Workers| {
+        let mut host = with_documents(130, document);
+        host.machine.use_workers(workers);
+        let (namespace, specs) = (places(), specs.iter().cloned().map(raw).collect());
+        let (start, applied) = (
+            Command::StartIndexBuild { namespace, specs },
+            host.machine.applied(),
+        );
+        let (index, term) = (applied.index + 1, applied.term);
+        let start = start.encode_for(crate::FEATURE_LEVEL_ENTRY_TYPES).unwrap();
+        host.machine.apply(index, term, &start).unwrap();
+        let first = host.snapshot().collection(&places()).unwrap().indexes[1].clone();
+        assert!(first.has_types);
+        let step = Command::IndexBuildChunk {
+            index_id: first.id,
+            limit: 2_000,
+        };
+        host.machine.apply(index + 1, term, &step.encode()).unwrap();
+        assert_eq!(positions(&host), [130; 3]);
+        host.contents()
+    };
+    assert!(contents(without_preparation) == contents(crate::apply::on_this_thread));
+}
+
 fn any_value() -> impl Strategy<Value = Bson> {
     prop_oneof![
         12 => (0..150).prop_map(Bson::Int32),

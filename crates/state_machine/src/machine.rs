@@ -229,6 +229,7 @@ impl StateMachine {
                 let mut failed = self.shared.failed_builds.lock();
                 failed.record(&self.applied.catalog, &catalog, error);
             }
+            self.engine.expect_sorted(catalog.builds_without_lookups());
             self.applied.catalog = Arc::new(catalog);
             self.applied.catalog_since = index;
         }

@@ -179,6 +179,10 @@ pub trait Engine: Send + Sync + 'static {
         self.write(version, &Vec::from_iter(entries.iter().map(owned)));
     }
 
+    /// Announces whether more calls of [`Engine::write_sorted`] follow, whose keys are not read until
+    /// the last one. Meanwhile their tables accumulate, to be merged in one pass.
+    fn expect_sorted(&self, _is_expected: bool) {}
+
     /// The highest version that a restart would find. Everything after it must be replayed.
     fn durable_version(&self) -> Option<Version>;
 

@@ -46,6 +46,7 @@ pub(crate) mod deleted_prefixes;
 pub(crate) mod deletion;
 pub(crate) mod directory;
 pub(crate) mod extent;
+mod external_sort;
 pub(crate) mod flush;
 pub(crate) mod garbage;
 mod invariants;
@@ -106,6 +107,8 @@ pub(crate) struct Shared {
     /// Set if the active memtable deletes or supersedes whole tables, whose space is freed only
     /// after the flush, or has many sorted batches.
     wants_early_flush: AtomicBool,
+    /// See [`Engine::expect_sorted`].
+    expects_sorted: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -244,6 +247,7 @@ impl LsmEngine {
             is_upgraded: AtomicBool::new(list.format == TableFormat::Current),
             allows_deltas: AtomicBool::new(tables.has_deltas),
             wants_early_flush: AtomicBool::new(false),
+            expects_sorted: AtomicBool::new(false),
             lists: Lists::new(list),
             dead_ranges: DeadRanges::default(),
             entries_skipped: AtomicU64::new(0),
@@ -480,6 +484,13 @@ impl Engine for LsmEngine {
         self.write_beside_memtable(version, entries);
     }
 
+    fn expect_sorted(&self, is_expected: bool) {
+        let shared = &self.shared;
+        if shared.expects_sorted.swap(is_expected, Ordering::Relaxed) && !is_expected {
+            shared.maintenance.want_compaction();
+        }
+    }
+
     fn durable_version(&self) -> Option<Version> {
         self.shared.views.current().durable
     }
@@ -614,7 +625,7 @@ impl Engine for LsmEngine {
 
     fn runs_waiting(&self) -> u64 {
         let view = self.shared.views.current();
-        (view.sealed.len() + view.tables.level_0_runs) as u64
+        (view.sealed.len() + view.tables.level_0_backlog) as u64
     }
 
     fn stats(&self) -> EngineStats {
@@ -625,7 +636,7 @@ impl Engine for LsmEngine {
             sealed_memtables: view.sealed.len() as u64,
             sealed_bytes: view.sealed.iter().map(SealedMemtable::size).sum(),
             tables: view.tables.tables as u64,
-            level_0_runs: view.tables.level_0_runs as u64,
+            level_0_runs: view.tables.level_0_backlog as u64,
             disk_bytes: view.tables.disk_bytes,
             cache_bytes: cache.bytes(),
             table_memory_bytes: cache.pinned_bytes(),

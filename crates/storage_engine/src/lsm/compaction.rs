@@ -6,12 +6,14 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::engine::{Reclaim, Version};
 use crate::files::is_disk_full;
 use crate::lsm::Shared;
+use crate::lsm::external_sort::may_accumulate;
 use crate::lsm::garbage::{Garbage, Survey};
 use crate::lsm::invariants::check_compaction;
 use crate::lsm::list::{Edit, Run, RunId, TableList, Tier};
@@ -259,6 +261,12 @@ impl Compactor {
                 && list.tier(Tier::Level0).len() < runs_max
                 && shared.maintenance.awaits_window(durable(shared))
         };
+        let waits_for_sort = |plan: &Compaction| {
+            plan.reason == Reason::Level0
+                && shared.expects_sorted.load(Ordering::Relaxed)
+                && !picker.options.saves_space
+                && may_accumulate(list.tier(Tier::Level0), picker.options.level_0_trigger)
+        };
         let is_free = |plan: &Compaction| {
             running
                 .iter()
@@ -267,7 +275,7 @@ impl Compactor {
         // Rewrites that purge deleted prefixes have the lowest priority. Otherwise a stream of
         // prefix deletions could starve level 0 compaction.
         let picked = picker.pick(&running);
-        let plan = picked.filter(|plan| !waits_for_window(plan));
+        let plan = picked.filter(|plan| !waits_for_sort(plan) && !waits_for_window(plan));
         let is_run_free = |run: &Run| is_free(&Compaction::rewrite(run, &[]));
         let purging = rewrites.into_iter().find(is_free).map(|it| (it, 1.0));
         let rewrite =

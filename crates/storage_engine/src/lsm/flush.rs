@@ -15,6 +15,7 @@ use crate::fault::FaultContext;
 use crate::files::is_disk_full;
 use crate::lsm::Shared;
 use crate::lsm::extent::{Extent, kind};
+use crate::lsm::external_sort;
 use crate::lsm::invariants::check_flush;
 use crate::lsm::maintenance::report;
 use crate::lsm::manifest::format_3::RUNS_MAX;
@@ -107,6 +108,7 @@ fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -
     let replaced = shared.change_list(Some(sealed), |list| {
         for (table, extent) in tables {
             list.push_flushed(table, Some(Arc::new(extent)));
+            list.runs[0].is_bulk = external_sort::is_bulk(sealed);
         }
         if !sealed.deleted.is_empty() {
             Arc::make_mut(&mut list.deleted).extend(sealed.deleted.iter().cloned());

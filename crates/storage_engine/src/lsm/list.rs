@@ -43,6 +43,8 @@ pub(crate) struct Run {
     pub bytes: u64,
     /// The key range of each kind of key, if known. Only a level 0 run with one table has this.
     pub extent: Option<Arc<Extent>>,
+    /// Whether it was flushed from sorted batches; see [`super::external_sort`].
+    pub is_bulk: bool,
 }
 
 impl Run {
@@ -55,6 +57,7 @@ impl Run {
             bytes: tables.iter().map(|table| table.summary.bytes).sum(),
             tables: tables.into(),
             extent: None,
+            is_bulk: false,
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::engine::Version;
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
+use crate::lsm::external_sort;
 use crate::lsm::list::{Run, TableList, Tier};
 use crate::lsm::memtable;
 use crate::lsm::order::{Direction, KeyRange, Versioned, compare};
@@ -23,6 +24,8 @@ pub(crate) struct Tables {
     pub number: u64,
     pub tables: usize,
     pub level_0_runs: usize,
+    /// See [`external_sort::backlog`].
+    pub level_0_backlog: usize,
     pub disk_bytes: u64,
     pub entries: u64,
     pub has_deltas: bool,
@@ -41,6 +44,7 @@ impl Tables {
             number: self.number + 1,
             tables: list.tables().count(),
             level_0_runs: list.tier(Tier::Level0).len(),
+            level_0_backlog: external_sort::backlog(list.tier(Tier::Level0)),
             disk_bytes: sum(|table| table.file_bytes),
             entries: sum(|table| table.entries),
             has_deltas: list.tables().any(|table| table.summary.has_deltas),

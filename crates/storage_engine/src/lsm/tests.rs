@@ -13,6 +13,7 @@ mod ageing;
 mod column_blocks;
 mod crashes;
 mod deltas;
+mod external_sort;
 mod files;
 mod merging;
 mod rollback;

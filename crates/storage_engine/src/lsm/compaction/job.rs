@@ -263,7 +263,7 @@ impl Job {
             && own.order(next).is_gt()
         {
             let place = 1 + later.partition_point(|it| own.order(it).is_gt());
-            (0..place).for_each(|at| self.sources.swap(at, at + 1));
+            self.sources[..=place].rotate_left(1);
         }
         Ok(())
     }

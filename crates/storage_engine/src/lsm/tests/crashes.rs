@@ -19,6 +19,7 @@ fn options() -> Options {
 
 enum Change {
     Write(LoggedBatch),
+    Sorted(SortedEntries),
     DeletePrefix(Vec<u8>),
 }
 
@@ -49,6 +50,7 @@ fn apply(engine: &dyn Engine, version: Version, change: &Change) {
             engine.write(version, &Vec::from_iter(deletes.cloned()));
         }
         Change::Write(batch) => engine.write(version, batch),
+        Change::Sorted(entries) => engine.write_sorted(version, entries.clone()),
         Change::DeletePrefix(prefix) => engine.delete_prefix(version, prefix),
     }
 }
@@ -109,6 +111,23 @@ impl Run {
         if self.engine.wants_rotation() {
             self.engine.rotate();
         }
+    }
+
+    /// Writes some bulk runs, as an index build does.
+    fn build(&mut self) {
+        self.engine.expect_sorted(true);
+        for _ in 0..self.below(14) {
+            let prefix = [b'k', 0, 0, 0, self.kinds[2]];
+            let keys = (0..40).map(|_| [&prefix[..], &self.below(KEYS).to_be_bytes()].concat());
+            let (keys, value) = (BTreeSet::from_iter(keys), [self.newest() as u8; 64]);
+            self.log(Change::Sorted(
+                keys.iter().map(|key| (&key[..], &value[..])).collect(),
+            ));
+            self.engine.rotate();
+            self.maintain();
+        }
+        let continues = self.below(3) == 0;
+        self.engine.expect_sorted(continues);
     }
 
     fn append_large(&mut self) {
@@ -245,6 +264,7 @@ impl Run {
 fn reads_equal_the_model_through_faults_and_partial_compactions() {
     let seeds = std::env::var("ENGINE_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     let (mut truncated, mut deepest, mut has_deltas) = (0, 0, false);
+    let mut bulk_runs = 0;
     for seed in 0..seeds {
         println!("seed {seed}");
         let mut run = Run::new(seed);
@@ -270,11 +290,13 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
                     run.engine.reclaim(reclaim);
                 }
                 440..460 => run.append_large(),
+                460..463 => run.build(),
                 _ => run.maintain(),
             }
             let list = run.engine.shared.lists.current();
             truncated += usize::from(list.tables().any(|table| table.summary.is_truncated));
             has_deltas |= run.engine.stats().has_deltas;
+            bulk_runs = bulk_runs.max(list.runs.iter().filter(|it| it.is_bulk).count());
             deepest = deepest.max(list.tier(list::Tier::Upper).len());
         }
         run.restart();
@@ -293,6 +315,6 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
             list.tables().count()
         );
     }
-    assert!(has_deltas);
+    assert!(has_deltas && bulk_runs >= 8, "{bulk_runs}");
     assert!(truncated > 0 && deepest >= 4, "{truncated} {deepest}");
 }

@@ -23,6 +23,9 @@ mod idle_cores;
 mod macos;
 mod memory;
 pub mod panics;
+// Calls `madvise`.
+#[allow(unsafe_code)]
+mod prefault;
 // Calls `getrusage`.
 #[allow(unsafe_code)]
 mod process_usage;
@@ -33,8 +36,6 @@ mod resources;
 pub mod shortcut;
 mod simulated_disk;
 // Calls `sched_setattr`, `sched_getattr` and `getrusage`, which no library wraps safely.
-#[allow(unsafe_code)]
-mod prefault;
 #[allow(unsafe_code)]
 mod thread;
 // Calls `sync_file_range`.

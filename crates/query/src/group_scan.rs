@@ -68,8 +68,8 @@ impl GroupScan {
         let is_suitable = |index: &IndexEntry| {
             index.kind.is_ordered()
                 && !index.is_id()
-// Otherwise a document could be fetched for each of its entries.
-&& (!index.multikey || planned.plan.covers_filter && !group.separates_missing)
+                // Otherwise a document could be fetched for each of its entries.
+                && (!index.multikey || planned.plan.covers_filter && !group.separates_missing)
                 && index.collation == find.collation
                 && !index.fields.iter().any(|(path, _)| path.has_positions())
         };

@@ -27,7 +27,7 @@ impl Series {
 
     fn create_index(&mut self, key: Document) {
         self.database
-            .create_index(raw(&doc! { "key": key, "name": "i" }))
+            .create_index(raw(&doc! { "key": key, "name": "i", "perSeries": true }))
             .unwrap();
     }
 
@@ -276,6 +276,7 @@ fn answers_equal_those_without_indexes_during_writes_builds_and_conversions() {
                 let specs = numbers.map(|it| {
                     let mut spec = specs[it].clone();
                     spec.insert("name", it.to_string());
+                    spec.insert("perSeries", it + 1 < specs.len());
                     raw(&spec)
                 });
                 let (namespace, specs) = (namespace(), specs.into());
@@ -378,14 +379,20 @@ fn only_an_index_with_the_time_field_is_converted_when_a_key_has_too_many_series
 }
 
 #[test]
-fn an_index_from_level_9_keeps_its_entries_per_measurement() {
-    let mut series = Series::new();
-    series.database.feature_level = 9;
-    series.create_index(doc! { "m.id": 1, "t": 1 });
-    series.insert(readings(3, 5));
-    series.database.feature_level = 10;
-    series.insert(readings(3, 5));
-    assert_eq!(series.entries(), 30);
+fn entries_per_series_need_the_option_level_10_and_meta_fields() {
+    for (level, field) in [(9, "m.id"), (10, "v")] {
+        let mut series = Series::new();
+        series.database.feature_level = level;
+        let spec = doc! { "key": { field: 1 }, "name": "i", "perSeries": true };
+        let error = series.database.create_index(raw(&spec)).unwrap_err();
+        assert!(error.to_string().contains("perSeries"), "{error}");
+        let spec = doc! { "key": { "m.id": 1, "t": 1 }, "name": "i" };
+        series.database.create_index(raw(&spec)).unwrap();
+        series.insert(readings(3, 5));
+        series.database.feature_level = 10;
+        series.insert(readings(3, 5));
+        assert_eq!(series.entries(), 30);
+    }
 }
 
 #[test]

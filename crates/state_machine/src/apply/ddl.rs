@@ -366,6 +366,11 @@ pub(super) fn create_indexes(
         .iter()
         .map(|spec| parse_index_spec(spec, overlay.edition))
         .collect::<Result<Vec<_>, CommandError>>()?;
+    // Members of earlier releases reject the option with any value.
+    if !overlay.new_indexes_have_types && requests.iter().any(|it| it.per_series.is_some()) {
+        let message = "the index option 'perSeries' needs feature level 10".to_owned();
+        return Err(CommandError::InvalidIndexSpecificationOption { message }.into());
+    }
     let created_collection = overlay.collection(namespace).is_none();
     let mut collection = ensure_collection(overlay, namespace)?;
     if collection.is_view() {
@@ -437,13 +442,21 @@ fn add_index(
             complete: false,
         }
     };
+    let is_per_series = request.per_series == Some(true);
     let mut index = request.into_entry(id, state);
     index.has_types = overlay.new_indexes_have_types && index.kind.is_ordered();
     index.records_ambiguous_names =
         overlay.new_indexes_have_types && matches!(index.kind, IndexKind::Wildcard(_));
-    if let Some(series) = collection.time_series() {
-        index.per_series =
-            SeriesIndex::of(series, &index, || overlay.catalog_mut().take_index_id());
+    if is_per_series {
+        let take_id = || overlay.catalog_mut().take_index_id();
+        index.per_series = collection
+            .time_series()
+            .and_then(|series| SeriesIndex::of(series, &index, take_id));
+        if index.per_series.is_none() {
+            let message = "'perSeries' needs an ascending or descending index on meta fields of a time series, \
+                           optionally followed by the time field, that is neither sparse nor partial".to_owned();
+            return Err(CommandError::CannotCreateIndex { message }.into());
+        }
     }
     if index.prepares_unique() {
         index.shadow = Some(Shadow::new(overlay.catalog_mut().take_index_id(), empty));

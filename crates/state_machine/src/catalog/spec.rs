@@ -70,6 +70,8 @@ pub(crate) struct IndexRequest {
     pub(crate) wildcard_projection: Option<RawDocumentBuf>,
     pub(crate) unique: bool,
     pub(crate) prepare_unique: bool,
+    /// The `perSeries` option; see `time_series/series_index.rs`.
+    pub(crate) per_series: Option<bool>,
     pub(crate) sparse: bool,
     /// Whether `listIndexes` shows `sparse` even if it is false.
     pub(crate) shows_sparse: bool,
@@ -99,6 +101,7 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "background",
         "v",
         "dropDups",
+        "perSeries",
         "ns",
     ];
     [
@@ -129,7 +132,7 @@ pub(crate) fn parse_index_spec(
     let mut name = None;
     let (mut unique, mut sparse, mut hidden) = (false, false, false);
     let mut prepare_unique = false;
-    let mut background = None;
+    let (mut background, mut per_series) = (None, None);
     let mut expire_after_seconds = None;
     let mut partial = None;
     let mut wildcard_projection = None;
@@ -143,6 +146,7 @@ pub(crate) fn parse_index_spec(
             ("unique", value) => unique = parse_flag(value, "unique")?,
             (shadow::PREPARE, value) => prepare_unique = parse_flag(value, shadow::PREPARE)?,
             ("sparse", value) => sparse = parse_flag(value, "sparse")?,
+            ("perSeries", value) => per_series = Some(parse_flag(value, "perSeries")?),
             ("hidden", value) => hidden = parse_flag(value, "hidden")?,
             ("background", value) => background = Some(parse_flag(value, "background")?),
             (expiry::OPTION, value) => expire_after_seconds = Some(expiry::parse_seconds(value)?),
@@ -225,6 +229,7 @@ pub(crate) fn parse_index_spec(
         wildcard_projection,
         unique,
         prepare_unique,
+        per_series,
         sparse,
         shows_sparse: edition >= Edition::Fourth && document::raw::field(spec, "sparse").is_some(),
         unused_options,
@@ -360,6 +365,7 @@ impl IndexRequest {
             wildcard_projection: None,
             unique: true,
             prepare_unique: false,
+            per_series: None,
             sparse: false,
             shows_sparse: false,
             unused_options: RawDocumentBuf::new(),
@@ -401,6 +407,9 @@ impl IndexRequest {
         }
         if self.prepare_unique {
             spec.append(cstr!("prepareUnique"), true);
+        }
+        if self.per_series == Some(true) {
+            spec.append(cstr!("perSeries"), true);
         }
         if let Some(projection) = &self.wildcard_projection {
             spec.append(cstr!("wildcardProjection"), &**projection);

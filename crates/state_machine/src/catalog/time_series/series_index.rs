@@ -1,4 +1,5 @@
-//! Indexes with one entry per series and key, instead of one per measurement.
+//! Indexes with one entry per series and key, instead of one per measurement. They are opt-in
+//! (`perSeries`), because some queries on short series are slower with them.
 //!
 //! All measurements of a series have the same keys in the meta fields, and are stored in time
 //! order. So an entry needs neither the time nor the measurement:

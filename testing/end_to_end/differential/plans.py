@@ -1,7 +1,6 @@
 """Compares the work of plans on a large collection: keys and documents examined, and blocking sorts."""
 
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
@@ -45,23 +44,6 @@ class Work:
 
     def __str__(self) -> str:
         return f"{self.keys} keys, {self.documents} documents: {' '.join(self.stages + self.indexes)}"
-
-
-@dataclass(frozen=True)
-class KnownExcess:
-    reason: str
-    # Takes the command, MongoDB's work and ours.
-    applies: Callable[[Document, Work, Work], bool]
-
-
-KNOWN_EXCESSES = [
-    KnownExcess(
-        "`DISTINCT_SCAN` steps over short runs of equal keys, where MongoDB seeks without reporting it",
-        lambda _, theirs, ours: (
-            "DISTINCT_SCAN" in theirs.stages and "DISTINCT_SCAN" in ours.stages and ours.cost <= _SEEK_COST * theirs.keys
-        ),
-    ),
-]
 
 
 def _stages(stage: Document) -> Iterator[Document]:
@@ -129,8 +111,7 @@ def _load(server: Server, collection: str, index_set: str) -> float:
 
 
 def compare(mongod: Server, cstore: Server, seed: int) -> bool:
-    """Prints every different answer and every excess that is not known. Returns whether there was none."""
-    known: Counter[str] = Counter()
+    """Prints every different answer and every excess. Returns whether there was none."""
     failures = cheaper = 0
     index_sets = [*large.INDEX_SETS, _SERIES, _INDEXED_SERIES]
     for index_set in index_sets:
@@ -141,24 +122,22 @@ def compare(mongod: Server, cstore: Server, seed: int) -> bool:
             is_series = index_set not in large.INDEX_SETS
             command = large_series.query(random, collection) if is_series else large.query(random, collection, index_set)
             theirs, ours = _work(mongod, command), _work(cstore, command)
+            if "DISTINCT_SCAN" in theirs.stages and "DISTINCT_SCAN" in ours.stages:
+                # MongoDB skips to each of these keys, but reports no seeks for this stage.
+                theirs = replace(theirs, seeks=theirs.keys)
             if is_series:
                 # MongoDB reads whole buckets, and a block of ours can be larger than a bucket.
                 theirs = replace(theirs, keys=0, seeks=0, documents=round(theirs.documents * bucket_size), stages=("COLLSCAN", "SORT"))
                 access = "FETCH" if "FETCH" in ours.stages else "COLLSCAN"
                 ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=(access,))
             cheaper += theirs.exceeds(ours)
-            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs, ours)), None)
             is_wrong = _answer(mongod, command) != _answer(cstore, command)
-            if is_wrong or ours.exceeds(theirs) and reason is None:
+            if is_wrong or ours.exceeds(theirs):
                 failures += 1
                 print(f"{'wrong result' if is_wrong else 'excess'}: {command}\n  MongoDB: {theirs}\n  cstore:  {ours}\n")
-            elif reason and ours.exceeds(theirs):
-                known[reason] += 1
         for server in (mongod, cstore):
             server.require({"drop": collection})
     queries = _QUERIES_PER_INDEX_SET * len(index_sets)
     print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB")
-    for reason, count in known.items():
-        print(f"  {count} with a known excess: {reason}")
     print(flush=True)
     return failures == 0

@@ -164,3 +164,26 @@ fn a_collection_scan_does_not_replace_a_long_branch_that_fetches_nothing() {
     );
     assert_eq!(work(&database, &filter, &page(0, 3)), [3, 2_001, 3]);
 }
+
+#[test]
+fn a_covered_branch_on_a_partial_index_keeps_the_arrays_of_other_branches() {
+    let mut database = with_indexes(&[doc! { "key": { "n": 1 } }]);
+    let spec = doc! { "name": "partial", "key": { "k": 1, "m.y": 1 }, "partialFilterExpression": { "k": 9 } };
+    database.create_index(raw(&spec)).unwrap();
+    let stages = [
+        doc! { "$match": { "$or": [{ "k": 9 }, { "n": 5 }] } },
+        doc! { "$project": { "_id": 0, "m.y": 1 } },
+    ];
+    let (found, work) = measure(&database, pipeline(&stages));
+    assert_eq!(
+        (found, work.documents),
+        (vec![doc! { "m": [{ "y": 5 }] }], 1)
+    );
+}
+
+#[test]
+fn a_sparse_index_of_a_shared_condition_is_scanned_once() {
+    let database = with_indexes(&[doc! { "key": { "n": 1 }, "sparse": true }]);
+    let filter = doc! { "n": { "$lt": 100 }, "$or": [{ "k": 1 }, { "c": 2 }, { "rare": 1 }] };
+    assert_eq!(work(&database, &filter, &[]), [27, 100, 100]);
+}

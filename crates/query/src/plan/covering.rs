@@ -223,6 +223,8 @@ impl Member {
                     Member::copy(&member.below, inner, row);
                     row.end(start);
                 }
+                // Another branch of a union may find a document that this partial index omits.
+                Some(array @ RawBsonRef::Array(_)) => row.append(&member.name, array),
                 _ => {}
             }
         }

@@ -52,7 +52,7 @@ pub(super) fn plans(
             has_member_branch: false,
         };
         for plan in planner.plans(disjuncts)? {
-            if planner.has_member_branch || has_exclusion(&plan) {
+            if planner.has_member_branch || has_exclusion(&plan) || repeats_one_scan(&plan) {
                 unions.wide.push(plan);
             } else {
                 unions.narrow.push(plan);
@@ -73,6 +73,12 @@ fn has_exclusion(plan: &Plan) -> bool {
         .iter()
         .filter(|it| it.index.kind.is_ordered());
     ordered.any(|scan| !bounds::is_selective(&scan.bounds[0]))
+}
+
+/// Whether all branches read the same entries, as when only a shared condition uses a sparse index.
+fn repeats_one_scan(plan: &Plan) -> bool {
+    matches!(&plan.access, Access::Union(union) if union.branches.len() > 1
+        && union.branches.windows(2).all(|it| it[0].index.id == it[1].index.id && it[0].bounds == it[1].bounds))
 }
 
 /// Index scans that together find all matches of some branches.

@@ -392,6 +392,9 @@ fn entries_per_series_need_the_option_level_10_and_meta_fields() {
         series.database.feature_level = 10;
         series.insert(readings(3, 5));
         assert_eq!(series.entries(), 30);
+        let changed = doc! { "key": { "m.id": 1, "t": 1 }, "name": "i", "perSeries": true };
+        let error = series.database.create_index(raw(&changed)).unwrap_err();
+        assert!(error.to_string().contains("different options"), "{error}");
     }
 }
 

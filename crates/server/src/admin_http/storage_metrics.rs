@@ -94,7 +94,7 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
         ),
         (
             "cstore_engine_level_0_runs",
-            "Sorted runs in level 0 awaiting compaction; writes stall above 20.",
+            "Sorted runs in level 0 awaiting compaction; writes stall above 20. Five runs of an index build count as one.",
             "gauge",
             engine.level_0_runs,
         ),

@@ -368,7 +368,8 @@ pub(super) fn create_indexes(
         .collect::<Result<Vec<_>, CommandError>>()?;
     // Members of earlier releases reject the option with any value.
     if !overlay.new_indexes_have_types && requests.iter().any(|it| it.per_series.is_some()) {
-        let message = "the index option 'perSeries' needs feature level 10".to_owned();
+        let message =
+            "the index option 'perSeries' needs feature level 10, and no transaction".to_owned();
         return Err(CommandError::InvalidIndexSpecificationOption { message }.into());
     }
     let created_collection = overlay.collection(namespace).is_none();

@@ -163,6 +163,7 @@ fn step(
 ) -> Result<(BuiltChunk, Vec<u32>), Stop> {
     let mut limit = limit.clamp(1, SORTED_BUILD_CHUNK_MAX);
     if index.per_series.is_some() {
+        let limit = limit.min(INDEX_BUILD_CHUNK_MAX);
         let chunk = add_series(overlay, collection, index, scanned, limit)?;
         return Ok((chunk, vec![index.id]));
     }

@@ -318,9 +318,10 @@ impl Catalog {
             .filter_map(|(index, collection)| Some((*index, self.collection_by_id(*collection)?)))
     }
 
-    /// Whether indexes are being built, and none of them looks up its entries to find duplicates.
+    /// Whether indexes are being built, and none of them looks up its own entries.
     pub(crate) fn builds_without_lookups(&self) -> bool {
         let mut indexes = self.building_indexes().map(|(id, it)| it.index_by_id(id));
-        !self.building.is_empty() && indexes.all(|index| index.is_some_and(|it| !it.unique))
+        !self.building.is_empty()
+            && indexes.all(|index| index.is_some_and(|it| !it.unique && it.per_series.is_none()))
     }
 }

@@ -89,7 +89,7 @@ pub(crate) struct IndexRequest {
     pub(crate) expire_after_seconds: Option<i32>,
 }
 
-/// Whether MongoDB knows an option of this name.
+/// Whether this is an option of MongoDB, or one of our extensions.
 pub(super) fn is_known_option(name: &str) -> bool {
     const PLAIN: &[&str] = &[
         "key",
@@ -525,6 +525,8 @@ impl IndexRequest {
             match (index.name == self.name, same_key, same_options) {
                 (true, true, true)
                     if index.hidden != self.hidden
+                        || self.per_series == Some(true)
+                            && index.spec.get_bool("perSeries").is_err()
                         || index.prepares_unique() != self.prepare_unique
                         || index.expire_after_seconds != self.expire_after_seconds =>
                 {

@@ -56,7 +56,7 @@ fn has_no_effect(name: &str, value: RawBsonRef<'_>) -> bool {
             .iter()
             .all(|option| option.is_ok_and(|(engine, _)| engine == "wiredTiger")),
         ("bucketSize", _) => true,
-        ("prepareUnique" | "clustered", RawBsonRef::Boolean(false)) => true,
+        ("prepareUnique" | "clustered" | "perSeries", RawBsonRef::Boolean(false)) => true,
         _ => false,
     }
 }

@@ -138,7 +138,7 @@ pub(crate) fn run_compactions(shared: &Shared) {
 }
 
 /// The fraction of the full throttling pause to sleep: 1 while level 0 has few runs, falling to 0
-/// as they accumulate.
+/// as they accumulate. Bulk runs count in full here, because a finished index is read from all of them.
 fn pause_fraction(shared: &Shared) -> f64 {
     let trigger = usize::from(shared.options.level_0_tables_max);
     let runs = shared.views.current().tables.level_0_runs;

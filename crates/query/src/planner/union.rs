@@ -78,7 +78,7 @@ fn has_exclusion(plan: &Plan) -> bool {
 /// Whether all branches read the same entries, as when only a shared condition uses a sparse index.
 fn repeats_one_scan(plan: &Plan) -> bool {
     matches!(&plan.access, Access::Union(union) if union.branches.len() > 1
-        && union.branches.windows(2).all(|it| it[0].index.id == it[1].index.id && it[0].bounds == it[1].bounds))
+        && union.branches.windows(2).all(|it| it[0].index.id == it[1].index.id && it[0].index.kind.is_ordered() && it[0].bounds == it[1].bounds))
 }
 
 /// Index scans that together find all matches of some branches.

@@ -64,7 +64,7 @@ pub(super) fn applies(
         && !scans.iter().any(has_runs)
         // Keys are counted about as fast as vectors are.
         && !(plan.covers_filter && wanted.is_count())
-&& fits_cache(state, collection)
+        && fits_cache(state, collection)
         && state.counts(&collection.namespace).is_some_and(|it| it.documents >= DOCUMENTS_MIN)
         && selectivity::is_supported(&plan.access)
         && !wanted.filter_may_fail()

@@ -110,7 +110,8 @@ impl<'a> Survey<'a> {
                 extracted += 1;
             }
         }
-        if let Some(last_use) = self.last_use.as_ref().filter(|_| self.is_declined) {
+        let is_useless = self.is_declined && self.interrupt.reason().is_none();
+        if let Some(last_use) = self.last_use.as_ref().filter(|_| is_useless) {
             last_use.was_useless();
         }
     }

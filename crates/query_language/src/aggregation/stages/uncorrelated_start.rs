@@ -27,7 +27,7 @@ pub(super) struct UncorrelatedStart {
     start: RawArrayBuf,
     pub rest: RawArrayBuf,
     has_run: AtomicBool,
-    /// `None` if the rows are too large or random.
+    /// `None` if the rows are too large or random, or the start has failed.
     rows: OnceLock<Option<(Arc<RawArrayBuf>, MemoryShare)>>,
 }
 
@@ -62,7 +62,9 @@ impl UncorrelatedStart {
         context: &Context,
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if self.has_run.swap(true, Ordering::Relaxed) && self.rows.get().is_none() {
-            let rows = self.collect(from, context)?;
+            // The start alone may fail on a field that the whole sub-pipeline never computes. Any
+            // other error recurs there.
+            let rows = self.collect(from, context).unwrap_or(None);
             self.rows.get_or_init(|| rows);
         }
         let rows = self.rows.get().and_then(Option::as_ref);

@@ -92,8 +92,8 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn reduction_equals_the_remainder(number: u64, divisor: u64, shift in 0..64) {
-            for divisor in [(divisor >> shift).max(1), 1 << shift, u64::MAX] {
+        fn reduction_equals_the_remainder(number in 0..=u64::MAX, divisor in 0..=u64::MAX, shift in 0..u64::BITS) {
+            for divisor in [u64::max(divisor >> shift, 1), 1 << shift, u64::MAX] {
                 for number in [number, 0, divisor - 1, number - number % divisor, u64::MAX] {
                     assert_eq!(Modulus::new(divisor).reduce(number), number % divisor);
                 }

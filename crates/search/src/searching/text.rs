@@ -27,6 +27,9 @@ use crate::memory::Reservation;
 const FIRST_HITS: usize = 1_000;
 /// The peak memory of one hit while it is ranked, without its sort key and score details.
 const HIT_BYTES: usize = 160;
+/// An ordinary first page is bounded by the number of cursors. Charging it would reject cursors that
+/// earlier releases accept.
+const FREE_PAGE_BYTES_MAX: usize = FIRST_HITS * HIT_BYTES;
 /// The number of indexing steps without progress after which a search stops waiting for the build
 /// and scans the collection instead.
 const IDLE_STEPS_MAX: usize = 100;
@@ -122,7 +125,8 @@ impl Rows {
         };
         let owned_bytes: usize = hits.iter().map(owned_bytes).sum();
         let slots_bytes = hits.capacity() * size_of::<(Key, Hit)>();
-        self.memory.insist(slots_bytes + owned_bytes);
+        let bytes = Some(slots_bytes + owned_bytes).filter(|it| *it > FREE_PAGE_BYTES_MAX);
+        self.memory.insist(bytes.unwrap_or(0));
         let key_bytes = last.as_ref().map_or(0, Position::bytes);
         self.hit_bytes = HIT_BYTES + key_bytes + 2 * owned_bytes / hits.len().max(1);
         self.after = last.filter(|_| hits.len() == wanted);

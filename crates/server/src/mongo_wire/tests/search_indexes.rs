@@ -260,6 +260,8 @@ async fn hits_are_charged_and_paged_while_the_query_memory_is_in_use() {
             all_spare - spare_bytes >= 3_500 * 64,
             "the hits are charged"
         );
+        let first_page_bytes = all_spare - ids(10).await.1;
+        assert!(first_page_bytes < 32 << 10, "{first_page_bytes}");
         others.count(all_spare);
         assert!(ids(1).await.0 == expected);
         others.count(0);

@@ -20,62 +20,65 @@ fn indexed() -> Database {
     database
 }
 
-/// The initials of the plans of five executions, which must all have the same result.
-fn plans(
-    database: &mut Database,
-    filter: &Document,
-    value: &Document,
-    between: fn(&mut Database),
-) -> String {
-    let stages = [
+fn report(filter: &Document, value: &Document) -> [Document; 2] {
+    [
         doc! { "$match": filter },
         doc! { "$group": { "_id": null, "r": value, "n": { "$sum": 1 } } },
-    ];
-    let runs = [(); 5].map(|()| {
-        between(database);
-        measure(database, pipeline(&stages))
-    });
-    assert!(
-        runs.iter().all(|it| it.0.len() == 1 && it.0 == runs[0].0),
-        "{stages:?}"
-    );
-    runs.iter().map(|it| &it.1.plans[0][..1]).collect()
+    ]
+}
+
+/// The initial of the plan.
+fn plan(database: &Database, stages: &[Document]) -> String {
+    measure(database, pipeline(stages)).1.plans[0][..1].to_owned()
+}
+
+/// Caches the vectors of the fields that the tests use, with scans that no index serves.
+fn cache_vectors(database: &Database) {
+    let sums =
+        doc! { "_id": "$s", "k": { "$sum": "$k" }, "j": { "$sum": "$j" }, "v": { "$sum": "$v" } };
+    for _ in 0..2 {
+        assert_eq!(plan(database, &[doc! { "$group": &sums }]), "C");
+    }
 }
 
 #[test]
-fn repetitions_extract_vectors_in_steps_and_then_scan_them() {
-    let mut database = indexed();
+fn cached_vectors_replace_an_unselective_index() {
+    let (cold, warm) = (indexed(), indexed());
+    cache_vectors(&warm);
     let (tenth, sum, push) = (
         doc! { "k": { "$lt": 10 } },
         doc! { "$sum": "$v" },
         doc! { "$push": "$v" },
     );
     for (filter, value, expected) in [
-        (&tenth, &sum, "IIICC"),
-        (&doc! { "k": { "$gt": 80 } }, &sum, "CCCCC"),
-        (&doc! { "k": 5 }, &sum, "IIIII"),
+        (&tenth, &sum, "C"),
+        (&doc! { "k": { "$gt": 80 } }, &sum, "C"),
+        (&doc! { "k": 5 }, &sum, "I"),
         // The rows of a range are in another order than the collection, and those of one key are not.
-        (&tenth, &push, "IIIII"),
-        (&doc! { "j": 3 }, &push, "IICCC"),
-        (&doc! { "j": 3, "k": { "$lt": 20 } }, &sum, "CCCCC"),
+        (&tenth, &push, "I"),
+        (&doc! { "j": 3 }, &push, "C"),
+        (&doc! { "j": 3, "k": { "$lt": 20 } }, &sum, "C"),
         // No vector holds this path.
-        (&tenth, &doc! { "$max": "$m.x" }, "IIIII"),
+        (&tenth, &doc! { "$max": "$m.x" }, "I"),
         // The scan would test every string.
         (
             &doc! { "s": { "$regex": "1" }, "k": { "$lt": 10 } },
             &sum,
-            "IIIII",
+            "I",
         ),
         (
             &doc! { "$expr": { "$divide": [1, "$k"] }, "k": { "$gt": 80 } },
             &sum,
-            "IIIII",
+            "I",
         ),
     ] {
+        let stages = report(filter, value);
+        let rows = |database| measure(database, pipeline(&stages)).0;
+        assert_eq!(rows(&cold), rows(&warm));
         assert_eq!(
-            plans(&mut database, filter, value, |_| {}),
-            expected,
-            "{filter} {value}"
+            [plan(&cold, &stages), plan(&warm, &stages)],
+            ["I", expected],
+            "{stages:?}"
         );
     }
 }
@@ -99,7 +102,9 @@ fn the_index_stays_while_writes_invalidate_the_vectors() {
         doc! { "k": { "$lt": 10 } },
         doc! { "$sum": "$v" },
     );
-    assert_eq!(plans(&mut database, &filter, &sum, write), "IIIII");
-    assert_eq!(plans(&mut database, &filter, &sum, |_| {}), "IICCC");
-    assert_eq!(plans(&mut database, &filter, &sum, write), "IIIII");
+    let stages = report(&filter, &sum);
+    cache_vectors(&database);
+    assert_eq!(plan(&database, &stages), "C");
+    write(&mut database);
+    assert_eq!(plan(&database, &stages), "I");
 }

@@ -27,7 +27,7 @@ pub(super) struct KeyCount<'a> {
     /// The number of ranges that each counted one stands for.
     weight: u64,
     /// The keys so far.
-    pub keys: u64,
+    keys: u64,
 }
 
 impl<'a> KeyCount<'a> {

@@ -1,9 +1,8 @@
 //! Costs index scans against a collection scan on cached vectors, which is cheaper once they select
 //! a few percent of the documents.
 //!
-//! Only vectors that are in the cache count as cheap. A query that always used its index would never
-//! put them there, so each repetition extracts some, for at most about the cost of its index scan.
-//! No single execution pays for the whole collection.
+//! Only vectors that are in the cache count as cheap. Extracting the others would make the next
+//! executions slower than the index, for a gain that only a frequent query gets.
 //!
 //! Costs are rough times in nanoseconds, with all blocks in memory.
 
@@ -104,38 +103,15 @@ pub(super) fn beats_all(
     comparison.map_or(Ok(false), |mut it| it.favors_scan())
 }
 
-/// Whether the scan is cheaper than the chosen `plan`, to which it [applies]. If it would be with
-/// more vectors, extracts some.
-pub(super) fn beats_or_prepares(
+/// Whether the scan is cheaper than the chosen `plan`, to which it [applies].
+pub(super) fn beats(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
     wanted: &Requirements<'_>,
     plan: &Plan,
 ) -> Result<bool, QueryError> {
-    let Some(mut comparison) = Comparison::of(state, collection, wanted, [plan])? else {
-        return Ok(false);
-    };
-    if comparison.favors_scan()? {
-        return Ok(true);
-    }
-    // `explain` must not change the plan of the next query.
-    if wanted.cached_by.is_none() || !comparison.survey.note_use() {
-        return Ok(false);
-    }
-    let Comparison {
-        survey,
-        rivals,
-        document_cost,
-    } = &mut comparison;
-    let (count, key_cost) = &mut rivals[0];
-    let lasting_cost = scan_cost(survey, survey.changing_documents(), *document_cost);
-    let full_cost = scan_cost(survey, survey.uncached_documents(), *document_cost);
-    if !count.reaches(2 * lasting_cost / *key_cost)? {
-        return Ok(false);
-    }
-    count.reaches(full_cost / *key_cost)?;
-    survey.extract(count.keys * *key_cost / *document_cost);
-    comparison.favors_scan()
+    let comparison = Comparison::of(state, collection, wanted, [plan])?;
+    comparison.map_or(Ok(false), |mut it| it.favors_scan())
 }
 
 struct Comparison<'a> {
@@ -198,7 +174,7 @@ impl<'a> Comparison<'a> {
 
     fn favors_scan(&mut self) -> Result<bool, QueryError> {
         let uncached = self.survey.uncached_documents();
-        if 2 * uncached > self.survey.documents() || self.survey.is_declined {
+        if 2 * uncached > self.survey.documents() {
             return Ok(false);
         }
         let cost = scan_cost(&self.survey, uncached, self.document_cost);

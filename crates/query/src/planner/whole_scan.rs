@@ -80,7 +80,7 @@ fn is_scan_cheaper(
     let mut count = KeyCount::sampled(state, &plan.access, wanted.interrupt);
     if by_vectors
         && count.reaches(vector_cost::KEYS_MIN)?
-        && vector_cost::beats_or_prepares(state, collection, wanted, plan)?
+        && vector_cost::beats(state, collection, wanted, plan)?
     {
         return Ok(true);
     }

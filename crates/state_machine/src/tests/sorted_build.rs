@@ -240,15 +240,24 @@ fn the_shortcut_for_single_keys_gives_the_same_keys_and_types() {
             host.machine.applied(),
         );
         let (index, term) = (applied.index + 1, applied.term);
-        let start = start.encode_for(crate::FEATURE_LEVEL_ENTRY_TYPES).unwrap();
-        host.machine.apply(index, term, &start).unwrap();
-        let first = host.snapshot().collection(&places()).unwrap().indexes[1].clone();
+        let start = start
+            .encode_for(crate::FEATURE_LEVEL_ENTRY_TYPES)
+            .expect("the level has it");
+        host.machine.apply(index, term, &start).expect("no fault");
+        let first = host
+            .snapshot()
+            .collection(&places())
+            .expect("it exists")
+            .indexes[1]
+            .clone();
         assert!(first.has_types);
         let step = Command::IndexBuildChunk {
             index_id: first.id,
             limit: 2_000,
         };
-        host.machine.apply(index + 1, term, &step.encode()).unwrap();
+        host.machine
+            .apply(index + 1, term, &step.encode())
+            .expect("no fault");
         assert_eq!(positions(&host), [130; 3]);
         host.contents()
     };

@@ -43,7 +43,7 @@ pub(super) fn applies(
     wanted: &Requirements<'_>,
     plan: &Plan,
 ) -> bool {
-    if wanted.batch_program.is_none() && !(wanted.is_count() && wanted.ignores_order) {
+    if wanted.batch_program.is_none() {
         return false;
     }
     // Equal keys are ordered by record id, as the collection is.

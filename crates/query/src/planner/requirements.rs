@@ -67,12 +67,9 @@ impl Requirements<'_> {
         self.needed.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
-    /// The batch program of a collection scan for `batch_program`'s consumer, or else for a count.
+    /// The batch program of a collection scan for `batch_program`'s consumer.
     pub fn compile(&self) -> Option<Program> {
-        match self.batch_program {
-            Some(compile) => compile(self.filter),
-            None => Program::selecting(Some(self.filter), None),
-        }
+        self.batch_program?(self.filter)
     }
 
     /// Whether `plan` fetches the documents that its index entries point to.

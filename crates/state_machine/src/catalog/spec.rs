@@ -89,7 +89,7 @@ pub(crate) struct IndexRequest {
     pub(crate) expire_after_seconds: Option<i32>,
 }
 
-/// Whether this is an option of MongoDB, or one of our extensions.
+/// Whether MongoDB knows an option of this name.
 pub(super) fn is_known_option(name: &str) -> bool {
     const PLAIN: &[&str] = &[
         "key",
@@ -101,7 +101,6 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "background",
         "v",
         "dropDups",
-        "perSeries",
         "ns",
     ];
     [

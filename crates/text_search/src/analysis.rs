@@ -46,7 +46,7 @@ const LANGUAGES: [(&str, Algorithm, &str); 17] = [
 static STOP_WORDS: [OnceLock<BTreeSet<&str>>; LANGUAGES.len()] =
     [const { OnceLock::new() }; LANGUAGES.len()];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Analyzer {
     /// Splits at Unicode word boundaries (UAX #29) and converts to lower case.
     Standard,
@@ -80,11 +80,15 @@ impl Analyzer {
         })
     }
 
-    pub fn lowercases(self) -> bool {
+    pub fn is_keyword(&self) -> bool {
+        matches!(self, Analyzer::Keyword)
+    }
+
+    pub fn lowercases(&self) -> bool {
         !matches!(self, Analyzer::Whitespace | Analyzer::Keyword)
     }
 
-    pub fn analyze(self, text: &str, sink: Sink<'_>) {
+    pub fn analyze(&self, text: &str, sink: Sink<'_>) {
         let _ = match self {
             Analyzer::Keyword if text.len() > TERM_BYTES_MAX => return,
             Analyzer::Keyword => sink(Token {
@@ -101,7 +105,7 @@ impl Analyzer {
     /// Normalizes `words` and passes them to `sink`. They must be subslices of `text`, because
     /// their offsets are computed from their addresses.
     fn emit<'t>(
-        self,
+        &self,
         text: &'t str,
         words: impl Iterator<Item = &'t str>,
         sink: Sink<'_>,
@@ -128,14 +132,14 @@ impl Analyzer {
 
     /// Writes the normalized form of `word` to `term`. Returns false if the word yields no term, as
     /// for a stop word.
-    fn normalize(self, word: &str, term: &mut String) -> bool {
+    fn normalize(&self, word: &str, term: &mut String) -> bool {
         term.clear();
         if self.lowercases() {
             push_lowercase(word, term);
         } else {
             term.push_str(word);
         }
-        let Analyzer::Language(language) = self else {
+        let Analyzer::Language(language) = *self else {
             return true;
         };
         let (_, algorithm, code) = LANGUAGES[language];
@@ -243,7 +247,7 @@ pub(crate) enum Tokenization {
 
 /// The n-gram analysis of an `autocomplete` field. The words are joined by single spaces, and the
 /// n-grams (*fragments*) are cut from that string.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Grams {
     pub analyzer: Analyzer,
     pub tokenization: Tokenization,

@@ -127,9 +127,9 @@ impl Definition {
         })
     }
 
-    pub(crate) fn grams(&self, path: &str) -> Option<Grams> {
+    pub(crate) fn grams(&self, path: &str) -> Option<&Grams> {
         self.lookup(path).0.iter().find_map(|it| match it {
-            FieldType::Autocomplete(grams) => Some(*grams),
+            FieldType::Autocomplete(grams) => Some(grams),
             _ => None,
         })
     }

@@ -33,12 +33,12 @@ pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
         .unwrap_or(Analyzer::Standard);
     let search_analyzer = options
         .optional("searchAnalyzer", analyzer)?
-        .unwrap_or(index_analyzer);
+        .unwrap_or_else(|| index_analyzer.clone());
     let mut context = Context {
         text: TextType {
             variant: String::new(),
             analyzer: index_analyzer,
-            search_analyzer,
+            search_analyzer: search_analyzer.clone(),
             detail: Detail::Positions,
             has_norms: true,
             is_stored: true,
@@ -205,7 +205,9 @@ impl Context {
     fn text_type(&self, variant: &str, options: &mut Options<'_>) -> Result<TextType> {
         similarity(options)?;
         let own = options.optional("analyzer", analyzer)?;
-        let search_analyzer = options.optional("searchAnalyzer", analyzer)?.or(own);
+        let search_analyzer = options
+            .optional("searchAnalyzer", analyzer)?
+            .or(own.clone());
         let details = [
             ("offsets", Detail::Positions),
             ("positions", Detail::Positions),
@@ -215,8 +217,8 @@ impl Context {
         let chars_max = options.optional("ignoreAbove", |it| it.integer(NON_NEGATIVE))?;
         Ok(TextType {
             variant: variant.to_owned(),
-            analyzer: own.unwrap_or(self.text.analyzer),
-            search_analyzer: search_analyzer.unwrap_or(self.text.search_analyzer),
+            analyzer: own.unwrap_or_else(|| self.text.analyzer.clone()),
+            search_analyzer: search_analyzer.unwrap_or_else(|| self.text.search_analyzer.clone()),
             detail: options.choice("indexOptions", &details)?,
             has_norms: options.choice("norms", &[("include", true), ("omit", false)])?,
             is_stored: options.boolean("store", true)?,

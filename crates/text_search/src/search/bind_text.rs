@@ -157,7 +157,7 @@ impl<'a> Binder<'a> {
         let mut plans = Vec::new();
         for path in paths {
             for field in self.fields(path)? {
-                if !allows_analyzed && field.analyzer != Analyzer::Keyword {
+                if !allows_analyzed && !field.analyzer.is_keyword() {
                     return Err(invalid(format!(
                         "Field '{}' is analyzed. Use lucene.keyword or set allowAnalyzedField",
                         field.scorer.path
@@ -291,7 +291,11 @@ impl<'a> Binder<'a> {
             mapped.map_or((true, Detail::Positions), |it| (it.has_norms, it.detail));
         let field = Rc::new(TextField {
             name: name.clone(),
-            analyzer: mapped.map_or(definition.default_search_analyzer, |it| it.search_analyzer),
+            analyzer: mapped
+                .map_or(&definition.default_search_analyzer, |it| {
+                    &it.search_analyzer
+                })
+                .clone(),
             scorer: Rc::new(FieldScorer::new(path, statistics.totals, has_norms, detail)),
             statistics,
         });

@@ -25,8 +25,9 @@ mod definition;
 mod index;
 mod query;
 mod search;
-mod syntax;
 mod value;
+
+use search_syntax as syntax;
 
 pub use definition::Definition;
 pub use index::{Index, Prepared, Reserve};

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use bson::raw::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use fixedbitset::FixedBitSet;
+use search_syntax::invalid;
 use vector_index::{Vector, Wanted};
 
 use crate::definition::{Definition, Level, VectorField};
 use crate::filter::Filter;
 use crate::index::{Index, RowGraph};
-use crate::options::invalid;
 use crate::query::{Method, Query, ScoreMode};
 use crate::vector;
 

@@ -14,10 +14,8 @@ mod bound_query;
 mod definition;
 mod filter;
 mod index;
-mod options;
 mod path;
 mod query;
-mod stored_source;
 #[cfg(test)]
 mod tests;
 mod vector;

@@ -6,16 +6,16 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
 use document::{DocumentError, raw};
+use search_syntax::{Options, Setting, invalid, type_name, unsupported};
 use vector_index::Vector;
 
 use crate::filter::ParsedFilter;
-use crate::options::{Options, invalid, type_name, unsupported};
 use crate::vector;
 
-const CANDIDATES_MAX: usize = 10_000;
+const CANDIDATES_MAX: u32 = 10_000;
 
 /// MongoDB's maximum for an exact search.
-const LIMIT_MAX: usize = 2_147_483_630;
+const LIMIT_MAX: u32 = 2_147_483_630;
 
 /// A valid `$vectorSearch` specification.
 #[derive(Debug)]
@@ -51,32 +51,40 @@ impl Query {
     pub fn parse(specification: &RawDocument) -> Result<Query, DocumentError> {
         check_limit(specification)?;
         let filter = parse_filter(specification)?;
-        let options = Options::new(specification, "$vectorSearch");
-        let index_name = options.required("index", Options::string)?;
-        if index_name.is_empty() {
-            return Err(options.error("index", "must not be empty"));
-        }
-        let limit = options.required("limit", |it, name| it.integer(name, 1..=LIMIT_MAX))?;
-        let parent_filter = match options.document("parentFilter")? {
+        Setting::root("$vectorSearch", specification).options(|options| {
+            let query = Query::read(options, filter)?;
+            options.skip_rest();
+            Ok(query)
+        })
+    }
+
+    fn read(options: &mut Options<'_>, filter: ParsedFilter) -> Result<Query, DocumentError> {
+        let index_name = options.required("index")?.non_empty_string()?;
+        let limit = options.required("limit")?.integer(1..=LIMIT_MAX)? as usize;
+        let parent_filter = match options.optional("parentFilter", Setting::document)? {
             Some(filter) => ParsedFilter::parse(filter).map_err(|error| invalid(error.message))?,
             None => ParsedFilter::EVERYTHING,
         };
         // `searchNodePreference` is validated but ignored: it only chooses among MongoDB's search
         // nodes.
-        if let Some(preference) = options.options("searchNodePreference")? {
-            preference.required("key", Options::string)?;
+        if let Some(preference) = options.get("searchNodePreference") {
+            preference.options(|preference| {
+                preference.required("key")?.string()?;
+                preference.skip_rest();
+                Ok(())
+            })?;
         }
         Ok(Query {
-            index_name: index_name.to_owned(),
-            path: options.required("path", Options::string)?.to_owned(),
-            vector: parse_vector(&options)?,
+            index_name,
+            path: options.required("path")?.string()?,
+            vector: parse_vector(options)?,
             limit,
-            method: parse_method(&options, limit)?,
+            method: parse_method(options, limit)?,
             filter,
             parent_filter,
-            score_mode: parse_score_mode(&options)?,
-            returns_stored_source: options.boolean("returnStoredSource")?.unwrap_or(false),
-            has_explain_options: has_explain_options(&options)?,
+            score_mode: options.optional("nestedOptions", parse_score_mode)?,
+            returns_stored_source: options.boolean("returnStoredSource", false)?,
+            has_explain_options: has_explain_options(options)?,
         })
     }
 
@@ -127,51 +135,50 @@ fn parse_filter(specification: &RawDocument) -> Result<ParsedFilter, DocumentErr
     })
 }
 
-fn parse_vector(options: &Options<'_>) -> Result<Vector, DocumentError> {
+fn parse_vector(options: &mut Options<'_>) -> Result<Vector, DocumentError> {
     let mut embedding_options = ["query", "model"].into_iter();
-    let embedding_option = embedding_options.find(|name| options.value(name).is_some());
-    match (options.value("queryVector"), embedding_option) {
-        (Some(value), None) => {
-            vector::of_query(value).map_err(|problem| options.error("queryVector", problem))
+    let embedding_option = embedding_options.find(|name| options.get(name).is_some());
+    match (options.get("queryVector"), embedding_option) {
+        (Some(vector), None) => {
+            vector::of_query(vector.value).map_err(|problem| vector.error(problem))
         }
-        (Some(_), Some(name)) => Err(options.error(name, "conflicts with \"queryVector\"")),
+        (Some(vector), Some(name)) => Err(vector.error(format_args!("conflicts with \"{name}\""))),
         (None, Some(name)) => Err(unsupported(format_args!(
             "$vectorSearch: automated embedding (\"{name}\" instead of \"queryVector\")"
         ))),
-        (None, None) => Err(options.error("queryVector", "is required")),
+        (None, None) => Err(options.error("requires \"queryVector\"")),
     }
 }
 
-fn parse_method(options: &Options<'_>, limit: usize) -> Result<Method, DocumentError> {
-    const NAME: &str = "numCandidates";
-    let is_exact = options.boolean("exact")?.unwrap_or(false);
-    match options.integer(NAME, 1..=CANDIDATES_MAX)? {
+fn parse_method(options: &mut Options<'_>, limit: usize) -> Result<Method, DocumentError> {
+    let is_exact = options.boolean("exact", false)?;
+    match options.get("numCandidates") {
         None if is_exact => Ok(Method::Exact),
-        None => Err(options.error(NAME, "is required unless \"exact\" is true")),
-        Some(_) if is_exact => Err(options.error(NAME, "must be omitted if \"exact\" is true")),
-        Some(candidates) if candidates >= limit => Ok(Method::Approximate { candidates }),
-        Some(_) => Err(options.error(NAME, "must not be less than \"limit\"")),
+        None => Err(options.error("requires \"numCandidates\" unless \"exact\" is true")),
+        Some(setting) if is_exact => Err(setting.error("must be omitted if \"exact\" is true")),
+        Some(setting) => {
+            let candidates = setting.integer(1..=CANDIDATES_MAX)? as usize;
+            if candidates < limit {
+                return Err(setting.error("must not be less than \"limit\""));
+            }
+            Ok(Method::Approximate { candidates })
+        }
     }
 }
 
-fn parse_score_mode(options: &Options<'_>) -> Result<Option<ScoreMode>, DocumentError> {
-    let Some(nested) = options.options("nestedOptions")? else {
-        return Ok(None);
-    };
-    nested.allow_only(&["scoreMode"])?;
+fn parse_score_mode(nested: &Setting<'_>) -> Result<ScoreMode, DocumentError> {
     let modes = [("max", ScoreMode::Max), ("avg", ScoreMode::Average)];
-    Ok(nested.choice("scoreMode", &modes)?.or(Some(ScoreMode::Max)))
+    nested.options(|nested| nested.choice("scoreMode", &modes))
 }
 
-fn has_explain_options(options: &Options<'_>) -> Result<bool, DocumentError> {
-    const IDS: &str = "traceDocumentIds";
-    let Some(explain) = options.options("explainOptions")? else {
+fn has_explain_options(options: &mut Options<'_>) -> Result<bool, DocumentError> {
+    let Some(explain) = options.get("explainOptions") else {
         return Ok(false);
     };
-    explain.allow_only(&[IDS])?;
-    let ids = explain.required(IDS, Options::array)?;
-    if ids.is_empty() || raw::members(ids).any(|id| matches!(id, RawBsonRef::Null)) {
-        return Err(explain.error(IDS, "must be nonempty and must not contain null"));
+    let ids = explain.options(|explain| explain.required("traceDocumentIds"))?;
+    let are_null = ids.array(|id| Ok(id.value == RawBsonRef::Null))?;
+    if are_null.is_empty() || are_null.contains(&true) {
+        return Err(ids.error("must be nonempty and must not contain null"));
     }
     Ok(true)
 }

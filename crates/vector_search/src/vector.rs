@@ -8,9 +8,8 @@ use bson::raw::{RawArray, RawBinaryRef, RawBsonRef};
 use bson::spec::{BinarySubtype, ElementType};
 use document::number::Numeric;
 use document::raw;
+use search_syntax::type_name;
 use vector_index::{DIMENSIONS_MAX, Similarity, Vector};
-
-use crate::options::type_name;
 
 /// The number of variants of [`Vector`]. Only vectors of the same variant are compared.
 pub const ELEMENT_TYPES: usize = 3;

@@ -18,6 +18,7 @@ const DETERMINISTIC: &[&str] = &[
     "query",
     "vector_index",
     "vector_search",
+    "search_syntax",
     "text_search",
 ];
 /// What a deterministic crate must not name outside its tests.

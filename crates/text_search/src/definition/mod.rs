@@ -1,7 +1,6 @@
 //! The definition of a search index: which paths are indexed, and as which types.
 
 mod parse;
-mod stored_source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use document::DocumentError;
 use crate::analysis::{Analyzer, Grams, push_lowercase};
 use crate::syntax::Setting;
 use crate::value::{Kind, Number, Scalar, encode_double, encode_integer};
-pub(crate) use stored_source::StoredSource;
+pub(crate) use search_syntax::StoredSource;
 
 /// The maximum length of an indexed path; longer paths are skipped. Each field stores its whole
 /// path, so a long name with many children would otherwise take quadratic space.

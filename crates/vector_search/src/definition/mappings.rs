@@ -3,10 +3,9 @@
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::{DocumentError, raw};
+use search_syntax::{Setting, StoredSource, invalid, unsupported};
 
 use super::{Definition, VectorField};
-use crate::options::{Options, invalid, unsupported};
-use crate::stored_source::StoredSource;
 
 /// The maximum length of a path. It bounds memory, because every path repeats its parents' names.
 const PATH_BYTES_MAX: usize = 1024;
@@ -20,8 +19,13 @@ impl Definition {
         let Some(mappings) = mappings.filter(|mappings| has_vector(mappings)) else {
             return Ok(None);
         };
+        let stored_source = Setting::root("definition", definition).options(|options| {
+            let stored_source = options.optional("storedSource", StoredSource::parse)?;
+            options.skip_rest();
+            Ok(stored_source.flatten())
+        })?;
         let mut parsed = Definition {
-            stored_source: StoredSource::parse(&Options::new(definition, "definition"))?,
+            stored_source,
             ..Definition::default()
         };
         parsed.add_mappings(mappings, "")?;
@@ -36,10 +40,10 @@ impl Definition {
                     "a path in an index with vectors can have at most {PATH_BYTES_MAX} bytes"
                 )));
             }
-            let options = Options::new(mapping, format!("mapping of \"{path}\""));
+            let setting = Setting::root(&path, mapping);
             match string(mapping, "type") {
-                Some("knnVector") => self.add_vector_mapping(&path, &options, "dimensions")?,
-                Some("vector") => self.add_vector_mapping(&path, &options, "numDimensions")?,
+                Some("knnVector") => self.add_vector_mapping(&path, &setting, "dimensions")?,
+                Some("vector") => self.add_vector_mapping(&path, &setting, "numDimensions")?,
                 Some("token" | "number" | "date" | "boolean" | "objectId" | "uuid") => {
                     self.add_filter(&path, string(mapping, "normalizer") == Some("lowercase"))?;
                 }
@@ -58,12 +62,14 @@ impl Definition {
     fn add_vector_mapping(
         &mut self,
         path: &str,
-        mapping: &Options<'_>,
+        mapping: &Setting<'_>,
         dimensions_name: &str,
     ) -> Result<(), DocumentError> {
-        mapping.allow_only(&[&VectorField::OPTIONS[..], &[dimensions_name]].concat())?;
         let path = self.field_path(path)?;
-        self.add_vector(VectorField::parse(path, mapping, dimensions_name)?)
+        self.add_vector(mapping.options(|options| {
+            options.required("type")?;
+            VectorField::parse(path, options, dimensions_name)
+        })?)
     }
 }
 

@@ -8,11 +8,10 @@ mod mappings;
 use std::collections::BTreeSet;
 
 use bson::raw::RawDocument;
-use document::{DocumentError, raw};
+use document::DocumentError;
+use search_syntax::{Options, Setting, StoredSource, invalid, unsupported};
 use vector_index::{Similarity, Vector};
 
-use crate::options::{Options, invalid, unsupported};
-use crate::stored_source::StoredSource;
 use crate::{path, vector};
 
 /// The maximum number of children indexed per document. Each nested vector costs a graph search,
@@ -67,31 +66,7 @@ pub struct FilterField {
 impl Definition {
     /// Parses the definition of an index of type `vectorSearch`.
     pub fn parse(definition: &RawDocument) -> Result<Definition, DocumentError> {
-        let options = Options::new(definition, "definition");
-        options.allow_only(&["fields", "nestedRoot", "storedSource", "numPartitions"])?;
-        // `numPartitions` is validated but ignored: it only distributes an index over MongoDB's
-        // search nodes.
-        options.integer("numPartitions", 1..=4)?;
-        if options.value("storedSource").and_then(|it| it.as_bool()) == Some(true) {
-            let problem = "cannot be true in a vector index; use \"include\" or \"exclude\"";
-            return Err(options.error("storedSource", problem));
-        }
-        let mut parsed = Definition {
-            stored_source: StoredSource::parse(&options)?,
-            nested_root: options.string("nestedRoot")?.map(str::to_owned),
-            ..Definition::default()
-        };
-        let fields = options.required("fields", Options::array)?;
-        for (position, field) in raw::members(fields).enumerate() {
-            let Some(field) = field.as_document() else {
-                return Err(options.error("fields", "must contain only documents"));
-            };
-            let context = format!("definition.fields[{position}]");
-            parsed.add_field(&Options::new(field, context))?;
-        }
-        if parsed.vectors.is_empty() {
-            return Err(options.error("fields", "must contain a field of type vector"));
-        }
+        let parsed = Setting::root("definition", definition).options(Definition::read)?;
         if let Some(root) = &parsed.nested_root
             && !(parsed.vectors.iter()).any(|field| field.path.level == Level::Child)
         {
@@ -124,27 +99,43 @@ impl Definition {
         children
     }
 
-    fn add_field(&mut self, field: &Options<'_>) -> Result<(), DocumentError> {
-        let path = field.required("path", Options::string)?;
-        match field.required("type", Options::string)? {
+    fn read(options: &mut Options<'_>) -> Result<Definition, DocumentError> {
+        // `numPartitions` is validated but ignored: it only distributes an index over MongoDB's
+        // search nodes.
+        options.integer("numPartitions", 1..=4, 1)?;
+        let stored_source = options.optional("storedSource", |setting| {
+            if setting.value.as_bool() == Some(true) {
+                let problem = "cannot be true in a vector index; use \"include\" or \"exclude\"";
+                return Err(setting.error(problem));
+            }
+            StoredSource::parse(setting)
+        })?;
+        let mut parsed = Definition {
+            stored_source: stored_source.flatten(),
+            nested_root: options.optional("nestedRoot", Setting::string)?,
+            ..Definition::default()
+        };
+        let fields = options.required("fields")?;
+        fields.array(|field| field.options(|field| parsed.add_field(field)))?;
+        if parsed.vectors.is_empty() {
+            return Err(fields.error("must contain a field of type vector"));
+        }
+        Ok(parsed)
+    }
+
+    fn add_field(&mut self, field: &mut Options<'_>) -> Result<(), DocumentError> {
+        let path = field.required("path")?.string()?;
+        let field_type = field.required("type")?;
+        match field_type.string()?.as_str() {
             "vector" => {
-                field.allow_only(
-                    &[&VectorField::OPTIONS[..], &["path", "numDimensions"]].concat(),
-                )?;
-                self.add_vector(VectorField::parse(
-                    self.field_path(path)?,
-                    field,
-                    "numDimensions",
-                )?)
+                let path = self.field_path(&path)?;
+                self.add_vector(VectorField::parse(path, field, "numDimensions")?)
             }
-            "filter" => {
-                field.allow_only(&["type", "path"])?;
-                self.add_filter(path, false)
-            }
+            "filter" => self.add_filter(&path, false),
             kind @ ("autoEmbed" | "text") => Err(unsupported(format_args!(
                 "automated embedding (field type \"{kind}\")"
             ))),
-            kind => Err(field.error("type", format!("must be vector or filter, not \"{kind}\""))),
+            kind => Err(field_type.error(format!("must be vector or filter, not \"{kind}\""))),
         }
     }
 
@@ -194,15 +185,6 @@ impl Definition {
 }
 
 impl VectorField {
-    /// The options that all kinds of vector fields have, besides their path and dimensions.
-    const OPTIONS: [&str; 5] = [
-        "type",
-        "similarity",
-        "quantization",
-        "indexingMethod",
-        "hnswOptions",
-    ];
-
     /// The usable vector of a document or child, according to the field's level.
     pub fn read(&self, row: &RawDocument) -> Option<Vector> {
         let value = path::single_value(row, &self.path.relative)?;
@@ -211,7 +193,7 @@ impl VectorField {
 
     fn parse(
         path: FieldPath,
-        field: &Options<'_>,
+        field: &mut Options<'_>,
         dimensions_name: &str,
     ) -> Result<VectorField, DocumentError> {
         const SIMILARITIES: &[(&str, Similarity)] = &[
@@ -219,33 +201,33 @@ impl VectorField {
             ("dotProduct", Similarity::DotProduct),
             ("euclidean", Similarity::Euclidean),
         ];
-        let dimensions = field.required(dimensions_name, |field, name| {
-            field.integer(name, 1..=vector_index::DIMENSIONS_MAX)
-        })?;
-        let similarity = field.required("similarity", |it, name| it.choice(name, SIMILARITIES))?;
+        let length = field.required(dimensions_name)?;
+        let dimensions = length.integer(1..=vector_index::DIMENSIONS_MAX as u32)? as usize;
+        let similarity = field.required("similarity")?.choice(SIMILARITIES)?;
         // `quantization` is validated but ignored: the graph always holds int8 codes, and the
         // scores are always exact.
         let multiples = [("none", 1), ("scalar", 1), ("binary", 8)];
-        if dimensions % field.choice("quantization", &multiples)?.unwrap_or(1) != 0 {
+        if !dimensions.is_multiple_of(field.choice("quantization", &multiples)?) {
             let problem = "must be a multiple of 8 for binary quantization";
-            return Err(field.error(dimensions_name, problem));
+            return Err(length.error(problem));
         }
         let is_flat = field.choice("indexingMethod", &[("hnsw", false), ("flat", true)])?;
-        let is_flat = is_flat.unwrap_or(false);
-        let (mut max_edges, mut edge_candidates) = (None, None);
-        if let Some(hnsw) = field.options("hnswOptions")? {
+        let (mut max_edges, mut edge_candidates) = (16, 100);
+        if let Some(hnsw) = field.get("hnswOptions") {
             if is_flat {
-                return Err(field.error("hnswOptions", "requires the indexing method hnsw"));
+                return Err(hnsw.error("requires the indexing method hnsw"));
             }
-            hnsw.allow_only(&["maxEdges", "numEdgeCandidates"])?;
-            max_edges = hnsw.integer("maxEdges", 16..=64)?;
-            edge_candidates = hnsw.integer("numEdgeCandidates", 100..=3200)?;
+            hnsw.options(|hnsw| {
+                max_edges = hnsw.integer("maxEdges", 16..=64, max_edges)?;
+                edge_candidates = hnsw.integer("numEdgeCandidates", 100..=3200, edge_candidates)?;
+                Ok(())
+            })?;
         }
         let graph = vector_index::Options {
             dimensions,
             similarity,
-            max_edges: max_edges.unwrap_or(16),
-            edge_candidates: edge_candidates.unwrap_or(100),
+            max_edges: max_edges as usize,
+            edge_candidates: edge_candidates as usize,
         };
         Ok(VectorField {
             path,

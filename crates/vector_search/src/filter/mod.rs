@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawDocument};
 use document::DocumentError;
+use search_syntax::invalid;
 
 use crate::definition::{Definition, FilterField, Level};
-use crate::options::invalid;
 use key::key;
 pub use key::{Key, RowKeys};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::{DocumentError, raw};
+use search_syntax::{invalid, type_name};
 
 use super::key::Class;
 use super::{Comparison, ParsedFilter, Tree};
-use crate::options::{invalid, type_name};
 
 /// The maximum number of operators in a filter, each of which can cost a pass over the index. An
 /// `$in` counts once, however long it is.

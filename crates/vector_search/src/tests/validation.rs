@@ -27,18 +27,18 @@ fn invalid_definitions() {
         .collect();
     #[rustfmt::skip]
     let cases = [
-        (rawdoc! { "fields": null }, 8, "\"fields\" is required"),
+        (rawdoc! { "fields": null }, 8, "requires \"fields\""),
         (rawdoc! { "fields": [filter_field("a")] }, 8, "a field of type vector"),
         (rawdoc! { "fields": [field.clone(), field.clone()] }, 8, "defined twice"),
         (rawdoc! { "fields": many }, 8, "at most 1000"),
-        (rawdoc! { "mappings": {} }, 8, "\"mappings\" is not a recognized option"),
+        (rawdoc! { "mappings": {} }, 8, "unrecognized field \"mappings\""),
         (rawdoc! { "storedSource": true }, 8, "cannot be true"),
-        (rawdoc! { "storedSource": { "include": [] } }, 8, "one or more paths"),
+        (rawdoc! { "storedSource": { "include": [] } }, 8, "cannot be empty"),
         (rawdoc! { "nestedRoot": "v" }, 125, "nestedRoot"),
         (changed(rawdoc! { "numDimensions": 8193 }), 8, "from 1 to 8192, not 8193"),
         (changed(rawdoc! { "similarity": "l2" }), 8, "cosine, dotProduct, euclidean"),
         (changed(rawdoc! { "quantization": "binary" }), 8, "multiple of 8"),
-        (changed(rawdoc! { "hnswOptions": { "maxEdges": 65 } }), 8, "hnswOptions: \"maxEdges\""),
+        (changed(rawdoc! { "hnswOptions": { "maxEdges": 65 } }), 8, "hnswOptions.maxEdges"),
         (changed(rawdoc! { "indexingMethod": "flat", "hnswOptions": {} }), 8, "method hnsw"),
         (changed(rawdoc! { "path": "a..b" }), 8, "empty field name"),
         (changed(rawdoc! { "type": "autoEmbed" }), 115, "automated embedding"),
@@ -57,13 +57,13 @@ fn invalid_definitions() {
 fn invalid_queries() {
     #[rustfmt::skip]
     let cases = [
-        (rawdoc! { "index": 1 }, 8, "\"index\" must be a string, not int"),
+        (rawdoc! { "index": 1 }, 8, ".index\" must be a string, not int"),
         (rawdoc! { "path": "a" }, 8, "\"a\" is not indexed as vector"),
         (rawdoc! { "limit": null }, 8_575_100, "must be a number"),
         (rawdoc! { "limit": 0.5 }, 7_912_700, "at least 1"),
         (rawdoc! { "limit": 1.5 }, 8, "must be an integer"),
         (rawdoc! { "numCandidates": 10 }, 8, "must be omitted"),
-        (rawdoc! { "exact": false }, 8, "\"numCandidates\" is required"),
+        (rawdoc! { "exact": false }, 8, "requires \"numCandidates\""),
         (rawdoc! { "exact": false, "numCandidates": 4 }, 8, "less than \"limit\""),
         (rawdoc! { "exact": false, "numCandidates": 10_001 }, 8, "from 1 to 10000"),
         (rawdoc! { "queryVector": [1, 2, 3] }, 8, "2 dimensions but queried with 3"),
@@ -95,7 +95,7 @@ fn explain_options_are_validated_without_an_index() {
     let base = rawdoc! { "index": "i", "path": "v", "queryVector": [1], "exact": true, "limit": 1 };
     let parse = |options| Query::parse(&with(&base, &rawdoc! { "explainOptions": options }));
     assert!(parse(rawbson!({ "traceDocumentIds": [1] })).is_ok());
-    assert_error(parse(rawbson!({})), 8, "is required");
+    assert_error(parse(rawbson!({})), 8, "requires \"traceDocumentIds\"");
     assert_error(
         parse(rawbson!({ "traceDocumentIds": [null] })),
         8,

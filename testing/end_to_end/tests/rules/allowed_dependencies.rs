@@ -27,8 +27,12 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("vector_index", &["splitmix"]),
-    ("vector_search", &["document", "vector_index"]),
-    ("text_search", &["document", "geometry"]),
+    ("search_syntax", &["document"]),
+    (
+        "vector_search",
+        &["document", "search_syntax", "vector_index"],
+    ),
+    ("text_search", &["document", "geometry", "search_syntax"]),
     (
         "search",
         &[

@@ -6,10 +6,14 @@ use std::collections::BTreeMap;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 
-use crate::syntax::{NESTING_MAX, Result, Setting};
+use crate::options::{Result, Setting};
 
+/// Bounds the recursion over paths and documents. No stored document is this deep.
+const DEPTH_MAX: usize = 256;
+
+/// A projection that always keeps `_id`.
 #[derive(Debug)]
-pub(crate) struct StoredSource {
+pub struct StoredSource {
     includes: bool,
     paths: Paths,
 }
@@ -31,13 +35,8 @@ impl StoredSource {
             }));
         }
         let (mode, list) = setting.options(|it| it.one_of(&["include", "exclude"]))?;
-        for path in list.one_or_more(Setting::non_empty_string)? {
-            if path.split('.').count() > NESTING_MAX {
-                return Err(
-                    list.error(format_args!("has a path of more than {NESTING_MAX} fields"))
-                );
-            }
-            let names = path.split('.');
+        for path in list.one_or_more(Setting::string)? {
+            let names = path.split('.').take(DEPTH_MAX);
             names
                 .fold(&mut paths, |at, name| {
                     at.children.entry(name.to_owned()).or_default()
@@ -57,6 +56,7 @@ impl StoredSource {
         Ok(Some(StoredSource { includes, paths }))
     }
 
+    /// The stored fields of `document`, in their original order.
     pub fn project(&self, document: &RawDocument) -> RawDocumentBuf {
         let mut out = DocumentWriter::new();
         for field in raw::elements(document) {
@@ -84,7 +84,7 @@ impl StoredSource {
         let (Some(paths), Some(container), false) = (
             paths,
             raw::as_container(value),
-            is_listed || depth > NESTING_MAX,
+            is_listed || depth > DEPTH_MAX,
         ) else {
             if is_listed == self.includes {
                 out.append(name, value);

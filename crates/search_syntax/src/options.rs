@@ -5,36 +5,51 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use bson::{RawBsonRef, RawDocument};
-use document::{DocumentError, raw};
+use document::{DocumentError, ErrorKind, display, raw};
 
-pub(crate) type Result<T> = std::result::Result<T, DocumentError>;
+/// The result of reading an option.
+pub type Result<T> = std::result::Result<T, DocumentError>;
 
 /// Bounds the recursion over definitions and queries.
-pub(crate) const NESTING_MAX: usize = 100;
+pub const NESTING_MAX: usize = 100;
 /// The range of an integer option that has no limit of its own beyond that of an int32.
-pub(crate) const NON_NEGATIVE: RangeInclusive<u32> = 0..=i32::MAX as u32;
-pub(crate) const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
+pub const NON_NEGATIVE: RangeInclusive<u32> = 0..=i32::MAX as u32;
+/// Like [`NON_NEGATIVE`], without zero.
+pub const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
 
 /// An error with MongoDB's code `UnknownError`, which Atlas Search uses for all of its errors.
-pub(crate) fn invalid(message: impl Into<String>) -> DocumentError {
+pub fn invalid(message: impl Into<String>) -> DocumentError {
     DocumentError::location(8, message)
+}
+
+/// An error with the code `CommandNotSupported`, for a feature that only MongoDB has.
+pub fn unsupported(feature: impl Display) -> DocumentError {
+    let message = format!("{feature} is not supported");
+    DocumentError::new(ErrorKind::CommandNotSupported, message)
+}
+
+/// The name of a value's type, for error messages.
+pub fn type_name(value: RawBsonRef<'_>) -> &'static str {
+    display::type_name(value.element_type())
 }
 
 /// A value in a definition or query, with its dotted path for error messages.
 #[derive(Clone)]
-pub(crate) struct Setting<'a> {
+pub struct Setting<'a> {
+    /// The value as the client sent it.
     pub value: RawBsonRef<'a>,
     place: String,
     depth: usize,
 }
 
 /// The options of a document that have not been read yet.
-pub(crate) struct Options<'a> {
+pub struct Options<'a> {
     unread: Vec<(&'a str, RawBsonRef<'a>)>,
     whole: Setting<'a>,
 }
 
 impl<'a> Setting<'a> {
+    /// A whole definition or query, which error messages call `name`.
     pub fn root(name: &str, document: &'a RawDocument) -> Setting<'a> {
         Setting {
             value: RawBsonRef::Document(document),
@@ -43,6 +58,7 @@ impl<'a> Setting<'a> {
         }
     }
 
+    /// An error whose message is the quoted path followed by `problem`.
     pub fn error(&self, problem: impl Display) -> DocumentError {
         invalid(format!("\"{}\" {problem}", self.place))
     }
@@ -74,7 +90,7 @@ impl<'a> Setting<'a> {
         let array = self
             .value
             .as_array()
-            .ok_or_else(|| self.error("must be an array"))?;
+            .ok_or_else(|| self.mismatch("an array"))?;
         let members = raw::elements(raw::array_as_document(array));
         members
             .map(|member| read(&self.child(member.name, member.value())))
@@ -93,20 +109,30 @@ impl<'a> Setting<'a> {
         }
     }
 
-    pub fn string(&self) -> Result<String> {
-        let text = self.value.as_str().map(str::to_owned);
-        text.ok_or_else(|| self.error("must be a string"))
+    /// A document whose content another parser reads.
+    pub fn document(&self) -> Result<&'a RawDocument> {
+        self.value
+            .as_document()
+            .ok_or_else(|| self.mismatch("a document"))
     }
 
+    /// A string, which may be empty.
+    pub fn string(&self) -> Result<String> {
+        let text = self.value.as_str().map(str::to_owned);
+        text.ok_or_else(|| self.mismatch("a string"))
+    }
+
+    /// A string of at least one character.
     pub fn non_empty_string(&self) -> Result<String> {
         let text = Some(self.string()?).filter(|text| !text.is_empty());
         text.ok_or_else(|| self.error("cannot be empty"))
     }
 
+    /// A boolean. Numbers are not converted.
     pub fn boolean(&self) -> Result<bool> {
         self.value
             .as_bool()
-            .ok_or_else(|| self.error("must be a boolean"))
+            .ok_or_else(|| self.mismatch("a boolean"))
     }
 
     /// A finite number of any type but decimal.
@@ -119,21 +145,27 @@ impl<'a> Setting<'a> {
         }
     }
 
+    /// A finite number above zero.
     pub fn positive_number(&self) -> Result<f64> {
         let number = Some(self.number()?).filter(|number| *number > 0.0);
         number.ok_or_else(|| self.error("must be positive"))
     }
 
+    /// An int, long or whole double in `range`.
     pub fn integer(&self, range: RangeInclusive<u32>) -> Result<u32> {
         let (min, max) = range.into_inner();
         match self.number() {
             Ok(number) if number.fract() == 0.0 && number >= min.into() && number <= max.into() => {
                 Ok(number as u32)
             }
-            _ => Err(self.error(format_args!("must be an integer from {min} to {max}"))),
+            _ => Err(self.error(format_args!(
+                "must be an integer from {min} to {max}, not {}",
+                display::excerpt(self.value)
+            ))),
         }
     }
 
+    /// The value that `choices` pairs with this string.
     pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T> {
         let given = self.string()?;
         let found = choices.iter().find(|(name, _)| *name == given);
@@ -144,15 +176,18 @@ impl<'a> Setting<'a> {
         })
     }
 
+    fn mismatch(&self, expected: &str) -> DocumentError {
+        let found = type_name(self.value);
+        self.error(format_args!("must be {expected}, not {found}"))
+    }
+
     fn fields(&self) -> Result<impl Iterator<Item = (&'a str, RawBsonRef<'a>)> + use<'a>> {
         if self.depth > NESTING_MAX {
             return Err(self.error(format_args!(
                 "is nested more than {NESTING_MAX} levels deep"
             )));
         }
-        let document = self.value.as_document();
-        let document = document.ok_or_else(|| self.error("must be a document"))?;
-        Ok(raw::elements(document).map(|element| (element.name, element.value())))
+        Ok(raw::elements(self.document()?).map(|element| (element.name, element.value())))
     }
 
     fn child(&self, name: &str, value: RawBsonRef<'a>) -> Setting<'a> {
@@ -167,26 +202,32 @@ impl<'a> Setting<'a> {
 }
 
 impl<'a> Options<'a> {
+    /// An error whose message is the quoted path followed by `problem`.
     pub fn error(&self, problem: impl Display) -> DocumentError {
         self.whole.error(problem)
     }
 
     /// Consumes an option. Unlike `get`, it does not treat null as absent.
     pub fn nullable(&mut self, name: &str) -> Option<Setting<'a>> {
-        let position = self.unread.iter().position(|(unread, _)| *unread == name)?;
-        Some(self.whole.child(name, self.unread.remove(position).1))
+        let (_, value) = *self.unread.iter().find(|(unread, _)| *unread == name)?;
+        // A repeated option has its first value.
+        self.unread.retain(|(unread, _)| *unread != name);
+        Some(self.whole.child(name, value))
     }
 
+    /// Consumes an option. Returns `None` if it is absent or null.
     pub fn get(&mut self, name: &str) -> Option<Setting<'a>> {
         self.nullable(name)
             .filter(|setting| setting.value != RawBsonRef::Null)
     }
 
+    /// Consumes an option, and fails if it is absent or null.
     pub fn required(&mut self, name: &str) -> Result<Setting<'a>> {
         self.get(name)
             .ok_or_else(|| self.error(format_args!("requires \"{name}\"")))
     }
 
+    /// Consumes an option, and parses it with `read` unless it is absent or null.
     pub fn optional<T>(
         &mut self,
         name: &str,
@@ -195,10 +236,12 @@ impl<'a> Options<'a> {
         self.get(name).as_ref().map(read).transpose()
     }
 
+    /// Consumes an optional boolean.
     pub fn boolean(&mut self, name: &str, default: bool) -> Result<bool> {
         Ok(self.optional(name, Setting::boolean)?.unwrap_or(default))
     }
 
+    /// Consumes an optional integer in `range`.
     pub fn integer(&mut self, name: &str, range: RangeInclusive<u32>, default: u32) -> Result<u32> {
         Ok(self
             .optional(name, |it| it.integer(range))?

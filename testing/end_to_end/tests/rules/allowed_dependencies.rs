@@ -26,6 +26,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "state_machine",
         ],
     ),
+    ("search_segments", &[]),
     ("vector_index", &["splitmix"]),
     ("search_syntax", &["document"]),
     (

@@ -136,7 +136,8 @@ pub fn check_pipeline(
     namespace: &Namespace,
     pipeline: &RawArray,
 ) -> Result<(), QueryError> {
-    if let Some(stage) = ranked_source(pipeline) {
+    let score = has_stage(pipeline, "$score").then_some("$score");
+    if let Some(stage) = ranked_source(pipeline).or(score) {
         let message = format!("{stage} is not supported in a view definition");
         return Err(DocumentError::location(167, message).into());
     }
@@ -223,7 +224,7 @@ impl ParsedPipeline {
 }
 
 /// Rewrites a request on a view to read the underlying collection, with the view's stages
-/// prepended. A `$rankFusion` request is not rewritten, because each of its input pipelines reads
+/// prepended. A fusion is not rewritten, because each of its input pipelines reads
 /// the view itself.
 pub(crate) fn expand_view(
     state: &dyn ReadableState,
@@ -270,7 +271,7 @@ pub(crate) fn with_collections(
     let interrupt = request.interrupt.clone();
     let context = with_default_collation(state, &request.namespace, request.context);
     let mut context = with_text_index_rules(state, &request.namespace, context);
-    if has_geo_near(&request.pipeline) {
+    if has_stage(&request.pipeline, "$geoNear") {
         let key = near_search::default_key(state, &request.namespace);
         context = context.with_default_near_key(key);
     }
@@ -280,9 +281,9 @@ pub(crate) fn with_collections(
     request
 }
 
-fn has_geo_near(pipeline: &RawArray) -> bool {
+fn has_stage(pipeline: &RawArray, name: &str) -> bool {
     let mut stages = raw::members(pipeline).filter_map(|stage| stage.as_document());
-    stages.any(|stage| raw::field(stage, "$geoNear").is_some())
+    stages.any(|stage| raw::field(stage, name).is_some())
 }
 
 /// The result document of a count.

@@ -24,7 +24,7 @@ pub(crate) fn run(
     let provider = provider(interrupt, request.kind)?;
     interrupt.planned(&|| PlanSummary::Search(request.kind));
     let output = provider.search(state, namespace, request, interrupt);
-    let SearchOutput { rows, meta } =
+    let SearchOutput { rows, meta, .. } =
         output.map_err(|error| to_stage_error(input_failure, error))?;
     let input_failure = Arc::clone(input_failure);
     let rows =
@@ -61,7 +61,7 @@ fn provider(
     })
 }
 
-/// Fails if `pipeline` begins with a search or a `$rankFusion` that cannot read `namespace`.
+/// Fails if `pipeline` begins with a search or a fusion that cannot read `namespace`.
 pub(crate) fn check_namespace(
     state: &dyn ReadableState,
     namespace: &Namespace,

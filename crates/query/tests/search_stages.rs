@@ -57,6 +57,7 @@ impl SearchProvider for Engine {
         let mut found: Vec<_> = found.map(|it| row(it.unwrap().into_document())).collect();
         found.sort_by(|left, right| right.score.total_cmp(&left.score));
         Ok(SearchOutput {
+            statistics: request.wants_statistics.then(|| rawdoc! { "by": by }),
             meta: Some(rawdoc! { "count": found.len() as i32 }),
             rows: Box::new(found.into_iter().map(Ok)),
         })
@@ -250,18 +251,54 @@ fn a_failing_or_missing_search_provider_fails_the_pipeline() {
 
 #[test]
 fn explain_validates_and_lists_the_stages() {
-    let explain = |stages: &[Document]| {
+    let explain = |stages: &[Document], verbosity| {
         let aggregate = request(&Arc::default(), &namespace().collection, stages);
         let request = ExplainRequest {
             explained: ExplainedCommand::Aggregate(aggregate, None),
-            verbosity: Verbosity::ExecutionStats,
+            verbosity,
         };
         query::explain(&Database::with_forty(&[]).reader().snapshot(), request)
     };
     let stages = [search(), doc! { "$match": { "b": 1 } }];
     let expected = doc! { "explainVersion": "1", "stages": stages.to_vec() };
-    assert_eq!(explain(&stages).unwrap(), expected);
-    assert_eq!(code(explain(&[doc! { "$search": {} }])), 2);
+    assert_eq!(explain(&stages, Verbosity::QueryPlanner).unwrap(), expected);
+    let executed = |stages: &[Document]| explain(stages, Verbosity::ExecutionStats);
+    assert_eq!(code(executed(&[doc! { "$search": {} }])), 2);
+
+    let other = doc! { "coll": namespace().collection, "pipeline": [{ "$search": { "by": "a" } }] };
+    let explained = executed(&[search(), doc! { "$unionWith": other }]).unwrap();
+    let stages = explained.get_array("stages").unwrap();
+    let [first, second] = [0, 1].map(|it| stages[it].as_document().unwrap());
+    assert_eq!(
+        first.get_document("explain").unwrap(),
+        &doc! { "by": "_id" }
+    );
+    let found = run(&Database::with_forty(&[]), &[search()]).len() as i64;
+    let returned = [first, second].map(|it| it.get_i64("nReturned").unwrap());
+    assert_eq!(returned, [found, found + 40]);
+}
+
+#[test]
+fn no_later_stage_narrows_the_range_of_scaled_scores() {
+    let database = Database::with_forty(&[]);
+    let score = doc! { "$score": { "score": "$_id", "normalization": "minMaxScaler" } };
+    let shown = doc! { "$project": { "s": { "$meta": "score" } } };
+    let all = run(&database, &[score.clone(), shown.clone()]);
+    assert_eq!(all[1].get_f64("s").unwrap(), 1.0 / 39.0);
+    let filter = doc! { "$match": { "_id": { "$lte": ids(&all)[1] } } };
+    for later in [filter, doc! { "$limit": 2 }] {
+        assert_eq!(
+            run(&database, &[score.clone(), later, shown.clone()]),
+            all[..2]
+        );
+    }
+    let input = doc! { "pipelines": { "a": [score] }, "normalization": "none" };
+    let mut fused = run(
+        &database,
+        &[doc! { "$scoreFusion": { "input": input } }, shown],
+    );
+    fused.reverse();
+    assert_eq!(fused, all);
 }
 
 /// The pipeline that LangChain's and LlamaIndex's hybrid retrievers build.

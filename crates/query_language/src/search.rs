@@ -46,6 +46,8 @@ pub struct SearchRequest {
     pub wants_meta: bool,
     /// Whether `{$meta: "searchSequenceToken"}` may be read.
     pub wants_sequence_tokens: bool,
+    /// Whether `explain` runs the search, and shows its statistics.
+    pub wants_statistics: bool,
 }
 
 /// One result of a search.

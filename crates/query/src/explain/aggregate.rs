@@ -6,6 +6,7 @@ use query_language::projection::TopLevelFields;
 use state_machine::ReadableState;
 
 use super::execution::LaterStages;
+use super::search::SearchRecorder;
 use super::stages::{ParentStage, to_document};
 use super::{explain_planned, projection, shortcut};
 use crate::aggregate::{ParsedPipeline, counted, expand_view, with_collections};
@@ -21,7 +22,8 @@ pub(super) fn explain(
     verbosity: Verbosity,
     stopwatch: Stopwatch,
 ) -> Result<Document, QueryError> {
-    let request = expand_view(state, request)?;
+    let mut request = expand_view(state, request)?;
+    let recorder = SearchRecorder::install(&mut request);
     let (written, input_failure) = (request.pipeline.clone(), InputFailure::default());
     let ParsedPipeline {
         find,
@@ -42,6 +44,12 @@ pub(super) fn explain(
     };
     if ranked_source(&written).is_some() {
         crate::search::check_first_stage(&written, &find.interrupt)?;
+        if verbosity >= Verbosity::ExecutionStats {
+            later.run(Box::new(std::iter::empty()))?;
+        }
+        if let Some(statistics) = recorder.as_ref().and_then(|it| it.statistics()) {
+            behind[0].append(bson::cstr!("explain"), statistics);
+        }
         return explain_stages(None, &behind, &later);
     }
     let (above, projected) = match (&count, &behind[..]) {
@@ -92,6 +100,8 @@ fn explain_stages(
     behind: &[RawDocumentBuf],
     later: &LaterStages<'_>,
 ) -> Result<Document, QueryError> {
+    // The first statistics are those of the input, which only `$cursor` shows.
+    let skipped = usize::from(cursor.is_none());
     let mut stages = Vec::from_iter(cursor.map(|it| doc! { "$cursor": it }));
     for stage in behind {
         stages.push(to_document(stage)?);
@@ -102,7 +112,7 @@ fn explain_stages(
         return Ok(explained);
     };
     let long = |number: u64| Bson::Int64(i64::try_from(number).unwrap_or(i64::MAX));
-    let mut statistics = statistics.iter().peekable();
+    let mut statistics = statistics.iter().skip(skipped).peekable();
     let mut before = None;
     for stage in &mut stages {
         // A stage that writes returns nothing.

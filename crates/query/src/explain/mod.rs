@@ -5,6 +5,7 @@ mod aggregate;
 mod execution;
 mod filter;
 mod projection;
+mod search;
 mod shortcut;
 mod stages;
 mod trial;

@@ -33,6 +33,8 @@ pub struct SearchOutput {
     pub rows: Box<dyn Iterator<Item = Result<SearchRow, QueryError>> + Send>,
     /// The counts and facets, if [`SearchRequest::wants_meta`].
     pub meta: Option<RawDocumentBuf>,
+    /// The field `explain` of the explained stage, if [`SearchRequest::wants_statistics`].
+    pub statistics: Option<RawDocumentBuf>,
 }
 
 impl std::fmt::Debug for SearchOutput {

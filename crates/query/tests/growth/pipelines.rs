@@ -154,6 +154,9 @@ const STAGES: &[(&str, &str)] = &[
     ("$replaceRoot", r#"{"newRoot": {"$mergeObjects": ["$$ROOT", {"a": 1}]}}"#),
     ("$replaceWith", r#""$fields""#),
     ("$sample", r#"{"size": 100000}"#),
+    ("$score", r#"{"score": "$_id"}"#),
+    ("$scoreFusion", r#"{"input": {"normalization": "sigmoid", "pipelines": {
+        "a": [{"$score": {"score": "$_id", "normalization": "minMaxScaler"}}]}}}"#),
     ("$setWindowFields", r#"{"partitionBy": "$fields.f1", "sortBy": {"_id": 1}, "output": {"r": {"$rank": {}}}}"#),
     ("$skip", "1"),
     ("$sort", r#"{"xs": -1}"#),
@@ -193,7 +196,7 @@ fn no_stage_copies_the_unused_fields_of_an_unwound_document() {
     // `$redact` visits every field. The others must come first.
     let stages = stages()
         .into_iter()
-        .filter(|it| !is_any(it, "$redact $documents $geoNear $rankFusion"));
+        .filter(|it| !is_any(it, "$redact $documents $geoNear $rankFusion $scoreFusion"));
     let ends = [
         r#"{"$project": {"xs": 1}}"#,
         r#"{"$group": {"_id": "$xs"}}"#,

@@ -1,6 +1,6 @@
 //! Makes rows carry their [metadata](crate::metadata) through the stages that need it.
 //!
-//! Metadata is attached at a search stage or `$rankFusion`, before a `$unionWith`, or before the
+//! Metadata is attached at a search stage or a fusion, before `$score` or `$unionWith`, or before the
 //! first stage that changes the results of `$text`. It is detached after the last stage that reads
 //! it. In between, most stages copy the metadata like any other field, and `$$ROOT` omits it. If no
 //! later stage reads metadata, none is attached.
@@ -59,7 +59,7 @@ pub(super) fn start_before(stage: &RawDocument, context: &mut Context) -> Option
     }
     let changes_documents = !matches!(name, "$match" | "$sort" | "$skip" | "$limit");
     let loses_score = changes_documents && matches!(context.scores(), TextScores::Of(_));
-    (loses_score || name == "$unionWith")
+    (loses_score || matches!(name, "$score" | "$unionWith"))
         .then(|| start(context))
         .flatten()
 }

@@ -219,5 +219,9 @@ impl Search {
 
 fn no_results(meta: Option<RawDocumentBuf>) -> SearchOutput {
     let rows = Box::new(std::iter::empty());
-    SearchOutput { rows, meta }
+    SearchOutput {
+        rows,
+        meta,
+        statistics: None,
+    }
 }

@@ -82,6 +82,7 @@ pub(super) fn run(
     Ok(SearchOutput {
         rows: Box::new(rows),
         meta: found.meta,
+        statistics: None,
     })
 }
 

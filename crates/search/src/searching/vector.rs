@@ -60,7 +60,11 @@ pub(super) fn run(
         })
     });
     let rows = Box::new(rows);
-    Ok(SearchOutput { rows, meta: None })
+    Ok(SearchOutput {
+        rows,
+        meta: None,
+        statistics: None,
+    })
 }
 
 /// Returns the keys of the documents to score; `None` if a collection scan is cheaper.

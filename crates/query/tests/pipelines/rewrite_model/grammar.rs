@@ -103,11 +103,13 @@ fn the_grammar_has_every_stage_accumulator_and_operator_that_returns_documents()
     let rejected = ["$accumulator"];
     assert_eq!(lacking(Vocabulary::Accumulators, &accumulators), rejected);
     let rules: Vec<&str> = RULES.keys().copied().collect();
-    // The grammar omits these stages, which need an index or must come first. `geo_model` and
-    // `search_stages` test them.
+    // The grammar omits these stages, which need an index, must come first or only set metadata.
+    // `geo_model` and `search_stages` test them.
     let sources = [
         "$geoNear",
         "$rankFusion",
+        "$score",
+        "$scoreFusion",
         "$search",
         "$searchMeta",
         "$vectorSearch",

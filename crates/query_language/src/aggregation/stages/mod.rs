@@ -9,6 +9,7 @@ mod documents;
 mod facet;
 mod fill;
 mod foreign;
+mod fusion;
 mod geo_near;
 mod granularity;
 mod graph_lookup;
@@ -25,10 +26,11 @@ mod other_collections;
 pub(super) mod placement;
 mod prepared_pipeline;
 mod project;
-mod rank_fusion;
 mod redact;
 mod replace_root;
 mod sample;
+mod score;
+mod scoring;
 mod search;
 mod skip_limit;
 mod sort_by_count;
@@ -73,6 +75,8 @@ const REGISTRY: &[(&str, ParseStage)] = &[
     ("$replaceRoot", replace_root::parse),
     ("$replaceWith", replace_root::parse_with),
     ("$sample", sample::parse),
+    ("$score", score::parse),
+    ("$scoreFusion", parse_score_fusion),
     ("$search", search::parse_text),
     ("$searchMeta", search::parse_text_meta),
     ("$set", add_fields::parse_set),
@@ -92,11 +96,18 @@ pub(crate) fn stage_names() -> Vec<&'static str> {
 }
 
 fn parse_rank_fusion(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
-    let parser = rank_fusion::InputParser {
+    fusion::parse_rank(argument, context, input_parser())
+}
+
+fn parse_score_fusion(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
+    fusion::parse_score(argument, context, input_parser())
+}
+
+fn input_parser() -> fusion::InputParser {
+    fusion::InputParser {
         is_stage: |name| REGISTRY.iter().any(|(known, _)| *known == name),
         parse: |stages, context| Ok(Pipeline::parse(stages, context)?.provided),
-    };
-    rank_fusion::parse(argument, context, parser)
+    }
 }
 
 /// Parses `{$stage: argument}`.
@@ -116,7 +127,7 @@ pub(super) fn parse(
         .iter()
         .find(|(name, _)| *name == field.name)
         .ok_or_else(|| placement::unknown(field.name, is_first))?;
-    placement::check_ranked_source(field.name, is_first, context)?;
+    placement::check_scoring(field.name, is_first, context)?;
     parse(field.value(), context)
 }
 

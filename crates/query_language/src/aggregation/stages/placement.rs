@@ -31,25 +31,26 @@ const ABOUT_SERVER: &[&str] = &[
 /// Other stages that `$facet` rejects at any depth.
 const NOT_IN_FACET: &[&str] = &["$changeStream", "$changeStreamSplitLargeEvent", "$geoNear"];
 
-/// Whether `name` is a search stage or `$rankFusion`: a source stage that returns ranked documents
+/// Whether `name` is a search stage or a fusion: a source stage that returns ranked documents
 /// of the pipeline's own collection.
 pub(crate) fn is_ranked_source(name: &str) -> bool {
-    name == "$rankFusion" || SearchKind::of_stage(name).is_some()
+    is_fusion(name) || SearchKind::of_stage(name).is_some()
 }
 
-/// The name of the first stage, if that is a search stage or `$rankFusion`.
+/// The name of the first stage, if that is a search stage or a fusion.
 pub fn ranked_source(stages: &RawArray) -> Option<&str> {
     let first = raw::members(stages).next()?.as_document()?;
     Some(name_of(first)).filter(|name| is_ranked_source(name))
 }
 
-/// Fails if `name` is a search stage or `$rankFusion`, and not allowed here.
-pub(super) fn check_ranked_source(
+/// Fails if `name` is a search stage, a fusion or `$score`, and not allowed here.
+pub(super) fn check_scoring(
     name: &str,
     is_first: bool,
     context: &Context,
 ) -> Result<(), DocumentError> {
-    if !is_ranked_source(name) {
+    let is_source = is_ranked_source(name);
+    if !is_source && name != "$score" {
         return Ok(());
     }
     if !context.supports_search() {
@@ -59,7 +60,7 @@ pub(super) fn check_ranked_source(
         let message = format!("{name} is not allowed with 'apiStrict: true' in API Version 1");
         return Err(DocumentError::location(323, message));
     }
-    if !is_first {
+    if is_source && !is_first {
         return Err(not_first_on_collection(name));
     }
     Ok(())
@@ -75,10 +76,13 @@ pub(super) fn own_collection(
     collections.ok_or_else(|| not_first_on_collection(name))
 }
 
+fn is_fusion(name: &str) -> bool {
+    matches!(name, "$rankFusion" | "$scoreFusion")
+}
+
 fn not_first_on_collection(name: &str) -> DocumentError {
-    let is_fusion = name == "$rankFusion";
     DocumentError::location(
-        if is_fusion { 10_170_100 } else { 40602 },
+        if is_fusion(name) { 10_170_100 } else { 40602 },
         format!("{name} is only valid as the first stage in a pipeline on a collection"),
     )
 }

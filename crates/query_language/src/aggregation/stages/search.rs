@@ -118,6 +118,7 @@ impl Search {
             rows_wanted,
             wants_meta: kind == SearchKind::TextMeta || variable.is_some(),
             wants_sequence_tokens: self.wants_sequence_tokens,
+            wants_statistics: false,
         })?;
         if let (Some(variable), Some(meta)) = (variable, &meta) {
             variable.value.get_or_init(|| meta.clone());

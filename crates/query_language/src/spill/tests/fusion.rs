@@ -1,4 +1,4 @@
-//! Tests `$rankFusion` against its definition, in memory and when it spills.
+//! Tests fusions against their definitions, in memory and when they spill.
 
 use bson::raw::RawArray;
 
@@ -46,6 +46,23 @@ fn fused(values: &[(i32, i32)], weight: f64, limit: i32, context: Context) -> Ve
     let rows = run(&stages, &context, &[]).expect("it fits or spills");
     let pair = |row: &RawDocumentBuf| Some((row.get_i32("_id").ok()?, row.get_f64("s").ok()?));
     rows.iter().map(|it| pair(it).expect("both")).collect()
+}
+
+#[test]
+fn scaled_scores_survive_spilling() {
+    let documents = Vec::from_iter((0..=64).rev().map(|id| doc! { "_id": id }));
+    let score = doc! { "$score": { "score": "$_id", "normalization": "minMaxScaler" } };
+    let input = doc! { "pipelines": { "a": [&score] }, "normalization": "minMaxScaler" };
+    for stage in [score, doc! { "$scoreFusion": { "input": input } }] {
+        let space = SpaceInMemory::new(500);
+        let context = context(false).with_spill(space.clone());
+        let context = context.with_collections(Arc::new(OwnCollection(documents.clone())));
+        let stages = [stage, doc! { "$project": { "s": { "$meta": "score" } } }];
+        let rows = run(&stages, &context, &documents).expect("it spills");
+        let scores = rows.iter().map(|it| it.get_f64("s").expect("a score"));
+        assert!(scores.eq((0..=64).rev().map(|id| f64::from(id) / 64.0)));
+        assert!(space.runs() > 0);
+    }
 }
 
 proptest! {

@@ -1,35 +1,36 @@
-//! `$rankFusion`: reciprocal rank fusion of several pipelines on the pipeline's own collection.
+//! `$rankFusion` and `$scoreFusion`: merge the results of several pipelines on the pipeline's own
+//! collection.
 //!
-//! A document's score is the sum of `weight / (60 + rank)` over the inputs that return it. The
-//! output is ordered by descending score, then by `_id`. The stage uses two external sorts, so it
+//! The output is ordered by descending score, then by `_id`. A fusion uses two external sorts, so it
 //! accounts for its memory and spills as `$sort` does: the first sort groups the rows by `_id`, and
 //! the second orders the result.
 
+mod by_rank;
+mod by_score;
+mod input;
 mod parse;
 
 use std::sync::Arc;
 
-use bson::raw::{RawBsonRef, RawDocument};
-use bson::{RawArrayBuf, RawDocumentBuf};
+use bson::RawDocumentBuf;
+use bson::raw::RawBsonRef;
 use document::DocumentError;
 use document::key_encoding::{self, Direction};
 use document::raw::{self, DocumentWriter};
 
+use super::scoring::{ScoreRange, score_in};
 use crate::aggregation::stage::{Provided, RunStage, blocking, stoppable};
 use crate::context::{Collections, Context, DocumentStream};
 use crate::metadata::{self, Meta};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
-pub(super) use parse::{InputParser, parse};
-
-/// The constant k of reciprocal rank fusion. Adding it to each rank reduces the advantage of the
-/// top ranks.
-const RANK_CONSTANT: f64 = 60.0;
-
-const DESCRIPTION: &str = "reciprocal rank fusion: the sum of weight * (1 / (60 + rank)) over \
-                           the input pipelines that returned this document";
+use by_score::ByScore;
+use input::{Hit, Input};
+pub(super) use parse::{InputParser, parse_rank, parse_score};
 
 #[derive(Debug, Clone)]
-struct RankFusion {
+struct Fusion {
+    name: &'static str,
+    method: Method,
     /// The input pipelines, sorted by name because MongoDB sums and lists them in that order.
     inputs: Arc<[Input]>,
     has_details: bool,
@@ -41,11 +42,10 @@ struct RankFusion {
     context: Context,
 }
 
-#[derive(Debug)]
-struct Input {
-    name: String,
-    stages: RawArrayBuf,
-    weight: f64,
+#[derive(Debug, Clone)]
+enum Method {
+    Rank,
+    Score(Arc<ByScore>),
 }
 
 /// One document, and its hits in the input pipelines.
@@ -54,12 +54,10 @@ struct Fused {
     id: Vec<u8>,
     /// The document as returned by the first input pipeline that found it.
     row: RawDocumentBuf,
-    /// For each input pipeline that returned the document, its index in `inputs` and the row's
-    /// metadata, ordered by that index.
-    hits: Vec<(usize, RawDocumentBuf)>,
+    hits: Vec<Hit>,
 }
 
-impl RunStage for RankFusion {
+impl RunStage for Fusion {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         self.run_for(input, None)
     }
@@ -77,9 +75,10 @@ impl RunStage for RankFusion {
     }
 }
 
-impl RankFusion {
+impl Fusion {
     fn fuse(&self, rows_wanted: Option<usize>) -> Result<DocumentStream, DocumentError> {
-        let rows = stoppable(self.rows_by_id()?, &self.context);
+        let (rows, ranges) = self.rows_by_id()?;
+        let rows = stoppable(rows, &self.context);
         let mut by_score = DocumentSorter::new(rows_wanted, self.context.resources());
         let mut current: Option<Fused> = None;
         for keyed in rows {
@@ -87,10 +86,10 @@ impl RankFusion {
             let suffix = key.last_chunk().expect("`rows_by_id` appended it");
             let input = u32::from_be_bytes(*suffix) as usize;
             key.truncate(key.len() - size_of::<u32>());
-            let entries = metadata::of(&document).expect("the input has stored a rank");
+            let entries = metadata::of(&document).expect("the input exports its metadata");
             let hit = (input, entries.to_owned());
             match &mut current {
-                // A view can repeat an `_id`; only its best rank in each input counts.
+                // A view can repeat an `_id`; only its first row in each input counts.
                 Some(fused) if fused.id == key => {
                     if fused.hits.last().is_some_and(|(last, _)| *last != input) {
                         fused.hits.push(hit);
@@ -102,27 +101,35 @@ impl RankFusion {
                         row: document,
                         hits: vec![hit],
                     };
-                    self.push(current.replace(next), &mut by_score)?;
+                    self.push(current.replace(next), &ranges, &mut by_score)?;
                 }
             }
         }
-        self.push(current, &mut by_score)?;
+        self.push(current, &ranges, &mut by_score)?;
         by_score.finish()
     }
 
-    /// The rows of all input pipelines, sorted by `_id` and then by the pipeline's index.
-    fn rows_by_id(&self) -> Result<KeyedStream, DocumentError> {
+    /// The rows of all input pipelines, sorted by `_id` and then by the pipeline's index, and the
+    /// range of each pipeline's weighted scores.
+    fn rows_by_id(&self) -> Result<(KeyedStream, Vec<ScoreRange>), DocumentError> {
         let mut sorter = DocumentSorter::new(None, self.context.resources());
+        let mut ranges = vec![ScoreRange::EMPTY; self.inputs.len()];
         for (position, input) in (0u32..).zip(self.inputs.iter()) {
             let rows = self.collections.aggregate_own(&input.stages, &self.context);
             for row in rows? {
                 let row = row?;
+                if let Method::Score(_) = self.method
+                    && let Some(entries) = metadata::of(&row)
+                {
+                    ranges[position as usize].include(score_in(entries) * input.weight);
+                }
                 // Ignore the collation: `_id`s that are equal under it still identify different
                 // documents.
                 let id = raw::field(&row, "_id").ok_or_else(|| {
-                    DocumentError::bad_value(
-                        "$rankFusion needs the _id of each document, but a view has removed it",
-                    )
+                    DocumentError::bad_value(format!(
+                        "{} needs the _id of each document, but a view has removed it",
+                        self.name
+                    ))
                 })?;
                 let mut key = Vec::new();
                 key_encoding::encode(id, Direction::Ascending, &mut key);
@@ -130,22 +137,28 @@ impl RankFusion {
                 sorter.push(key, row)?;
             }
         }
-        sorter.finish_keyed()
+        Ok((sorter.finish_keyed()?, ranges))
     }
 
-    fn push(&self, fused: Option<Fused>, sorter: &mut DocumentSorter) -> Result<(), DocumentError> {
+    fn push(
+        &self,
+        fused: Option<Fused>,
+        ranges: &[ScoreRange],
+        sorter: &mut DocumentSorter,
+    ) -> Result<(), DocumentError> {
         let Some(Fused { id, row, hits }) = fused else {
             return Ok(());
         };
-        let score = hits.iter().fold(0.0, |sum, (input, entries)| {
-            sum + self.inputs[*input].weight * (1.0 / (RANK_CONSTANT + rank_of(entries) as f64))
-        });
+        let score = match &self.method {
+            Method::Rank => by_rank::score(&self.inputs, &hits),
+            Method::Score(method) => method.score(&self.inputs, ranges, &row, &hits)?,
+        };
         let mut key = Vec::with_capacity(16 + id.len());
         key_encoding::encode(RawBsonRef::Double(score), Direction::Descending, &mut key);
         key.extend(id);
         sorter.push_with(&key, || {
             if self.is_carried {
-                metadata::replace(&row, &self.metadata(score, &hits))
+                metadata::replace(&row, &self.metadata(score, &hits, ranges))
             } else {
                 metadata::detach(&row)
             }
@@ -154,14 +167,14 @@ impl RankFusion {
 
     /// The output metadata: the fused score, and every other entry copied from the first input
     /// pipeline that has it.
-    fn metadata(&self, score: f64, hits: &[(usize, RawDocumentBuf)]) -> RawDocumentBuf {
+    fn metadata(&self, score: f64, hits: &[Hit], ranges: &[ScoreRange]) -> RawDocumentBuf {
         let mut out = DocumentWriter::with_capacity(128);
         for meta in Meta::KEYWORDS {
             let name = meta.name();
             match meta {
                 Meta::Score => out.double(name, score),
                 Meta::ScoreDetails if self.has_details => {
-                    out.document(name, &self.details(score, hits));
+                    out.document(name, &self.details(score, hits, ranges));
                 }
                 Meta::ScoreDetails => {}
                 _ => {
@@ -174,50 +187,10 @@ impl RankFusion {
         out.finish()
     }
 
-    fn details(&self, score: f64, hits: &[(usize, RawDocumentBuf)]) -> RawDocumentBuf {
-        let mut out = DocumentWriter::with_capacity(512);
-        out.double("value", score);
-        out.string("description", DESCRIPTION);
-        out.open_array("details");
-        let mut hits = hits.iter().peekable();
-        for (position, input) in self.inputs.iter().enumerate() {
-            out.push_open_document();
-            out.string("inputPipelineName", &input.name);
-            match hits.next_if(|(at, _)| *at == position) {
-                Some((_, entries)) => write_hit(&mut out, input.weight, entries),
-                None => out.string("rank", "NA"),
-            }
-            out.close();
+    fn details(&self, score: f64, hits: &[Hit], ranges: &[ScoreRange]) -> RawDocumentBuf {
+        match &self.method {
+            Method::Rank => by_rank::details(&self.inputs, score, hits),
+            Method::Score(method) => method.details(&self.inputs, ranges, score, hits),
         }
-        out.close();
-        out.finish()
     }
-}
-
-/// Writes what one input contributed, with the input's own score and details if it has them.
-fn write_hit(out: &mut DocumentWriter, weight: f64, entries: &RawDocument) {
-    let rank = rank_of(entries);
-    match i32::try_from(rank) {
-        Ok(rank) => out.i32("rank", rank),
-        Err(_) => out.i64("rank", rank),
-    }
-    out.double("weight", weight);
-    if let Some(score) = raw::field(entries, Meta::Score.name()) {
-        out.append("value", score);
-    }
-    let own = raw::field(entries, Meta::ScoreDetails.name()).and_then(RawBsonRef::as_document);
-    let own = |name| own.and_then(|details| raw::field(details, name));
-    if let Some(description) = own("description") {
-        out.append("description", description);
-    }
-    let none = RawArrayBuf::new();
-    out.append(
-        "details",
-        own("details").unwrap_or(RawBsonRef::Array(&none)),
-    );
-}
-
-fn rank_of(entries: &RawDocument) -> i64 {
-    let rank = raw::field(entries, Meta::Rank.name()).and_then(RawBsonRef::as_i64);
-    rank.expect("the inputs are parsed with `Export::Ranked`")
 }

@@ -8,6 +8,7 @@
 mod errors;
 mod fixture;
 mod limits;
+mod manual;
 mod model;
 mod properties;
 mod tables;

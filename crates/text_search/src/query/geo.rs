@@ -8,6 +8,7 @@ use bson::{RawBsonRef, RawDocument, rawdoc};
 use document::raw;
 use geometry::{Geometry, Point, Region, Relation};
 
+use super::polygons::Polygons;
 use crate::index::ValueRange;
 use crate::syntax::{Options, Result, Setting};
 use crate::value::{Kind, encode_double};
@@ -35,11 +36,21 @@ pub(crate) enum GeoTest {
         radius_meters: f64,
     },
     /// `geoWithin` with a `geometry`. It matches only points and ignores other stored shapes.
-    PointsWithin(Region),
-    Within(Region),
-    Intersects(Region),
-    Disjoint(Region),
+    PointsWithin(Shape),
+    Within(Shape),
+    Intersects(Shape),
+    Disjoint(Shape),
     Contains(Geometry),
+}
+
+/// The geometry of a query. A polygon is compared with a point in the plane; all other pairs are
+/// compared on the sphere.
+#[derive(Debug)]
+pub(crate) struct Shape {
+    flat: Option<Polygons>,
+    point: Option<Geometry>,
+    /// An error for a polygon that is valid only in the plane.
+    spherical: Result<Region>,
 }
 
 /// The stored form of a GeoJSON object, if it is valid.
@@ -90,6 +101,32 @@ impl Position {
     }
 }
 
+impl Shape {
+    fn parse(setting: &Setting<'_>, relation: Relation) -> Result<Shape> {
+        match (Polygons::parse(setting.value), region(setting, relation)) {
+            (None, Err(error)) => Err(error),
+            (flat, spherical) => Ok(Shape {
+                flat,
+                point: Position::parse(setting)
+                    .ok()
+                    .and_then(|_| Geometry::parse_stored(setting.value).ok()),
+                spherical,
+            }),
+        }
+    }
+
+    fn matches(&self, relation: Relation, stored: RawBsonRef<'_>) -> Option<bool> {
+        if let Some(point) = &self.point
+            && let Some(polygons) = Polygons::parse(stored)
+        {
+            return polygons.contains(point);
+        }
+        let geometry = &Geometry::parse_stored(stored).ok()?;
+        let in_plane = self.flat.as_ref().and_then(|it| it.contains(geometry));
+        in_plane.or_else(|| Some(self.spherical.as_ref().ok()?.matches(relation, geometry)))
+    }
+}
+
 impl GeoTest {
     pub(super) fn read_within(options: &mut Options<'_>) -> Result<GeoTest> {
         match options.one_of(&["box", "circle", "geometry"])? {
@@ -111,7 +148,10 @@ impl GeoTest {
                     _ => Err(it.error("cannot have a negative \"radius\"")),
                 }
             }),
-            (_, geometry) => Ok(GeoTest::PointsWithin(region(&geometry, Relation::Within)?)),
+            (_, geometry) => Ok(GeoTest::PointsWithin(Shape::parse(
+                &geometry,
+                Relation::Within,
+            )?)),
         }
     }
 
@@ -119,9 +159,9 @@ impl GeoTest {
         let geometry = options.required("geometry")?;
         let relations = ["contains", "disjoint", "intersects", "within"].map(|name| (name, name));
         Ok(match options.required("relation")?.choice(&relations)? {
-            "within" => GeoTest::Within(region(&geometry, Relation::Within)?),
-            "intersects" => GeoTest::Intersects(region(&geometry, Relation::Intersects)?),
-            "disjoint" => GeoTest::Disjoint(region(&geometry, Relation::Intersects)?),
+            "within" => GeoTest::Within(Shape::parse(&geometry, Relation::Within)?),
+            "intersects" => GeoTest::Intersects(Shape::parse(&geometry, Relation::Intersects)?),
+            "disjoint" => GeoTest::Disjoint(Shape::parse(&geometry, Relation::Intersects)?),
             _ => {
                 region(&geometry, Relation::Intersects)?;
                 let parsed = Geometry::parse_stored(geometry.value);
@@ -174,10 +214,21 @@ impl GeoTest {
         // of vertices.
         let work = match self {
             GeoTest::Box { .. } | GeoTest::Circle { .. } => 64,
-            _ => 4096,
+            GeoTest::Contains(_) => 4096,
+            GeoTest::PointsWithin(shape)
+            | GeoTest::Within(shape)
+            | GeoTest::Intersects(shape)
+            | GeoTest::Disjoint(shape) => 4096 + shape.flat.as_ref().map_or(0, |it| it.ring_count),
         };
         for geometry in stored {
             poll(work + geometry.len())?;
+            if let GeoTest::Within(shape) | GeoTest::Intersects(shape) | GeoTest::Disjoint(shape) =
+                self
+                && let Err(error) = &shape.spherical
+                && geometry.first() == Some(&SHAPE_TAG)
+            {
+                return Err(error.clone());
+            }
             if (self.holds(geometry) == Some(true)) != needs_all {
                 return Ok(!needs_all);
             }
@@ -186,11 +237,8 @@ impl GeoTest {
     }
 
     fn holds(&self, stored: &[u8]) -> Option<bool> {
-        let relates = |region: &Region, relation| {
-            with_geojson(stored, |it| {
-                Some(region.matches(relation, &Geometry::parse_stored(it).ok()?))
-            })
-        };
+        let relates =
+            |shape: &Shape, relation| with_geojson(stored, |it| shape.matches(relation, it));
         match self {
             GeoTest::Box {
                 bottom_left,
@@ -213,13 +261,18 @@ impl GeoTest {
                 center,
                 radius_meters,
             } => Some(center.meters_to(Position::decode(stored)?) <= *radius_meters),
-            GeoTest::PointsWithin(region) => {
-                Position::decode(stored).and_then(|_| relates(region, Relation::Within))
+            GeoTest::PointsWithin(shape) => {
+                Position::decode(stored).and_then(|_| relates(shape, Relation::Within))
             }
-            GeoTest::Within(region) => relates(region, Relation::Within),
-            GeoTest::Intersects(region) => relates(region, Relation::Intersects),
-            GeoTest::Disjoint(region) => Some(!relates(region, Relation::Intersects)?),
+            GeoTest::Within(shape) => relates(shape, Relation::Within),
+            GeoTest::Intersects(shape) => relates(shape, Relation::Intersects),
+            GeoTest::Disjoint(shape) => Some(!relates(shape, Relation::Intersects)?),
             GeoTest::Contains(geometry) => with_geojson(stored, |it| {
+                if geometry.flat_point().is_some()
+                    && let Some(polygons) = Polygons::parse(it)
+                {
+                    return polygons.contains(geometry);
+                }
                 // Containing a point is tested as intersection, which also works if the stored
                 // geometry is a point or a line.
                 let relation = if geometry.flat_point().is_some() {

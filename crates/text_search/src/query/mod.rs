@@ -6,6 +6,7 @@ pub(crate) mod geo;
 pub(crate) mod operator;
 pub(crate) mod order;
 pub(crate) mod pattern;
+mod polygons;
 mod query_string;
 pub(crate) mod score;
 pub(crate) mod span;

@@ -231,12 +231,11 @@ fn leaf(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<Op
             paths: plain_paths(options)?,
             test: GeoTest::read_shape(options)?,
         },
-        "moreLikeThis" => {
-            OperatorKind::MoreLikeThis(options.required("like")?.one_or_more(|like| {
-                let document = like.value.as_document().map(ToOwned::to_owned);
-                document.ok_or_else(|| like.error("must be a document"))
-            })?)
-        }
+        "moreLikeThis" => OperatorKind::MoreLikeThis(
+            options
+                .required("like")?
+                .one_or_more(|like| like.document().map(ToOwned::to_owned))?,
+        ),
         "span" => Span::read(options, budget)?,
         _ => {
             let default_path = options.required("defaultPath")?.string()?;
@@ -247,8 +246,14 @@ fn leaf(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<Op
 
 fn compound(options: &mut Options<'_>, budget: &mut Budget) -> Result<OperatorKind> {
     let mut clauses = |name| -> Result<Vec<Operator>> {
-        let parsed = options.optional(name, |it| it.one_or_more(|it| Operator::parse(it, budget)));
-        Ok(parsed?.unwrap_or_default())
+        match options.get(name) {
+            None => Ok(Vec::new()),
+            // Applications start with empty lists, and append what the user has chosen.
+            Some(list) if list.value.as_array().is_some() => {
+                list.array(|it| Operator::parse(it, budget))
+            }
+            Some(clause) => Ok(vec![Operator::parse(&clause, budget)?]),
+        }
     };
     let (must, filter) = (clauses("must")?, clauses("filter")?);
     let (should, must_not) = (clauses("should")?, clauses("mustNot")?);
@@ -256,7 +261,7 @@ fn compound(options: &mut Options<'_>, budget: &mut Budget) -> Result<OperatorKi
         .iter()
         .all(|clauses| clauses.is_empty())
     {
-        return Err(options.error("requires one of [filter, must, mustNot, should]"));
+        return Err(options.error("requires a clause in one of [filter, must, mustNot, should]"));
     }
     let should_min = options.integer("minimumShouldMatch", 0..=should.len() as u32, 0)? as usize;
     Ok(OperatorKind::Compound(Compound {

@@ -83,6 +83,16 @@ impl Pattern {
         Pattern::compile(parsed.map_err(fail)?, budget)
     }
 
+    /// A key that is the same for clones, and differs for live patterns that match differently.
+    pub fn identity(&self) -> [usize; 2] {
+        let rest = match &self.rest {
+            Rest::Nothing => 0,
+            Rest::Anything => 1,
+            Rest::Matching { regex, .. } => Arc::as_ptr(regex).addr(),
+        };
+        [self.prefix.as_ptr().addr(), rest]
+    }
+
     /// A range of terms that contains every matching term.
     pub fn candidates(&self) -> ValueRange {
         // The byte 0xff never occurs in UTF-8, so appending it bounds all terms with the prefix.

@@ -1,8 +1,11 @@
 //! The `span` operator: conditions on the positions of terms in one field.
 
 use super::Budget;
-use super::operator::{OperatorKind, Path};
+use super::operator::{Compound, Operator, OperatorKind, Path};
+use super::score::Function;
 use crate::syntax::{NON_NEGATIVE, Options, POSITIVE, Result, Setting};
+
+const CLAUSES: [&str; 6] = ["contains", "first", "near", "or", "subtract", "term"];
 
 /// A half-open range of term positions: start (inclusive) and end (exclusive).
 type Extent = (u64, u64);
@@ -45,13 +48,28 @@ impl Span {
             terms: Vec::new(),
             budget,
         };
-        let span = parser.read(options)?;
+        let (name, body) = options.one_of(&CLAUSES)?;
+        let (score, span) = body.options(|options| {
+            let score = options.optional("score", Function::parse)?;
+            Ok((score, parser.read(name, options)?))
+        })?;
         let path = Path::plain(&parser.path.unwrap_or_default());
-        Ok(OperatorKind::Span {
+        let kind = OperatorKind::Span {
             path,
             span,
             terms: parser.terms,
-        })
+        };
+        if score.is_none() {
+            return Ok(kind);
+        }
+        // The outermost clause is the whole span, so its score is that of an operator.
+        Ok(OperatorKind::Compound(Compound {
+            must: vec![Operator {
+                score,
+                ..kind.into()
+            }],
+            ..Compound::default()
+        }))
     }
 
     /// The matching extents in ascending order, given the positions of each term in a document.
@@ -174,7 +192,11 @@ fn near(
 
 impl Parser<'_> {
     fn parse(&mut self, setting: &Setting<'_>) -> Result<Span> {
-        setting.options(|options| self.read(options))
+        let (name, body) = setting.options(|options| options.one_of(&CLAUSES))?;
+        body.options(|options| {
+            options.unsupported("score")?;
+            self.read(name, options)
+        })
     }
 
     fn inner(&mut self, options: &mut Options<'_>, name: &str) -> Result<Box<Span>> {
@@ -187,35 +209,30 @@ impl Parser<'_> {
             .one_or_more(|clause| self.parse(clause))
     }
 
-    fn read(&mut self, options: &mut Options<'_>) -> Result<Span> {
-        let (name, body) =
-            options.one_of(&["contains", "first", "near", "or", "subtract", "term"])?;
-        body.options(|options| {
-            options.unsupported("score")?;
-            Ok(match name {
-                "contains" => Span::Contains {
-                    big: self.inner(options, "big")?,
-                    little: self.inner(options, "little")?,
-                    returns_big: options
-                        .required("spanToReturn")?
-                        .choice(&[("inner", false), ("outer", true)])?,
-                },
-                "first" => Span::First {
-                    inner: self.inner(options, "operator")?,
-                    end_max: options.integer("endPositionLte", POSITIVE, 3)?.into(),
-                },
-                "near" => Span::Near {
-                    clauses: self.clauses(options)?,
-                    slop: options.integer("slop", NON_NEGATIVE, 0)?.into(),
-                    is_ordered: options.boolean("inOrder", false)?,
-                },
-                "or" => Span::Or(self.clauses(options)?),
-                "subtract" => Span::Subtract {
-                    include: self.inner(options, "include")?,
-                    exclude: self.inner(options, "exclude")?,
-                },
-                _ => self.term(options)?,
-            })
+    fn read(&mut self, name: &str, options: &mut Options<'_>) -> Result<Span> {
+        Ok(match name {
+            "contains" => Span::Contains {
+                big: self.inner(options, "big")?,
+                little: self.inner(options, "little")?,
+                returns_big: options
+                    .required("spanToReturn")?
+                    .choice(&[("inner", false), ("outer", true)])?,
+            },
+            "first" => Span::First {
+                inner: self.inner(options, "operator")?,
+                end_max: options.integer("endPositionLte", POSITIVE, 3)?.into(),
+            },
+            "near" => Span::Near {
+                clauses: self.clauses(options)?,
+                slop: options.integer("slop", NON_NEGATIVE, 0)?.into(),
+                is_ordered: options.boolean("inOrder", false)?,
+            },
+            "or" => Span::Or(self.clauses(options)?),
+            "subtract" => Span::Subtract {
+                include: self.inner(options, "include")?,
+                exclude: self.inner(options, "exclude")?,
+            },
+            _ => self.term(options)?,
         })
     }
 

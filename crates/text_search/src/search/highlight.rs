@@ -1,6 +1,9 @@
 //! `highlight`: the sentences of a document that contain terms of the query, ranked as by Lucene's
 //! unified highlighter. The fetched document is analyzed again, so the index needs no offsets.
 //!
+//! A term is highlighted in every requested field, whichever field the query searches for it. The
+//! fragments of `autocomplete` are highlighted only in their own field.
+//!
 //! Highlighting cannot be interrupted, so the work for a document is limited. As with
 //! `maxCharsToExamine`, the text past that limit is not highlighted.
 
@@ -15,7 +18,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use super::bind_values::needs_type;
 use super::plan::{B, K1};
-use crate::analysis::{Token, first_chars};
+use crate::analysis::{Grams, Token, Tokenization, first_chars};
 use crate::definition::{Definition, PATH_BYTES_MAX};
 use crate::index::ValueRange;
 use crate::query::Highlight;
@@ -34,14 +37,20 @@ const BYTE_WORK: usize = 8;
 const HIT_WORK: usize = 512;
 /// The maximum run of spaces and symbols after a full stop; a longer run ends the sentence.
 const TRAILING_CHARS_MAX: usize = 32;
+/// The most words in a shingle, a run of words from which Atlas Search cuts fragments.
+const SHINGLE_WORDS_MAX: usize = 3;
 
 pub(super) struct Highlighter {
     definition: Arc<Definition>,
-    options: Highlight,
-    /// The terms, patterns and ranges that the query searches for, keyed by field name.
-    searched: BTreeMap<String, Searched>,
-    /// The document paths of the fields in `searched`.
-    paths: BTreeSet<String>,
+    chars_max: usize,
+    passages_max: usize,
+    /// The variants to highlight of each path that is not a wildcard.
+    named: BTreeMap<String, BTreeSet<String>>,
+    wildcards: Vec<Pattern>,
+    /// What the query searches for in any string field.
+    text: Searched,
+    /// What it searches for in each `autocomplete` field, by path.
+    fragments: BTreeMap<String, Searched>,
 }
 
 /// The remaining work budget for one document.
@@ -58,14 +67,19 @@ struct Searched {
     terms: BTreeSet<String>,
     patterns: Vec<Pattern>,
     ranges: Vec<Arc<ValueRange>>,
+    /// The identities of `patterns` and `ranges`, which the query adds once for each field.
+    known: BTreeSet<[usize; 2]>,
 }
+
+/// A matching term, and its byte range.
+type Hit = (String, Range<usize>);
 
 struct Passage<'d> {
     text: &'d str,
     /// The passage's byte offset within the concatenated values of its field.
     offset: usize,
     /// Each matched term with its byte range in `text`, ordered by start.
-    hits: Vec<(String, Range<usize>)>,
+    hits: Vec<Hit>,
 }
 
 impl Highlighter {
@@ -83,11 +97,23 @@ impl Highlighter {
                 ));
             }
         }
+        let (mut named, mut wildcards) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
+        for path in options.paths.iter().cloned() {
+            match path {
+                Path::Field { path, variant } => {
+                    named.entry(path).or_default().insert(variant);
+                }
+                Path::Wildcard(pattern) => wildcards.push(pattern),
+            }
+        }
         Ok(Highlighter {
             definition: definition.clone(),
-            options: options.clone(),
-            searched: BTreeMap::new(),
-            paths: BTreeSet::new(),
+            chars_max: options.chars_max,
+            passages_max: options.passages_max,
+            named,
+            wildcards,
+            text: Searched::default(),
+            fragments: BTreeMap::new(),
         })
     }
 
@@ -95,39 +121,34 @@ impl Highlighter {
         if path.len() > PATH_BYTES_MAX {
             return;
         }
-        self.paths.insert(path.to_owned());
-        let searched = self.searched.entry(field_name.to_owned()).or_default();
+        let searched = if field_name == Kind::Autocomplete.field_name(path, "") {
+            self.fragments.entry(path.to_owned()).or_default()
+        } else {
+            &mut self.text
+        };
         match terms {
             Terms::One(term) => drop(searched.terms.insert(term)),
-            Terms::Matching(pattern) => searched.patterns.push(pattern),
-            Terms::Within(range) => searched.ranges.push(range),
+            Terms::Matching(pattern) => {
+                if searched.known.insert(pattern.identity()) {
+                    searched.patterns.push(pattern);
+                }
+            }
+            Terms::Within(range) => {
+                if searched.known.insert([Arc::as_ptr(&range).addr(), 0]) {
+                    searched.ranges.push(range);
+                }
+            }
         }
     }
 
     /// The best passages of `document`, ordered by path, then by position.
     pub fn highlights(&self, document: &RawDocument) -> RawArrayBuf {
-        let mut strings = BTreeMap::new();
-        for field in raw::elements(document) {
-            collect_strings(field.name, field.value(), 0, &mut |path, text| {
-                if let Some(path) = self.paths.get(path) {
-                    strings.entry(path).or_insert_with(Vec::new).push(text);
-                }
-            });
-        }
         let (mut out, mut work) = (RawArrayBuf::new(), Work(WORK_MAX));
-        for (path, values) in strings {
-            if !work.spend(self.options.paths.len()) {
-                break;
-            }
-            let variants = self.options.paths.iter().filter_map(|wanted| match wanted {
-                Path::Field {
-                    path: wanted,
-                    variant,
-                } => (wanted == path).then_some(&**variant),
-                Path::Wildcard(pattern) => work.matches(pattern, path.as_bytes()).then_some(""),
-            });
-            for variant in BTreeSet::from_iter(variants) {
-                for (score, passage) in self.best_passages(path, variant, &values, &mut work) {
+        for (path, values) in &self.strings(document) {
+            let named = self.named.get(path).into_iter().flatten();
+            let plain = self.has_wildcard_for(path, &mut work).then_some("");
+            for variant in BTreeSet::from_iter(named.map(String::as_str).chain(plain)) {
+                for (score, passage) in self.best_passages(path, variant, values, &mut work) {
                     let (score, texts) = (f64::from(score), passage.texts());
                     let path = match variant {
                         "" => rawbson!(&**path),
@@ -140,6 +161,39 @@ impl Highlighter {
         out
     }
 
+    /// The strings at each path that is to be highlighted.
+    fn strings<'d>(&self, document: &'d RawDocument) -> BTreeMap<String, Vec<&'d str>> {
+        // Wildcards have a budget of their own, so that the fields found so far are still highlighted.
+        let (mut strings, mut work) = (BTreeMap::<_, Vec<_>>::new(), Work(WORK_MAX / 4));
+        for field in raw::elements(document) {
+            collect_strings(field.name, field.value(), 0, &mut |path, text| {
+                if let Some(values) = strings.get_mut(path) {
+                    values.push(text);
+                } else if self.named.contains_key(path)
+                    || self.has_wildcard_for(path, &mut work)
+                        && self.may_have_hits(path)
+                        && work.spend(128 + path.len())
+                {
+                    strings.insert(path.to_owned(), vec![text]);
+                }
+            });
+        }
+        strings
+    }
+
+    fn has_wildcard_for(&self, path: &str, work: &mut Work) -> bool {
+        work.0 > 0
+            && self
+                .wildcards
+                .iter()
+                .any(|it| work.matches(it, path.as_bytes()))
+    }
+
+    fn may_have_hits(&self, path: &str) -> bool {
+        self.fragments.contains_key(path)
+            || !self.text.is_empty() && self.definition.text_type(path, "").is_some()
+    }
+
     fn best_passages<'d>(
         &self,
         path: &str,
@@ -147,7 +201,7 @@ impl Highlighter {
         values: &[&'d str],
         work: &mut Work,
     ) -> Vec<(f32, Passage<'d>)> {
-        let (mut passages, mut offset, mut chars_left) = (Vec::new(), 0, self.options.chars_max);
+        let (mut passages, mut offset, mut chars_left) = (Vec::new(), 0, self.chars_max);
         for value in values {
             let value = first_chars(value, chars_left);
             // Spend at most half of the remaining budget on the text, to leave the rest for
@@ -186,20 +240,14 @@ impl Highlighter {
             .collect();
         let mut scored: Vec<_> = scores.into_iter().zip(passages).collect();
         scored.sort_by(|a, b| b.0.total_cmp(&a.0));
-        scored.truncate(self.options.passages_max);
+        scored.truncate(self.passages_max);
         scored.sort_by_key(|(_, passage)| passage.offset);
         scored
     }
 
-    fn hits(
-        &self,
-        path: &str,
-        variant: &str,
-        text: &str,
-        work: &mut Work,
-    ) -> Vec<(String, Range<usize>)> {
+    fn hits(&self, path: &str, variant: &str, text: &str, work: &mut Work) -> Vec<Hit> {
         let mut hits = Vec::new();
-        let mut check = |searched: &Searched, token: Token<'_>| {
+        let mut check = |searched: &Searched, token: Token<'_>, hits: &mut Vec<_>| {
             let term = token.term.as_bytes();
             if !work.spend(BYTE_WORK + searched.ranges.len() * (1 + term.len() / 64)) {
                 return ControlFlow::Break(());
@@ -213,8 +261,7 @@ impl Highlighter {
             }
             ControlFlow::Continue(())
         };
-        let searched = |kind: Kind| self.searched.get(&kind.field_name(path, variant));
-        if let Some(searched) = searched(Kind::Text)
+        if !self.text.is_empty()
             && let Some(mapped) = self
                 .definition
                 .text_type(path, variant)
@@ -222,15 +269,21 @@ impl Highlighter {
         {
             mapped
                 .analyzer
-                .analyze(text, &mut |token| check(searched, token));
+                .analyze(text, &mut |token| check(&self.text, token, &mut hits));
         }
-        if let Some((searched, grams)) =
-            searched(Kind::Autocomplete).zip(self.definition.grams(path))
-        {
-            grams.analyze(text, &mut |token| check(searched, token));
+        if let Some((searched, grams)) = self.fragments.get(path).zip(self.definition.grams(path)) {
+            let mut fragments = Vec::new();
+            grams.analyze(text, &mut |token| check(searched, token, &mut fragments));
+            hits.extend(shingles(grams, text, fragments));
         }
         hits.sort_by_key(|hit| hit.1.start);
         hits
+    }
+}
+
+impl Searched {
+    fn is_empty(&self) -> bool {
+        self.terms.is_empty() && self.known.is_empty()
     }
 }
 
@@ -244,6 +297,52 @@ impl Work {
     fn matches(&mut self, pattern: &Pattern, term: &[u8]) -> bool {
         self.spend(pattern.work(term)) && pattern.matches(term)
     }
+}
+
+/// Replaces each matching fragment by the shingles of its sentence that yield it, which are what
+/// Atlas Search highlights and counts.
+fn shingles(grams: &Grams, text: &str, fragments: Vec<Hit>) -> Vec<Hit> {
+    let Some(end) = fragments.iter().map(|(_, source)| source.end).max() else {
+        return fragments;
+    };
+    // Each word up to the last shingle, with the end of its sentence.
+    let mut words = Vec::new();
+    let (mut sentences, mut sentence_end, mut words_after) = (sentences(text), 0, 0);
+    grams.words(text, &mut |word| {
+        while sentence_end <= word.source.start
+            && let Some(sentence) = sentences.next()
+        {
+            sentence_end += sentence.len();
+        }
+        words_after += usize::from(word.source.start >= end);
+        if words_after == SHINGLE_WORDS_MAX {
+            return ControlFlow::Break(());
+        }
+        words.push((word.source, sentence_end));
+        ControlFlow::Continue(())
+    });
+    let mut hits = Vec::new();
+    for (term, source) in fragments {
+        let first = words.partition_point(|(word, _)| word.start < source.start);
+        let nearby = &words[first.saturating_sub(SHINGLE_WORDS_MAX - 1)
+            ..words.len().min(first + SHINGLE_WORDS_MAX)];
+        for shingle in (2..=SHINGLE_WORDS_MAX).flat_map(|length| nearby.windows(length)) {
+            let (head, tail) = (&shingle[0], &shingle[shingle.len() - 1]);
+            let range = head.0.start..tail.0.end;
+            let is_anchored = match grams.tokenization {
+                Tokenization::LeftEdge => range.start == source.start,
+                Tokenization::RightEdge => range.end == source.end,
+                Tokenization::Everywhere => true,
+            };
+            let is_wider =
+                range.start <= source.start && source.end <= range.end && range != source;
+            if is_anchored && is_wider && head.1 == tail.1 {
+                hits.push((term.clone(), range));
+            }
+        }
+        hits.push((term, source));
+    }
+    hits
 }
 
 /// Splits `text` into sentences by UAX #29. After a full stop, `unicode_segmentation` looks ahead
@@ -293,9 +392,7 @@ fn collect_strings<'d>(
     }
 }
 
-fn frequencies<'h>(
-    hits: impl Iterator<Item = &'h (String, Range<usize>)>,
-) -> BTreeMap<&'h str, f32> {
+fn frequencies<'h>(hits: impl Iterator<Item = &'h Hit>) -> BTreeMap<&'h str, f32> {
     let mut frequencies = BTreeMap::new();
     hits.for_each(|(term, _)| *frequencies.entry(&**term).or_default() += 1.0);
     frequencies

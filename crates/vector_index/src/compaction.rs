@@ -9,7 +9,7 @@ use crate::Graph;
 use crate::graph::Place;
 use crate::links::Role;
 use crate::search::Near;
-use crate::vectors::{ORIGIN, Probe};
+use crate::vectors::Probe;
 use fixedbitset::FixedBitSet;
 
 /// The graph is rebuilt if fewer than one in this many linked nodes survive.
@@ -22,25 +22,20 @@ type Heirs = Vec<Option<u32>>;
 impl Graph {
     /// A graph of only the `live` nodes, renumbered in order. `None` if `stop` returned true.
     pub fn compacted(&self, live: &FixedBitSet, stop: &dyn Fn() -> bool) -> Option<Graph> {
-        let mut new = Graph::of_kind(self.options, self.vectors.kind);
+        let nodes = (0..self.len()).filter(|&node| live.contains(node as usize));
+        let mut is_stopped = false;
+        let until_stopped = nodes.clone().take_while(|_| {
+            is_stopped = stop();
+            !is_stopped
+        });
+        let vectors = self.vectors.subset(&self.options, until_stopped);
+        if is_stopped {
+            return None;
+        }
+        let mut new = Graph::unlinked(self.options, vectors);
         let mut heirs: Heirs = vec![None; self.len() as usize];
-        let mut anchors = vec![None; self.vectors.anchors.len() as usize];
         let mut originals = Vec::new();
-        for node in (0..self.len()).filter(|&node| live.contains(node as usize)) {
-            if stop() {
-                return None;
-            }
-            let mut header = *self.vectors.header(node);
-            if header.anchor != ORIGIN {
-                header.anchor = *anchors[header.anchor as usize].get_or_insert_with(|| {
-                    new.vectors
-                        .anchors
-                        .push(0.0)
-                        .copy_from_slice(self.vectors.anchors.get(header.anchor));
-                    new.vectors.anchors.len() - 1
-                });
-            }
-            new.vectors.push(header, self.vectors.codes.get(node));
+        for node in nodes {
             let original = match self.links.role(node) {
                 Role::Linked { .. } => node,
                 Role::Duplicate { original } => original,
@@ -68,7 +63,7 @@ impl Graph {
         Some(new)
     }
 
-    fn probe_of(&self, node: u32) -> Probe {
+    pub(crate) fn probe_of(&self, node: u32) -> Probe {
         let mut probe = Probe::default();
         self.vectors.load(node, &mut probe);
         probe

@@ -1,10 +1,14 @@
 //! The serialized form of a graph. The caller adds a version and a checksum.
 //!
 //! ```text
-//! graph  = kind dimensions similarity max_edges anchor_count node_count anchor* node*
-//! anchor = f32*                                   padded to a multiple of 64 elements
-//! node   = scale:f32 norm:f32 anchor fingerprint codes (0 original | level_count edges*)
+//! graph  = kind dimensions similarity max_edges node_count (0 scalar | 1 binary) links*
+//! scalar = anchor_count floats* (scale:f32 norm:f32 anchor fingerprint codes)*
+//! binary = unit:f32 center:floats anchor_count floats*     without the first anchor, which is zero
+//!          (scale:f32 radius:f32 norm:f32 anchor fingerprint signs)*
+//! floats = f32*                                   padded to a multiple of 64 elements
 //! codes  = u8*                                    padded to a multiple of 64 bytes
+//! signs  = u8*                                    padded to a multiple of 8 bytes
+//! links  = 0 original | level_count edges*
 //! edges  = count node_number*                     one list per level, from level 0 up
 //! ```
 //!
@@ -12,9 +16,12 @@
 //! that other code relies on. It allocates only as input arrives, so a corrupt count cannot cause a
 //! huge allocation.
 
-use crate::kernels::Block;
+use crate::binary::{self, Binary, Space};
+use crate::kernels::{BLOCK, Block};
 use crate::links::{LEVEL_MAX, Role};
-use crate::vectors::{Header, Kind, ORIGIN};
+use crate::rows::Rows;
+use crate::scalar::{self, ORIGIN, Scalar};
+use crate::vectors::{Kind, Vectors};
 use crate::{Graph, Options, Similarity};
 use std::io::{self, Read, Write};
 
@@ -27,32 +34,16 @@ impl Graph {
         let Graph { vectors, links, .. } = self;
         let kind = KINDS
             .iter()
-            .take_while(|&&kind| kind != vectors.kind)
+            .take_while(|&&kind| kind != vectors.kind())
             .count();
         write_words(out, [kind as u32])?;
         write_words(out, option_words(&self.options))?;
-        write_words(out, [vectors.anchors.len(), self.len()])?;
-        for anchor in 0..vectors.anchors.len() {
-            write_words(
-                out,
-                vectors
-                    .anchors
-                    .get(anchor)
-                    .iter()
-                    .map(|value| value.to_bits()),
-            )?;
+        write_words(out, [self.len(), self.is_binary().into()])?;
+        match vectors {
+            Vectors::Scalar(vectors) => write_scalar(out, vectors)?,
+            Vectors::Binary(vectors) => write_binary(out, vectors)?,
         }
         for node in 0..self.len() {
-            let Header {
-                scale,
-                norm,
-                anchor,
-                fingerprint,
-            } = *vectors.header(node);
-            write_words(out, [scale.to_bits(), norm.to_bits(), anchor, fingerprint])?;
-            for block in vectors.codes.get(node) {
-                out.write_all(&block.0)?;
-            }
             write_words(out, [links.levels(node).len() as u32])?;
             if let Role::Duplicate { original } = links.role(node) {
                 write_words(out, [original])?;
@@ -77,17 +68,15 @@ impl Graph {
             read_words(input)? == option_words(&options),
             "written with other options",
         )?;
-        let mut graph = Graph::of_kind(options, KINDS[kind as usize]);
-        let [anchor_count, node_count] = read_words(input)?;
-        for _ in 0..anchor_count {
-            for value in graph.vectors.anchors.push(0.0) {
-                let [bits] = read_words(input)?;
-                *value = f32::from_bits(bits);
-                check(value.is_finite(), "anchor is not finite")?;
-            }
-        }
+        let (kind, [node_count, form]) = (KINDS[kind as usize], read_words(input)?);
+        let vectors = if form == 0 {
+            Vectors::Scalar(read_scalar(input, &options, kind, node_count)?)
+        } else {
+            check(form == 1 && kind != Kind::Bits, "unknown quantization")?;
+            Vectors::Binary(read_binary(input, &options, kind, node_count)?)
+        };
+        let mut graph = Graph::unlinked(options, vectors);
         for _ in 0..node_count {
-            graph.read_vector(input)?;
             graph.read_links(input, node_count)?;
         }
         let links = &graph.links;
@@ -101,30 +90,6 @@ impl Graph {
             }
         }
         Ok(graph)
-    }
-
-    fn read_vector(&mut self, input: &mut dyn Read) -> io::Result<()> {
-        let [scale, norm, anchor, fingerprint] = read_words(input)?;
-        let (scale, norm) = (f32::from_bits(scale), f32::from_bits(norm));
-        check(
-            scale.is_finite() && norm.is_finite(),
-            "scale or norm is not finite",
-        )?;
-        check(
-            anchor == ORIGIN || anchor < self.vectors.anchors.len(),
-            "unknown anchor",
-        )?;
-        self.vectors.headers.push(Header {
-            scale,
-            norm,
-            anchor,
-            fingerprint,
-        });
-        self.vectors
-            .codes
-            .push(Block::ZERO)
-            .iter_mut()
-            .try_for_each(|block| input.read_exact(&mut block.0))
     }
 
     fn read_links(&mut self, input: &mut dyn Read, node_count: u32) -> io::Result<()> {
@@ -158,6 +123,116 @@ impl Graph {
         }
         Ok(())
     }
+}
+
+fn write_scalar(out: &mut dyn Write, vectors: &Scalar) -> io::Result<()> {
+    write_anchors(out, &vectors.anchors, 0)?;
+    for node in 0..vectors.headers.len() {
+        let header = vectors.header(node);
+        write_floats(out, &[header.scale, header.norm])?;
+        write_words(out, [header.anchor, header.fingerprint])?;
+        for block in vectors.codes.get(node) {
+            out.write_all(&block.0)?;
+        }
+    }
+    Ok(())
+}
+
+fn read_scalar(
+    input: &mut dyn Read,
+    options: &Options,
+    kind: Kind,
+    count: u32,
+) -> io::Result<Scalar> {
+    let mut vectors = Scalar::new(options, kind);
+    read_anchors(input, &mut vectors.anchors)?;
+    for _ in 0..count {
+        let [scale, norm, anchor, fingerprint] = read_words(input)?;
+        check(
+            anchor == ORIGIN || anchor < vectors.anchors.len(),
+            "unknown anchor",
+        )?;
+        vectors.headers.push(scalar::Header {
+            scale: finite(scale)?,
+            norm: finite(norm)?,
+            anchor,
+            fingerprint,
+        });
+        for block in vectors.codes.push(Block::ZERO) {
+            input.read_exact(&mut block.0)?;
+        }
+    }
+    Ok(vectors)
+}
+
+fn write_binary(out: &mut dyn Write, vectors: &Binary) -> io::Result<()> {
+    write_floats(out, &[vectors.space.unit])?;
+    write_floats(out, &vectors.space.center)?;
+    write_anchors(out, &vectors.anchors, binary::CENTER + 1)?;
+    for node in 0..vectors.headers.len() {
+        let header = vectors.header(node);
+        write_floats(out, &[header.scale, header.radius, header.norm])?;
+        write_words(out, [header.anchor, header.fingerprint])?;
+        out.write_all(vectors.signs.get(node).as_flattened())?;
+    }
+    Ok(())
+}
+
+fn read_binary(
+    input: &mut dyn Read,
+    options: &Options,
+    kind: Kind,
+    count: u32,
+) -> io::Result<Binary> {
+    let [unit] = read_words(input)?;
+    let mut space = Space {
+        center: vec![0.0; options.dimensions.next_multiple_of(BLOCK)],
+        unit: finite(unit)?,
+    };
+    check(space.unit > 0.0, "unit is not positive")?;
+    read_floats(input, &mut space.center)?;
+    let mut vectors = Binary::new(kind, options.similarity, space);
+    read_anchors(input, &mut vectors.anchors)?;
+    for _ in 0..count {
+        let [scale, radius, norm, anchor, fingerprint] = read_words(input)?;
+        check(anchor < vectors.anchors.len(), "unknown anchor")?;
+        vectors.headers.push(binary::Header {
+            scale: finite(scale)?,
+            radius: finite(radius)?,
+            norm: finite(norm)?,
+            anchor,
+            fingerprint,
+        });
+        input.read_exact(vectors.signs.push([0; 8]).as_flattened_mut())?;
+    }
+    Ok(vectors)
+}
+
+fn write_anchors(out: &mut dyn Write, anchors: &Rows<f32>, first: u32) -> io::Result<()> {
+    write_words(out, [anchors.len() - first])?;
+    (first..anchors.len()).try_for_each(|anchor| write_floats(out, anchors.get(anchor)))
+}
+
+fn read_anchors(input: &mut dyn Read, anchors: &mut Rows<f32>) -> io::Result<()> {
+    let [count] = read_words(input)?;
+    (0..count).try_for_each(|_| read_floats(input, anchors.push(0.0)))
+}
+
+fn write_floats(out: &mut dyn Write, values: &[f32]) -> io::Result<()> {
+    write_words(out, values.iter().map(|value| value.to_bits()))
+}
+
+fn read_floats(input: &mut dyn Read, values: &mut [f32]) -> io::Result<()> {
+    for value in values {
+        let [bits] = read_words(input)?;
+        *value = finite(bits)?;
+    }
+    Ok(())
+}
+
+fn finite(bits: u32) -> io::Result<f32> {
+    let value = f32::from_bits(bits);
+    check(value.is_finite(), "number is not finite").map(|()| value)
 }
 
 /// The options that are stored with a graph and must match when it is read.

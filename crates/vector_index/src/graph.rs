@@ -5,13 +5,12 @@
 
 use crate::links::{LEVEL_MAX, Links, Role};
 use crate::search::{Near, Visited};
-use crate::vectors::{Encoded, Kind, Probe, Vectors};
+use crate::vectors::{Encoded, Kind, Measure, Probe, Vectors};
 use crate::{DIMENSIONS_MAX, Options, Vector};
 use std::sync::Mutex;
 
-/// The number of nearest neighbors examined to choose a new vector's anchor (see `vectors.rs`) or
-/// to detect a duplicate.
-const NEAREST_EXAMINED: usize = 8;
+/// The size at which [`Options::is_binary`] takes effect. The vectors so far show where the data lie.
+const BINARY_NODES_MIN: u32 = 1000;
 
 /// An HNSW graph of vectors. The first inserted vector determines their element type.
 ///
@@ -51,7 +50,7 @@ impl Graph {
             edge_candidates: options.edge_candidates.max(max_edges),
             ..options
         };
-        Graph::of_kind(options, Kind::Float32)
+        Graph::unlinked(options, Vectors::new(&options, Kind::Float32))
     }
 
     /// The number of nodes.
@@ -82,27 +81,34 @@ impl Graph {
         }
     }
 
-    /// Inserts a vector that this graph prepared, and returns its node number. If another vector
-    /// was inserted since the preparation, the neighbor search is repeated.
+    /// Inserts a vector that this graph prepared, and returns its node number. If the graph has
+    /// changed since the preparation, the neighbor search is repeated.
     pub fn insert(&mut self, insertion: Insertion) -> u32 {
         if self.is_empty() {
             self.vectors = Vectors::new(&self.options, Kind::of(&insertion.vector));
         }
-        let (encoded, place) = match insertion.plan {
-            Some((len, encoded, place)) if len == self.len() => (encoded, place),
-            _ => self.plan(&insertion.vector),
+        let place = if let Some((len, encoded, place)) = insertion.plan
+            && len == self.len()
+            && self.vectors.push(&encoded)
+        {
+            place
+        } else {
+            let (encoded, place) = self.plan(&insertion.vector);
+            let is_stored = self.vectors.push(&encoded);
+            assert!(is_stored, "a new plan has the current form");
+            place
         };
-        if let Some(anchor) = &encoded.new_anchor {
-            self.vectors.anchors.push(0.0).copy_from_slice(anchor);
+        let node = self.link(place);
+        if self.options.is_binary && self.len() == BINARY_NODES_MIN {
+            self.shrink(&|| false);
         }
-        self.vectors.push(encoded.header, &encoded.codes);
-        self.link(place)
+        node
     }
 
-    pub(crate) fn of_kind(options: Options, kind: Kind) -> Graph {
+    pub(crate) fn unlinked(options: Options, vectors: Vectors) -> Graph {
         Graph {
             options,
-            vectors: Vectors::new(&options, kind),
+            vectors,
             links: Links::new(options.max_edges),
             visited_pool: Mutex::default(),
         }
@@ -174,6 +180,9 @@ impl Graph {
     pub(crate) fn select(&self, mut candidates: Vec<Near>, limit: usize) -> Vec<Near> {
         let mut selected = Vec::with_capacity(limit);
         let mut probe = Probe::default();
+        // A candidate faces many comparisons, so the noise of one-bit codes would drop too many.
+        let noise = (self.options.dimensions as f32).sqrt().recip();
+        let slack = if self.is_binary() { 1.0 + noise } else { 1.0 };
         while !candidates.is_empty() {
             let nearest = candidates.remove(0);
             selected.push(nearest);
@@ -182,26 +191,17 @@ impl Graph {
             }
             self.vectors.load(nearest.node(), &mut probe);
             candidates.retain(|other| {
-                self.vectors.distance(&mut probe, other.node()) >= other.distance()
+                slack * self.vectors.distance(&mut probe, other.node()) >= other.distance()
             });
         }
         selected
     }
 
     fn plan(&self, vector: &Vector) -> (Encoded, Place) {
-        let mut probe = self.vectors.probe(vector);
+        let mut probe = self.vectors.probe(vector, Measure::RelativeDistance);
         let candidates = self.edge_candidates(&mut probe);
-        let nearest: Vec<u32> = candidates[0]
-            .iter()
-            .take(NEAREST_EXAMINED)
-            .map(|near| near.node())
-            .collect();
-        let encoded = self.vectors.encode(vector, &mut probe, &nearest);
-        let is_original = |&node: &u32| {
-            self.vectors
-                .is_stored_as(node, &encoded.header, &encoded.codes)
-        };
-        let place = match nearest.into_iter().find(is_original) {
+        let (encoded, original) = self.vectors.encode(vector, &mut probe, &candidates[0]);
+        let place = match original {
             Some(original) => Place::Duplicate { original },
             None => self.place_among(candidates),
         };

@@ -5,7 +5,8 @@
 //! intrinsics for the dot product; the other loops, and all loops for NEON, are portable code that
 //! the compiler vectorizes.
 
-use fearless_simd::{Level, Simd};
+use crate::signs::Code;
+use fearless_simd::{Level, Simd, SimdBase, f32x8};
 
 /// The number of dimensions in a block (bytes, for bit vectors).
 pub(crate) const BLOCK: usize = 64;
@@ -24,6 +25,24 @@ impl Block {
 #[repr(align(64))]
 pub(crate) struct WideBlock(pub [i16; BLOCK]);
 
+/// The signs of one block, from the lowest bit of the first byte on. A set bit is positive.
+pub(crate) type Word = [u8; 8];
+
+/// The number of bits per dimension of a query that is compared with signs.
+pub(crate) const PLANES: usize = 4;
+
+/// The eight signs in each byte.
+pub(crate) static SIGNS: [[f32; 8]; 256] = {
+    let (mut table, mut i) = ([[-1.0; 8]; 256], 0);
+    while i < 8 * 256 {
+        if (i / 8) >> (i % 8) & 1 == 1 {
+            table[i / 8][i % 8] = 1.0;
+        }
+        i += 1;
+    }
+    table
+};
+
 /// A vector stored as `anchor + scale * codes`.
 #[derive(Clone, Copy)]
 pub(crate) struct Anchored<'a> {
@@ -37,6 +56,11 @@ pub(crate) trait Kernels: Send + Sync {
     /// fits in an `i32`.
     fn dot(&self, a: &[WideBlock], b: &[Block]) -> i32;
     fn hamming(&self, a: &[Block], b: &[Block]) -> u32;
+    fn different_signs(&self, a: &[Word], b: &[Word]) -> u32;
+    /// The sum of the Hamming distances to each plane, where plane `i` counts `2^i` times.
+    fn weighted_hamming(&self, planes: &[[u64; PLANES]], signs: &[Word]) -> u32;
+    /// The squared distance between `a` and `anchor + scale * signs`.
+    fn signed_squared_distance(&self, a: &[f32], anchor: &[f32], code: Code<'_>) -> f32;
     fn widen(&self, codes: &[Block], wide: &mut [WideBlock]);
     fn anchored_dot(&self, a: &[f32], b: Anchored<'_>) -> f32;
     fn anchored_squared_distance(&self, a: &[f32], b: Anchored<'_>) -> f32;
@@ -92,6 +116,41 @@ impl<S: Simd, Dot: Fn(S, &[WideBlock], &[Block]) -> i32 + Send + Sync> Kernels
         )
     }
 
+    fn different_signs(&self, a: &[Word], b: &[Word]) -> u32 {
+        self.0.vectorize(
+            #[inline(always)]
+            || {
+                let mut sum = 0;
+                for (a, b) in a.iter().zip(b) {
+                    sum += (u64::from_ne_bytes(*a) ^ u64::from_ne_bytes(*b)).count_ones();
+                }
+                sum
+            },
+        )
+    }
+
+    fn weighted_hamming(&self, planes: &[[u64; PLANES]], signs: &[Word]) -> u32 {
+        self.0.vectorize(
+            #[inline(always)]
+            || {
+                let mut sums = [0; PLANES];
+                for (planes, signs) in planes.iter().zip(signs) {
+                    for (sum, plane) in sums.iter_mut().zip(planes) {
+                        *sum += u64::from((plane ^ u64::from_le_bytes(*signs)).count_ones());
+                    }
+                }
+                (0..PLANES).map(|i| sums[i] << i).sum::<u64>() as u32
+            },
+        )
+    }
+
+    fn signed_squared_distance(&self, a: &[f32], anchor: &[f32], code: Code<'_>) -> f32 {
+        self.0.vectorize(
+            #[inline(always)]
+            || signed_sum(self.0, a, anchor, code),
+        )
+    }
+
     fn widen(&self, codes: &[Block], wide: &mut [WideBlock]) {
         self.0.vectorize(
             #[inline(always)]
@@ -135,6 +194,22 @@ fn portable_dot<S: Simd>(simd: S, a: &[WideBlock], b: &[Block]) -> i32 {
             sum
         },
     )
+}
+
+#[inline(always)]
+fn signed_sum<S: Simd>(simd: S, a: &[f32], anchor: &[f32], code: Code<'_>) -> f32 {
+    let mut sums = [f32x8::splat(simd, 0.0); 4];
+    let floats = a.as_chunks::<32>().0.iter().zip(anchor.as_chunks::<32>().0);
+    for ((a, anchor), bytes) in floats.zip(code.signs.as_flattened().as_chunks::<4>().0) {
+        for (i, sum) in sums.iter_mut().enumerate() {
+            let difference = f32x8::from_slice(simd, &a[8 * i..][..8])
+                - f32x8::from_slice(simd, &anchor[8 * i..][..8])
+                - f32x8::from_slice(simd, &SIGNS[usize::from(bytes[i])]) * code.scale;
+            *sum += difference * difference;
+        }
+    }
+    let lanes: [f32; 8] = ((sums[0] + sums[1]) + (sums[2] + sums[3])).into();
+    (0..4).map(|i| lanes[i] + lanes[i + 4]).sum()
 }
 
 #[inline(always)]

@@ -1,21 +1,26 @@
 //! Nearest neighbor search: distance kernels, quantization and an HNSW graph.
 //!
 //! A [`Graph`] finds approximate neighbors among compressed vectors. The caller asks it for
-//! [`rescored`] results and orders them by the exact [`score`] of the original vectors.
+//! [`Wanted::for_best`] and orders the results by the exact [`score`] of the original vectors.
+//! Without a graph, a [`SketchQuery`] shows which vectors are worth scoring.
 //!
 //! The crate is deterministic: the same insertions give the same graph, bytes and results on every
 //! CPU. Nodes cannot be deleted in place: a search takes the set of allowed nodes, and
 //! [`Graph::compacted`] makes a copy with only the live ones.
 #![forbid(unsafe_code)]
 
+mod binary;
 mod compaction;
 mod format;
 mod graph;
 mod kernels;
 mod links;
 mod rows;
+mod scalar;
 mod score;
 mod search;
+mod signs;
+mod sketch;
 #[cfg(test)]
 mod tests;
 mod vectors;
@@ -23,6 +28,7 @@ mod vectors;
 pub use graph::{Graph, Insertion};
 pub use score::score;
 pub use search::Wanted;
+pub use sketch::{SketchQuery, append_sketch};
 
 /// The largest supported number of dimensions.
 pub const DIMENSIONS_MAX: usize = 8192;
@@ -61,10 +67,12 @@ pub struct Options {
     pub max_edges: usize,
     /// HNSW's `efConstruction`: the number of candidates for the edges of a new node.
     pub edge_candidates: usize,
+    /// Whether the graph calls [`Graph::shrink`] by itself, once it has 1,000 nodes.
+    pub is_binary: bool,
 }
 
-/// How many results to request from [`Graph::search`] so that, despite quantization, they contain
-/// the best `limit` by exact score. Only float32 vectors are quantized.
+/// How many results to request from [`Graph::search`] so that, despite int8 quantization, they
+/// contain the best `limit` by exact score. Only float32 vectors are quantized.
 pub fn rescored(limit: usize) -> usize {
     limit.saturating_add(limit / 4).saturating_add(8)
 }

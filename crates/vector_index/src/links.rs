@@ -20,11 +20,13 @@ pub(crate) enum Role {
 }
 
 #[derive(Clone, Copy)]
+#[repr(C, packed)]
 struct Node {
-    role: Role,
-    /// The row in `upper` that holds the node's level 1 edges; its higher levels are in the next
-    /// rows.
-    upper_row: u32,
+    /// Zero for a duplicate.
+    level_count: u8,
+    /// The original of a duplicate. For a linked node, the row in `upper` that holds its level 1
+    /// edges; its higher levels are in the next rows.
+    reference: u32,
     /// Duplicates form a ring from oldest to newest, and their original points to the newest. This
     /// gives both ends without a second field.
     next_duplicate: u32,
@@ -63,27 +65,31 @@ impl Links {
     }
 
     pub fn role(&self, node: u32) -> Role {
-        self.nodes.get(node)[0].role
+        let node = self.nodes.get(node)[0];
+        match node.level_count.checked_sub(1) {
+            Some(top_level) => Role::Linked { top_level },
+            None => Role::Duplicate {
+                original: node.reference,
+            },
+        }
     }
 
     /// The levels on which `node` has a list of edges.
     pub fn levels(&self, node: u32) -> std::ops::Range<u8> {
-        match self.role(node) {
-            Role::Linked { top_level } => 0..top_level + 1,
-            Role::Duplicate { .. } => 0..0,
-        }
+        0..self.nodes.get(node)[0].level_count
     }
 
     /// Adds a node without edges and returns its number.
     pub fn push(&mut self, role: Role) -> u32 {
         let number = self.len();
         let mut node = Node {
-            role,
-            upper_row: self.upper.len(),
+            level_count: 0,
+            reference: self.upper.len(),
             next_duplicate: NONE,
         };
         match role {
             Role::Linked { top_level } => {
+                node.level_count = top_level + 1;
                 for _ in 0..top_level {
                     self.upper.push(NONE);
                 }
@@ -92,8 +98,12 @@ impl Links {
                 }
             }
             Role::Duplicate { original } => {
+                node.reference = original;
                 let mut relink = |from| {
-                    std::mem::replace(&mut self.nodes.get_mut(from)[0].next_duplicate, number)
+                    let from = &mut self.nodes.get_mut(from)[0];
+                    let next = from.next_duplicate;
+                    from.next_duplicate = number;
+                    next
                 };
                 node.next_duplicate = match relink(original) {
                     NONE => number,
@@ -181,6 +191,6 @@ impl Links {
             self.levels(node).contains(&level),
             "edges stay within a level"
         );
-        self.nodes.get(node)[0].upper_row + u32::from(level) - 1
+        self.nodes.get(node)[0].reference + u32::from(level) - 1
     }
 }

@@ -2,6 +2,8 @@
 //! chunk.
 
 const CHUNK_BYTES_MAX: usize = 256 << 10;
+/// Limits the unused part of the last chunk if rows are narrow.
+const CHUNK_ROWS_MAX: usize = 2048;
 
 pub(crate) struct Rows<T> {
     width: usize,
@@ -13,7 +15,9 @@ pub(crate) struct Rows<T> {
 
 impl<T: Copy> Rows<T> {
     pub fn new(width: usize) -> Rows<T> {
-        let shift = (CHUNK_BYTES_MAX / (width * size_of::<T>())).max(1).ilog2();
+        let shift = (CHUNK_BYTES_MAX / (width * size_of::<T>()))
+            .clamp(1, CHUNK_ROWS_MAX)
+            .ilog2();
         Rows {
             width,
             shift,
@@ -61,6 +65,13 @@ impl<T: Copy> Rows<T> {
         values.resize(start + self.width, value);
         self.len += 1;
         &mut values[start..]
+    }
+
+    /// Frees the chunk before that of `row`, for a last pass over the table in order.
+    pub fn release_chunk_before(&mut self, row: u32) {
+        if let Some(chunk) = self.locate(row).0.checked_sub(1) {
+            self.chunks[chunk] = Vec::new();
+        }
     }
 
     pub fn memory_bytes(&self) -> usize {

@@ -6,7 +6,7 @@
 //! rather than recall.
 
 use crate::links::LEVEL_MAX;
-use crate::vectors::{Kind, Probe};
+use crate::vectors::{Kind, Probe, Vectors};
 use crate::{Graph, Vector, rescored};
 use fixedbitset::FixedBitSet;
 use std::cmp::Reverse;
@@ -20,6 +20,11 @@ const SCANNED_PER_VISIT: usize = 2;
 const UPPER_NARROWING: usize = 8;
 /// The number of vectors that are prefetched ahead of the one whose distance is being computed.
 const PREFETCH_DISTANCE: usize = 4;
+/// A search on one-bit codes starts with this many times the nodes that int8 codes would need, and
+/// grows by the same factor.
+const WIDENING: usize = 3;
+/// It grows by at most this many nodes.
+const WIDENED_MAX: usize = 4000;
 
 /// The nodes that a search returns. A plain number asks for that many.
 #[derive(Clone, Copy)]
@@ -31,7 +36,8 @@ pub struct Wanted {
 
 impl Wanted {
     /// Enough nodes to contain the best `limit` by exact score. More copies of one vector than that
-    /// cannot be results, and would use up the margin for quantization.
+    /// cannot be results, and would use up the margin for quantization. With one-bit codes, the
+    /// margin depends on how well they separate the nearest nodes.
     pub fn for_best(limit: usize) -> Wanted {
         Wanted {
             count: rescored(limit),
@@ -152,10 +158,41 @@ impl Graph {
         allowed_count: usize,
     ) -> Vec<u32> {
         let wanted = wanted.into();
-        if wanted.count == 0 || self.is_empty() || Kind::of(query) != self.vectors.kind {
+        if wanted.count == 0 || self.is_empty() || Kind::of(query) != self.vectors.kind() {
             return Vec::new();
         }
-        let mut probe = self.vectors.query_probe(query);
+        let probe = &mut self.vectors.query_probe(query);
+        let binary = match &self.vectors {
+            Vectors::Binary(binary) if wanted.copies_max < wanted.count => binary,
+            _ => return self.nearest(probe, wanted, candidates, allowed, allowed_count),
+        };
+        // Widen the search until it reaches nodes that are clearly worse than the best.
+        let count_min = wanted.count.saturating_mul(WIDENING);
+        let count_max = count_min.saturating_add(WIDENED_MAX);
+        let mut count = candidates.clamp(count_min, count_max);
+        // The bounds are not certain, so asking for more candidates also rescores more.
+        let kept_min = wanted.count.max(count / 8);
+        loop {
+            let widened = Wanted { count, ..wanted };
+            let mut found = self.nearest(probe, widened, candidates, allowed, allowed_count);
+            let contenders = binary.contenders(&mut probe.binary, &found, wanted.copies_max);
+            if contenders < count || count == count_max {
+                found.truncate(contenders.max(kept_min));
+                return found;
+            }
+            count = count.saturating_mul(WIDENING).min(count_max);
+        }
+    }
+
+    /// The nearest nodes by their codes, from the graph or from a scan.
+    fn nearest(
+        &self,
+        probe: &mut Probe,
+        wanted: Wanted,
+        candidates: usize,
+        allowed: &FixedBitSet,
+        allowed_count: usize,
+    ) -> Vec<u32> {
         let width = candidates.max(wanted.count);
 
         // Estimate the cost of a graph search. To fill its beam, it expands `width` allowed nodes
@@ -167,12 +204,12 @@ impl Graph {
         if visits_expected < visits_max {
             // If the allowed nodes are far from the query, the graph search exceeds `visits_max`
             // and the scan takes over.
-            let found = self.search_graph(&mut probe, wanted, width, allowed, visits_max);
+            let found = self.search_graph(probe, wanted, width, allowed, visits_max);
             if let Some(found) = found.filter(|found| found.len() == wanted.count) {
                 return found;
             }
         }
-        self.scan(&mut probe, wanted, allowed)
+        self.scan(probe, wanted, allowed)
     }
 
     /// The nearest `width` nodes on each level from 0 to `top_level`, nearest first.
@@ -284,10 +321,11 @@ impl Graph {
     fn scan(&self, probe: &mut Probe, wanted: Wanted, allowed: &FixedBitSet) -> Vec<u32> {
         let mut beam = Beam::new(wanted.count);
         // Without quantization there is no margin to protect, and no fingerprint.
-        let counts_copies = self.vectors.kind == Kind::Float32 && wanted.copies_max < wanted.count;
+        let is_quantized = self.vectors.kind() == Kind::Float32 || self.is_binary();
+        let counts_copies = is_quantized && wanted.copies_max < wanted.count;
         let mut copies = BTreeMap::new();
         let mut is_surplus = |near: Near| {
-            let fingerprint = self.vectors.header(near.node()).fingerprint;
+            let fingerprint = self.vectors.fingerprint(near.node());
             let count = copies
                 .entry((fingerprint, near.distance().to_bits()))
                 .or_insert(0);

@@ -1,31 +1,14 @@
-//! The compressed vectors of a graph, and distances to them.
-//!
-//! A numeric vector is stored as `anchor + scale * codes`, with one signed byte per dimension. Int8
-//! vectors need no quantization. Cosine similarity is computed as the Euclidean distance between
-//! normalized vectors.
-//!
-//! The anchor is normally the origin, and a distance then takes one integer dot product. Where
-//! neighbors are too close for 8-bit quantization to distinguish them (data far from the origin,
-//! tight clusters, few dimensions), a vector is stored relative to the anchor of a neighbor, or
-//! becomes an anchor itself. An anchor is a float32 vector; distances that involve one use a slower
-//! float kernel.
+//! The compressed vectors of a graph, in either of their two forms.
 
-use crate::kernels::{self, Anchored, BLOCK, Block, Kernels, WideBlock};
-use crate::rows::Rows;
+use crate::binary::{self, Binary};
+use crate::scalar::{self, Scalar};
 use crate::score::dot;
+use crate::search::Near;
 use crate::{Options, Similarity, Vector};
 
-/// The anchor id that stands for the origin (the zero vector), which is not stored.
-pub(crate) const ORIGIN: u32 = u32::MAX;
-/// The number of initial vectors that become anchors, because the typical distance between
-/// neighbors is not known yet.
-const FIRST_ANCHORS: u32 = 16;
-/// Beyond an initial allowance, at most one anchor is created per this many vectors. This limits
-/// the anchors' memory to a quarter of the codes' memory.
-const VECTORS_PER_ANCHOR_MIN: u32 = 16;
-
-/// Keeps relative distances from a zero vector finite.
-const NORM_MIN: f64 = 1e-18;
+/// The number of nearest neighbors examined to choose the anchor of an int8 code, or to detect that
+/// it is a duplicate.
+const NEAREST_EXAMINED: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Kind {
@@ -44,37 +27,9 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) struct Header {
-    pub scale: f32,
-    /// The Euclidean norm of the vector that the anchor, scale and codes describe.
-    pub norm: f32,
-    pub anchor: u32,
-    /// A hash of the float32 vector. It distinguishes true duplicates from different vectors that
-    /// quantize to the same codes.
-    pub fingerprint: u32,
-}
-
-impl Header {
-    const ZERO: Header = Header {
-        scale: 0.0,
-        norm: 0.0,
-        anchor: ORIGIN,
-        fingerprint: 0,
-    };
-}
-
-/// A vector in its stored form.
-pub(crate) struct Encoded {
-    pub header: Header,
-    pub codes: Vec<Block>,
-    /// Set if the vector itself becomes a new anchor, whose id is already in `header`.
-    pub new_anchor: Option<Vec<f32>>,
-}
-
 /// The distance function of a probe. Lower is nearer.
 #[derive(Clone, Copy, Default, PartialEq)]
-enum Measure {
+pub(crate) enum Measure {
     SquaredDistance,
     NegatedDotProduct,
     /// The squared distance divided by both norms, used to choose edges. With the plain distance,
@@ -84,375 +39,161 @@ enum Measure {
     RelativeDistance,
 }
 
-/// A query or stored vector, prepared for computing its distances to stored vectors.
-#[derive(Default)]
-pub(crate) struct Probe {
-    measure: Measure,
-    scale: f64,
-    norm: f64,
-    wide: Vec<WideBlock>,
-    bits: Vec<Block>,
-    /// The float32 form, for distances to anchored vectors. If `scale * wide` is exact, it is
-    /// filled lazily.
-    floats: Vec<f32>,
+pub(crate) enum Vectors {
+    Scalar(Scalar),
+    Binary(Binary),
 }
 
-pub(crate) struct Vectors {
-    pub kind: Kind,
-    pub headers: Rows<Header>,
-    pub codes: Rows<Block>,
-    pub anchors: Rows<f32>,
-    pub kernels: Box<dyn Kernels>,
-    dimensions: usize,
-    similarity: Similarity,
+/// A vector in its stored form.
+pub(crate) enum Encoded {
+    Scalar(scalar::Encoded),
+    Binary(binary::Encoded),
+}
+
+/// A query or stored vector, prepared for computing distances. Each form uses only its own part.
+#[derive(Default)]
+pub(crate) struct Probe {
+    pub scalar: scalar::Probe,
+    pub binary: binary::Probe,
 }
 
 impl Vectors {
     pub fn new(options: &Options, kind: Kind) -> Vectors {
-        let dimensions = options.dimensions;
-        let bytes = if kind == Kind::Bits {
-            dimensions.div_ceil(8)
-        } else {
-            dimensions
-        };
-        Vectors {
-            kind,
-            headers: Rows::new(1),
-            codes: Rows::new(bytes.div_ceil(BLOCK)),
-            anchors: Rows::new(bytes.next_multiple_of(BLOCK)),
-            kernels: kernels::for_level(fearless_simd::Level::new()),
-            dimensions,
-            similarity: options.similarity,
+        Vectors::Scalar(Scalar::new(options, kind))
+    }
+
+    pub fn kind(&self) -> Kind {
+        match self {
+            Vectors::Scalar(it) => it.kind,
+            Vectors::Binary(it) => it.kind,
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.headers.memory_bytes() + self.codes.memory_bytes() + self.anchors.memory_bytes()
+        match self {
+            Vectors::Scalar(it) => it.memory_bytes(),
+            Vectors::Binary(it) => it.memory_bytes(),
+        }
     }
 
-    #[inline]
-    pub fn header(&self, node: u32) -> &Header {
-        &self.headers.get(node)[0]
-    }
-
-    pub fn push(&mut self, header: Header, codes: &[Block]) {
-        self.headers.push(header);
-        self.codes.push(Block::ZERO).copy_from_slice(codes);
+    pub fn fingerprint(&self, node: u32) -> u32 {
+        match self {
+            Vectors::Scalar(it) => it.header(node).fingerprint,
+            Vectors::Binary(it) => it.header(node).fingerprint,
+        }
     }
 
     /// A probe that orders nodes by the graph's similarity.
     pub fn query_probe(&self, vector: &Vector) -> Probe {
-        let measure = match self.similarity {
+        let (Vectors::Scalar(Scalar { similarity, .. })
+        | Vectors::Binary(Binary { similarity, .. })) = self;
+        let measure = match similarity {
             Similarity::DotProduct => Measure::NegatedDotProduct,
             Similarity::Cosine | Similarity::Euclidean => Measure::SquaredDistance,
         };
-        Probe {
-            measure,
-            ..self.probe(vector)
-        }
+        self.probe(vector, measure)
     }
 
-    /// A probe for choosing edges.
-    pub fn probe(&self, vector: &Vector) -> Probe {
+    pub fn probe(&self, vector: &Vector, measure: Measure) -> Probe {
         let mut probe = Probe::default();
-        match vector {
-            Vector::Float32(values) if self.kind == Kind::Float32 => {
-                self.load_floats(values, &mut probe)
-            }
-            _ => {
-                let Encoded { header, codes, .. } = self.encode_exactly(vector);
-                self.load_codes(&header, &codes, &mut probe);
-            }
+        match self {
+            Vectors::Scalar(it) => probe.scalar = it.probe(vector, measure),
+            Vectors::Binary(it) => probe.binary = it.probe(vector, measure),
         }
         probe
     }
 
     /// Loads the stored vector of `node` into `probe`.
     pub fn load(&self, node: u32, probe: &mut Probe) {
-        self.load_codes(self.header(node), self.codes.get(node), probe);
+        match self {
+            Vectors::Scalar(it) => it.load(node, &mut probe.scalar),
+            Vectors::Binary(it) => it.load(node, &mut probe.binary),
+        }
     }
 
     #[inline(always)]
     pub fn prefetch(&self, node: u32) {
-        kernels::prefetch(self.codes.get(node));
-        kernels::prefetch(self.headers.get(node));
+        match self {
+            Vectors::Scalar(it) => it.prefetch(node),
+            Vectors::Binary(it) => it.prefetch(node),
+        }
     }
 
     /// The distance from `probe` to `node`. Lower is nearer, and it is never NaN.
     #[inline(always)]
     pub fn distance(&self, probe: &mut Probe, node: u32) -> f32 {
-        let codes = self.codes.get(node);
-        if self.kind == Kind::Bits {
-            return self.kernels.hamming(&probe.bits, codes) as f32;
-        }
-        let header = self.header(node);
-        let norm = f64::from(header.norm);
-        let distance = if header.anchor == ORIGIN {
-            let dot = probe.scale
-                * f64::from(header.scale)
-                * f64::from(self.kernels.dot(&probe.wide, codes));
-            match probe.measure {
-                Measure::NegatedDotProduct => -dot,
-                _ => probe.norm * probe.norm + norm * norm - 2.0 * dot,
-            }
-        } else {
-            f64::from(self.anchored_distance(probe, header, codes))
-        };
-        match probe.measure {
-            Measure::RelativeDistance if self.similarity != Similarity::Cosine => {
-                (distance / (probe.norm.max(NORM_MIN) * norm.max(NORM_MIN))) as f32
-            }
-            _ => distance as f32,
+        match self {
+            Vectors::Scalar(it) => it.distance(&mut probe.scalar, node),
+            Vectors::Binary(it) => it.distance(&mut probe.binary, node),
         }
     }
 
-    /// Encodes `vector`, given its probe and its nearest nodes in order.
-    pub fn encode(&self, vector: &Vector, probe: &mut Probe, nearest: &[u32]) -> Encoded {
-        if self.kind != Kind::Float32 || probe.scale == 0.0 {
-            return self.encode_exactly(vector);
+    /// Encodes `vector`, given its probe and its nearest nodes in order. Also returns the node that
+    /// it is a duplicate of.
+    pub fn encode(
+        &self,
+        vector: &Vector,
+        probe: &mut Probe,
+        nearest: &[Near],
+    ) -> (Encoded, Option<u32>) {
+        let nearest = nearest.iter().map(|near| near.node());
+        match self {
+            Vectors::Scalar(it) => {
+                let nearest: Vec<u32> = nearest.take(NEAREST_EXAMINED).collect();
+                let encoded = it.encode(vector, &mut probe.scalar, &nearest);
+                let is_original =
+                    |&node: &u32| it.is_stored_as(node, &encoded.header, &encoded.codes);
+                let original = nearest.into_iter().find(is_original);
+                (Encoded::Scalar(encoded), original)
+            }
+            Vectors::Binary(it) => {
+                let (encoded, original) = it.encode(&probe.binary, &Vec::from_iter(nearest));
+                (Encoded::Binary(encoded), original)
+            }
         }
-        // A duplicate gets the anchor of its original, and thus the same codes.
-        let fingerprint = fingerprint(&probe.floats);
-        let headers = || nearest.iter().map(|&node| self.header(node));
-        if let Some(original) = headers().find(|header| header.fingerprint == fingerprint) {
-            return self.quantize(&probe.floats, original.anchor, fingerprint).0;
-        }
+    }
 
-        // The quantization error must be small relative to the distance to the second-nearest
-        // neighbor; a single near-duplicate is left for exact rescoring to resolve. The bound is
-        // tighter with few dimensions, where errors do not average out.
-        probe.measure = Measure::SquaredDistance;
-        let spacing = match nearest.get(1) {
-            Some(&node) if self.headers.len() >= FIRST_ANCHORS => self.distance(probe, node),
-            _ => 0.0,
-        };
-        let error_max = f64::from(spacing) / (32.0 + 4096.0 / self.dimensions as f64);
-        let (mut best, mut error) = self.quantize(&probe.floats, ORIGIN, fingerprint);
-        for header in headers().filter(|header| header.anchor != ORIGIN) {
-            if error > error_max && header.anchor != best.header.anchor {
-                let other = self.quantize(&probe.floats, header.anchor, fingerprint);
-                if other.1 < error {
-                    (best, error) = other;
+    /// Stores the next vector. Returns false if it was encoded in the other form.
+    pub fn push(&mut self, encoded: &Encoded) -> bool {
+        match (self, encoded) {
+            (Vectors::Scalar(it), Encoded::Scalar(encoded)) => {
+                if let Some(anchor) = &encoded.new_anchor {
+                    it.anchors.push(0.0).copy_from_slice(anchor);
                 }
+                it.push(encoded.header, &encoded.codes);
             }
+            (Vectors::Binary(it), Encoded::Binary(encoded)) => it.push(encoded),
+            _ => return false,
         }
-        let anchors_max = 8 * FIRST_ANCHORS + self.headers.len() / VECTORS_PER_ANCHOR_MIN;
-        if error <= error_max || self.anchors.len() >= anchors_max {
-            return best;
-        }
-        Encoded {
-            header: Header {
-                norm: saturate(probe.norm),
-                anchor: self.anchors.len(),
-                fingerprint,
-                ..Header::ZERO
-            },
-            codes: vec![Block::ZERO; self.codes.width()],
-            new_anchor: Some(probe.floats.clone()),
-        }
+        true
     }
 
-    /// Whether `node` is stored with exactly this header and these codes.
-    pub fn is_stored_as(&self, node: u32, header: &Header, codes: &[Block]) -> bool {
-        self.header(node) == header && self.codes.get(node) == codes
-    }
-
-    /// Encodes int8 and bit vectors. Any other vector becomes the zero vector.
-    fn encode_exactly(&self, vector: &Vector) -> Encoded {
-        let mut codes = vec![Block::ZERO; self.codes.width()];
-        let bytes = codes.iter_mut().flat_map(|block| &mut block.0);
-        let mut squares = 0;
-        match (self.kind, vector) {
-            (Kind::Bits, Vector::Bits(values)) => {
-                bytes.zip(values).for_each(|(byte, &value)| *byte = value)
-            }
-            (Kind::Int8, Vector::Int8(values)) => {
-                for (byte, &value) in bytes.zip(values) {
-                    *byte = value as u8;
-                    squares += i32::from(value).pow(2);
-                }
-            }
-            _ => {}
-        }
-        let norm = f64::from(squares).sqrt() as f32;
-        let (scale, norm) = match self.similarity {
-            // A zero vector also gets the norm 1, which makes it orthogonal to all others.
-            Similarity::Cosine => (norm.max(1.0).recip(), 1.0),
-            _ => (1.0, norm),
-        };
-        let header = Header {
-            scale,
-            norm,
-            ..Header::ZERO
-        };
-        Encoded {
-            header,
-            codes,
-            new_anchor: None,
-        }
-    }
-
-    /// Quantizes `floats` relative to `anchor`. Returns the encoding and its squared error.
-    fn quantize(&self, floats: &[f32], anchor: u32, fingerprint: u32) -> (Encoded, f64) {
-        let mut offsets = floats.to_vec();
-        if anchor != ORIGIN {
-            for (offset, anchor) in offsets.iter_mut().zip(self.anchors.get(anchor)) {
-                *offset = (*offset - anchor).clamp(f32::MIN, f32::MAX);
-            }
-        }
-        let (scale, wide, norm) = round(&offsets, 127);
-        // With an anchor, the norm only scales relative distances, and need not match the codes.
-        let norm = if anchor == ORIGIN {
-            norm
-        } else {
-            dot(floats, floats).sqrt()
-        };
-        let rounded = wide.iter().flat_map(|block| &block.0);
-        for (offset, &code) in offsets.iter_mut().zip(rounded) {
-            *offset -= scale * f32::from(code);
-        }
-        let header = Header {
-            scale,
-            norm: saturate(norm),
-            anchor,
-            fingerprint,
-        };
-        let codes = wide
-            .iter()
-            .map(|block| Block(block.0.map(|code| code as u8)))
-            .collect();
-        (
-            Encoded {
-                header,
-                codes,
-                new_anchor: None,
-            },
-            dot(&offsets, &offsets),
-        )
-    }
-
-    fn load_floats(&self, values: &[f32], probe: &mut Probe) {
-        // Adding 0 turns -0 into 0, so that equal vectors have equal fingerprints.
-        let finite = values
-            .iter()
-            .map(|&value| if value.is_finite() { value + 0.0 } else { 0.0 });
-        probe.floats.extend(finite);
-        probe.floats.resize(self.anchors.width(), 0.0);
-        if self.similarity == Similarity::Cosine {
-            let norm = dot(&probe.floats, &probe.floats).sqrt();
-            let factor = if norm > 0.0 { norm.recip() } else { 0.0 };
-            probe
-                .floats
-                .iter_mut()
-                .for_each(|value| *value = (f64::from(*value) * factor) as f32);
-        }
-        self.round_floats(probe);
-        if self.similarity == Similarity::Cosine && probe.scale == 0.0 {
-            probe.norm = 1.0;
-        }
-    }
-
-    fn load_codes(&self, header: &Header, codes: &[Block], probe: &mut Probe) {
-        probe.floats.clear();
-        if self.kind == Kind::Bits {
-            codes.clone_into(&mut probe.bits);
-        } else if header.anchor == ORIGIN {
-            probe.wide.resize(codes.len(), WideBlock([0; BLOCK]));
-            self.kernels.widen(codes, &mut probe.wide);
-            (probe.scale, probe.norm) = (f64::from(header.scale), f64::from(header.norm));
-        } else {
-            for (anchor, codes) in self.anchors.get(header.anchor).chunks(BLOCK).zip(codes) {
-                let values = anchor
-                    .iter()
-                    .zip(&codes.0)
-                    .map(|(anchor, &code)| anchor + header.scale * f32::from(code as i8));
-                probe
-                    .floats
-                    .extend(values.map(|value| value.clamp(f32::MIN, f32::MAX)));
-            }
-            self.round_floats(probe);
-        }
-    }
-
-    /// Quantizes the probe's floats as finely as possible without overflowing an `i32` dot product,
-    /// which leaves at least 12 bits.
-    fn round_floats(&self, probe: &mut Probe) {
-        let code_max = (i32::MAX as usize / (128 * probe.floats.len())).min(i16::MAX as usize);
-        let (scale, wide, norm) = round(&probe.floats, code_max as i16);
-        (probe.scale, probe.wide, probe.norm) = (f64::from(scale), wide, norm);
-    }
-
-    #[inline(never)]
-    fn anchored_distance(&self, probe: &mut Probe, header: &Header, codes: &[Block]) -> f32 {
-        if probe.floats.is_empty() {
-            let scale = probe.scale as f32;
-            for block in &probe.wide {
-                probe
-                    .floats
-                    .extend(block.0.iter().map(|&code| scale * f32::from(code)));
-            }
-        }
-        let stored = Anchored {
-            anchor: self.anchors.get(header.anchor),
-            scale: header.scale,
-            codes,
-        };
-        let distance = if probe.measure == Measure::NegatedDotProduct {
-            -self.kernels.anchored_dot(&probe.floats, stored)
-        } else {
-            self.kernels
-                .anchored_squared_distance(&probe.floats, stored)
-        };
-        // Overflow can produce a NaN, whose sign depends on the CPU and would make the order
-        // nondeterministic.
-        if distance.is_nan() {
-            f32::INFINITY
-        } else {
-            distance
+    /// A copy with only `nodes`, whose encoding stays the same.
+    pub fn subset(&self, options: &Options, nodes: impl Iterator<Item = u32>) -> Vectors {
+        match self {
+            Vectors::Scalar(it) => Vectors::Scalar(it.subset(options, nodes)),
+            Vectors::Binary(it) => Vectors::Binary(it.subset(nodes)),
         }
     }
 }
 
-/// Rounds finite `values` to multiples of a scale. Returns the scale, the multipliers (at most
-/// `code_max` in magnitude) and the norm of the rounded vector.
-fn round(values: &[f32], code_max: i16) -> (f32, Vec<WideBlock>, f64) {
-    // Adding this constant leaves the nearest integer in the float's low bits. Unlike `f32::round`,
-    // the addition can be vectorized.
-    const ROUNDER: f32 = (3 << 22) as f32;
-    // Non-negative floats sort like their bit patterns, so an integer maximum suffices.
-    let largest = values
-        .iter()
-        .map(|value| value.abs().to_bits() as i32)
-        .fold(0, i32::max);
-    let scale = f32::from_bits(largest as u32) / f32::from(code_max);
-    let (scale, factor) = if scale.is_normal() {
-        (scale, scale.recip())
-    } else {
-        (0.0, 0.0)
-    };
-    let mut wide = vec![WideBlock([0; BLOCK]); values.len() / BLOCK];
-    let mut squares = 0;
-    for (block, values) in wide.iter_mut().zip(values.as_chunks::<BLOCK>().0) {
-        for (code, value) in block.0.iter_mut().zip(values) {
-            *code = (value * factor + ROUNDER).to_bits() as i16;
-        }
-        squares += block
-            .0
-            .iter()
-            .map(|&code| u64::from((i32::from(code) * i32::from(code)) as u32))
-            .sum::<u64>();
+/// The first `width` elements of a numeric vector. Those that are missing or not finite become 0.
+pub(crate) fn padded_floats(vector: &Vector, width: usize, normalizes: bool) -> Vec<f32> {
+    let mut floats = Vec::with_capacity(width);
+    // Adding 0 turns -0 into 0, so that equal vectors have equal fingerprints.
+    let finite = |&value: &f32| if value.is_finite() { value + 0.0 } else { 0.0 };
+    match vector {
+        Vector::Float32(values) => floats.extend(values.iter().map(finite)),
+        Vector::Int8(values) => floats.extend(values.iter().map(|&value| f32::from(value))),
+        Vector::Bits(_) => {}
     }
-    (scale, wide, f64::from(scale) * (squares as f64).sqrt())
-}
-
-fn saturate(norm: f64) -> f32 {
-    (norm as f32).min(f32::MAX)
-}
-
-fn fingerprint(values: &[f32]) -> u32 {
-    let terms = values
-        .iter()
-        .zip(0u64..)
-        .map(|(value, i)| splitmix::mix64(i << 32 | u64::from(value.to_bits())));
-    terms.fold(0, u64::wrapping_add) as u32
+    floats.resize(width, 0.0);
+    if normalizes {
+        let norm = dot(&floats, &floats).sqrt();
+        let factor = if norm > 0.0 { norm.recip() } else { 0.0 };
+        for value in &mut floats {
+            *value = (f64::from(*value) * factor) as f32;
+        }
+    }
+    floats
 }

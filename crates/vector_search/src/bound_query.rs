@@ -16,7 +16,7 @@ use vector_index::{Vector, Wanted};
 use crate::definition::{Definition, Level, VectorField};
 use crate::filter::Filter;
 use crate::index::{Index, RowGraph};
-use crate::query::{Method, Query, ScoreMode};
+use crate::query::{Method, Query, ScoreMode, Scores};
 use crate::vector;
 
 /// A query that is valid for a definition.
@@ -24,15 +24,15 @@ use crate::vector;
 pub struct BoundQuery {
     definition: Arc<Definition>,
     /// The index of the searched field in the definition's `vectors`.
-    field: usize,
-    vector: Vector,
-    limit: usize,
-    method: Method,
-    document_filter: Filter,
+    pub(crate) field: usize,
+    pub(crate) vector: Vector,
+    pub(crate) limit: usize,
+    pub(crate) method: Method,
+    pub(crate) document_filter: Filter,
     /// The filter on children (the documents at `nestedRoot`). It matches everything unless the
     /// vector field is nested.
-    child_filter: Filter,
-    score_mode: ScoreMode,
+    pub(crate) child_filter: Filter,
+    pub(crate) score_mode: ScoreMode,
     returns_stored_source: bool,
 }
 
@@ -143,12 +143,17 @@ impl BoundQuery {
         let mut count = wanted.max(candidates);
         while !stop() {
             let mut seen = BTreeSet::new();
-            let documents = search(count.into()).into_iter().map(document);
-            let documents: Vec<u32> = documents
-                .filter(|it| seen.insert(*it))
+            let (ranks, mut documents): (Vec<usize>, Vec<u32>) = (1..)
+                .zip(search(count.into()).into_iter().map(document))
+                .filter(|(_, it)| seen.insert(*it))
                 .take(wanted)
-                .collect();
+                .unzip();
             if documents.len() == wanted || count >= allowed_count {
+                if graph.nodes().is_binary() && documents.len() == wanted {
+                    // One-bit codes need a wider margin, for the children that yield `limit` documents.
+                    let more = search(Wanted::for_best(ranks[self.limit - 1]));
+                    documents.extend(more.into_iter().map(document).filter(|it| seen.insert(*it)));
+                }
                 return documents;
             }
             count = count.saturating_mul(4).min(allowed_count);
@@ -168,15 +173,11 @@ impl BoundQuery {
         }
         let children = self.definition.children(document).into_iter();
         let matching = children.filter(|child| self.child_filter.matches(filters, child));
-        let scores = matching.filter_map(|child| self.score_row(child));
-        match self.score_mode {
-            ScoreMode::Max => scores.reduce(f32::max),
-            ScoreMode::Average => {
-                let add = |(sum, count), score| (sum + f64::from(score), count + 1);
-                let (sum, count): (f64, u32) = scores.fold((0.0, 0), add);
-                (count > 0).then(|| (sum / f64::from(count)) as f32)
-            }
+        let mut scores = Scores::default();
+        for score in matching.filter_map(|child| self.score_row(child)) {
+            scores.add(score);
         }
+        scores.combined(self.score_mode)
     }
 
     /// The document to return: a copy, or its stored source with `returnStoredSource`.
@@ -187,7 +188,7 @@ impl BoundQuery {
         }
     }
 
-    fn field(&self) -> &VectorField {
+    pub(crate) fn field(&self) -> &VectorField {
         &self.definition.vectors[self.field]
     }
 

@@ -1,8 +1,11 @@
-//! Vector search: index definitions, the `$vectorSearch` specification, and an in-memory index.
+//! Vector search: index definitions, the `$vectorSearch` specification, and two forms of index.
 //!
 //! A [`Query`] is bound to a [`Definition`]. The resulting [`BoundQuery`] selects candidates in an
 //! [`Index`] and computes the exact score of a document. Scoring needs no index, so scoring every
 //! document serves both as the exact search and as the reference for the approximate search.
+//!
+//! If memory is short, [`Index::shrink`] makes an index smaller. If that is not enough,
+//! [`Definition::add_fields`] writes documents to segments, for [`BoundQuery::candidates_in`].
 //!
 //! The caller numbers documents 0, 1, 2, ... in the order of insertion, and fetches, ranks and
 //! limits the candidates. Everything here is deterministic: no clock, thread, file or entropy.
@@ -16,6 +19,7 @@ mod filter;
 mod index;
 mod path;
 mod query;
+mod segments;
 #[cfg(test)]
 mod tests;
 mod vector;

@@ -46,6 +46,30 @@ pub enum ScoreMode {
     Average,
 }
 
+/// The scores of a document's matching children.
+#[derive(Default, Clone, Copy)]
+pub struct Scores {
+    max: f32,
+    sum: f64,
+    count: u32,
+}
+
+impl Scores {
+    pub fn add(&mut self, score: f32) {
+        self.max = self.max.max(score);
+        self.sum += f64::from(score);
+        self.count += 1;
+    }
+
+    /// `None` if there are none.
+    pub fn combined(self, mode: ScoreMode) -> Option<f32> {
+        (self.count > 0).then(|| match mode {
+            ScoreMode::Max => self.max,
+            ScoreMode::Average => (self.sum / f64::from(self.count)) as f32,
+        })
+    }
+}
+
 impl Query {
     /// Parses the argument of the stage.
     pub fn parse(specification: &RawDocument) -> Result<Query, DocumentError> {

@@ -16,6 +16,6 @@ if ! cmp -s "$here/requirements.txt" "$work/installed"; then
     cp "$here/requirements.txt" "$work/installed"
 fi
 [ -n "${CSTORE:-}" ] || cargo build --release --package cstore >&2
-cargo build --release --package vector_index --example recall >&2
+cargo build --release --package vector_search --example recall >&2
 HF_HUB_DISABLE_TELEMETRY=1 exec "$work/venv/bin/python" -B "$here/main.py" --work "$work" \
     --cstore "${CSTORE:-$target/release/cstore}" --recall "$target/release/examples/recall" "$@"

@@ -54,8 +54,17 @@ fn other_options_are_rejected() {
 fn corrupt_input_gives_an_error_or_a_usable_graph() {
     let mut vectors = floats(&embeddings(2, 40, 20));
     vectors.extend_from_within(20..24);
-    let graph = build(Similarity::Euclidean, &vectors);
-    let bytes = serialized(&graph);
+    corrupt_words(&build(Similarity::Euclidean, &vectors), &vectors);
+
+    let vectors = floats(&embeddings(2, 256, 128));
+    let mut graph = build(Similarity::DotProduct, &vectors);
+    assert!(graph.shrink(&|| false));
+    let graph = graph.compacted(&(0..44).collect(), &|| false).unwrap();
+    corrupt_words(&graph, &vectors);
+}
+
+fn corrupt_words(graph: &Graph, vectors: &[Vector]) {
+    let bytes = serialized(graph);
     let mut rejected = 0;
     // Corrupt every word of the header, and a sample of the remaining words.
     for offset in (0..24).step_by(4).chain((24..bytes.len()).step_by(20)) {

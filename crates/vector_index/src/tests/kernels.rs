@@ -3,6 +3,7 @@
 use super::*;
 use crate::kernels::{Anchored, BLOCK, Block, WideBlock, for_level};
 use crate::score::{score, score_at};
+use crate::vectors::Vectors;
 use fearless_simd::Level;
 
 fn levels() -> Vec<Level> {
@@ -17,6 +18,30 @@ fn levels() -> Vec<Level> {
         .into_iter()
         .chain(lower.into_iter().flatten())
         .collect()
+}
+
+fn set_level(graph: &mut Graph, level: Level) {
+    match &mut graph.vectors {
+        Vectors::Scalar(it) => it.kernels = for_level(level),
+        Vectors::Binary(it) => it.kernels = for_level(level),
+    }
+}
+
+#[test]
+fn binary_graphs_are_the_same_at_every_simd_level() {
+    let mut data = embeddings(2, 400, 136);
+    data.iter_mut().step_by(3).for_each(|it| it[0] += 100.0);
+    let (vectors, mut first) = (floats(&data), None);
+    for level in levels() {
+        let mut graph = build(Similarity::Euclidean, &vectors[..300]);
+        assert!(graph.shrink(&|| false));
+        set_level(&mut graph, level);
+        for vector in &vectors[300..] {
+            graph.insert(graph.prepare(vector));
+        }
+        let bytes = serialized(&graph);
+        assert!(*first.get_or_insert(bytes.clone()) == bytes, "{level:?}");
+    }
 }
 
 #[test]
@@ -74,7 +99,7 @@ fn graphs_and_scores_are_the_same_at_every_simd_level() {
             let expected = serialized(&build(similarity, &vectors));
             for level in levels() {
                 let mut graph = build(similarity, &vectors[..1]);
-                graph.vectors.kernels = for_level(level);
+                set_level(&mut graph, level);
                 for vector in &vectors[1..] {
                     graph.insert(graph.prepare(vector));
                     assert_eq!(

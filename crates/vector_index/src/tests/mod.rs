@@ -1,5 +1,6 @@
 //! Seeded data for the tests.
 
+mod binary;
 mod format;
 mod kernels;
 mod recall;
@@ -70,6 +71,7 @@ fn options(similarity: Similarity, vector: &Vector) -> Options {
         similarity,
         max_edges: 12,
         edge_candidates: 48,
+        is_binary: false,
     }
 }
 

@@ -204,10 +204,10 @@ impl VectorField {
         let length = field.required(dimensions_name)?;
         let dimensions = length.integer(1..=vector_index::DIMENSIONS_MAX as u32)? as usize;
         let similarity = field.required("similarity")?.choice(SIMILARITIES)?;
-        // `quantization` is validated but ignored: the graph always holds int8 codes, and the
-        // scores are always exact.
-        let multiples = [("none", 1), ("scalar", 1), ("binary", 8)];
-        if !dimensions.is_multiple_of(field.choice("quantization", &multiples)?) {
+        // Scores are exact with any quantization, so "none" has int8 codes too.
+        let quantizations = [("none", false), ("scalar", false), ("binary", true)];
+        let is_binary = field.choice("quantization", &quantizations)?;
+        if is_binary && !dimensions.is_multiple_of(8) {
             let problem = "must be a multiple of 8 for binary quantization";
             return Err(length.error(problem));
         }
@@ -228,6 +228,7 @@ impl VectorField {
             similarity,
             max_edges: max_edges as usize,
             edge_candidates: edge_candidates as usize,
+            is_binary,
         };
         Ok(VectorField {
             path,

@@ -1,5 +1,5 @@
-//! The filter of a vector search, and its evaluation on a document. `index::filter_index` evaluates
-//! the same [`Condition`]s on the same keys, so the two agree.
+//! The filter of a vector search, and its evaluation on a document. Both forms of index evaluate
+//! the same [`Condition`]s on the same keys, so they all agree.
 //!
 //! The syntax is a subset of MongoDB's query language. Comparisons match only values of the same
 //! type, with all numbers as one type. Unlike in a query, null does not match a missing field.
@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBson, RawDocument};
 use document::DocumentError;
+use fixedbitset::FixedBitSet;
 use search_syntax::invalid;
 
 use crate::definition::{Definition, FilterField, Level};
@@ -110,6 +111,39 @@ impl Filter {
     /// Evaluates the filter on a document or child, according to the level that it was bound for.
     pub fn matches(&self, fields: &[FilterField], row: &RawDocument) -> bool {
         self.holds(fields, row, &mut BTreeMap::new())
+    }
+
+    /// The matching rows of an index, where `mark` adds those whose field satisfies a condition.
+    /// `None` if `mark` returned it, or if `stop`, which is called before each operator, returned true.
+    pub fn select(
+        &self,
+        row_count: u32,
+        stop: &dyn Fn() -> bool,
+        mark: &impl Fn(usize, &Condition, &mut FixedBitSet) -> Option<()>,
+    ) -> Option<FixedBitSet> {
+        if stop() {
+            return None;
+        }
+        let mut rows = FixedBitSet::with_capacity(row_count as usize);
+        match self {
+            Tree::And(clauses) => {
+                rows.insert_range(..);
+                for clause in clauses {
+                    rows.intersect_with(&clause.select(row_count, stop, mark)?);
+                }
+            }
+            Tree::Or(clauses) => {
+                for clause in clauses {
+                    rows.union_with(&clause.select(row_count, stop, mark)?);
+                }
+            }
+            Tree::Not(clause) => {
+                rows.insert_range(..);
+                rows.difference_with(&clause.select(row_count, stop, mark)?);
+            }
+            Tree::Test((field, condition)) => mark(*field, condition, &mut rows)?,
+        }
+        Some(rows)
     }
 
     /// Evaluates the filter. `read` caches each field's keys, so that a large array is read only

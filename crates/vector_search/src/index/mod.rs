@@ -17,7 +17,7 @@ use fixedbitset::FixedBitSet;
 use vector_index::Vector;
 
 use crate::definition::{Definition, Level};
-use crate::filter::{Filter, RowKeys, Tree};
+use crate::filter::{Filter, RowKeys};
 use crate::vector::{self, ELEMENT_TYPES};
 use filter_index::{FilterIndex, entry_bytes};
 use row_graph::NewNode;
@@ -29,7 +29,7 @@ pub struct Index {
     /// Has a bit for every document, set unless the document was removed.
     live: FixedBitSet,
     /// The row number of each document's first child, with the total number of children as the last
-    /// element.
+    /// element. It omits the documents after the last one with children.
     child_starts: Vec<u32>,
     /// [`ELEMENT_TYPES`] graphs for each vector field.
     graphs: Vec<RowGraph>,
@@ -156,8 +156,7 @@ impl Index {
             Level::Child => first_child,
         };
         self.live.grow_and_insert(number as usize);
-        let end = first_child.checked_add(prepared.children);
-        (self.child_starts).push(end.expect("memory is exhausted long before 2^32 children"));
+        push_children(&mut self.child_starts, number as usize, prepared.children);
         for entry in prepared.vectors {
             let row = first_row(entry.level) + entry.row_offset;
             self.graphs[entry.target].insert(row, entry.value);
@@ -193,7 +192,7 @@ impl Index {
         let mut child_starts = vec![0];
         for (kept, number) in self.live.ones().enumerate() {
             let children = self.rows_of(Level::Child, number as u32);
-            child_starts.push(child_starts[kept] + children.len() as u32);
+            push_children(&mut child_starts, kept, children.len() as u32);
         }
         let graphs = (self.graphs.iter().enumerate())
             .map(|(position, graph)| graph.compacted(rows(self.graph_level(position)), stop));
@@ -201,11 +200,18 @@ impl Index {
             .map(|(filter, field)| filter.compacted(rows(field.path.level), stop));
         Some(Index {
             definition: Arc::clone(&self.definition),
-            live: all_set(child_starts.len() - 1),
+            live: all_set(self.live.count_ones(..)),
             child_starts,
             graphs: graphs.collect::<Option<_>>()?,
             filters: filters.collect::<Option<_>>()?,
         })
+    }
+
+    /// Converts int8 codes to one-bit codes in place, for this and all later documents. Numbers and
+    /// prepared documents stay valid. Returns whether any graph was converted: those of bit vectors,
+    /// or with fewer than 128 dimensions or 256 vectors, are not, nor any once `stop` returns true.
+    pub fn shrink(&mut self, stop: &dyn Fn() -> bool) -> bool {
+        (self.graphs.iter_mut()).fold(false, |any, graph| any | graph.shrink(stop))
     }
 
     /// An estimate of the allocated memory, in time proportional to the number of fields.
@@ -218,7 +224,9 @@ impl Index {
     /// Writes the index without its definition. The caller adds buffering, a version and a
     /// checksum.
     pub fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        encoding::write_numbers(out, &self.child_starts)?;
+        let omitted = std::iter::repeat(self.row_count(Level::Child));
+        let child_starts = self.child_starts.iter().copied().chain(omitted);
+        encoding::write_numbers(out, &Vec::from_iter(child_starts.take(self.live.len() + 1)))?;
         for graph in &self.graphs {
             graph.write(out)?;
         }
@@ -234,10 +242,11 @@ impl Index {
     pub fn read(definition: Arc<Definition>, input: &mut dyn io::Read) -> io::Result<Index> {
         let child_starts = encoding::read_numbers(input)?;
         encoding::check(child_starts.first() == Some(&0) && child_starts.is_sorted())?;
+        let with_children = child_starts.partition_point(|it| Some(it) < child_starts.last());
         let mut index = Index {
             definition: Arc::clone(&definition),
             live: all_set(child_starts.len() - 1),
-            child_starts,
+            child_starts: child_starts[..=with_children].to_vec(),
             graphs: Vec::new(),
             filters: Vec::new(),
         };
@@ -270,35 +279,16 @@ impl Index {
         level: Level,
         stop: &dyn Fn() -> bool,
     ) -> Option<FixedBitSet> {
-        if stop() {
-            return None;
-        }
-        let mut rows = FixedBitSet::with_capacity(self.row_count(level) as usize);
-        match filter {
-            Tree::And(clauses) => {
-                rows.insert_range(..);
-                for clause in clauses {
-                    rows.intersect_with(&self.select(clause, level, stop)?);
-                }
-            }
-            Tree::Or(clauses) => {
-                for clause in clauses {
-                    rows.union_with(&self.select(clause, level, stop)?);
-                }
-            }
-            Tree::Not(clause) => {
-                rows.insert_range(..);
-                rows.difference_with(&self.select(clause, level, stop)?);
-            }
-            Tree::Test((field, condition)) => self.filters[*field].mark(condition, &mut rows),
-        }
-        Some(rows)
+        filter.select(self.row_count(level), stop, &|field, condition, rows| {
+            self.filters[field].mark(condition, rows);
+            Some(())
+        })
     }
 
     /// The rows of the document `number` at `level`; empty if there is no such document.
     pub(crate) fn rows_of(&self, level: Level, number: u32) -> Range<u32> {
         match (self.child_starts.get(number as usize..), level) {
-            (Some([_, _, ..]), Level::Document) => number..number + 1,
+            (_, Level::Document) if (number as usize) < self.live.len() => number..number + 1,
             (Some([start, end, ..]), Level::Child) => *start..*end,
             _ => 0..0,
         }
@@ -323,12 +313,22 @@ impl Index {
     fn row_count(&self, level: Level) -> u32 {
         match level {
             Level::Document => self.live.len() as u32,
-            Level::Child => self.child_starts[self.live.len()],
+            Level::Child => self.child_starts[self.child_starts.len() - 1],
         }
     }
 
     fn graph_level(&self, position: usize) -> Level {
         self.definition.vectors[position / ELEMENT_TYPES].path.level
+    }
+}
+
+/// Records the children of the document `number`, which follows all recorded ones.
+fn push_children(starts: &mut Vec<u32>, number: usize, count: u32) {
+    if count > 0 {
+        let first = starts[starts.len() - 1];
+        starts.resize(number + 1, first);
+        let end = first.checked_add(count);
+        starts.push(end.expect("memory is exhausted long before 2^32 children"));
     }
 }
 

@@ -10,7 +10,7 @@ use super::{Renumbering, all_set, encoding};
 
 pub struct RowGraph {
     graph: Graph,
-    /// The row of each node; strictly ascending.
+    /// The row of each node; strictly ascending. Empty as long as rows and nodes are the same.
     rows: Vec<u32>,
     /// Has a bit for every node, set unless its document was removed.
     live: FixedBitSet,
@@ -42,17 +42,23 @@ impl RowGraph {
     }
 
     pub fn row(&self, node: u32) -> u32 {
-        self.rows[node as usize]
+        if self.rows.is_empty() {
+            node
+        } else {
+            self.rows[node as usize]
+        }
     }
 
     pub fn node(&self, row: u32) -> Option<usize> {
+        if self.rows.is_empty() {
+            return (row < self.graph.len()).then_some(row as usize);
+        }
         self.rows.binary_search(&row).ok()
     }
 
     /// Converts a set of rows into the set of their live nodes.
     pub fn live_nodes_of(&self, rows: FixedBitSet) -> FixedBitSet {
-        let mut nodes = if rows.len() == self.rows.len() {
-            // Every row has a vector, so rows and nodes have the same numbers.
+        let mut nodes = if self.rows.is_empty() {
             rows
         } else {
             let mut nodes = FixedBitSet::with_capacity(self.rows.len());
@@ -70,14 +76,20 @@ impl RowGraph {
     }
 
     pub fn insert(&mut self, row: u32, node: NewNode) {
-        assert!(self.rows.last() < Some(&row), "rows are inserted in order");
+        assert!(
+            self.all_rows().next_back() < Some(row),
+            "rows are inserted in order"
+        );
         let insertion = match node {
             NewNode::Prepared(insertion) => insertion,
             NewNode::Unprepared(vector) => self.graph.prepare(&vector),
         };
         let node = self.graph.insert(insertion) as usize;
-        assert_eq!(node, self.rows.len(), "nodes are numbered in order");
-        self.rows.push(row);
+        assert_eq!(node, self.live.len(), "nodes are numbered in order");
+        if row as usize != node {
+            self.rows.extend(self.rows.len() as u32..node as u32);
+            self.rows.push(row);
+        }
         self.live.grow_and_insert(node);
         self.live_count += 1;
     }
@@ -97,21 +109,23 @@ impl RowGraph {
         stop: &dyn Fn() -> bool,
     ) -> Option<RowGraph> {
         let graph = self.graph.compacted(&self.live, stop)?;
-        let rows = self
-            .rows
-            .iter()
-            .filter_map(|row| renumbering[*row as usize]);
+        let rows = self.all_rows().filter_map(|row| renumbering[row as usize]);
         Some(RowGraph::all_live(graph, rows.collect()))
+    }
+
+    pub fn shrink(&mut self, stop: &dyn Fn() -> bool) -> bool {
+        self.graph.shrink(stop)
     }
 
     pub fn memory_bytes(&self) -> usize {
         let rows = self.rows.capacity() * size_of::<u32>();
-        size_of::<RowGraph>() + self.graph.memory_bytes() + rows + self.live.len() / 8
+        let own = size_of::<RowGraph>() - size_of::<Graph>();
+        own + self.graph.memory_bytes() + rows + self.live.len() / 8
     }
 
     /// Writes the graph and the row mapping. The live set is not written; the index restores it.
     pub fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        encoding::write_numbers(out, &self.rows)?;
+        encoding::write_numbers(out, &Vec::from_iter(self.all_rows()))?;
         self.graph.write(out)
     }
 
@@ -126,13 +140,18 @@ impl RowGraph {
         Ok(RowGraph::all_live(graph, rows))
     }
 
+    fn all_rows(&self) -> impl DoubleEndedIterator<Item = u32> {
+        (0..self.graph.len()).map(|node| self.row(node))
+    }
+
     fn all_live(graph: Graph, rows: Vec<u32>) -> RowGraph {
         assert_eq!(graph.len() as usize, rows.len(), "every node has a row");
+        let has_gaps = rows.last().is_some_and(|last| *last >= graph.len());
         RowGraph {
             graph,
             live: all_set(rows.len()),
             live_count: rows.len(),
-            rows,
+            rows: if has_gaps { rows } else { Vec::new() },
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests through the public interface, and their fixtures.
 
+mod forms;
 mod model;
 mod resources;
 mod results;
@@ -12,6 +13,7 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, rawdoc};
 use document::DocumentError;
 use document::raw::{self, DocumentWriter};
+use search_segments::{Builder, Part, Segment};
 
 use crate::{BoundQuery, Definition, Index, Query};
 
@@ -52,6 +54,33 @@ fn index_of(definition: &Arc<Definition>, documents: &[RawDocumentBuf]) -> Index
         index.insert(index.prepare(document));
     }
     index
+}
+
+/// A segment whose keys are consecutive numbers.
+fn segment_of(definition: &Definition, first_key: u32, documents: &[RawDocumentBuf]) -> Vec<u8> {
+    let (mut builder, mut bytes) = (Builder::default(), Vec::new());
+    for (document, key) in documents.iter().zip(first_key..) {
+        definition.add_fields(&mut builder, document);
+        builder.end_document(&key.to_be_bytes(), 0);
+    }
+    builder.finish(&mut bytes).unwrap();
+    bytes
+}
+
+fn part_of(segment: Vec<u8>) -> Part {
+    Part::new(Segment::in_memory(segment).unwrap())
+}
+
+fn keys_found(query: &BoundQuery, parts: &[Part]) -> Vec<u32> {
+    let key = |(part, number): (usize, u32)| {
+        let mut keys = parts[part].segment().keys();
+        u32::from_be_bytes(keys.values_of(number).next().unwrap().try_into().unwrap())
+    };
+    query
+        .candidates_in(parts, &|| false)
+        .into_iter()
+        .map(key)
+        .collect()
 }
 
 fn stored(index: &Index) -> Vec<u8> {

@@ -6,6 +6,8 @@ use splitmix::Random;
 
 use super::*;
 
+/// Enough for sketches.
+const DIMENSIONS: i32 = 40;
 const VECTOR_PATHS: [&str; 3] = ["v", "o.w", "n.v"];
 const FILTER_PATHS: [&str; 4] = ["a", "o.b", "n.a", "n.b"];
 
@@ -13,9 +15,9 @@ fn definition() -> Arc<Definition> {
     define(rawdoc! {
         "nestedRoot": "n",
         "fields": [
-            vector_field("v", 8, "euclidean"),
-            vector_field("o.w", 8, "cosine"),
-            vector_field("n.v", 8, "euclidean"),
+            vector_field("v", DIMENSIONS, "euclidean"),
+            vector_field("o.w", DIMENSIONS, "cosine"),
+            vector_field("n.v", DIMENSIONS, "euclidean"),
             filter_field("a"), filter_field("o.b"), filter_field("n.a"), filter_field("n.b"),
         ],
     })
@@ -55,11 +57,11 @@ fn value(random: &mut Random) -> RawBson {
 }
 
 fn usable_vector(random: &mut Random, allows_bits: bool) -> RawBson {
-    let elements: Vec<i8> = (0..8).map(|_| random.next() as i8).collect();
+    let elements: Vec<i8> = (0..DIMENSIONS).map(|_| random.next() as i8).collect();
     let floats: Vec<f32> = elements.iter().map(|it| f32::from(*it) / 100.0).collect();
     match random.below(6) {
         0 => int8(&elements),
-        1 if allows_bits => bits(&[elements[0] as u8]),
+        1 if allows_bits => bits(&Vec::from_iter(elements.chunks(8).map(|it| it[0] as u8))),
         2 => float32(&floats),
         _ => RawBson::Array(floats.into_iter().map(f64::from).collect()),
     }
@@ -71,7 +73,9 @@ fn row(random: &mut Random, is_uniform: bool) -> RawDocumentBuf {
     let mut writer = DocumentWriter::new();
     for name in ["a", "b", "v", "w"] {
         let value = match (name, random.below(8)) {
-            ("v", _) if is_uniform => array(8, || (random.below(200) as f64 / 100.0).into()),
+            ("v", _) if is_uniform => array(DIMENSIONS as u64, || {
+                (random.below(200) as f64 / 100.0).into()
+            }),
             (_, 0) => continue,
             ("a" | "b", _) | (_, 1) => value(random),
             _ => usable_vector(random, true),
@@ -121,6 +125,16 @@ fn filter(random: &mut Random, depth: u64) -> RawBson {
     }
 }
 
+fn query_options(random: &mut Random) -> RawDocumentBuf {
+    let path = pick(random, &VECTOR_PATHS);
+    rawdoc! {
+        "path": path,
+        "queryVector": usable_vector(random, path != "o.w"),
+        "filter": filter(random, 0),
+        "parentFilter": if random.chance(1, 3) { filter(random, 0) } else { RawBson::Null },
+    }
+}
+
 /// Checks one random query, and returns whether it matched any document.
 fn check(
     random: &mut Random,
@@ -128,13 +142,7 @@ fn check(
     index: &Index,
     documents: &[Option<RawDocumentBuf>],
 ) -> bool {
-    let path = pick(random, &VECTOR_PATHS);
-    let options = rawdoc! {
-        "path": path,
-        "queryVector": usable_vector(random, path != "o.w"),
-        "filter": filter(random, 0),
-        "parentFilter": if random.chance(1, 3) { filter(random, 0) } else { RawBson::Null },
-    };
+    let options = query_options(random);
     // Masks may repeat, and may name removed or unknown documents.
     let masked: Vec<u32> = (0..pick(random, &[0, 0, 10]))
         .map(|_| random.index(documents.len() + 2) as u32)
@@ -207,6 +215,104 @@ fn candidates_agree_with_scoring_every_document() {
     assert!(nonempty > queries / 3, "{nonempty} of {queries}");
 }
 
+/// Like [`check`], for segments whose keys are positions in `documents`.
+fn check_parts(
+    random: &mut Random,
+    definition: &Arc<Definition>,
+    parts: &[Part],
+    documents: &[Option<RawDocumentBuf>],
+) -> bool {
+    let mut options = query_options(random);
+    if options.get_str("path").unwrap() == "n.v" && random.chance(1, 2) {
+        options = with(
+            &options,
+            &rawdoc! { "nestedOptions": { "scoreMode": "avg" } },
+        );
+    }
+    let exact = bind(definition, options.clone()).unwrap();
+    let score = |key: &u32| exact.score(documents[*key as usize].as_ref()?);
+    let matching = Vec::from_iter((0..documents.len() as u32).filter(|it| score(it).is_some()));
+    assert_eq!(keys_found(&exact, parts), matching, "{options:?}");
+
+    let approximate = rawdoc! { "exact": false, "numCandidates": 100, "limit": 3 };
+    let found = keys_found(
+        &bind(definition, with(&options, &approximate)).unwrap(),
+        parts,
+    );
+    assert!(found.is_sorted_by(|a, b| a < b) && found.len() <= vector_index::rescored(3));
+    let best = |keys: &[u32]| {
+        let mut scores = Vec::from_iter(keys.iter().map(|it| score(it).unwrap()));
+        scores.sort_by(|a, b| b.total_cmp(a));
+        scores.truncate(3);
+        scores
+    };
+    assert_eq!(best(&found), best(&matching), "{options:?}");
+    !matching.is_empty()
+}
+
+#[test]
+fn candidates_in_segments_agree_with_scoring_every_document() {
+    let (definition, mut nonempty) = (definition(), 0);
+    for seed in 0..6 {
+        println!("seed {seed}");
+        let random = &mut Random::new(seed);
+        let (mut parts, mut documents) = (Vec::new(), Vec::new());
+        for _ in 0..200 {
+            match random.below(100) {
+                0..10 => {
+                    let new = Vec::from_iter(
+                        (0..=random.below(20)).map(|_| document(random, seed % 3 == 0)),
+                    );
+                    parts.push(part_of(segment_of(
+                        &definition,
+                        documents.len() as u32,
+                        &new,
+                    )));
+                    documents.extend(new.into_iter().map(Some));
+                }
+                10..40 => {
+                    let key = random.index(documents.len() + 1);
+                    documents.get_mut(key).map(Option::take);
+                    for part in &mut parts {
+                        if let Some(found) = part.find(&(key as u32).to_be_bytes()) {
+                            part.remove(&found);
+                        }
+                    }
+                }
+                40..45 => {
+                    let (merged, mut bytes) = (parts.split_off(parts.len() / 3), Vec::new());
+                    search_segments::merge(&merged, &mut bytes, &mut || false).unwrap();
+                    parts.push(part_of(bytes));
+                }
+                _ => nonempty += usize::from(check_parts(random, &definition, &parts, &documents)),
+            }
+        }
+    }
+    assert!(nonempty > 200, "{nonempty}");
+}
+
+#[test]
+fn corrupt_segments_never_cause_a_panic() {
+    let (definition, random) = (definition(), &mut Random::new(1));
+    let documents: Vec<_> = (0..8).map(|_| document(random, false)).collect();
+    let bytes = segment_of(&definition, 0, &documents);
+    for _ in 0..2000 {
+        let mut corrupt = bytes.clone();
+        for _ in 0..20 {
+            corrupt[random.index(bytes.len())] ^= 1 << random.below(8);
+        }
+        if let Ok(segment) = Segment::in_memory(corrupt) {
+            let options = with(
+                &query_options(random),
+                &rawdoc! { "exact": false, "numCandidates": 5 },
+            );
+            bind(&definition, options)
+                .unwrap()
+                .candidates_in(&[Part::new(segment)], &|| false);
+        }
+    }
+}
+
 #[test]
 fn corrupt_bytes_never_cause_a_panic() {
     let (definition, random) = (definition(), &mut Random::new(1));
@@ -224,7 +330,7 @@ fn corrupt_bytes_never_cause_a_panic() {
         };
         index.remove(0);
         let options = rawdoc! {
-            "path": pick(random, &VECTOR_PATHS), "queryVector": float32(&[1.0; 8]),
+            "path": pick(random, &VECTOR_PATHS), "queryVector": float32(&[1.0; DIMENSIONS as usize]),
             "filter": filter(random, 0), "exact": false, "numCandidates": 5,
         };
         bind(&definition, options).unwrap().candidates(&index, &[1]);

@@ -31,7 +31,12 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("search_syntax", &["document"]),
     (
         "vector_search",
-        &["document", "search_syntax", "vector_index"],
+        &[
+            "document",
+            "search_segments",
+            "search_syntax",
+            "vector_index",
+        ],
     ),
     ("text_search", &["document", "geometry", "search_syntax"]),
     (

@@ -19,6 +19,7 @@ const DETERMINISTIC: &[&str] = &[
     "vector_index",
     "vector_search",
     "search_syntax",
+    "text_analysis",
     "text_search",
 ];
 /// What a deterministic crate must not name outside its tests.

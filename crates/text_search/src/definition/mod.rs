@@ -1,5 +1,6 @@
 //! The definition of a search index: which paths are indexed, and as which types.
 
+mod analyzers;
 mod parse;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bson::RawBsonRef;
 
+use super::analyzers::Analyzers;
 use super::{
     Definition, Detail, FieldType, Mappings, PATH_BYTES_MAX, StoredSource, TextType, ValueType,
 };
-use crate::analysis::{Analyzer, Grams, Tokenization};
+use crate::analysis::{Grams, Tokenization};
 use crate::syntax::{NON_NEGATIVE, Options, Result, Setting};
 use crate::value::Kind;
 
@@ -17,24 +18,25 @@ use crate::value::Kind;
 const GRAM_CHARS_MAX: u32 = 64;
 const VARIANTS_MAX: usize = 32;
 
-/// The top-level settings that mappings inherit: the default string type and the named type sets.
+/// The top-level settings that mappings inherit: analyzers, the default string type and type sets.
 struct Context {
+    analyzers: Analyzers,
     text: TextType,
     type_sets: BTreeMap<String, Arc<[FieldType]>>,
 }
 
 pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
-    options.unsupported("analyzers")?;
+    let analyzers = Analyzers::parse(options)?;
+    let analyzer = |it: &Setting<'_>| analyzers.resolve(it);
     options.unsupported("synonyms")?;
     // `numPartitions` is validated but ignored, because it does not affect results.
     options.integer("numPartitions", 1..=4, 1)?;
-    let index_analyzer = options
-        .optional("analyzer", analyzer)?
-        .unwrap_or(Analyzer::Standard);
+    let index_analyzer = options.optional("analyzer", analyzer)?.unwrap_or_default();
     let search_analyzer = options
         .optional("searchAnalyzer", analyzer)?
         .unwrap_or_else(|| index_analyzer.clone());
     let mut context = Context {
+        analyzers,
         text: TextType {
             variant: String::new(),
             analyzer: index_analyzer,
@@ -59,12 +61,6 @@ pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
             .flatten(),
         default_search_analyzer: search_analyzer,
     })
-}
-
-fn analyzer(setting: &Setting<'_>) -> Result<Analyzer> {
-    let name = setting.string()?;
-    Analyzer::named(&name)
-        .ok_or_else(|| setting.error(format_args!("names an unsupported analyzer: \"{name}\"")))
 }
 
 impl Context {
@@ -147,7 +143,7 @@ impl Context {
         Ok(match name {
             "document" => FieldType::Document(self.mappings(options, prefix_bytes)?),
             "string" => FieldType::Text(self.text_variants(options)?),
-            "autocomplete" => FieldType::Autocomplete(grams(options)?),
+            "autocomplete" => FieldType::Autocomplete(grams(options, &self.analyzers)?),
             "token" => FieldType::Value(ValueType {
                 lowercases: options
                     .choice("normalizer", &[("none", false), ("lowercase", true)])?,
@@ -204,6 +200,7 @@ impl Context {
 
     fn text_type(&self, variant: &str, options: &mut Options<'_>) -> Result<TextType> {
         similarity(options)?;
+        let analyzer = |it: &Setting<'_>| self.analyzers.resolve(it);
         let own = options.optional("analyzer", analyzer)?;
         let search_analyzer = options
             .optional("searchAnalyzer", analyzer)?
@@ -233,7 +230,7 @@ fn similarity(options: &mut Options<'_>) -> Result<()> {
     Ok(())
 }
 
-fn grams(options: &mut Options<'_>) -> Result<Grams> {
+fn grams(options: &mut Options<'_>, analyzers: &Analyzers) -> Result<Grams> {
     similarity(options)?;
     let tokenizations = [
         ("edgeGram", Tokenization::LeftEdge),
@@ -242,8 +239,8 @@ fn grams(options: &mut Options<'_>) -> Result<Grams> {
     ];
     let grams = Grams {
         analyzer: options
-            .optional("analyzer", analyzer)?
-            .unwrap_or(Analyzer::Standard),
+            .optional("analyzer", |it| analyzers.resolve_for_words(it))?
+            .unwrap_or_default(),
         tokenization: options.choice("tokenization", &tokenizations)?,
         chars_min: options.integer("minGrams", 1..=GRAM_CHARS_MAX, 2)? as usize,
         chars_max: options.integer("maxGrams", 1..=GRAM_CHARS_MAX, 15)? as usize,

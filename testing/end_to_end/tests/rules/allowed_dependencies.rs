@@ -38,7 +38,11 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "vector_index",
         ],
     ),
-    ("text_search", &["document", "geometry", "search_syntax"]),
+    ("text_analysis", &[]),
+    (
+        "text_search",
+        &["document", "geometry", "search_syntax", "text_analysis"],
+    ),
     (
         "search",
         &[

@@ -43,7 +43,7 @@ def notices(package: dict[str, Any]) -> list[str]:
     texts = []
     for path in sorted(directory.rglob("*")):
         is_notice = path.name.lower().startswith(NOTICES) or path.parent == directory / "LICENSES"
-        if is_notice and path.is_file() and not any(path.match(pattern) for pattern in NOT_APPLICABLE):
+        if is_notice and path.is_file() and path.suffix != ".rs" and not any(path.match(pattern) for pattern in NOT_APPLICABLE):
             texts.append(path.read_text(errors="replace").strip())
     return list(dict.fromkeys(texts))
 
@@ -52,7 +52,8 @@ def main() -> None:
     found = metadata()
     packages = {package["id"]: package for package in found["packages"]}
     root = next(id for id, package in packages.items() if package["name"] == "cstore" and package["source"] is None)
-    others = [packages[id] for id in linked(found["resolve"], root) if packages[id]["source"] is not None]
+    # Our own crates have notices if they bundle data by others.
+    others = [packages[id] for id in linked(found["resolve"], root) if packages[id]["source"] or notices(packages[id])]
     others.sort(key=lambda package: (package["name"], package["version"]))
 
     print("Libraries in this program, and their licences. The notices follow, each once.\n")

@@ -94,12 +94,14 @@ impl Analyzer {
     }
 
     /// Like [`Self::analyze_within`], with a budget for this text alone.
+    #[inline]
     pub fn analyze(&self, text: &str, sink: Sink<'_>) {
         self.analyze_within(text, &Budget::default(), sink);
     }
 
     /// Passes the tokens of `text` to `sink`. A custom analyzer skips the rest of the text once it
     /// has used the text's share of `budget`.
+    #[inline]
     pub fn analyze_within(&self, text: &str, budget: &Budget, sink: Sink<'_>) {
         let _ = match &self.0 {
             Kind::BuiltIn(chain) => chain.analyze(text, sink),

@@ -9,7 +9,7 @@ use crate::chars::push_lowercase;
 use crate::filter::Edit::{self, Elision, EnglishPossessive, Lowercase, Rewrite};
 use crate::folding::{digits, width};
 use crate::stem::{Stemmer, arabic_script, brazilian, european, greek, indic, indonesian, romance};
-use crate::token::{Sink, Token};
+use crate::token::{Sink, TERM_BYTES_MAX, Token};
 use crate::tokenizer::{Tokenizer, WORD_LENGTH_DEFAULT, standard};
 use crate::words::WordSet;
 
@@ -120,40 +120,92 @@ impl BuiltIn {
         !self.edits.is_empty()
     }
 
+    #[inline]
     pub fn analyze(&self, text: &str, sink: Sink<'_>) -> ControlFlow<()> {
-        let (starts_with_lowercase, edits) = match &self.edits[..] {
+        match &self.tokenizer {
+            Tokenizer::Keyword if text.len() <= TERM_BYTES_MAX => sink(Token {
+                term: text,
+                position: 0,
+                source: 0..text.len(),
+            }),
+            _ => self.analyze_words(text, sink),
+        }
+    }
+
+    fn analyze_words(&self, text: &str, sink: Sink<'_>) -> ControlFlow<()> {
+        let (lowercases, edits) = match &self.edits[..] {
             [Lowercase, rest @ ..] => (true, rest),
             all => (false, all),
         };
-        let mut buffer = String::new();
-        let mut count = 0;
-        let mut emit = |source: Range<usize>, is_lowercase: bool| {
-            let position = count;
-            count += 1;
-            let mut term = &text[source.clone()];
-            let needs_lowercase = starts_with_lowercase && !is_lowercase;
-            if needs_lowercase || !edits.is_empty() {
-                buffer.clear();
-                buffer.reserve(64);
-                if needs_lowercase {
-                    push_lowercase(term, &mut buffer);
-                } else {
-                    buffer.push_str(term);
-                }
-                if !edits.iter().all(|edit| edit.apply(&mut buffer)) {
-                    return ControlFlow::Continue(());
-                }
-                term = &buffer;
-            }
-            sink(Token {
-                term,
-                position,
-                source,
-            })
+        let mut run = Run {
+            text,
+            edits,
+            sink,
+            term: String::new(),
+            position: 0,
         };
         match &self.tokenizer {
-            Tokenizer::Standard(length_max) => standard::split(text, *length_max, emit),
-            other => other.split(text, &Budget::default(), |source| emit(source, false)),
+            Tokenizer::Standard(length_max) => standard::split(
+                text,
+                *length_max,
+                #[inline(always)]
+                |word, is_lowercase| run.emit(word, lowercases && !is_lowercase),
+            ),
+            other => other.split(
+                text,
+                &Budget::default(),
+                #[inline(always)]
+                |word: Range<usize>| {
+                    let needs_lowercase = lowercases
+                        && !text.as_bytes()[word.clone()]
+                            .iter()
+                            .all(u8::is_ascii_lowercase);
+                    run.emit(word, needs_lowercase)
+                },
+            ),
         }
+    }
+}
+
+/// The analysis of one text.
+struct Run<'a> {
+    text: &'a str,
+    edits: &'a [Edit],
+    sink: Sink<'a>,
+    term: String,
+    position: u32,
+}
+
+impl Run<'_> {
+    /// A word that needs no change is not copied.
+    #[inline(always)]
+    fn emit(&mut self, source: Range<usize>, needs_lowercase: bool) -> ControlFlow<()> {
+        let position = self.position;
+        self.position += 1;
+        let mut term = &self.text[source.clone()];
+        if needs_lowercase || !self.edits.is_empty() {
+            if !self.edit(term, needs_lowercase) {
+                return ControlFlow::Continue(());
+            }
+            term = &self.term;
+        }
+        (self.sink)(Token {
+            term,
+            position,
+            source,
+        })
+    }
+
+    /// Returns whether `word` yields a term.
+    #[inline(never)]
+    fn edit(&mut self, word: &str, needs_lowercase: bool) -> bool {
+        self.term.clear();
+        self.term.reserve(64);
+        if needs_lowercase {
+            push_lowercase(word, &mut self.term);
+        } else {
+            self.term.push_str(word);
+        }
+        self.edits.iter().all(|edit| edit.apply(&mut self.term))
     }
 }

@@ -25,6 +25,7 @@ pub fn lowercase(text: &str) -> String {
 }
 
 /// The first `count` characters, or all if there are fewer.
+#[inline]
 pub fn first_chars(text: &str, count: usize) -> &str {
     if text.len() <= count {
         return text;
@@ -64,7 +65,11 @@ impl GramSizes {
     }
 }
 
+#[inline]
 pub(crate) fn lower(c: char) -> char {
+    if c.is_ascii() {
+        return c.to_ascii_lowercase();
+    }
     c.to_lowercase().next().unwrap_or(c)
 }
 
@@ -72,6 +77,7 @@ pub(crate) fn category(c: char) -> GeneralCategory {
     CodePointMapData::<GeneralCategory>::new().get(c)
 }
 
+#[inline]
 pub(crate) fn is_letter(c: char) -> bool {
     c.is_ascii_alphabetic() || (!c.is_ascii() && GeneralCategoryGroup::Letter.contains(category(c)))
 }
@@ -84,9 +90,11 @@ pub(crate) fn is_mark(c: char) -> bool {
     GeneralCategoryGroup::Mark.contains(category(c))
 }
 
+#[inline]
 pub(crate) fn is_space(c: char) -> bool {
     match c {
-        '\u{1c}'..='\u{1f}' => true,
+        '!'..='~' => false,
+        '\u{1c}'..=' ' => true,
         '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}' => false,
         _ => c.is_whitespace(),
     }

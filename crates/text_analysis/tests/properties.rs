@@ -110,6 +110,7 @@ fn words_match_without_accents_and_not_by_single_letters() {
         ("french", "chaîne", "chaine", true),
         ("portuguese", "administração", "administracao", true),
         ("italian", "priorità", "priorita", true),
+        ("greek", "ακυρωνόσαστε", "ακυρωνω", true),
         ("romanian", "nou", "nou", true),
         ("arabic", "ديسمبر", "ديسمبر", true),
         ("standard", "ม้า", "ปลา", false),

@@ -112,7 +112,7 @@ fn offset(text: &str, part: &str) -> usize {
     part.as_ptr().addr() - text.as_ptr().addr()
 }
 
-#[inline]
+#[inline(always)]
 fn chunks(text: &str, mut word: &str, length_max: usize, emit: &mut impl Emit) -> ControlFlow<()> {
     while !word.is_empty() {
         let (start, bytes) = (offset(text, word), first_chars(word, length_max).len());

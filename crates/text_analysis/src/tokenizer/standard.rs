@@ -200,5 +200,7 @@ fn is_unspaced(c: char) -> bool {
 fn is_pictograph(c: char) -> bool {
     // Recent versions of Unicode removed symbols such as ★ and ♪ from the property.
     matches!(c, '\u{2600}'..='\u{2605}' | '\u{2607}'..='\u{2612}' | '\u{2614}'..='\u{2685}' | '\u{2690}'..='\u{2705}')
+        || matches!(c, '\u{2708}'..='\u{2712}' | '\u{2763}'..='\u{2767}' | '\u{1f000}'..='\u{1f0ff}')
+        || matches!(c, '\u{1f300}'..='\u{1f53d}' | '\u{1f546}'..='\u{1f64f}' | '\u{1f680}'..='\u{1f6ff}')
         || CodePointSetData::new::<ExtendedPictographic>().contains(c)
 }

@@ -5,6 +5,7 @@
     reason = "a failure is a panic in test helpers too"
 )]
 
+mod analyzers;
 mod errors;
 mod fixture;
 mod limits;

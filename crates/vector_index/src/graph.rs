@@ -180,9 +180,6 @@ impl Graph {
     pub(crate) fn select(&self, mut candidates: Vec<Near>, limit: usize) -> Vec<Near> {
         let mut selected = Vec::with_capacity(limit);
         let mut probe = Probe::default();
-        // A candidate faces many comparisons, so the noise of one-bit codes would drop too many.
-        let noise = (self.options.dimensions as f32).sqrt().recip();
-        let slack = if self.is_binary() { 1.0 + noise } else { 1.0 };
         while !candidates.is_empty() {
             let nearest = candidates.remove(0);
             selected.push(nearest);
@@ -191,7 +188,7 @@ impl Graph {
             }
             self.vectors.load(nearest.node(), &mut probe);
             candidates.retain(|other| {
-                slack * self.vectors.distance(&mut probe, other.node()) >= other.distance()
+                self.vectors.distance(&mut probe, other.node()) >= other.distance()
             });
         }
         selected

@@ -2,8 +2,8 @@
 //!
 //! All implementations return the same bits: integer sums are exact, and float sums have a fixed
 //! order and no fused multiply-add. Operands are padded with zeros to whole blocks. x86 has explicit
-//! intrinsics for the dot product; the other loops, and all loops for NEON, are portable code that
-//! the compiler vectorizes.
+//! intrinsics for the dot product and the weighted Hamming distance; the other loops, and all loops
+//! for NEON, are portable code that the compiler vectorizes.
 
 use crate::signs::Code;
 use fearless_simd::{Level, Simd, SimdBase, f32x8};
@@ -130,6 +130,10 @@ impl<S: Simd, Dot: Fn(S, &[WideBlock], &[Block]) -> i32 + Send + Sync> Kernels
     }
 
     fn weighted_hamming(&self, planes: &[[u64; PLANES]], signs: &[Word]) -> u32 {
+        #[cfg(target_arch = "x86_64")]
+        if let Some(avx2) = self.0.level().as_avx2() {
+            return x86::weighted_hamming(avx2, planes, signs);
+        }
         self.0.vectorize(
             #[inline(always)]
             || {
@@ -234,7 +238,7 @@ fn anchored_sum(a: &[f32], b: Anchored<'_>, term: impl Fn(f32, f32, f32) -> f32)
 
 #[cfg(target_arch = "x86_64")]
 mod x86 {
-    use super::{Block, Compiled, Kernels, WideBlock};
+    use super::{Block, Compiled, Kernels, PLANES, WideBlock, Word};
     use fearless_simd::prelude::*;
     use fearless_simd::{Level, i16x16, i16x32, i32x8, kernel, u8x16, u8x32};
     use std::arch::x86_64::*;
@@ -265,6 +269,24 @@ mod x86 {
                 }
             }
             i32x8::simd_from(avx2, sums).reduce_sum()
+        }
+    );
+
+    kernel!(
+        pub fn weighted_hamming(avx2: Avx2, planes: &[[u64; PLANES]], signs: &[Word]) -> u32 {
+            // One register holds a word of each plane, and a table has the bit count of each nibble.
+            let counts = _mm_setr_epi8(0, 1, 1, 2, 1, 2, 2, 3, 1, 2, 2, 3, 2, 3, 3, 4);
+            let (counts, nibble) = (_mm256_broadcastsi128_si256(counts), _mm256_set1_epi8(15));
+            let count = |bits| _mm256_shuffle_epi8(counts, _mm256_and_si256(bits, nibble));
+            let mut sums = _mm256_setzero_si256();
+            for (&[a, b, c, d], signs) in planes.iter().zip(signs) {
+                let planes = _mm256_setr_epi64x(a as i64, b as i64, c as i64, d as i64);
+                let bits = _mm256_xor_si256(planes, _mm256_set1_epi64x(i64::from_le_bytes(*signs)));
+                let bytes = _mm256_add_epi8(count(bits), count(_mm256_srli_epi16::<4>(bits)));
+                sums = _mm256_add_epi64(sums, _mm256_sad_epu8(bytes, _mm256_setzero_si256()));
+            }
+            let weighted = _mm256_sllv_epi64(sums, _mm256_setr_epi64x(0, 1, 2, 3));
+            i32x8::simd_from(avx2, weighted).reduce_sum() as u32
         }
     );
 

@@ -175,7 +175,8 @@ impl Graph {
         loop {
             let widened = Wanted { count, ..wanted };
             let mut found = self.nearest(probe, widened, candidates, allowed, allowed_count);
-            let contenders = binary.contenders(&mut probe.binary, &found, wanted.copies_max);
+            let contenders =
+                binary.contenders(&mut probe.binary, &found, wanted.copies_max, candidates);
             if contenders < count || count == count_max {
                 found.truncate(contenders.max(kept_min));
                 return found;

@@ -58,6 +58,7 @@ impl SketchQuery {
 
     /// A value that the vector's [`score`](crate::score) exceeds with a probability below 1%. It is
     /// neither negative nor NaN, even for a corrupt sketch.
+    #[inline]
     pub fn score_bound(&self, sketch: &[u8]) -> f32 {
         let Some((norm, rest)) = sketch.split_first_chunk() else {
             return 0.0;

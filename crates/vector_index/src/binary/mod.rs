@@ -203,12 +203,20 @@ impl Binary {
     }
 
     /// How many of the first of `nodes`, which are ordered by their distance from a query, may be
-    /// among the nearest `limit` by exact distance.
-    pub fn contenders(&self, probe: &mut Probe, nodes: &[u32], limit: usize) -> usize {
+    /// among the nearest `limit` by exact distance. Few `candidates` ask for speed, and get a narrower
+    /// margin.
+    pub fn contenders(
+        &self,
+        probe: &mut Probe,
+        nodes: &[u32],
+        limit: usize,
+        candidates: usize,
+    ) -> usize {
         if !(1..nodes.len()).contains(&limit) {
             return limit.min(nodes.len());
         }
-        let upper = nodes.iter().map(|it| self.bound(probe, *it, DEVIATIONS));
+        let deviations = (candidates as f32 / limit as f32 / 4.0).min(DEVIATIONS);
+        let upper = nodes.iter().map(|it| self.bound(probe, *it, deviations));
         let mut upper: Vec<f32> = upper.collect();
         let threshold = *upper.select_nth_unstable_by(limit - 1, f32::total_cmp).1;
         let contends = |node: &&u32| self.distance(probe, **node) <= threshold;

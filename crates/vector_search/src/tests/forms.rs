@@ -72,8 +72,7 @@ fn a_binary_vector_of_384_dimensions_takes_215_bytes() {
     );
     for mut index in [build("binary"), shrunk] {
         assert!(!index.shrink(&|| false));
-        // The table of upper edges is still doubling.
-        let bytes = (index.memory_bytes() - (16 << 10)) / COUNT;
+        let bytes = index.memory_bytes() / COUNT;
         assert!(bytes <= 215, "{bytes}");
     }
 }

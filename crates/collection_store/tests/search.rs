@@ -1,5 +1,7 @@
 //! Searches at old snapshots, in strict transactions, past their first hits and at the memory limit.
 
+use std::path::{Path, PathBuf};
+
 use collection_store::{
     Collection, Database, Document, Error, Isolation, Options, Result, SearchIndex, doc,
 };
@@ -109,68 +111,175 @@ fn a_strict_transaction_conflicts_with_a_write_that_its_search_would_find() -> R
     Ok(())
 }
 
+fn open_with_memory(directory: &Path, bytes: u64) -> Result<Database> {
+    Database::open_with(directory, Options::new().search_memory_bytes(bytes))
+}
+
+/// The segments, or else the checkpoints.
+fn files(directory: &Path, segments: bool) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory.join("search"))
+        .into_iter()
+        .flatten();
+    let is_wanted = |path: &PathBuf| match path.extension().and_then(|it| it.to_str()) {
+        Some("csindex") => !segments,
+        extension => segments && extension != Some("tmp"),
+    };
+    entries
+        .flatten()
+        .map(|it| it.path())
+        .filter(is_wanted)
+        .collect()
+}
+
 #[test]
-fn an_index_that_does_not_fit_fails_alone_and_recovers_when_its_collection_shrinks() -> Result<()> {
+fn indexes_beyond_their_memory_answer_and_release_their_files() -> Result<()> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let database = Database::open_with(&directory, Options::new().search_memory_bytes(256 << 10))?;
-    let [small, large] = ["small", "large"].map(|name| database.collection::<Document>(name));
-    small.insert_one(&doc! { "_id": 1, "text": "fox" })?;
-    small.create_search_index(text_index("t"))?;
-    wait_for_statuses(&small, &["READY"]);
-    let note = |id| doc! { "_id": id, "text": format!("w{id}"), "v": [id] };
-    large.insert_many((0..4_000).map(note))?;
-    large.create_search_index(text_index("t"))?;
-    large.create_search_index(vector_index(1))?;
-    wait_for_statuses(&large, &["FAILED", "FAILED"]);
+    let database = open_with_memory(directory.path(), 256 << 10)?;
+    let notes = database.collection::<Document>("notes");
+    notes.insert_many(
+        (0..4_000).map(|id| doc! { "_id": id, "text": format!("w{id}"), "v": [id] }),
+    )?;
+    notes.create_search_index(vector_index(1))?;
+    wait_for_statuses(&notes, &["READY"]);
+    assert!(
+        !files(directory.path(), true).is_empty(),
+        "the graph does not fit"
+    );
+    notes.create_search_index(text_index("t"))?;
+    notes.update_one(
+        doc! { "_id": 9 },
+        doc! { "$set": { "text": "w5", "v": [9_000] } },
+    )?;
+    assert_eq!(matches(&notes, "t", "w5 w9")?, [5, 9]);
+    assert_eq!(nearest(&notes, vec![3_500])?, [3_500]);
+    assert_eq!(nearest(&notes, vec![8_000])?, [9]);
 
-    let error = matches(&large, "t", "w5").expect_err("it has no index");
-    assert!(error.to_string().contains("--search-memory"), "{error}");
-    assert_eq!(nearest(&large, vec![3_500])?, [3_500]);
-    assert_eq!(matches(&small, "t", "fox")?, [1]);
-
-    large.delete_many(doc! { "_id": { "$gte": 10 } })?;
-    wait_for_statuses(&large, &["READY", "READY"]);
-    assert_eq!(matches(&large, "t", "w5")?, [5]);
+    notes.delete_many(doc! { "_id": { "$gte": 8 } })?;
+    assert_eq!(matches(&notes, "t", "w5")?, [5]);
+    wait_until(|| files(directory.path(), true).is_empty());
+    wait_for_statuses(&notes, &["READY", "READY"]);
+    assert_eq!(nearest(&notes, vec![3_500])?, [7]);
     Ok(())
 }
 
 #[test]
-fn a_document_that_exceeds_the_search_memory_fails_its_index_until_it_shrinks() -> Result<()> {
+fn corrupt_missing_and_outdated_files_are_built_again() -> Result<()> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let database = Database::open_with(&directory, Options::new().search_memory_bytes(1 << 20))?;
-    let notes = database.collection::<Document>("notes");
-    // Its analysis takes more than the search memory, but its entries fit. It also keeps the
-    // collection from halving.
-    notes.insert_one(&doc! { "_id": 1, "text": "fox ".repeat(50_000) })?;
-    let dynamic = SearchIndex::text(doc! { "mappings": { "dynamic": true } });
-    notes.create_search_index(dynamic.name("t"))?;
-    // The first is refused during its analysis, and the second overflows the index.
-    for (fields, is_deleted) in [(5_000, true), (1_250, false)] {
-        let votes: Document = (0..fields).map(|n| (format!("u{n}"), "y".into())).collect();
-        notes.insert_one(&doc! { "_id": 2, "votes".repeat(96): votes })?;
-        wait_for_statuses(&notes, &["FAILED"]);
-        let error = matches(&notes, "t", "fox").expect_err("it has no index");
-        assert!(error.to_string().contains("--search-memory"), "{error}");
-        if is_deleted {
-            notes.delete_one(doc! { "_id": 2 })?;
-        } else {
-            notes.update_one(
-                doc! { "_id": 2 },
-                doc! { "$unset": { "votes".repeat(96): 1 } },
+    let directory = directory.path();
+    for round in 0..4 {
+        let database = open_with_memory(directory, 1 << 20)?;
+        let notes = database.collection::<Document>("notes");
+        if round == 0 {
+            notes.insert_many(
+                (0..2_000).map(|id| doc! { "_id": id, "text": format!("all w{id}") }),
             )?;
+        } else {
+            assert_eq!(matches(&notes, "t", "all")?, Vec::from_iter(0..2_000));
+            notes.drop_search_index("t")?;
+            wait_until(|| files(directory, false).is_empty());
         }
+        notes.create_search_index(text_index("t"))?;
         wait_for_statuses(&notes, &["READY"]);
-        assert_eq!(matches(&notes, "t", "fox")?, [1]);
+        wait_until(|| !files(directory, false).is_empty());
+        drop((notes, database));
+        let paths = files(directory, round < 2);
+        assert!(!paths.is_empty());
+        for path in paths {
+            let mut bytes = std::fs::read(&path).expect("readable");
+            let before_footer = bytes.len().saturating_sub(130);
+            bytes[before_footer] ^= 1;
+            let changed = match round {
+                0 => std::fs::write(path, bytes),
+                1 => std::fs::remove_file(path),
+                _ => std::fs::write(path, include_bytes!("search/version_1.csindex")),
+            };
+            changed.expect("writable");
+        }
     }
     Ok(())
 }
 
 #[test]
-fn an_index_that_fills_its_memory_survives_updates_of_the_same_size() -> Result<()> {
+fn an_index_without_a_disk_reports_that_and_resumes() -> Result<()> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let database = open_with_memory(directory.path(), 256 << 10)?;
+    let obstacle = directory.path().join("search");
+    std::fs::write(&obstacle, "").expect("writable");
+    let notes = database.collection::<Document>("notes");
+    let note = |id| doc! { "_id": id, "text": format!("w{id} {id}{}", "x".repeat(200)) };
+    notes.insert_many((0..200).map(note))?;
+    notes.create_search_index(text_index("t"))?;
+    assert_eq!(matches(&notes, "t", "w5")?, [5]);
+    notes.insert_many((200..3_000).map(note))?;
+    wait_for_statuses(&notes, &["FAILED"]);
+    let error = matches(&notes, "t", "w5").expect_err("it is incomplete");
+    assert!(
+        error.to_string().contains("cannot write its files"),
+        "{error}"
+    );
+    std::fs::remove_file(obstacle).expect("writable");
+    wait_for_statuses(&notes, &["READY"]);
+    assert_eq!(matches(&notes, "t", "w2999")?, [2_999]);
+    Ok(())
+}
+
+#[test]
+fn the_previous_version_of_an_index_serves_its_unchanged_fields() -> Result<()> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let database = open_with_memory(directory.path(), 1 << 20)?;
+    // Without a disk, the new version cannot be completed.
+    let obstacle = directory.path().join("search");
+    std::fs::write(&obstacle, "").expect("writable");
+    let notes = database.collection::<Document>("notes");
+    let note = |id| doc! { "_id": id, "text": format!("w{id}"), "tag": format!("{id}{}", "x".repeat(4_000)) };
+    notes.insert_many((0..400).map(note))?;
+    notes.create_search_index(text_index("t"))?;
+    assert_eq!(matches(&notes, "t", "w5")?, [5]);
+    let fields = doc! { "text": { "type": "string" }, "tag": { "type": "token" } };
+    notes.update_search_index("t", doc! { "mappings": { "fields": fields } })?;
+    wait_for_statuses(&notes, &["FAILED"]);
+    notes.update_one(doc! { "_id": 6 }, doc! { "$set": { "text": "w5" } })?;
+    assert_eq!(matches(&notes, "t", "w5")?, [5, 6]);
+    let tagged = || {
+        ids(
+            &notes,
+            doc! { "$search": { "index": "t", "exists": { "path": "tag" } } },
+        )
+    };
+    assert!(tagged().is_err());
+    std::fs::remove_file(obstacle).expect("writable");
+    wait_for_statuses(&notes, &["READY"]);
+    assert_eq!(tagged()?.len(), 400);
+    Ok(())
+}
+
+#[test]
+fn only_a_document_beyond_all_memory_stops_its_index_and_only_until_it_shrinks() -> Result<()> {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let database = open_with_memory(directory.path(), 1 << 20)?;
+    let notes = database.collection::<Document>("notes");
+    let votes = |fields| {
+        let votes: Document = (0..fields).map(|n| (format!("u{n}"), "y".into())).collect();
+        doc! { "_id": 1, "text": "fox", "votes".repeat(96): votes }
+    };
+    notes.insert_one(&votes(30_000))?;
+    let multi = Document::from_iter((0..32).map(|n| (format!("{n:500}"), doc! {}.into())));
+    let types = [doc! { "name": "all", "types": [{ "type": "string", "multi": multi }] }].to_vec();
+    let definition = doc! { "mappings": { "dynamic": { "typeSet": "all" } }, "typeSets": types };
+    notes.create_search_index(SearchIndex::text(definition).name("t"))?;
+    let error = matches(&notes, "t", "fox").expect_err("it has no index");
+    assert!(error.to_string().contains("raise --memory"), "{error}");
+    wait_for_statuses(&notes, &["FAILED"]);
+    notes.replace_one(doc! { "_id": 1 }, &votes(100))?;
+    assert_eq!(matches(&notes, "t", "fox")?, [1]);
+    Ok(())
+}
+
+#[test]
+fn repeated_updates_are_found_with_little_memory() -> Result<()> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let database = Database::open_with(&directory, Options::new().search_memory_bytes(256 << 10))?;
     let notes = database.collection::<Document>("notes");
-    // The index fills about 85% of the search memory, which leaves no room for a compacted copy.
     notes.insert_many((0..1_800).map(|id| doc! { "_id": id, "text": "v0" }))?;
     notes.create_search_index(text_index("t"))?;
     for version in 1..8 {

@@ -128,7 +128,7 @@ impl Database {
             images: Images::new(crate::proposals::pending_bytes_max(config.memory)),
             large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
             random_seeds: RandomSeeds::default(),
-            search: Arc::new(SearchService::new(disk, &node, &config, &notices)),
+            search: Arc::new(SearchService::new(disk, &node, &config, &notices, &runtime)),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),
             query_memory,
             config,

@@ -109,3 +109,4 @@ pub use startup::machine::Joiner;
 pub use startup::repair::is_readmitted;
 pub use startup::start::Platform;
 pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};
+pub use workers::space_keeper::protected_space;

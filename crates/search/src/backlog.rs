@@ -7,6 +7,7 @@
 //! those that changed after `s`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use crate::documents::Key;
 
@@ -30,8 +31,8 @@ pub(crate) struct Backlog {
     coverage: Coverage,
     /// Each document that awaits indexing, with the log index of its last change.
     pending: BTreeMap<Key, u64>,
-    /// Where the next batch starts, so that frequently changed documents cannot starve others.
-    next_batch: Key,
+    /// The next batch starts after it, so that frequently changed documents cannot starve others.
+    last_indexed: Key,
     /// All changes after `recent_since`, in log order.
     recent: VecDeque<(u64, Key)>,
     recent_since: u64,
@@ -96,28 +97,34 @@ impl Backlog {
         *changed = log_index.max(*changed);
     }
 
+    /// Whether no change has been recorded.
+    pub fn is_untouched(&self) -> bool {
+        self.coverage != Coverage::Lost && self.recent.is_empty()
+    }
+
     pub fn pending(&self) -> impl ExactSizeIterator<Item = &Key> {
         self.pending.keys()
     }
 
     /// Returns at most `count` pending documents, in round-robin order. They remain pending.
-    pub fn batch(&mut self, count: usize) -> Vec<Key> {
-        let rest = self.pending.range(self.next_batch.clone()..);
-        let all = rest.chain(self.pending.range(..self.next_batch.clone()));
-        let mut keys: Vec<Key> = all.map(|(key, _)| key.clone()).take(count + 1).collect();
-        self.next_batch = keys
-            .split_off(count.min(keys.len()))
-            .pop()
-            .unwrap_or_default();
-        keys
+    pub fn batch(&self, count: usize) -> Vec<Key> {
+        let last = || self.last_indexed.clone();
+        let rest = self
+            .pending
+            .range((Bound::Excluded(last()), Bound::Unbounded));
+        let all = rest.chain(self.pending.range(..=last()));
+        all.map(|(key, _)| key.clone()).take(count).collect()
     }
 
-    /// Notes that the index now has the version of a document at `as_of`.
-    pub fn indexed(&mut self, key: &Key, as_of: u64) {
-        if self.pending.get(key).is_some_and(|it| *it <= as_of) {
-            self.pending.remove(key);
-            self.bytes -= bytes_of(key);
+    /// Notes that the index now has the versions at `as_of` of the start of a batch.
+    pub fn indexed(&mut self, keys: &[Key], as_of: u64) {
+        for key in keys {
+            if self.pending.get(key).is_some_and(|it| *it <= as_of) {
+                self.pending.remove(key);
+                self.bytes -= bytes_of(key);
+            }
         }
+        self.last_indexed = keys.last().cloned().unwrap_or_default();
     }
 
     /// The documents that may differ between the index and the snapshot at `as_of`, if known.

@@ -1,9 +1,8 @@
 //! Batch sizes for indexing, scaled to the memory limit. All sizes reach their maximum at a limit
 //! of 16 MiB and shrink below it, so that a batch cannot overshoot a small limit by much.
 
-use crate::index::Index;
-
-const LOCKS_PER_STEP: usize = 8;
+/// The analysis of a larger document can exceed the memory limit by itself, so a step has at most one.
+pub(crate) const LARGE_DOCUMENT_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy)]
 pub(crate) struct BatchSizes {
@@ -17,26 +16,28 @@ impl BatchSizes {
         BatchSizes { scale }
     }
 
-    /// The number of documents indexed under one write lock, which blocks searches for a few
-    /// milliseconds.
-    pub fn documents_per_lock(self, index: &Index) -> usize {
-        match index.definition.vector {
-            Some(_) => self.scale.min(8),
-            None => self.scale,
-        }
+    /// The number of documents added to a graph under one write lock, which blocks searches for a
+    /// few milliseconds.
+    pub fn vectors_per_lock(self) -> usize {
+        self.scale.min(8)
     }
 
-    /// The smaller batch used when the write lock was uncontended. It takes about 0.3 ms.
-    pub fn documents_per_free_lock(self, index: &Index) -> usize {
-        self.documents_per_lock(index).div_ceil(8)
+    pub fn vectors_per_step(self) -> usize {
+        self.vectors_per_lock() * 8
     }
 
-    pub fn documents_per_step(self, index: &Index) -> usize {
-        self.documents_per_lock(index) * LOCKS_PER_STEP
+    /// For segments. The memory for analysis usually ends a step sooner.
+    pub fn documents_per_step(self) -> usize {
+        self.scale.pow(3).max(8)
     }
 
-    /// The longest backlog that a text search evaluates from its snapshot. A search that finds a
-    /// longer one indexes it first, which also saves later searches the work.
+    /// The longest backlog that is not worth a segment to a text search.
+    pub fn pending_documents_ignored(self) -> usize {
+        self.pending_documents().min(8)
+    }
+
+    /// The longest backlog that a text search evaluates from its snapshot, instead of waiting for
+    /// the thread that is indexing.
     pub fn pending_documents(self) -> usize {
         self.scale * 4
     }

@@ -1,35 +1,52 @@
-//! The directory of the checkpoint files. Each file is replaced atomically and ends in a CRC-32C of
-//! its other bytes.
+//! The directory of checkpoints and segments. A checkpoint is replaced atomically and ends in a
+//! CRC-32C of its other bytes.
 
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use platform::{Disk, DiskFile, OpenOptions};
+use platform::{Disk, DiskFile, FileSystemSpace, OpenOptions};
+use search_segments::ReadAt;
 
-use crate::checkpoint::invalid;
+use crate::encoding::invalid;
 
 /// The extension of checkpoint files. When this module or `node` cleans up the directory, it
 /// deletes only files whose names contain this extension.
 pub(crate) const EXTENSION: &str = ".csindex";
+/// The start of the names of segments that belong to one search.
+pub(crate) const TEMPORARY_NAME: &str = "temporary.csindex";
 /// The chunk size for reads, writes and write-back. Syncing a large file all at once would delay
 /// the WAL's syncs.
 const BUFFER_BYTES: usize = 1 << 20;
 const CHECKSUM_BYTES: u64 = 4;
-/// A checkpoint must leave 5% of the file system free, capped at this many bytes.
-const SPARE_BYTES_MAX: u64 = 2 << 30;
 
 /// The checkpoint directory, on any [`Disk`]. It is created when the first file is written.
 pub struct Directory(pub(crate) Box<dyn Files>);
 
 impl Directory {
-    /// Creates the handle without accessing the disk.
-    pub fn new(disk: impl Disk, path: PathBuf) -> Directory {
-        Directory(Box::new(OnDisk { disk, path }))
+    /// Creates the handle without accessing the disk. Its files leave `protected_space` free.
+    pub fn new(
+        disk: impl Disk,
+        path: PathBuf,
+        protected_space: fn(FileSystemSpace) -> u64,
+    ) -> Directory {
+        Directory(Box::new(OnDisk {
+            disk,
+            path,
+            protected_space,
+        }))
     }
 }
 
-pub(crate) type Encode<'a> = &'a dyn Fn(&mut dyn Write) -> io::Result<()>;
+pub(crate) type Encode<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
+
+pub(crate) trait SegmentFile: ReadAt {
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A segment's length and open file.
+pub(crate) type OpenSegment = (u64, Arc<dyn SegmentFile>);
 
 pub(crate) trait Files: Send + Sync {
     /// Writes a file of about `estimated_bytes`, and returns its size.
@@ -40,6 +57,16 @@ pub(crate) trait Files: Send + Sync {
     fn open(&self, name: &str, stop: &dyn Fn() -> bool)
     -> io::Result<Option<(u64, Box<dyn Read>)>>;
 
+    /// Writes a file of about `estimated_bytes`, without a sync.
+    fn create_segment(
+        &self,
+        name: &str,
+        estimated_bytes: u64,
+        encode: Encode<'_>,
+    ) -> io::Result<OpenSegment>;
+
+    fn open_segment(&self, name: &str) -> io::Result<OpenSegment>;
+
     /// Deletes the files that are not `wanted`.
     fn retain(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<()>;
 }
@@ -47,31 +74,44 @@ pub(crate) trait Files: Send + Sync {
 struct OnDisk<D> {
     disk: D,
     path: PathBuf,
+    protected_space: fn(FileSystemSpace) -> u64,
 }
 
 impl<D: Disk> Files for OnDisk<D> {
     fn replace(&self, name: &str, estimated_bytes: u64, encode: Encode<'_>) -> io::Result<u64> {
-        self.disk.create_dir_all(&self.path)?;
-        let space = self.disk.space(&self.path)?;
-        let spare = SPARE_BYTES_MAX.min(space.total_bytes / 20);
-        if space.available_bytes < estimated_bytes + spare {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
         let unfinished = self.path.join(format!("{name}.tmp"));
-        let options = OpenOptions {
-            create: true,
-            write: true,
-            ..OpenOptions::default()
-        };
-        let written = write_file(self.disk.open(&unfinished, options)?, encode);
-        let renamed = |bytes| {
-            self.disk.rename(&unfinished, &self.path.join(name))?;
-            self.disk.sync_dir(&self.path).map(|()| bytes)
-        };
-        written.and_then(renamed).inspect_err(|_| {
-            // If this fails, the next start deletes the temporary file.
-            drop(self.disk.remove_file(&unfinished));
-        })
+        let replaced = self
+            .write(&unfinished, estimated_bytes, encode)
+            .and_then(|mut written| {
+                written.write_all(&written.checksum.to_le_bytes())?;
+                written.file.sync_all()?;
+                // The segments that the checkpoint names must not be lost without it.
+                self.disk.sync_dir(&self.path)?;
+                self.disk.rename(&unfinished, &self.path.join(name))?;
+                self.disk.sync_dir(&self.path).map(|()| written.offset)
+            });
+        // If this fails, the next start deletes the file.
+        replaced.inspect_err(|_| drop(self.disk.remove_file(&unfinished)))
+    }
+
+    fn create_segment(
+        &self,
+        name: &str,
+        estimated_bytes: u64,
+        encode: Encode<'_>,
+    ) -> io::Result<OpenSegment> {
+        let path = self.path.join(name);
+        let written = self.write(&path, estimated_bytes, encode);
+        let Writer { file, offset, .. } =
+            written.inspect_err(|_| drop(self.disk.remove_file(&path)))?;
+        Ok((offset, Arc::new(Positioned(file))))
+    }
+
+    fn open_segment(&self, name: &str) -> io::Result<OpenSegment> {
+        let file = self
+            .disk
+            .open(&self.path.join(name), OpenOptions::default())?;
+        Ok((file.len()?, Arc::new(Positioned(file))))
     }
 
     fn open(
@@ -88,7 +128,7 @@ impl<D: Disk> Files for OnDisk<D> {
         let end = bytes.checked_sub(CHECKSUM_BYTES);
         let end = end.ok_or_else(|| invalid("the file is truncated"))?;
         file.read_at(&mut stored, end)?;
-        let mut stream = Stream::new(file);
+        let mut stream = Reader { file, offset: 0 };
         let (mut body, mut buffer) = ((&mut stream).take(end), vec![0; BUFFER_BYTES]);
         let mut checksum = 0;
         while let read @ 1.. = body.read(&mut buffer)? {
@@ -100,7 +140,11 @@ impl<D: Disk> Files for OnDisk<D> {
         if checksum != u32::from_le_bytes(stored) {
             return Err(invalid("checksum mismatch"));
         }
-        let body = Stream::new(stream.file).take(end);
+        let body = Reader {
+            offset: 0,
+            ..stream
+        }
+        .take(end);
         let body = BufReader::with_capacity(BUFFER_BYTES, body);
         Ok(Some((bytes, Box::new(body))))
     }
@@ -116,35 +160,75 @@ impl<D: Disk> Files for OnDisk<D> {
     }
 }
 
-fn write_file(file: impl DiskFile, encode: Encode<'_>) -> io::Result<u64> {
-    file.set_len(0)?;
-    let mut buffered = BufWriter::with_capacity(BUFFER_BYTES, Stream::new(file));
-    encode(&mut buffered)?;
-    let mut stream = buffered.into_inner().map_err(|it| it.into_error())?;
-    stream.write_all(&stream.checksum.to_le_bytes())?;
-    stream.file.sync_all()?;
-    Ok(stream.offset)
+impl<D: Disk> OnDisk<D> {
+    fn write(
+        &self,
+        path: &Path,
+        estimated_bytes: u64,
+        encode: Encode<'_>,
+    ) -> io::Result<Writer<'_, D>> {
+        if !self.disk.exists(&self.path)? {
+            self.disk.create_dir_all(&self.path)?;
+        }
+        self.check_space(estimated_bytes)?;
+        let options = OpenOptions {
+            create: true,
+            write: true,
+            ..OpenOptions::default()
+        };
+        let writer = Writer {
+            directory: self,
+            file: self.disk.open(path, options)?,
+            offset: 0,
+            checksum: 0,
+        };
+        writer.file.set_len(0)?;
+        let mut buffered = BufWriter::with_capacity(BUFFER_BYTES, writer);
+        encode(&mut buffered)?;
+        buffered.into_inner().map_err(|it| it.into_error())
+    }
+
+    fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let space = self.disk.space(&self.path)?;
+        // Some file systems report no size.
+        if space.total_bytes > 0 && space.available_bytes < bytes + (self.protected_space)(space) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
 }
 
-/// Sequential access to a file.
-struct Stream<F> {
+struct Positioned<F>(F);
+
+struct Reader<F> {
     file: F,
+    offset: u64,
+}
+
+struct Writer<'a, D: Disk> {
+    directory: &'a OnDisk<D>,
+    file: D::File,
     offset: u64,
     /// The running CRC-32C of the bytes written.
     checksum: u32,
 }
 
-impl<F> Stream<F> {
-    fn new(file: F) -> Self {
-        Stream {
-            file,
-            offset: 0,
-            checksum: 0,
+impl<F: DiskFile> ReadAt for Positioned<F> {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if self.0.read_at(buffer, offset)? < buffer.len() {
+            return Err(invalid("the file is truncated"));
         }
+        Ok(())
     }
 }
 
-impl<F: DiskFile> Read for Stream<F> {
+impl<F: DiskFile> SegmentFile for Positioned<F> {
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_all()
+    }
+}
+
+impl<F: DiskFile> Read for Reader<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(buffer, self.offset)?;
         self.offset += read as u64;
@@ -152,9 +236,11 @@ impl<F: DiskFile> Read for Stream<F> {
     }
 }
 
-impl<F: DiskFile> Write for Stream<F> {
+impl<D: Disk> Write for Writer<'_, D> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
+        // Other files grow during a long merge.
+        self.directory.check_space(bytes.len() as u64)?;
         self.file.write_all_at(bytes, self.offset)?;
         self.file.write_back(self.offset, bytes.len() as u64)?;
         self.offset += bytes.len() as u64;

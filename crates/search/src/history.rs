@@ -2,6 +2,7 @@
 //! the `_id`s of changed documents.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use state_machine::{ChangeDecoder, ChangeKind, IdKey, ReadableState};
 
@@ -13,6 +14,13 @@ pub trait Host: Send + Sync {
     /// Returns the next batch of change records after the log index `index`. The history may
     /// briefly lag behind the applied index.
     fn changes_after(&self, index: u64) -> Result<Records, HistoryLost>;
+
+    /// A monotonic time.
+    fn now(&self) -> Duration;
+
+    /// Calls `work` until it returns false, on this thread and perhaps on others. Returns once all
+    /// calls have.
+    fn repeat_on_idle_cores(&self, work: &(dyn Fn() -> bool + Sync));
 
     /// Sleeps for some tens of microseconds.
     fn pause(&self);

@@ -1,10 +1,10 @@
 //! The entry points: background steps, statuses and shutdown.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, MutexGuard};
 use query::{QueryError, SearchIndexState, SearchIndexStatus};
+use search_segments::Builder;
 use state_machine::CollectionEntry;
 use state_machine::catalog::SearchIndexEntry;
 
@@ -12,37 +12,33 @@ use crate::backlog::Coverage;
 use crate::batch_sizes::BatchSizes;
 use crate::files::Directory;
 use crate::history::Host;
-use crate::index::{Failure, Index};
+use crate::index::Index;
 use crate::indexer::Driver;
 use crate::registry::{Registered, Registry};
+use crate::store::Store;
 
 /// The number of pauses after which a wait for the change history is abandoned. The history trails
 /// the applied index by only microseconds, unless apply has stopped.
 const PAUSES_MAX: usize = 20_000;
-/// After a lock wait times out, the indexer backs off for this multiple of the wait. During a slow
-/// search, new searches therefore queue behind the indexer about a tenth of the time.
-const BACKOFF: u32 = 10;
 /// One backlog may use at most `1 / BACKLOG_SHARE` of the memory limit.
 const BACKLOG_SHARE: u64 = 8;
-/// How often a failed index reads the large document that caused the failure.
-const DOCUMENT_CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// All search indexes of one member.
 pub struct SearchIndexes {
     pub(crate) host: Box<dyn Host>,
-    pub(crate) directory: Directory,
+    pub(crate) store: Store,
     pub(crate) memory_bytes_max: u64,
-    /// The limit on the transient memory for analyzing documents: that of the whole member.
-    pub(crate) analysis_bytes_max: u64,
-    /// The transient memory that running text searches use to analyze documents.
+    /// The memory of all builders, and the size at which they are finished.
     pub(crate) analysis_bytes: AtomicU64,
+    pub(crate) analysis_bytes_max: AtomicU64,
+    /// A document is analyzed as a whole, for which it may take the memory of the whole member.
+    pub(crate) document_bytes_max: usize,
+    /// Searches take turns to analyze large documents.
+    pub(crate) large_analysis: Mutex<()>,
     pub(crate) sizes: BatchSizes,
-    /// The total memory of the temporary indexes that running text searches have built.
-    pub(crate) temporary_bytes: AtomicU64,
     pub(crate) registry: Mutex<Registry>,
     /// Held during a step, so that [`SearchIndexes::close`] can wait for it.
     stepping: Mutex<()>,
-    is_closed: AtomicBool,
 }
 
 /// The outcome of a step.
@@ -57,23 +53,26 @@ pub enum Progress {
 impl SearchIndexes {
     /// Creates an empty set of indexes. Neither the catalog nor the checkpoints are read yet.
     pub fn new(host: impl Host + 'static, directory: Directory, memory_bytes_max: u64) -> Self {
-        SearchIndexes {
+        let indexes = SearchIndexes {
             host: Box::new(host),
-            directory,
+            store: Store::new(directory, memory_bytes_max),
             memory_bytes_max,
-            analysis_bytes_max: u64::MAX,
             analysis_bytes: AtomicU64::new(0),
+            analysis_bytes_max: AtomicU64::new(0),
+            document_bytes_max: Builder::BYTES_MAX / 4 * 3,
+            large_analysis: Mutex::default(),
             sizes: BatchSizes::for_memory(memory_bytes_max),
-            temporary_bytes: AtomicU64::new(0),
             registry: Mutex::default(),
             stepping: Mutex::default(),
-            is_closed: AtomicBool::new(false),
-        }
+        };
+        indexes.divide_memory(0);
+        indexes
     }
 
-    /// Limits the analysis of documents, given the member's memory budget without search indexes.
+    /// Limits the analysis of one document, given the member's memory budget without search indexes.
     pub fn with_member_memory(mut self, bytes: u64) -> Self {
-        self.analysis_bytes_max = self.memory_bytes_max.saturating_add(bytes);
+        let all = self.memory_bytes_max.saturating_add(bytes);
+        self.document_bytes_max = all.min(self.document_bytes_max as u64) as usize;
         self
     }
 
@@ -81,51 +80,53 @@ impl SearchIndexes {
     /// check is cheap.
     pub fn is_unused(&self) -> bool {
         let registry = self.current_registry();
-        registry.are_files_current && registry.indexes().next().is_none()
+        registry.are_files_current
+            && registry.indexes().next().is_none()
+            && !self.store.has_unused_files()
     }
 
-    /// Does a batch of work on each index; `now` is a monotonic time. Call it only once the member
-    /// has replayed its log, because until then checkpoints can be ahead of the applied state.
-    pub fn step(&self, now: Duration) -> Result<Progress, QueryError> {
+    /// Does a batch of work on each index. Call it only once the member has replayed its log,
+    /// because until then checkpoints can be ahead of the applied state.
+    pub fn step(&self) -> Result<Progress, QueryError> {
         let _stepping = self.stepping.lock();
+        self.work_on_all(u64::MAX)
+    }
+
+    pub(crate) fn work_on_all(&self, merge_bytes_max: u64) -> Result<Progress, QueryError> {
         if self.is_closed() {
             return Ok(Progress::Idle);
         }
         let indexes: Vec<_> = self.current_registry().indexes().cloned().collect();
         self.delete_unused_files();
         let mut progress = Progress::Idle;
-        for index in indexes.iter().take_while(|_| !self.is_closed()) {
-            if self.advance_in_background(index, now)? == Progress::Worked {
+        for index in indexes.into_iter().take_while(|_| !self.is_closed()) {
+            if self.advance_in_background(&index)? == Progress::Worked {
                 progress = Progress::Worked;
                 self.enforce_memory_limit();
             }
-            self.maintain(index, now);
+            self.maintain(&index, self.host.now());
+            if self.merge_in_background(&index, self.host.now(), merge_bytes_max)
+                == Progress::Worked
+            {
+                progress = Progress::Worked;
+            }
         }
         self.enforce_memory_limit();
         Ok(progress)
     }
 
-    fn advance_in_background(&self, index: &Index, now: Duration) -> Result<Progress, QueryError> {
-        let work = &mut *index.work.lock();
-        if now < work.resumes_at {
-            return Ok(Progress::Idle);
+    fn advance_in_background(&self, index: &Index) -> Result<Progress, QueryError> {
+        match index.work.try_lock() {
+            Some(mut work) if self.host.now() >= work.resumes_at => {
+                self.advance(index, &mut work, Driver::Background, &|| self.is_closed())
+            }
+            _ => Ok(Progress::Idle),
         }
-        let progress = self.advance(index, work, Driver::Background, &|| self.is_closed())?;
-        if let Some(waited) = *index.held_up_for.lock() {
-            work.resumes_at = now + waited * BACKOFF;
-        }
-        if let Some(Failure::Memory {
-            document: Some(_), ..
-        }) = *index.failure.lock()
-        {
-            work.resumes_at = now + DOCUMENT_CHECK_PERIOD;
-        }
-        Ok(progress)
     }
 
     /// Interrupts the running step and waits for it. No file is touched afterwards.
     pub fn close(&self) {
-        self.is_closed.store(true, Relaxed);
+        self.store.is_closed.store(true, Relaxed);
         drop(self.stepping.lock());
     }
 
@@ -142,8 +143,13 @@ impl SearchIndexes {
         statuses
     }
 
+    /// The memory of the cache, which the indexes share.
+    pub fn cache_bytes(&self) -> u64 {
+        self.store.cache.bytes()
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Relaxed)
+        self.store.is_closed.load(Relaxed)
     }
 
     /// Locks the registry and updates it to the definitions at the applied index.
@@ -157,16 +163,19 @@ impl SearchIndexes {
         registry
     }
 
+    pub(crate) fn backlog_bytes_max(&self) -> usize {
+        usize::try_from(self.memory_bytes_max / BACKLOG_SHARE).unwrap_or(usize::MAX)
+    }
+
     /// Brings the backlogs up to the log index `target`. Returns false if `stop` returned true or
     /// the wait for the change history timed out.
     pub(crate) fn follow(&self, target: u64, stop: &dyn Fn() -> bool) -> bool {
-        let bytes_max = usize::try_from(self.memory_bytes_max / BACKLOG_SHARE);
         let mut pauses = 0;
         while pauses < PAUSES_MAX && !stop() {
             let mut registry = self.registry.lock();
             let before = registry.until();
             if before < target {
-                registry.follow(&*self.host, target, bytes_max.unwrap_or(usize::MAX));
+                registry.follow(&*self.host, target, self.backlog_bytes_max());
             }
             let until = registry.until();
             drop(registry);
@@ -197,20 +206,36 @@ fn status(
     index: Option<Registered>,
 ) -> SearchIndexStatus {
     let with_state = |state| SearchIndexStatus::new(collection, entry, state);
-    let index = match index {
+    let indexes = match index {
         None => return with_state(SearchIndexState::Pending),
         Some(Err(error)) => return with_state(SearchIndexState::Failed(error.message)),
-        Some(Ok(index)) => index,
+        Some(Ok(indexes)) => indexes,
     };
-    let (gauges, pending) = (&index.gauges, index.backlog.lock().pending().len());
+    let each = |figure: fn(&Index) -> u64| indexes.iter().map(move |it| figure(it));
+    let states = indexes.iter().map(|it| state_of(it));
+    let state = states.max_by_key(|it| {
+        (
+            matches!(it, SearchIndexState::Failed(_)),
+            *it != SearchIndexState::Ready,
+        )
+    });
+    let lag =
+        |it: &Index| it.backlog.lock().pending().len() as u64 + it.gauges.unscanned.load(Relaxed);
     SearchIndexStatus {
-        documents: gauges.documents.load(Relaxed),
-        memory_bytes: index.memory_bytes(),
-        disk_bytes: gauges.disk_bytes.load(Relaxed),
-        lag_documents: pending as u64 + gauges.unscanned.load(Relaxed),
-        documents_indexed: gauges.documents_indexed.load(Relaxed),
-        queries: gauges.queries.load(Relaxed),
-        ..with_state(state_of(&index))
+        documents: each(|it| it.gauges.documents.load(Relaxed))
+            .min()
+            .unwrap_or(0),
+        memory_bytes: each(Index::memory_bytes).sum(),
+        disk_bytes: each(|it| {
+            it.gauges.checkpoint_bytes.load(Relaxed) + it.gauges.segment_file_bytes.load(Relaxed)
+        })
+        .sum(),
+        lag_documents: each(lag).max().unwrap_or(0),
+        documents_indexed: each(|it| it.gauges.documents_indexed.load(Relaxed))
+            .max()
+            .unwrap_or(0),
+        queries: each(|it| it.gauges.queries.load(Relaxed)).sum(),
+        ..with_state(state.unwrap_or(SearchIndexState::Pending))
     }
 }
 

@@ -1,21 +1,24 @@
-//! Compaction, checkpoints, and the deletion of files.
+//! The compaction of graphs, checkpoints, and the deletion of files.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use platform::panics::{self, Panic};
 
 use crate::backlog::Coverage;
-use crate::checkpoint::{self, Position};
-use crate::index::{Failure, Index, Phase, Work};
+use crate::checkpoint::{Checkpoint, Position};
+use crate::files::EXTENSION;
+use crate::index::{Contents, Failure, Index, Phase, Work};
 use crate::indexes::SearchIndexes;
 
 /// An index is not compacted for less garbage than this.
 const GARBAGE_BYTES_MIN: u64 = 4 << 10;
-/// A checkpoint rewrites the whole index, so the minimum interval applies only once
-/// `1 / CHECKPOINT_SHARE` of the documents have changed.
+/// A checkpoint rewrites all of an index that is in memory, so the minimum interval applies only once
+/// `1 / CHECKPOINT_SHARE` of the documents have changed, or the list of files has.
 const CHECKPOINT_SHARE: usize = 10;
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// The checkpoint interval while fewer than `1 / CHECKPOINT_SHARE` of the documents have changed.
@@ -25,14 +28,12 @@ impl SearchIndexes {
     /// Compacts an index and writes its checkpoint, if either is due.
     pub(crate) fn maintain(&self, index: &Index, now: Duration) {
         let work = &mut *index.work.lock();
-        index.is_in_maintenance.store(true, Relaxed);
         let maintained = panics::catch(|| {
             self.compact(index, work);
             if is_checkpoint_due(index, work, now) {
                 self.checkpoint(index, work, now);
             }
         });
-        index.is_in_maintenance.store(false, Relaxed);
         if let Err(panic) = maintained {
             self.fail_after_panic(index, work, &panic);
         }
@@ -46,59 +47,96 @@ impl SearchIndexes {
     }
 
     pub(crate) fn delete_unused_files(&self) {
+        self.report_deletion(self.store.delete_unused_files());
         let mut registry = self.registry.lock();
         if std::mem::replace(&mut registry.are_files_current, true) {
             return;
         }
-        let names: BTreeSet<String> = registry.indexes().map(|it| it.file_name()).collect();
         drop(registry);
-        if let Err(error) = self.directory.0.retain(&|name| names.contains(name)) {
-            let message = format!("cannot delete the files of dropped search indexes: {error}");
-            self.host.warn(message);
+        // The registry is read after the directory, as a search can build a new index meanwhile.
+        let names = LazyCell::new(|| {
+            BTreeSet::from_iter(self.registry.lock().indexes().map(|it| it.file_name()))
+        });
+        let is_wanted = |name: &str| {
+            name.split_inclusive(EXTENSION)
+                .next()
+                .is_some_and(|it| names.contains(it))
+        };
+        self.report_deletion(self.store.files.retain(&is_wanted));
+    }
+
+    /// Deletes what an earlier process has written for an index after its checkpoint.
+    pub(crate) fn delete_unsaved_files(&self, index: &Index, work: &Work) {
+        let prefix = format!("{}.", index.file_name());
+        let is_saved = |name: &str| {
+            work.saved_files
+                .iter()
+                .flat_map(|it| &it.file)
+                .any(|it| it.name == name)
+        };
+        let is_wanted =
+            |name: &str| !name.starts_with(&prefix) || is_saved(name) || self.is_closed();
+        self.report_deletion(self.store.files.retain(&is_wanted));
+    }
+
+    fn report_deletion(&self, result: io::Result<()>) {
+        if let Err(error) = result {
+            self.host.warn(format!(
+                "cannot delete unused files of search indexes: {error}"
+            ));
         }
     }
 
     fn compact(&self, index: &Index, work: &Work) {
         // Compaction renumbers the documents, which would invalidate the numbers that a scan holds.
-        if !matches!(work.phase, Phase::Following) {
+        let (Phase::Following, Contents::Graph(graph)) = (&work.phase, index.contents()) else {
             return;
-        }
+        };
         let (live, garbage) = (index.live_bytes(), index.garbage_bytes());
         if garbage < GARBAGE_BYTES_MIN.max(live / 10) {
             return;
         }
         // Compaction needs room for a copy of the live data. It is cheaper to wait for more
         // garbage, unless that room is running out.
-        let free = self.free_memory_bytes();
+        let free = self.room_for_graphs().max(0) as u64;
         if free < live || (garbage < live / 2 && free > live + live / 2) {
             return;
         }
         // The caller holds the work lock, so no writer can queue behind this read lock and block
         // searches.
-        let compacted = index.contents().read().compacted(&|| self.is_closed());
+        self.divide_memory(live);
+        let compacted = graph.read().compacted(&|| self.is_closed());
         if let Some(compacted) = compacted {
-            index.replace_contents(compacted);
+            index.replace_contents(compacted.into());
         }
     }
 
     fn checkpoint(&self, index: &Index, work: &mut Work, now: Duration) {
         (work.saved_at, work.wants_checkpoint) = (Some(now), false);
-        let contents = index.contents();
-        let contents = contents.read();
-        let position = self.position(index);
-        let encode = |out: &mut dyn Write| {
-            let stop = || self.is_closed();
-            let mut out = Stoppable { out, stop };
-            checkpoint::write(&mut out, index.identity(), position.as_ref(), &contents)
+        let checkpoint = Checkpoint {
+            position: self.position(index),
+            graph_ratio: work.graph_ratio,
+            contents: index.contents(),
         };
-        let (name, bytes) = (index.file_name(), contents.memory_bytes() as u64);
-        match self.directory.0.replace(&name, bytes, &encode) {
+        let mut encode = |out: &mut dyn Write| {
+            let stop = || self.is_closed();
+            checkpoint.write(index, &mut Stoppable { out, stop })
+        };
+        let name = index.file_name();
+        match self
+            .store
+            .files
+            .replace(&name, index.memory_bytes(), &mut encode)
+        {
             Ok(bytes) => {
-                index.gauges.disk_bytes.store(bytes, Relaxed);
+                index.gauges.checkpoint_bytes.store(bytes, Relaxed);
+                work.saved_files = checkpoint.contents.files().cloned().collect();
                 work.unsaved = 0;
             }
             Err(_) if self.is_closed() => {}
             Err(error) => {
+                // The space of merged segments matters more than a quick start.
+                work.saved_files.clear();
                 // Back off, so that a full disk does not cause a retry and a warning every few
                 // seconds.
                 work.saved_at = Some(now + CHECKPOINT_INTERVAL_MAX);
@@ -124,12 +162,14 @@ impl SearchIndexes {
 fn is_checkpoint_due(index: &Index, work: &mut Work, now: Duration) -> bool {
     let elapsed = now.saturating_sub(*work.saved_at.get_or_insert(now));
     let documents = index.gauges.documents.load(Relaxed) as usize;
-    let interval = if work.unsaved * CHECKPOINT_SHARE >= documents {
+    let saved = work.saved_files.iter().map(Arc::as_ptr);
+    let has_other_files = !index.contents().files().map(Arc::as_ptr).eq(saved);
+    let interval = if has_other_files || work.unsaved * CHECKPOINT_SHARE >= documents {
         CHECKPOINT_INTERVAL_MIN
     } else {
         CHECKPOINT_INTERVAL_MAX
     };
-    work.unsaved > 0 && (work.wants_checkpoint || elapsed >= interval)
+    (work.unsaved > 0 || has_other_files) && (work.wants_checkpoint || elapsed >= interval)
 }
 
 /// A writer that fails once `stop` returns true, to abort a long checkpoint at shutdown.

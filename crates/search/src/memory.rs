@@ -1,162 +1,167 @@
-//! Enforces the memory limit of the indexes, and accounts for the temporary indexes of searches.
+//! Divides the memory limit. Graphs, backlogs and small segments take what they need; analysis gets
+//! a share of the rest, and the cache what then remains.
 //!
-//! When the limit is exceeded but the live documents would fit, an index is rebuilt without its
-//! garbage. Otherwise the newest index fails, so that all members keep the same indexes, regardless
-//! of the order in which they build them.
+//! When the graphs do not fit, one is rebuilt without its garbage if that suffices. Otherwise the
+//! largest switches to one-bit codes, and failing that to segments.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::backlog::{Backlog, Coverage};
-use crate::index::{Failure, Index, LOCK_POLL, Work};
+use crate::index::{Contents, Index, WAIT_MAX, Work};
 use crate::indexes::SearchIndexes;
 
-/// If the live data leaves less than `1 / SPARE_SHARE` of the memory free, an index fails instead
-/// of being rebuilt, because it would be rebuilt continually.
+/// If the live data leaves less than `1 / SPARE_SHARE` of the memory free, a graph would be rebuilt
+/// continually. Analysis and the cache always get that much.
 const SPARE_SHARE: u64 = 20;
-/// The total memory that temporary indexes may always use, even if the permanent indexes have
-/// reached the limit.
-const TEMPORARY_BYTES_MIN: u64 = 64 << 20;
+/// Graphs leave the cache up to this fraction of the limit, if there are files to fill it.
+const CACHE_SHARE: u64 = 4;
+const ANALYSIS_SHARE: u64 = 3;
+/// More would make a step, and so the life of its snapshot, long.
+const ANALYSIS_BYTES_MAX: u64 = 96 << 20;
 
-/// The memory reserved for one temporary index, released on drop.
-pub(crate) struct Reservation<'a> {
+/// The memory of builders, which is released on drop.
+pub(crate) struct Analysis<'a> {
     indexes: &'a SearchIndexes,
-    index_bytes: u64,
-    analysis_bytes: u64,
+    bytes: u64,
 }
 
-impl Reservation<'_> {
-    /// Sets the size of the index, and the memory for analyzing its next document. Returns false if
-    /// one of them has grown, and the searches together now exceed its limit.
-    pub fn resize(&mut self, index_bytes: usize, analysis_bytes: usize) -> bool {
-        let all = self.indexes;
-        let indexes = set_share(&all.temporary_bytes, &mut self.index_bytes, index_bytes);
-        let analyses = set_share(
-            &all.analysis_bytes,
-            &mut self.analysis_bytes,
-            analysis_bytes,
-        );
-        indexes.is_none_or(|it| it <= TEMPORARY_BYTES_MIN || it <= all.free_memory_bytes())
-            && analyses.is_none_or(|it| it <= all.analysis_bytes_max)
+impl Analysis<'_> {
+    /// Returns false once all builders together should be finished. Each may hold a little
+    /// regardless, so that a build does not reduce the segments of others to single documents.
+    pub fn grow(&mut self, bytes: usize) -> bool {
+        self.bytes += bytes as u64;
+        let others = self.indexes.analysis_bytes.fetch_add(bytes as u64, Relaxed);
+        let limit = self.indexes.analysis_bytes_max.load(Relaxed);
+        others + (bytes as u64) < limit || self.bytes < limit / 32
     }
 }
 
-impl Drop for Reservation<'_> {
+impl Drop for Analysis<'_> {
     fn drop(&mut self) {
-        self.resize(0, 0);
+        self.indexes.analysis_bytes.fetch_sub(self.bytes, Relaxed);
     }
-}
-
-/// Sets one share of `total`. Returns the new total if the share has grown.
-fn set_share(total: &AtomicU64, share: &mut u64, bytes: usize) -> Option<u64> {
-    let before = std::mem::replace(share, bytes as u64);
-    if *share <= before {
-        total.fetch_sub(before - *share, Relaxed);
-        return None;
-    }
-    let more = *share - before;
-    Some(total.fetch_add(more, Relaxed) + more)
 }
 
 impl SearchIndexes {
-    pub(crate) fn reservation(&self) -> Reservation<'_> {
-        Reservation {
+    pub(crate) fn analysis(&self) -> Analysis<'_> {
+        Analysis {
             indexes: self,
-            index_bytes: 0,
-            analysis_bytes: 0,
+            bytes: 0,
         }
     }
 
-    /// False if no index with the document would fit, or its analysis alone would exhaust the member.
-    /// The free memory does not count, so that a document fails the same indexes on every member.
-    pub(crate) fn admits_document(&self, index_bytes: usize, analysis_bytes: usize) -> bool {
-        index_bytes as u64 <= self.memory_bytes_max
-            && analysis_bytes as u64 <= self.analysis_bytes_max
-    }
-
+    /// The memory for analysis and the cache.
     pub(crate) fn free_memory_bytes(&self) -> u64 {
-        let registry = self.registry.lock();
-        let used = registry.indexes().map(|it| it.memory_bytes()).sum();
+        let used = self
+            .registry
+            .lock()
+            .indexes()
+            .map(|it| it.memory_bytes())
+            .sum();
         self.memory_bytes_max.saturating_sub(used)
     }
 
-    /// Discards indexes or backlogs until the memory limit is met. Returns false if the index to
-    /// discard is locked by another thread. The caller must hold no lock.
-    pub(crate) fn enforce_memory_limit(&self) -> bool {
-        while let Some((index, must_fail)) = self.index_to_empty() {
-            let Some(mut work) = index.work.try_lock_for(LOCK_POLL) else {
-                return false;
-            };
-            // Another thread may have made room meanwhile.
-            if self.free_memory_bytes() > 0 {
-                break;
-            }
-            if must_fail {
-                self.fail_for_memory(&index, &mut work, index.live_bytes());
-            } else if index.backlog.lock().memory_bytes() as u64 > index.garbage_bytes() {
-                // Dropping the backlog is safe: it triggers a scan, which finds the same changes.
-                *index.backlog.lock() = Backlog::default();
-            } else {
-                index.discard(&mut work, None);
-                self.host.warn(format!(
-                    "{} is being built again, because there is no room to compact it; raise \
-                     --search-memory",
-                    self.describe(&index)
-                ));
-            }
-        }
-        true
+    /// The memory for more segments when they cannot be written to files.
+    pub(crate) fn spare_memory_bytes(&self) -> u64 {
+        (self.free_memory_bytes()).saturating_sub(self.memory_bytes_max / CACHE_SHARE)
     }
 
-    /// Chooses the index to discard, and whether it must fail instead of being rebuilt. `None` if
-    /// memory is within the limit.
-    fn index_to_empty(&self) -> Option<(Arc<Index>, bool)> {
-        if self.free_memory_bytes() > 0 {
-            return None;
-        }
+    /// Sets the limits of analysis and the cache, leaving `reserved_bytes` free.
+    pub(crate) fn divide_memory(&self, reserved_bytes: u64) {
+        let free = self.free_memory_bytes().saturating_sub(reserved_bytes);
+        let free = free.max(self.memory_bytes_max / SPARE_SHARE);
+        let analysis = ANALYSIS_BYTES_MAX.min(free / ANALYSIS_SHARE);
+        self.analysis_bytes_max.store(analysis, Relaxed);
+        self.store.cache.set_capacity(free - analysis);
+    }
+
+    /// The memory by which graphs may still grow; negative if they are too large.
+    pub(crate) fn room_for_graphs(&self) -> i64 {
         let registry = self.registry.lock();
-        let live: u64 = registry.indexes().map(|it| it.live_bytes()).sum();
-        let must_fail = live >= self.memory_bytes_max - self.memory_bytes_max / SPARE_SHARE;
-        let holders = registry.indexes().filter(|it| it.memory_bytes() > 0);
-        let index = if must_fail {
-            holders.max_by_key(|it| it.age_order())
-        } else {
-            holders.max_by_key(|it| it.memory_bytes().saturating_sub(it.live_bytes()))
-        };
-        Some((index?.clone(), must_fail))
+        let files: u64 = registry
+            .indexes()
+            .map(|it| it.gauges.segment_file_bytes.load(Relaxed))
+            .sum();
+        let used: u64 = registry.indexes().map(|it| it.memory_bytes()).sum();
+        let limit = self.memory_bytes_max.min(i64::MAX as u64);
+        limit as i64 - (used + files.min(limit / CACHE_SHARE)) as i64
     }
 
-    /// Fails an index that needs at least `index_bytes`.
-    pub(crate) fn fail_for_memory(&self, index: &Index, work: &mut Work, index_bytes: u64) {
+    /// Reduces one graph if they do not fit. The caller must hold no lock.
+    pub(crate) fn enforce_memory_limit(&self) {
+        let room = self.room_for_graphs();
+        if room < 0 {
+            let indexes = Vec::from_iter(self.registry.lock().indexes().cloned());
+            let garbage: u64 = indexes.iter().map(|it| it.garbage_bytes()).sum();
+            if garbage > room.unsigned_abs() + self.memory_bytes_max / SPARE_SHARE {
+                indexes
+                    .iter()
+                    .max_by_key(|it| it.garbage_bytes())
+                    .inspect(|it| self.rebuild(it));
+            } else {
+                let graphs = indexes
+                    .iter()
+                    .filter(|it| it.contents().segments().is_none());
+                let largest = graphs.max_by_key(|it| it.live_bytes());
+                largest
+                    .filter(|it| it.live_bytes() > 0)
+                    .inspect(|it| self.reduce(it));
+            }
+        }
+        self.divide_memory(0);
+    }
+
+    fn rebuild(&self, index: &Index) {
+        index.discard(&mut index.work.lock(), None);
+        self.host.warn(format!(
+            "{} is being built again, because there is no room to compact it; raise --search-memory",
+            self.describe(index)
+        ));
+    }
+
+    fn reduce(&self, index: &Index) {
+        let (work, contents) = (&mut *index.work.lock(), index.contents());
+        let Contents::Graph(graph) = &contents else {
+            return;
+        };
+        let Some(mut graph) = graph.try_write_for(WAIT_MAX) else {
+            return;
+        };
+        if graph.shrink(&|| self.is_closed()) {
+            index.measure_graph(&graph);
+            work.unsaved += graph.live();
+            self.host.warn(format!(
+                "{} now uses binary quantization, to fit in --search-memory",
+                self.describe(index)
+            ));
+        } else if !self.is_closed() {
+            let unscanned = index.gauges.unscanned.load(Relaxed) as f64;
+            let growth = 1.0 + unscanned / graph.live().max(1) as f64;
+            self.give_up_graph(index, work, (index.memory_bytes() as f64 * growth) as u64);
+        }
+    }
+
+    /// Starts to build segments for a vector index whose graph would take `graph_bytes`.
+    pub(crate) fn give_up_graph(&self, index: &Index, work: &mut Work, graph_bytes: u64) {
         let state = self.host.snapshot();
         let collection = state.catalog().collection_by_id(index.collection_id);
         let counts = collection.and_then(|it| state.counts(&it.namespace));
-        let heaviest = index.contents().read().heaviest.clone();
-        let failure = Failure::Memory {
-            document: heaviest.filter(|it| it.weight as u64 >= self.memory_bytes_max / SPARE_SHARE),
-            limit_bytes: self.memory_bytes_max,
-            index_bytes,
-            collection_bytes: counts.unwrap_or_default().bytes,
-        };
-        let cause = failure.error(&index.entry.name.escape_debug().to_string());
-        index.discard(work, Some(failure));
-        let message = format!("{} failed: {cause}", self.describe(index));
-        self.host.warn(message);
+        index.discard(work, None);
+        index.replace_contents(Contents::Segments(Arc::default()));
+        work.graph_ratio =
+            Some(graph_bytes as f64 / counts.unwrap_or_default().bytes.max(1) as f64);
+        self.host.warn(format!(
+            "{} is moving to disk, where searches are slower; its graph needs {} MiB of --search-memory",
+            self.describe(index),
+            graph_bytes.div_ceil(1 << 20)
+        ));
     }
 
-    /// Whether the older indexes now leave room for `bytes`, the size at which `index` failed, plus
-    /// a margin.
-    pub(crate) fn has_room_for(&self, index: &Index, bytes: u64) -> bool {
-        let registry = self.registry.lock();
-        let mut needed = bytes + 2 * (self.memory_bytes_max / SPARE_SHARE);
-        for older in (registry.indexes()).filter(|it| it.age_order() < index.age_order()) {
-            let is_built = older.backlog.lock().coverage() == Coverage::Exact;
-            // An older index is still building, so its final size is unknown.
-            if !is_built && older.failure.lock().is_none() {
-                return false;
-            }
-            needed += older.live_bytes();
-        }
-        needed < self.memory_bytes_max
+    /// Whether a new graph would fit with a margin, and still would once the cache has its share.
+    pub(crate) fn has_room_for_graph(&self, bytes: f64) -> bool {
+        // The size of an index that is being built is unknown.
+        let is_settled = |it: &Arc<Index>| it.is_exact() || it.failure.lock().is_some();
+        bytes * 1.25 < self.room_for_graphs() as f64
+            && self.registry.lock().indexes().all(is_settled)
     }
 }

@@ -1,15 +1,13 @@
-//! Full-text search: Atlas Search's `$search` and `$searchMeta` over an in-memory inverted index.
+//! Full-text search: Atlas Search's `$search` and `$searchMeta` over [`search_segments`].
 //!
-//! A [`Definition`] says which fields an [`Index`] holds. The index numbers its documents in the
-//! order of insertion and stores neither the documents nor their keys. [`search`] evaluates a
-//! [`Query`] over several indexes with one definition as if they were one.
+//! A [`Definition`] adds the mapped fields of documents to a segment. [`search`] evaluates a
+//! [`Query`] over several segments as if they were one.
 //!
 //! # Determinism
 //!
 //! Results, including every bit of every score, depend only on the set of searched documents: not
-//! on their numbers, on how they are spread over indexes, or on removed and masked documents.
-//! Masked documents are those that the caller excludes from one search. The crate uses no clock,
-//! thread, file or entropy, and no input causes a panic.
+//! on their order, on how they are spread over segments, or on removed documents. The crate uses no
+//! clock, thread, file or entropy, and no input causes a panic.
 //!
 //! # Scores
 //!
@@ -30,6 +28,5 @@ mod value;
 use search_syntax as syntax;
 
 pub use definition::Definition;
-pub use index::{Index, Prepared, Reserve};
 pub use query::{Query, Stage};
-pub use search::{Hit, Part, Position, Presenter, Results, Wanted, search, search_after};
+pub use search::{Hit, Position, Presenter, Results, Source, Wanted, search};

@@ -1,10 +1,11 @@
-//! An index together with its documents and their keys.
+//! A segment together with its documents.
 
 use std::sync::Arc;
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, key_encoding, raw};
-use text_search::{Definition, Index, Part, Query, Results, Stage, Wanted, search};
+use search_segments::{Builder, Part, Segment};
+use text_search::{Definition, Query, Results, Source, Stage, Wanted, search};
 
 pub const EVERYTHING: Wanted = Wanted {
     hits: None,
@@ -14,10 +15,16 @@ pub const EVERYTHING: Wanted = Wanted {
 
 pub struct Fixture {
     pub definition: Arc<Definition>,
-    pub index: Index,
+    pub part: Part,
     pub documents: Vec<RawDocumentBuf>,
-    pub keys: Vec<Vec<u8>>,
-    pub masked: Vec<u32>,
+}
+
+pub fn key(document: &RawDocument) -> Vec<u8> {
+    key_encoding::id_key(raw::field(document, "_id").expect("it has an _id"))
+}
+
+pub fn part(bytes: Vec<u8>) -> Part {
+    Part::new(Segment::in_memory(bytes).expect("it is valid"))
 }
 
 impl Fixture {
@@ -26,27 +33,24 @@ impl Fixture {
         documents: impl IntoIterator<Item = RawDocumentBuf>,
     ) -> Fixture {
         let definition = Arc::new(Definition::parse(definition).expect("the definition is valid"));
-        let index = Index::new(definition.clone());
-        let mut fixture = Fixture {
-            definition,
-            index,
-            documents: Vec::new(),
-            keys: Vec::new(),
-            masked: Vec::new(),
-        };
-        for document in documents {
-            fixture.add(document);
+        let (documents, mut builder) = (Vec::from_iter(documents), Builder::default());
+        for document in &documents {
+            assert!(definition.add_fields(&mut builder, document, usize::MAX));
+            builder.end_document(&key(document), 0);
         }
-        fixture
+        let mut bytes = Vec::new();
+        builder.finish(&mut bytes).expect("it is in memory");
+        let part = part(bytes);
+        Fixture {
+            definition,
+            part,
+            documents,
+        }
     }
 
-    pub fn add(&mut self, document: RawDocumentBuf) -> u32 {
-        self.index.insert(self.index.prepare(&document));
-        self.keys.push(key_encoding::id_key(
-            raw::field(&document, "_id").expect("it has an _id"),
-        ));
-        self.documents.push(document);
-        self.keys.len() as u32 - 1
+    pub fn remove(&mut self, at: usize) {
+        let found = self.part.find(&key(&self.documents[at]));
+        self.part.remove(&found.expect("it is indexed"));
     }
 
     pub fn id(&self, number: u32) -> i32 {
@@ -79,20 +83,20 @@ pub fn search_all(
     stop: &dyn Fn() -> bool,
 ) -> Result<Results, DocumentError> {
     let query = Query::parse(Stage::Search, specification)?;
-    let keys: Vec<_> = fixtures
-        .iter()
-        .map(|it| move |number: u32| &it.keys[number as usize][..])
-        .collect();
-    let documents: Vec<_> = fixtures
-        .iter()
-        .map(|it| move |number: u32| it.documents.get(number as usize).cloned())
-        .collect();
-    let parts = fixtures.iter().zip(&keys).zip(&documents);
-    let parts = parts.map(|((it, key), document)| Part {
-        index: &it.index,
-        masked: &it.masked,
-        key,
-        document,
-    });
-    search(&query, &parts.collect::<Vec<_>>(), wanted, stop)
+    let document = |wanted: &[u8]| {
+        let fixture = fixtures.iter().find(|it| it.part.find(wanted).is_some())?;
+        fixture
+            .documents
+            .iter()
+            .find(|it| key(it) == wanted)
+            .cloned()
+    };
+    let source = Source {
+        definition: &fixtures[0].definition,
+        parts: &Vec::from_iter(fixtures.iter().map(|it| it.part.clone())),
+        document: &document,
+        reads: &|_| {},
+        stop,
+    };
+    search(&query, &source, wanted, None)
 }

@@ -5,8 +5,9 @@ use std::cell::Cell;
 use bson::raw::CString;
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::raw::{self, DocumentWriter};
+use search_segments::Builder;
 use splitmix::Random;
-use text_search::{Index, Wanted};
+use text_search::Wanted;
 
 use crate::fixture::{EVERYTHING, Fixture, search_all};
 use crate::model::Row;
@@ -15,33 +16,41 @@ fn dynamic(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Fixture {
     Fixture::new(&rawdoc! { "mappings": { "dynamic": true } }, documents)
 }
 
-/// Checks the index's memory estimate against the allocator, and returns the index's size relative
-/// to the documents' size.
+/// The size of a segment relative to that of its documents.
 fn relative_size(documents: &[RawDocumentBuf]) -> f64 {
-    let mut index = Index::new(dynamic([]).definition);
-    let measured = allocation_counter::measure(|| {
-        documents
-            .iter()
-            .for_each(|it| index.insert(index.prepare(it)))
-    });
-    let (estimate, real) = (index.memory_bytes() as f64, measured.bytes_current as f64);
-    assert!(
-        (0.8..1.2).contains(&(estimate / real)),
-        "estimated {estimate}, allocated {real}"
-    );
-    real / documents
-        .iter()
-        .map(|it| it.as_bytes().len())
-        .sum::<usize>() as f64
+    let (definition, mut builder) = (dynamic([]).definition, Builder::default());
+    for (document, key) in documents.iter().zip(0_u16..) {
+        assert!(definition.add_fields(&mut builder, document, usize::MAX));
+        builder.end_document(&key.to_be_bytes(), 0);
+    }
+    let mut segment = Vec::new();
+    builder.finish(&mut segment).expect("it is in memory");
+    let bytes: usize = documents.iter().map(|it| it.as_bytes().len()).sum();
+    segment.len() as f64 / bytes as f64
 }
 
 #[test]
-fn index_memory_is_estimated_accurately_and_is_proportional_to_the_data() {
+fn a_facet_is_exact_when_its_strings_exceed_their_memory() {
+    let definition = rawdoc! { "mappings": { "fields": { "t": { "type": "token" } } } };
+    let string = |id: i32| format!("{:04}{}", id % 2_397, "x".repeat(16_000));
+    let fixture = Fixture::new(
+        &definition,
+        (0..2_400).map(|id| rawdoc! { "_id": id, "t": string(id) }),
+    );
+    let query = rawdoc! { "facet": { "facets": { "f": { "type": "string", "path": "t", "numBuckets": 5 } } } };
+    let buckets = (0..5).map(|id| rawdoc! { "_id": string(id), "count": 1 + i64::from(id < 3) });
+    let meta = fixture.search(&query).unwrap().meta.unwrap();
+    let expected = rawdoc! { "f": { "buckets": RawArrayBuf::from_iter(buckets) } };
+    assert!(meta.get_document("facet").unwrap() == &*expected);
+}
+
+#[test]
+fn the_size_of_a_segment_is_proportional_to_the_data() {
     let random = &mut Random::new(1);
     let mixed: Vec<_> = (0..1000)
         .map(|id| Row::random(random, id).document())
         .collect();
-    assert!(relative_size(&mixed) < 1.5);
+    assert!(relative_size(&mixed) < 0.8);
     let mut embedding = || RawArrayBuf::from_iter((0..384).map(|_| random.next() as f64));
     let embeddings: Vec<_> = (0..100)
         .map(|_| rawdoc! { "embedding": embedding() })
@@ -50,7 +59,7 @@ fn index_memory_is_estimated_accurately_and_is_proportional_to_the_data() {
     let unique_words: Vec<_> = (0..2000)
         .map(|_| rawdoc! { "text": format!("{:x}", random.next()) })
         .collect();
-    assert!(relative_size(&unique_words) < 8.0);
+    assert!(relative_size(&unique_words) < 1.5);
     // A field must have a constant overhead, not one proportional to the number of documents.
     let unique_fields = (0..2000).map(|id| {
         let mut document = DocumentWriter::new();
@@ -58,15 +67,15 @@ fn index_memory_is_estimated_accurately_and_is_proportional_to_the_data() {
         document.i32(&format!("number{id}"), id);
         document.finish()
     });
-    assert!(relative_size(&unique_fields.collect::<Vec<_>>()) < 16.0);
+    assert!(relative_size(&unique_fields.collect::<Vec<_>>()) < 4.0);
 }
 
 #[test]
 fn selective_queries_allocate_nothing_per_document() {
     let words = |id| format!("common w{id}");
     let mut fixture = dynamic((0..20_000).map(|id| rawdoc! { "_id": id, "t": words(id) }));
-    fixture.index.remove(3);
-    fixture.masked.push(4);
+    fixture.remove(3);
+    fixture.remove(4);
     let text = |query| rawdoc! { "text": { "path": "t", "query": query } };
     for specification in [
         text("w15000 missing w3 w4"),
@@ -100,7 +109,7 @@ fn selective_queries_allocate_nothing_per_document() {
 }
 
 #[test]
-fn searches_and_compactions_can_be_interrupted() {
+fn searches_can_be_interrupted() {
     let fixture = [dynamic(
         (0..300).map(|id| rawdoc! { "_id": id, "t": "a ".repeat(200) }),
     )];
@@ -120,7 +129,6 @@ fn searches_and_compactions_can_be_interrupted() {
         .is_err()
     );
     assert_eq!(polls.get(), 4);
-    assert!(fixture[0].index.compacted(&|| true).is_none());
 }
 
 #[test]
@@ -182,15 +190,17 @@ fn assert_fails(fixture: &Fixture, specification: &RawDocumentBuf, message: &str
 
 #[test]
 fn repeated_query_terms_use_bounded_memory_for_positions() {
-    let mut fixture = dynamic([rawdoc! { "_id": 1, "t": format!("b {}", "a ".repeat(20_000)) }]);
+    let mut fixture = dynamic([
+        rawdoc! { "_id": 1, "t": format!("b {}", "a ".repeat(20_000)) },
+        rawdoc! { "_id": 2, "t": "a" },
+    ]);
     let phrase = rawdoc! { "phrase": { "path": "t", "query": format!("{}b", "a ".repeat(300)) } };
     let measured = allocation_counter::measure(|| assert!(fixture.ids(&phrase).is_empty()));
     assert!(measured.bytes_max < 1 << 20, "{} bytes", measured.bytes_max);
     let terms = RawArrayBuf::from_iter(["a"; 300]);
     let span = rawdoc! { "span": { "term": { "path": "t", "query": terms } } };
     assert_fails(&fixture, &span, "times in one document");
-    fixture.masked.push(0);
-    fixture.add(rawdoc! { "_id": 2, "t": "a" });
+    fixture.remove(0);
     assert_eq!(fixture.ids(&span), [2]);
 }
 
@@ -328,7 +338,7 @@ fn highlighted_fields_share_patterns_and_ranges() {
 }
 
 #[test]
-fn a_document_takes_about_the_memory_that_it_has_reserved() {
+fn a_document_takes_about_the_memory_that_is_counted() {
     let fields = |write: fn(&mut DocumentWriter, &str)| {
         let mut fields = DocumentWriter::new();
         (0..10_000).for_each(|n| write(&mut fields, &format!("u{n}")));
@@ -348,22 +358,17 @@ fn a_document_takes_about_the_memory_that_it_has_reserved() {
         rawdoc! { "n": RawArrayBuf::from_iter(0..60_000) },
     ] {
         for (limit, fits) in [(1 << 20, false), (usize::MAX, true)] {
-            let (mut index, mut reserved) = (Index::new(dynamic([]).definition), 0);
-            let mut least = 0;
+            let (definition, mut reserved) = (dynamic([]).definition, 0);
             let measured = allocation_counter::measure(|| {
-                let prepared =
-                    index.prepare_within(&document, &mut |index_bytes, analysis_bytes| {
-                        let bytes = index_bytes + analysis_bytes;
-                        least = index_bytes;
-                        reserved = bytes.min(limit);
-                        bytes <= limit
-                    });
-                assert_eq!(prepared.is_some(), fits);
-                prepared.into_iter().for_each(|it| index.insert(it));
+                let mut builder = Builder::default();
+                assert_eq!(definition.add_fields(&mut builder, &document, limit), fits);
+                reserved = builder.memory_bytes();
+                if fits {
+                    builder.end_document(b"key", 0);
+                    builder.finish(&mut std::io::sink()).unwrap();
+                }
             });
-            // An overestimate would reject a document that fits.
-            assert!(!fits || least <= index.memory_bytes());
-            assert!(!fits || reserved as u64 <= measured.bytes_max);
+            assert!(fits || reserved < limit + 2_000);
             // A vector that has just doubled counts three times its contents here.
             let ratio = measured.bytes_max as f64 / reserved as f64;
             assert!((0.4..3.0).contains(&ratio), "{ratio} times {reserved}");

@@ -1,13 +1,14 @@
 //! Seeded tests against the model, and of the independence of results from an index's history.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bson::{RawDocument, RawDocumentBuf, cstr, rawdoc};
-use document::raw;
+use search_segments::{Part, Segment, merge};
 use splitmix::Random;
-use text_search::{Index, Wanted};
+use text_search::Wanted;
 
-use crate::fixture::{EVERYTHING, Fixture, search_all};
+use crate::fixture::{EVERYTHING, Fixture, key, part, search_all};
 use crate::model::{Clause, Row, definition};
 
 fn rows(random: &mut Random, seed: u64) -> Vec<Row> {
@@ -49,54 +50,35 @@ fn matches_and_scores_equal_the_model() {
     assert!(matches > 5000, "the queries are too selective to test much");
 }
 
-/// Distributes the rows over several indexes in random order, mixed with removed and masked
-/// documents.
+/// Distributes the rows over several segments in random order, mixed with removed documents.
 fn scattered(random: &mut Random, rows: &[Row]) -> Vec<Fixture> {
-    let mut parts: Vec<_> = (0..=random.index(3)).map(|_| fixture(&[])).collect();
-    let mut removed = vec![Vec::new(); parts.len()];
-    let mut rows = rows.to_vec();
+    let (mut groups, mut rows) = (vec![Vec::new(); 1 + random.index(4)], rows.to_vec());
     random.shuffle(&mut rows);
     let rarity = [2, 70][random.index(2)];
     for row in rows {
-        let at = random.index(parts.len());
+        let at = random.index(groups.len());
         if random.chance(1, rarity) {
-            let number = parts[at].add(Row::random(random, row.id).document());
-            let fate = random.index(3);
-            removed[at].extend((fate != 0).then_some(number));
-            parts[at].masked.extend((fate != 1).then_some(number));
+            groups[at].push(Row::random(random, -1 - row.id));
         }
-        parts[at].add(row.document());
+        groups[at].push(row);
     }
-    for (part, removed) in parts.iter_mut().zip(removed) {
-        removed.iter().for_each(|number| part.index.remove(*number));
-        random.shuffle(&mut part.masked);
-        if random.chance(1, 2) {
-            part.index = part.index.compacted(&|| false).unwrap();
-            let kept =
-                Vec::from_iter((0..part.keys.len() as u32).filter(|it| !removed.contains(it)));
-            part.masked = part
-                .masked
-                .iter()
-                .filter_map(|it| Some(kept.binary_search(it).ok()? as u32))
-                .collect();
-            part.keys = kept
-                .iter()
-                .map(|it| part.keys[*it as usize].clone())
-                .collect();
-            part.documents = kept
-                .iter()
-                .map(|it| part.documents[*it as usize].clone())
-                .collect();
-        }
-        if random.chance(1, 2) {
+    let mut fixtures: Vec<Fixture> = Vec::new();
+    for rows in groups {
+        let mut next = fixture(&rows);
+        (0..rows.len())
+            .filter(|it| rows[*it].id < 0)
+            .for_each(|it| next.remove(it));
+        if let Some(last) = fixtures.pop_if(|_| random.chance(1, 3)) {
             let mut bytes = Vec::new();
-            part.index.write(&mut bytes).unwrap();
-            let mut input = &bytes[..];
-            part.index = Index::read(part.definition.clone(), &mut input).unwrap();
-            assert!(input.is_empty());
+            merge(&[next.part, last.part], &mut bytes, &mut || false).unwrap();
+            next.part = part(bytes);
+            next.documents.extend(last.documents);
+            next.documents
+                .retain(|it| next.part.find(&key(it)).is_some());
         }
+        fixtures.push(next);
     }
-    parts
+    fixtures
 }
 
 fn with_facets(operator: RawDocumentBuf) -> RawDocumentBuf {
@@ -142,7 +124,7 @@ fn outcome(
 }
 
 #[test]
-fn results_do_not_depend_on_parts_removals_masks_compaction_or_files() {
+fn results_do_not_depend_on_parts_removals_or_merges() {
     for seed in 100..109 {
         let random = &mut Random::new(seed);
         let rows = rows(random, seed);
@@ -168,37 +150,36 @@ fn results_do_not_depend_on_parts_removals_masks_compaction_or_files() {
 #[test]
 fn pruning_does_not_change_the_top_hits() {
     let random = &mut Random::new(150);
-    let rows = rows(random, 2);
-    let parts = scattered(random, &rows);
-    for _ in 0..300 {
-        let clause = Clause::any_words(random);
+    let rows = Vec::from_iter((0..4_000).map(|id| Row::random(random, id)));
+    let (parts, mut collected) = (scattered(random, &rows), [0, 0]);
+    for round in 0..240 {
+        let clause = match round % 3 {
+            0 => Clause::any_words(random),
+            _ => Clause::random(random, 2),
+        };
         let wanted = Wanted {
             hits: Some(1 + random.index(12)),
             ..EVERYTHING
         };
-        let hits = |meta| {
-            search_all(
-                &parts,
-                &clause.specification(),
-                Wanted { meta, ..wanted },
-                &|| false,
-            )
-            .unwrap()
-            .hits
+        let mut hits = |meta| {
+            let wanted = Wanted { meta, ..wanted };
+            let results = search_all(&parts, &clause.specification(), wanted, &|| false).unwrap();
+            collected[usize::from(meta)] += results.collected;
+            results.hits
         };
         assert_eq!(hits(true), hits(false), "{clause:?}");
     }
+    assert!(collected[0] < collected[1] * 3 / 4, "{collected:?}");
 }
 
 #[test]
-fn the_windowed_union_gives_the_same_scores_as_the_general_path() {
+fn a_filter_changes_no_score() {
     let text = |id: i32| ["a b", "b c c", "d", "a", "c b a"][id as usize % 5];
     let fixture = Fixture::new(
         &definition(),
         (0..5000).map(|id| rawdoc! { "_id": id, "t0": text(id) }),
     );
     let words = rawdoc! { "text": { "path": "t0", "query": "a b c" } };
-    // A filter disables the windowed fast path, so the terms are evaluated one at a time.
     let filtered =
         rawdoc! { "compound": { "must": words.clone(), "filter": { "exists": { "path": "t0" } } } };
     let hits = fixture.search(&words).unwrap().hits;
@@ -297,47 +278,29 @@ fn sorts_and_facets_equal_the_model() {
 }
 
 #[test]
-fn corrupt_files_are_rejected_or_searchable() {
+fn corruption_that_passes_the_checksums_causes_no_panic() {
     let random = &mut Random::new(400);
-    let mut fixture = fixture(&rows(random, 0));
-    fixture.index.remove(1);
-    let mut bytes = Vec::new();
-    fixture.index.write(&mut bytes).unwrap();
-    let (mut rejected, mut accepted) = (0, 0);
+    let mut fixtures = [fixture(&rows(random, 2))];
+    let (bytes, mut faults) = (fixtures[0].part.segment().resident().unwrap().to_vec(), 0);
     for _ in 0..600 {
         let mut corrupt = bytes.clone();
-        // Leave the first byte intact: it is the document count, which must match the fixture's
-        // keys.
-        corrupt[1 + random.index(bytes.len() - 1)] = random.next() as u8;
-        assert!(
-            Index::read(
-                fixture.definition.clone(),
-                &mut &bytes[..random.index(bytes.len())]
-            )
-            .is_err()
-        );
-        let Ok(index) = Index::read(fixture.definition.clone(), &mut &corrupt[..]) else {
-            rejected += 1;
+        for _ in 0..1 << random.index(8) {
+            corrupt[random.index(bytes.len())] = random.next() as u8;
+        }
+        let Ok(segment) = Segment::in_memory(corrupt) else {
             continue;
         };
-        accepted += 1;
-        assert!(index.compacted(&|| false).is_some());
-        fixture.index = index;
-        let results = fixture
-            .search(&with_facets(Clause::random(random, 2).specification()))
-            .unwrap();
-        assert!(
-            results
-                .hits
-                .iter()
-                .all(|hit| hit.score.is_finite() && hit.score >= 0.0)
-        );
-        assert!(raw::field(&results.meta.unwrap(), "facet").is_some());
+        fixtures[0].part = Part::new(segment);
+        let mut specification = with_facets(Clause::random(random, 2).specification());
+        specification.append(cstr!("sort"), random_sort(random));
+        let polls = Cell::new(0);
+        let stop = || polls.replace(polls.get() + 1) > 50;
+        if let Ok(results) = search_all(&fixtures, &specification, EVERYTHING, &stop) {
+            assert!((results.hits.iter()).all(|hit| hit.score.is_finite() && hit.score >= 0.0));
+        }
+        faults += usize::from(fixtures[0].part.segment().fault().is_some());
     }
-    assert!(
-        rejected > 50 && accepted > 50,
-        "{rejected} rejected, {accepted} accepted"
-    );
+    assert!((10..500).contains(&faults), "{faults}");
 }
 
 #[test]

@@ -112,6 +112,11 @@ impl Query {
         })
     }
 
+    /// Lets [`Query::bind`] accept `explainOptions`, for a query that `explain` runs.
+    pub fn allow_explain_options(&mut self) {
+        self.has_explain_options = false;
+    }
+
     /// The name of the index to search.
     pub fn index_name(&self) -> &str {
         &self.index_name

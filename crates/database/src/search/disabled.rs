@@ -12,6 +12,7 @@ use query::{
 };
 use state_machine::{Namespace, ReadableState, SearchIndexKind};
 
+use crate::runtime::Runtime;
 use crate::{Config, Database};
 
 /// Rejects every definition.
@@ -22,8 +23,12 @@ pub fn check_definition(_: SearchIndexKind, _: &RawDocument) -> Result<(), Docum
 pub(crate) struct SearchService(Node);
 
 impl SearchService {
-    pub fn new(_: impl Disk, node: &Node, _: &Config, _: &Notices) -> Self {
+    pub fn new(_: impl Disk, node: &Node, _: &Config, _: &Notices, _: &Runtime) -> Self {
         SearchService(node.clone())
+    }
+
+    pub fn cache_bytes(&self) -> u64 {
+        0
     }
 
     pub fn statuses(&self) -> Vec<SearchIndexStatus> {

@@ -19,6 +19,11 @@ impl Database {
         self.search.statuses()
     }
 
+    /// The memory of the cache that the search indexes share.
+    pub fn search_cache_bytes(&self) -> u64 {
+        self.search.cache_bytes()
+    }
+
     /// The provider that executes the search stages of a query; see
     /// [`query::Interrupt::with_search`].
     pub fn search_provider(&self) -> Arc<dyn SearchProvider> {

@@ -6,17 +6,18 @@ use std::time::Duration;
 use bson::RawDocument;
 use document::DocumentError;
 use node::{HistoryError, Node, Notices, Part};
-use platform::Disk;
+use platform::{Disk, IdleCores};
 use query::{
     Interrupt, QueryError, SearchIndexStatus, SearchKind, SearchOutput, SearchProvider,
     SearchRequest,
 };
 pub use search::check_definition;
 use search::{Directory, HistoryLost, Host, Progress, Records, SearchIndexes};
+use state_machine::limits::STACK_BYTES;
 use state_machine::{Namespace, ReadableState};
 use tokio::sync::Notify;
 
-use crate::runtime::ask;
+use crate::runtime::{Runtime, ask};
 use crate::{Config, Database};
 
 /// The bounds of the background task's exponential backoff while it has no work. Searches do not
@@ -35,18 +36,33 @@ pub(crate) struct SearchService {
 }
 
 impl SearchService {
-    pub fn new(disk: impl Disk, node: &Node, config: &Config, notices: &Notices) -> Self {
+    pub fn new(
+        disk: impl Disk,
+        node: &Node,
+        config: &Config,
+        notices: &Notices,
+        runtime: &Runtime,
+    ) -> Self {
+        let (clock, started) = (runtime.clone(), runtime.now());
         let member = Member {
+            elapsed: Box::new(move || clock.since(started)),
+            cores: runtime
+                .workers()
+                .map(|_| IdleCores::of_machine(STACK_BYTES)),
             node: node.clone(),
             notices: notices.clone(),
         };
-        let directory = Directory::new(disk, config.search_dir.clone());
+        let directory = Directory::new(disk, config.search_dir.clone(), node::protected_space);
         let indexes = SearchIndexes::new(member, directory, config.search_memory_bytes)
             .with_member_memory(config.memory.bytes());
         SearchService {
             indexes: Arc::new(indexes),
             wake: Notify::new(),
         }
+    }
+
+    pub fn cache_bytes(&self) -> u64 {
+        self.indexes.cache_bytes()
     }
 
     pub fn statuses(&self) -> Vec<SearchIndexStatus> {
@@ -81,16 +97,16 @@ impl SearchProvider for SearchService {
 pub(crate) async fn run(database: Arc<Database>) {
     let (service, runtime) = (&database.search, &database.runtime);
     let indexes = CloseOnDrop(service.indexes.clone());
-    let (started, mut idle) = (runtime.now(), IDLE_MIN);
+    let mut idle = IDLE_MIN;
     loop {
         let pause = if !database.node.status().caught_up {
             IDLE_MAX
         } else if indexes.0.is_unused() {
             UNUSED_PERIOD
         } else {
-            let (indexes, now) = (indexes.0.clone(), runtime.since(started));
+            let indexes = indexes.0.clone();
             let step =
-                ask(|done| runtime.spawn_low_priority(Box::new(move || done(indexes.step(now)))));
+                ask(|done| runtime.spawn_low_priority(Box::new(move || done(indexes.step()))));
             match step.await {
                 Some(Ok(Progress::Worked)) => {
                     idle = IDLE_MIN;
@@ -117,6 +133,9 @@ impl Drop for CloseOnDrop {
 }
 
 struct Member {
+    elapsed: Box<dyn Fn() -> Duration + Send + Sync>,
+    /// `None` if the executor lends no threads.
+    cores: Option<IdleCores>,
     node: Node,
     notices: Notices,
 }
@@ -133,6 +152,17 @@ impl Host for Member {
                 until: batch.until,
             }),
             Err(HistoryError::Lost { since }) => Err(HistoryLost { since }),
+        }
+    }
+
+    fn now(&self) -> Duration {
+        (self.elapsed)()
+    }
+
+    fn repeat_on_idle_cores(&self, work: &(dyn Fn() -> bool + Sync)) {
+        match &self.cores {
+            Some(cores) => cores.repeat(work),
+            None => while work() {},
         }
     }
 

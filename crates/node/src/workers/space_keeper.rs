@@ -119,8 +119,20 @@ impl SpaceKeeper {
     }
 }
 
+/// The free space that expendable files must leave, so that they cause no shortage.
+pub fn protected_space(space: FileSystemSpace) -> u64 {
+    2 * reserve_for(
+        space,
+        space.total_bytes.saturating_sub(space.available_bytes),
+    )
+}
+
 fn reserve(space: FileSystemSpace, engine: &EngineStats) -> u64 {
-    let wanted = RESERVE_BYTES + engine.disk_bytes / RESERVE_TABLES_DIVISOR;
+    reserve_for(space, engine.disk_bytes)
+}
+
+fn reserve_for(space: FileSystemSpace, table_bytes: u64) -> u64 {
+    let wanted = RESERVE_BYTES + table_bytes / RESERVE_TABLES_DIVISOR;
     wanted.min(space.total_bytes / RESERVE_DISK_DIVISOR)
 }
 

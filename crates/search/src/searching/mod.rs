@@ -1,5 +1,7 @@
 //! Answers the search stages as of a snapshot.
 
+mod catch_up;
+mod snapshot_segments;
 mod text;
 mod vector;
 
@@ -9,15 +11,16 @@ use std::sync::{Arc, Weak};
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use query::{Interrupt, QueryError, SearchKind, SearchOutput, SearchRequest};
-use state_machine::{CollectionEntry, Namespace, ReadableState, Slice};
+use state_machine::{CollectionEntry, Namespace, ReadableState, SearchIndexKind, Slice};
 
 use crate::backlog::Differences;
-use crate::contents::Contents;
 use crate::definition::Definition;
 use crate::documents::{Documents, Key};
+use crate::graph::Graph;
 use crate::history::read_changes;
-use crate::index::{Index, LOCK_POLL};
+use crate::index::{Contents, Index, LOCK_POLL};
 use crate::indexes::SearchIndexes;
+use crate::segments::Segments;
 
 /// Validates a stage's argument as far as is possible without the index definition.
 pub fn check_query(kind: SearchKind, specification: &RawDocument) -> Result<(), DocumentError> {
@@ -40,7 +43,7 @@ impl SearchIndexes {
             check_query(request.kind, &request.specification)?;
             return Ok(no_results(None));
         };
-        let open = |name: &str| Search::open(self, state, collection, name, interrupt);
+        let open = |name: &str, kind| Search::open(self, state, collection, name, kind, interrupt);
         match request.kind {
             SearchKind::Text | SearchKind::TextMeta => text::run(request, open),
             SearchKind::Vector => vector::run(request, open),
@@ -60,33 +63,40 @@ struct Search {
     interrupt: Interrupt,
 }
 
-/// The read-locked contents of an index, and the documents in which they may differ from the
-/// snapshot.
-struct Pinned<'a> {
-    contents: &'a Contents,
-    /// The keys of those documents, sorted and without duplicates.
-    changed: Vec<Key>,
+/// Contents that do not change during a search.
+enum Pinned<'a> {
+    Segments(Arc<Segments>),
+    Graph(&'a Graph),
 }
 
 impl Search {
+    /// Opens the text or the vector index of a definition. If it has only the other, opens that.
     fn open(
         indexes: &Arc<SearchIndexes>,
         state: &Arc<dyn ReadableState>,
         collection: &Arc<CollectionEntry>,
         name: &str,
+        kind: SearchIndexKind,
         interrupt: &Interrupt,
     ) -> Result<Option<Search>, QueryError> {
         let Some(entry) = collection.search_indexes.iter().find(|it| it.name == name) else {
             return Ok(None);
         };
         state.note_collection_read(collection.id);
-        let index = indexes.current_registry().get(entry).cloned().transpose()?;
+        let registered = indexes.current_registry().get(entry).cloned().transpose()?;
+        let index = registered.and_then(|it| {
+            it.iter()
+                .max_by_key(|it| it.definition.kind() == kind)
+                .cloned()
+        });
         let definition = match &index {
             Some(index) => {
                 index.gauges.queries.fetch_add(1, Relaxed);
                 index.definition.clone()
             }
-            None => Definition::parse(entry.kind, &entry.definition)?,
+            None => (Definition::parse(entry.kind, &entry.definition)?.into_iter())
+                .max_by_key(|it| it.kind() == kind)
+                .expect("a definition has an index"),
         };
         let (state, collection) = (state.clone(), collection.clone());
         Ok(Some(Search {
@@ -116,26 +126,38 @@ impl Search {
         Ok(self.index.upgrade().filter(|_| is_followed))
     }
 
-    /// Calls `search` with the read-locked index. Returns `None` if the differences between index
-    /// and snapshot are unknown; the caller must then scan the collection.
+    /// Calls `search` with the contents of a followed index, and the sorted keys of the documents in
+    /// which they may differ from the snapshot. Returns `None` if those are unknown; the caller must
+    /// then scan the collection.
     fn with_index<T>(
         &self,
-        search: impl FnOnce(Pinned<'_>) -> Result<T, QueryError>,
+        index: &Index,
+        search: impl FnOnce(Pinned<'_>, Vec<Key>) -> Result<T, QueryError>,
     ) -> Result<Option<T>, QueryError> {
-        let Some(index) = self.followed_index()? else {
-            return Ok(None);
-        };
         let state = &self.documents.state;
         let own = state.uncommitted_ids(index.collection_id)?;
         let mut changed: Vec<Key> = own.iter().map(|id| id.as_bytes().into()).collect();
         let mut read_until = state.as_of();
         loop {
             self.check_interrupt()?;
-            let shared = index.contents();
-            let Some(contents) = shared.try_read_for(LOCK_POLL) else {
-                continue;
+            let earlier = index.contents();
+            let graph = match &earlier {
+                Contents::Graph(graph) => graph.try_read_for(LOCK_POLL),
+                Contents::Segments(_) => None,
             };
-            let differences = index.backlog.lock().differences(state.as_of());
+            // The backlog describes only the contents that are current while it is locked.
+            let backlog = index.backlog.lock();
+            let pinned = match (index.contents(), &graph) {
+                (Contents::Segments(segments), _) => Pinned::Segments(segments),
+                (Contents::Graph(current), Some(graph))
+                    if std::ptr::eq(current.data_ptr(), &**graph) =>
+                {
+                    Pinned::Graph(graph)
+                }
+                _ => continue,
+            };
+            let differences = backlog.differences(state.as_of());
+            drop(backlog);
             let Some(Differences {
                 keys,
                 incomplete_until,
@@ -143,20 +165,16 @@ impl Search {
             else {
                 return Ok(None);
             };
-            // Retry if the contents were swapped: the backlog describes only the current contents.
-            if !Arc::ptr_eq(&shared, &index.contents()) {
-                continue;
-            }
             if incomplete_until <= read_until {
                 changed.extend(keys);
                 changed.sort_unstable();
                 changed.dedup();
-                let contents = &*contents;
-                return search(Pinned { contents, changed }).map(Some);
+                return search(pinned, changed).map(Some);
             }
             // Release the lock first: an old snapshot can require reading a long history, which
             // must not block the indexer.
-            drop(contents);
+            drop(pinned);
+            drop(graph);
             match self.read_history(read_until, incomplete_until, &mut changed)? {
                 Some(until) => read_until = until,
                 None => return Ok(None),

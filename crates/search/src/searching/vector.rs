@@ -1,16 +1,19 @@
-//! `$vectorSearch`. The graph only proposes candidates. The candidates, and the documents that may
+//! `$vectorSearch`. The index only proposes candidates. The candidates, and the documents that may
 //! be out of date in the index, are filtered and scored from their versions in the snapshot. If the
 //! index is not usable, the whole collection is scanned and scored.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
+use std::sync::Arc;
 
+use bson::rawdoc;
 use document::DocumentError;
 use query::{QueryError, SearchOutput, SearchRequest, SearchRow};
-use state_machine::Slice;
+use state_machine::{SearchIndexKind, Slice};
 use vector_search::{BoundQuery, Query};
 
 use super::{Pinned, Search, no_results};
+use crate::definition::Mapping;
 use crate::documents::{Key, key_of, parsed};
 
 /// A scan reads about this many documents in the time of one lookup.
@@ -20,13 +23,16 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 
 pub(super) fn run(
     request: &SearchRequest,
-    open: impl Fn(&str) -> Result<Option<Search>, QueryError>,
+    open: impl Fn(&str, SearchIndexKind) -> Result<Option<Search>, QueryError>,
 ) -> Result<SearchOutput, QueryError> {
-    let query = Query::parse(&request.specification)?;
-    let Some(search) = open(query.index_name())? else {
+    let mut query = Query::parse(&request.specification)?;
+    if request.wants_statistics {
+        query.allow_explain_options();
+    }
+    let Some(search) = open(query.index_name(), SearchIndexKind::VectorSearch)? else {
         return Ok(no_results(None));
     };
-    let Some(definition) = &search.definition.vector else {
+    let Mapping::Vector(definition) = &search.definition.mapping else {
         let message = format!(
             "search index '{}' has no field indexed as vector",
             search.name
@@ -35,11 +41,23 @@ pub(super) fn run(
     };
     let bound = query.bind(definition)?;
     let mut best = Best::new(query.limit());
-    let keys = search.with_index(|pinned| Ok(candidates(&search, &bound, pinned)))?;
+    let keys = match search.followed_index()? {
+        Some(index) => search
+            .with_index(&index, |pinned, changed| {
+                Ok(candidates(&search, &bound, pinned, changed))
+            })?
+            .flatten(),
+        None => None,
+    };
     // An interrupted graph search returns no candidates, which must not pass for an empty result.
     search.check_interrupt()?;
-    match keys.flatten() {
-        Some(keys) => {
+    let statistics = request.wants_statistics.then(|| {
+        let scan = ("collection", search.documents.count() as usize);
+        let (source, scored) = keys.as_ref().map_or(scan, |it| (it.0, it.1.len()));
+        rawdoc! { "metadata": { "indexName": &*search.name }, "source": source, "scoredDocuments": scored as i64 }
+    });
+    match keys {
+        Some((_, keys)) => {
             for key in keys {
                 if let Some(document) = search.fetch(&key)? {
                     best.offer(&bound, &document)?;
@@ -63,26 +81,53 @@ pub(super) fn run(
     Ok(SearchOutput {
         rows,
         meta: None,
-        statistics: None,
+        statistics,
     })
 }
 
-/// Returns the keys of the documents to score; `None` if a collection scan is cheaper.
-fn candidates(search: &Search, query: &BoundQuery, pinned: Pinned<'_>) -> Option<Vec<Key>> {
-    let Pinned { contents, changed } = pinned;
-    let index = contents.vector.as_ref().expect("its definition has one");
-    let masked = changed.iter().filter_map(|key| contents.find(key));
-    let mut masked: Vec<u32> = masked.map(|(number, _)| number).collect();
-    masked.sort_unstable();
-    let numbers = query.candidates_until(index, &masked, &|| search.is_stopped());
-    search.interrupt.examined(numbers.len() as u64, 0);
-    let lookups = (numbers.len() + changed.len()) as u64;
-    // Small collections use their index too, so that they behave as large ones do.
-    if lookups > 1_000 && lookups * SCANNED_PER_LOOKUP > search.documents.count() {
-        return None;
+/// Returns what was searched, and the keys of the documents to score; `None` if a collection scan is
+/// cheaper, or a segment cannot be read.
+fn candidates(
+    search: &Search,
+    query: &BoundQuery,
+    pinned: Pinned<'_>,
+    changed: Vec<Key>,
+) -> Option<(&'static str, Vec<Key>)> {
+    let stop = &|| search.is_stopped();
+    let is_cheaper = |found: usize| {
+        search.interrupt.examined(found as u64, 0);
+        let lookups = (found + changed.len()) as u64;
+        // Small collections use their index too, so that they behave as large ones do.
+        lookups <= 1_000 || lookups * SCANNED_PER_LOOKUP <= search.documents.count()
+    };
+    match pinned {
+        Pinned::Graph(graph) => {
+            let mut masked =
+                Vec::from_iter(changed.iter().filter_map(|key| Some(graph.find(key)?.0)));
+            masked.sort_unstable();
+            let numbers = query.candidates_until(&graph.vectors, &masked, stop);
+            is_cheaper(numbers.len()).then_some(())?;
+            let found = numbers
+                .iter()
+                .filter_map(|it| graph.key(*it))
+                .map(Key::from);
+            Some(("graph", found.chain(changed).collect()))
+        }
+        Pinned::Segments(mut segments) => {
+            for key in &changed {
+                segments
+                    .find(key)
+                    .inspect(|it| Arc::make_mut(&mut segments).remove(it));
+            }
+            let numbers = query.candidates_in(segments.parts(), stop);
+            is_cheaper(numbers.len()).then_some(())?;
+            let mut keys = Vec::from_iter(segments.parts().iter().map(|it| it.segment().keys()));
+            let found = (numbers.into_iter())
+                .filter_map(|(part, number)| keys[part].values_of(number).next().map(Key::from));
+            let found = found.chain(changed).collect();
+            segments.fault().is_none().then_some(("segments", found))
+        }
     }
-    let found = numbers.iter().filter_map(|it| contents.key(*it)).cloned();
-    Some(found.chain(changed).collect())
 }
 
 /// The top `limit` documents so far, in a heap with the lowest-ranked one at its root.

@@ -131,7 +131,7 @@ impl ColumnBlock {
 
     pub(super) fn selectivity(&self, ranges: &[ValueRange]) -> f64 {
         // An odd step avoids the commonest periods in the data.
-        let sample = (0..self.entries).step_by(self.entries / SAMPLE | 1);
+        let sample = (0..self.entries).step_by((self.entries / SAMPLE) | 1);
         let matches = |it: &usize| ValueRange::any_contains(ranges, self.value(self.ordinal(*it)));
         let share = match sample.clone().filter(matches).count() {
             0 => (ranges.len() as f64 / self.distinct() as f64).min(0.5 / SAMPLE as f64),

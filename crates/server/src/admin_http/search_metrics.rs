@@ -68,6 +68,13 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
         "gauge",
         diagnostics.settings.search_memory_bytes,
     );
+    metric(
+        text,
+        "cstore_search_cache_bytes",
+        "Memory used to cache the files of search indexes.",
+        "gauge",
+        diagnostics.database.search_cache_bytes(),
+    );
     let labeled: Vec<_> = statuses.iter().map(|it| (labels(it), it)).collect();
     write_states(text, &labeled);
     for (name, help, kind, value) in FAMILIES {

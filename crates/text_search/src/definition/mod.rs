@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bson::RawDocument;
 use document::DocumentError;
+pub(crate) use search_segments::Detail;
 
 use crate::analysis::{Analyzer, Grams, push_lowercase};
 use crate::syntax::Setting;
@@ -61,14 +62,6 @@ pub(crate) struct TextType {
     pub has_norms: bool,
     pub is_stored: bool,
     pub chars_max: Option<usize>,
-}
-
-/// The `indexOptions` of a string field.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Detail {
-    Documents,
-    Frequencies,
-    Positions,
 }
 
 /// A field type whose values are indexed as they are, without text analysis.

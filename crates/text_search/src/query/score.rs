@@ -77,10 +77,31 @@ impl Function {
         }
     }
 
+    /// The factor of a plain boost. It is large enough to keep the precision of a score.
+    #[inline]
+    pub fn factor(&self) -> Option<f64> {
+        match &self.expression {
+            Expression::Multiply(factors) => match factors[..] {
+                [Expression::Relevance, Expression::Constant(it @ 1e-9..=1e9)] => Some(it),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// The score, if it is the same for all documents.
+    pub fn constant(&self) -> Option<f32> {
+        matches!(self.expression, Expression::Constant(_)).then(|| self.apply(0.0, &mut |_| None))
+    }
+
     /// Computes the new score, which is finite and not negative. `field(i)` returns the document's
     /// value at `paths[i]`.
-    pub fn apply(&self, relevance: f32, field: &dyn Fn(usize) -> Option<f64>) -> f32 {
-        let score = self.expression.evaluate(relevance.into(), field) as f32;
+    #[inline]
+    pub fn apply(&self, relevance: f32, field: &mut dyn FnMut(usize) -> Option<f64>) -> f32 {
+        let score = match self.factor() {
+            Some(factor) => f64::from(relevance) * factor,
+            None => self.expression.evaluate(relevance.into(), field),
+        } as f32;
         if score > 0.0 {
             score.min(f32::MAX)
         } else {
@@ -90,8 +111,8 @@ impl Function {
 }
 
 impl Expression {
-    fn evaluate(&self, relevance: f64, field: &dyn Fn(usize) -> Option<f64>) -> f64 {
-        let evaluate = |expression: &Expression| expression.evaluate(relevance, field);
+    fn evaluate(&self, relevance: f64, field: &mut dyn FnMut(usize) -> Option<f64>) -> f64 {
+        let mut evaluate = |expression: &Expression| expression.evaluate(relevance, field);
         match self {
             Expression::Relevance => relevance,
             Expression::Constant(value) => *value,

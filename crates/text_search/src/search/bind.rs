@@ -11,6 +11,7 @@ use super::bind_text::TextField;
 use super::corpus::Corpus;
 use super::highlight::Highlighter;
 use super::plan::{Boolean, Plan};
+use super::row_set::RowSet;
 use crate::query::Budget;
 use crate::query::operator::{Compound, Operator, OperatorKind};
 use crate::syntax::{Result, invalid};
@@ -20,7 +21,7 @@ const VALUES_MAX: usize = 1 << 20;
 const EXTRA_LISTS_MAX: usize = 1 << 23;
 
 pub(super) struct Binder<'a> {
-    pub corpus: &'a Corpus<'a>,
+    pub corpus: Corpus<'a>,
     /// Collects the terms to highlight.
     pub highlighter: Option<Highlighter>,
     pub budget: Budget,
@@ -33,7 +34,7 @@ pub(super) struct Binder<'a> {
     /// total of terms and fields, so one clause alone cannot reach it.
     pub lists: Allowance,
     /// A cache of the text fields bound so far, keyed by field name.
-    pub text_fields: BTreeMap<String, Rc<TextField>>,
+    pub text_fields: BTreeMap<String, Rc<TextField<'a>>>,
     /// Set when binding for one facet: operators whose `doesNotAffect` names it are omitted.
     facet: Option<&'a str>,
 }
@@ -54,7 +55,7 @@ impl Allowance {
 
 impl<'a> Binder<'a> {
     pub fn new(
-        corpus: &'a Corpus<'a>,
+        corpus: Corpus<'a>,
         highlighter: Option<Highlighter>,
         facet: Option<&'a str>,
     ) -> Binder<'a> {
@@ -62,7 +63,7 @@ impl<'a> Binder<'a> {
         let indexed: usize = corpus
             .parts
             .iter()
-            .map(|part| part.index.list_count())
+            .map(|part| part.segment().lists() as u32 as usize)
             .sum();
         Binder {
             corpus,
@@ -212,17 +213,13 @@ impl<'a> Binder<'a> {
 
     /// A path exists if any value is indexed at it or below it.
     fn exists(&mut self, path: &str) -> Result<Plan<'a>> {
-        let prefixes = [format!("{path}\0"), format!("{path}.")];
-        let mut lists = Vec::new();
-        for part in &self.corpus.parts {
-            let fields = prefixes
-                .iter()
-                .flat_map(|prefix| part.index.fields_under(prefix));
-            let numbers: Vec<_> = fields.map(|(_, numbers)| numbers).collect();
-            self.corpus.poll(numbers.len())?;
-            self.lists.spend(numbers.len())?;
-            lists.push(numbers);
+        let mut sets = Vec::from_iter(self.corpus.parts.iter().map(RowSet::new));
+        for prefix in [format!("{path}\0"), format!("{path}.")] {
+            self.corpus.each_field_under(&prefix, |part, _, field| {
+                sets[part].add_field(field);
+                self.lists.spend(1)
+            })?;
         }
-        Ok(Plan::AnyField(lists))
+        Ok(Plan::Rows(sets.into_iter().map(RowSet::finish).collect()))
     }
 }

@@ -15,9 +15,10 @@ use super::fuzzy;
 use super::highlight::Terms;
 use super::like_terms;
 use super::plan::{FieldScorer, Plan, Scorer, Slot};
+use super::row_set::RowSet;
 use crate::analysis::{Analyzer, Sink, lowercase};
 use crate::definition::Detail;
-use crate::index::{Postings, ValueRange};
+use crate::index::ValueRange;
 use crate::query::operator::{CasedPattern, Fuzzy, Path, TextMode};
 use crate::query::pattern::Pattern;
 use crate::query::span::Span;
@@ -28,10 +29,10 @@ use crate::value::Kind;
 /// The maximum number of terms that `moreLikeThis` searches for (Lucene's default).
 const LIKE_TERMS_MAX: usize = 25;
 
-pub(super) struct TextField {
+pub(super) struct TextField<'a> {
     name: String,
     analyzer: Analyzer,
-    statistics: FieldStatistics,
+    statistics: FieldStatistics<'a>,
     scorer: Rc<FieldScorer>,
 }
 
@@ -79,7 +80,7 @@ impl<'a> Binder<'a> {
                     };
                     clauses = clauses.max(words.len());
                     plans.extend(match mode {
-                        TextMode::Phrase { slop } if words.len() > 1 => {
+                        TextMode::Phrase { slop } if words.iter().any(|it| it.1 != words[0].1) => {
                             self.phrase(field, &words, slop)?
                         }
                         TextMode::Phrase { .. } => self.terms(field, &words, None, false)?,
@@ -207,7 +208,7 @@ impl<'a> Binder<'a> {
     /// Searches for the terms of `documents` that have the highest TF-IDF weights.
     pub fn more_like_this(&mut self, documents: &[RawDocumentBuf]) -> Result<Plan<'a>> {
         let mut ranked = Vec::new();
-        for (path, terms) in like_terms::count(self.corpus, documents)? {
+        for (path, terms) in like_terms::count(&self.corpus, documents)? {
             let Some(field) = self.field_with_terms(&path)? else {
                 continue;
             };
@@ -232,7 +233,7 @@ impl<'a> Binder<'a> {
 
     /// Resolves a path to its text fields. A wildcard resolves to the matching string fields in
     /// which some searched document has a term, ordered by path.
-    fn fields(&mut self, path: &Path) -> Result<Vec<Rc<TextField>>> {
+    fn fields(&mut self, path: &Path) -> Result<Vec<Rc<TextField<'a>>>> {
         let pattern = match path {
             Path::Field { path, variant } => {
                 return Ok(vec![self.field(Kind::Text, path, variant)?]);
@@ -241,28 +242,22 @@ impl<'a> Binder<'a> {
         };
         let prefix = String::from_utf8_lossy(&pattern.prefix);
         let mut paths = BTreeSet::new();
-        for (name, _) in self
-            .corpus
-            .parts
-            .iter()
-            .flat_map(|part| part.index.fields_under(&prefix))
-        {
-            self.corpus
-                .poll(name.len() + pattern.work(name.as_bytes()))?;
+        self.corpus.each_field_under(&prefix, |_, name, _| {
+            let path = Kind::Text.path_in(name);
             paths.extend(
-                Kind::Text
-                    .path_in(name)
-                    .filter(|path| pattern.matches(path.as_bytes())),
+                path.filter(|it| pattern.matches(it.as_bytes()))
+                    .map(str::to_owned),
             );
-        }
+            self.corpus.poll(pattern.work(name.as_bytes()))
+        })?;
         let mut fields = Vec::new();
         for path in paths {
-            fields.extend(self.field_with_terms(path)?);
+            fields.extend(self.field_with_terms(&path)?);
         }
         Ok(fields)
     }
 
-    fn field_with_terms(&mut self, path: &str) -> Result<Option<Rc<TextField>>> {
+    fn field_with_terms(&mut self, path: &str) -> Result<Option<Rc<TextField<'a>>>> {
         let statistics = self.corpus.field(&Kind::Text.field_name(path, ""))?;
         if statistics.totals.documents == 0 {
             return Ok(None);
@@ -271,7 +266,7 @@ impl<'a> Binder<'a> {
         self.field(Kind::Text, path, "").map(Some)
     }
 
-    fn field(&mut self, kind: Kind, path: &str, variant: &str) -> Result<Rc<TextField>> {
+    fn field(&mut self, kind: Kind, path: &str, variant: &str) -> Result<Rc<TextField<'a>>> {
         let name = kind.field_name(path, variant);
         if let Some(field) = self.text_fields.get(&name) {
             return Ok(field.clone());
@@ -303,7 +298,7 @@ impl<'a> Binder<'a> {
         Ok(field)
     }
 
-    fn highlight(&mut self, field: &TextField, terms: impl FnOnce() -> Terms) {
+    fn highlight(&mut self, field: &TextField<'a>, terms: impl FnOnce() -> Terms) {
         if let Some(highlighter) = &mut self.highlighter {
             highlighter.add(&field.scorer.path, &field.name, terms());
         }
@@ -313,32 +308,35 @@ impl<'a> Binder<'a> {
     /// returns `None` if no searched document can match.
     fn terms(
         &mut self,
-        field: &TextField,
+        field: &TextField<'a>,
         words: &[Word],
         fuzzy: Option<Fuzzy>,
         needs_all: bool,
     ) -> Result<Option<Plan<'a>>> {
-        let mut plans = Vec::new();
-        for (word, _) in words {
-            plans.extend(self.term(field, word, fuzzy)?);
+        // Words with the same position are alternatives.
+        let (mut required, mut has_all) = (Vec::new(), !words.is_empty());
+        for alternatives in words.chunk_by(|a, b| !needs_all || a.1 == b.1) {
+            let mut plans = Vec::new();
+            for (word, _) in alternatives {
+                plans.extend(self.term(field, word, fuzzy)?);
+            }
+            has_all &= !plans.is_empty();
+            required.push(Plan::any(plans));
         }
-        Ok(match plans.len() {
-            0 => None,
-            _ if !needs_all => Some(Plan::any(plans)),
-            found => (found == words.len()).then(|| Plan::all(plans)),
-        })
+        let combine = if needs_all { Plan::all } else { Plan::any };
+        Ok(has_all.then(|| combine(required)))
     }
 
     fn term(
         &mut self,
-        field: &TextField,
+        field: &TextField<'a>,
         word: &str,
         fuzzy: Option<Fuzzy>,
     ) -> Result<Option<Plan<'a>>> {
         let (candidates, count_max) = match fuzzy {
             None => (vec![(word.to_owned(), 1.0)], 1),
             Some(fuzzy) => (
-                fuzzy::similar_terms(self.corpus, &field.statistics, word, fuzzy)?,
+                fuzzy::similar_terms(&self.corpus, &field.statistics, word, fuzzy)?,
                 fuzzy.expansions_max,
             ),
         };
@@ -370,7 +368,6 @@ impl<'a> Binder<'a> {
                 term,
                 postings: statistics.postings,
                 offset: 0,
-                repeated_by: None,
             };
             Plan::Term(
                 slot,
@@ -384,7 +381,12 @@ impl<'a> Binder<'a> {
         Ok(Some(Plan::any(plans.collect())))
     }
 
-    fn phrase(&mut self, field: &TextField, words: &[Word], slop: u32) -> Result<Option<Plan<'a>>> {
+    fn phrase(
+        &mut self,
+        field: &TextField<'a>,
+        words: &[Word],
+        slop: u32,
+    ) -> Result<Option<Plan<'a>>> {
         let (slots, scorer, has_all) = self.slots(field, words)?;
         Ok(has_all.then_some(Plan::Phrase {
             slots,
@@ -393,11 +395,11 @@ impl<'a> Binder<'a> {
         }))
     }
 
-    /// Binds the words of a phrase or span. Returns their slots, their scorer, and whether every
-    /// word occurs in some searched document.
+    /// Binds the words of a phrase or span. Returns their slots, their scorer, and whether a word
+    /// of every position occurs in some searched document.
     fn slots(
         &mut self,
-        field: &TextField,
+        field: &TextField<'a>,
         words: &[Word],
     ) -> Result<(Vec<Slot<'a>>, Scorer, bool)> {
         if field.scorer.detail != Detail::Positions {
@@ -405,19 +407,19 @@ impl<'a> Binder<'a> {
         }
         self.expansions
             .spend(words.iter().map(|it| weight(&it.0)).sum())?;
-        let (mut slots, mut idf, mut has_all) = (Vec::new(), 0.0, true);
-        for (at, (term, offset)) in words.iter().enumerate() {
+        let (mut slots, mut idf) = (Vec::new(), 0.0);
+        let mut missing = BTreeSet::from_iter(words.iter().map(|it| it.1));
+        for (term, offset) in words {
             let statistics = self.corpus.term(&field.statistics, term)?;
-            match statistics.documents {
-                0 => has_all = false,
-                documents => idf += f64::from(field.scorer.idf(documents)),
+            if statistics.documents > 0 {
+                idf += f64::from(field.scorer.idf(statistics.documents));
+                missing.remove(offset);
             }
             self.highlight(field, || Terms::One(term.clone()));
             slots.push(Slot {
                 term: term.clone(),
                 postings: statistics.postings,
                 offset: *offset,
-                repeated_by: (at + 1..words.len()).find(|later| words[*later].0 == *term),
             });
         }
         Ok((
@@ -427,34 +429,34 @@ impl<'a> Binder<'a> {
                 boost: 1.0,
                 idf: idf as f32,
             },
-            has_all,
+            missing.is_empty(),
         ))
     }
 
     fn any_term(
         &mut self,
-        field: &TextField,
+        field: &TextField<'a>,
         range: &ValueRange,
         pattern: Option<&Pattern>,
     ) -> Result<Plan<'a>> {
         self.expansions.spend(1)?;
         self.corpus.poll(64 + range.start.len() / 16)?;
-        let mut lists = Vec::new();
-        for (part, id) in self.corpus.parts.iter().zip(&field.statistics.ids) {
-            let mut list: Vec<&'a Postings> = Vec::new();
-            let mut terms = id.map(|id| part.index.dictionary.terms_from(id, &range.start));
-            while let Some((term, postings)) = terms.as_mut().and_then(|terms| terms.next())
-                && range.contains(term)
+        let (mut sets, mut cursor) = (Vec::new(), None);
+        for (part, field) in self.corpus.parts.iter().zip(&field.statistics.fields) {
+            let mut set = RowSet::new(part);
+            let mut terms = field.map(|it| it.terms_from(&range.start));
+            while let Some(terms) = &mut terms
+                && let Some(term) = terms.term().filter(|it| range.contains(it))
             {
-                self.corpus
-                    .poll(16 + pattern.map_or(0, |it| it.work(term)))?;
+                (self.corpus).poll(32 + pattern.map_or(0, |it| it.work(term)))?;
                 if pattern.is_none_or(|pattern| pattern.matches(term)) {
-                    list.push(postings);
+                    self.lists.spend(1)?;
+                    set.add_term(terms.postings(), &mut cursor);
                 }
+                terms.advance();
             }
-            self.lists.spend(list.len())?;
-            lists.push(list);
+            sets.push(set.finish());
         }
-        Ok(Plan::AnyTerm(lists))
+        Ok(Plan::Rows(sets))
     }
 }

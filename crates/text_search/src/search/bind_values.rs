@@ -153,7 +153,7 @@ impl<'a> Binder<'a> {
         let value_type = value_type.ok_or_else(|| needs_type(path, "number"))?;
         Ok(NumberField {
             kind: value_type.kind,
-            columns: self.corpus.columns(&value_type.field_name(path)),
+            columns: self.corpus.fields(&value_type.field_name(path)),
         })
     }
 
@@ -202,7 +202,7 @@ impl<'a> Binder<'a> {
         test: ValueTest<'a>,
     ) -> Plan<'a> {
         Plan::Values {
-            columns: self.corpus.columns(&value_type.field_name(path)),
+            columns: self.corpus.fields(&value_type.field_name(path)),
             ranges,
             test,
         }

@@ -48,7 +48,7 @@ fn explain_at(
             score,
             slots,
             scorer,
-            evaluator.phrase(slots, *slop, within)?.pop(),
+            evaluator.phrase(slots, *slop, scorer, within, 0.0)?.pop(),
         ),
         Plan::Span {
             slots,
@@ -58,7 +58,7 @@ fn explain_at(
             score,
             slots,
             scorer,
-            evaluator.span(slots, span, within)?.pop(),
+            evaluator.span(slots, span, scorer, within)?.pop(),
         ),
         Plan::Boolean(boolean) => node(
             score,
@@ -77,18 +77,19 @@ fn explain_at(
             let description = "distance score, computed as pivot / (pivot + distance) from:";
             node(score, description, [node(*pivot as f32, "pivot", [])])
         }
-        Plan::All | Plan::AnyTerm(_) | Plan::AnyField(_) | Plan::Values { .. } => {
-            node(score, "constant score", [])
-        }
+        Plan::All | Plan::Rows(_) | Plan::Values { .. } => node(score, "constant score", []),
     }))
 }
 
 fn occurrences(slot: &Slot<'_>, part: usize, number: u32) -> Option<Occurrences> {
-    let mut cursor = slot.postings[part]?.cursor();
-    cursor.seek(number).then_some(Occurrences {
+    let mut cursor = slot.postings[part].as_ref()?.cursor();
+    cursor.seek(number).filter(|found| *found == number)?;
+    let (frequency, norm) = cursor.details();
+    let frequency = frequency as f32;
+    Some(Occurrences {
         number,
-        frequency: cursor.frequency as f32,
-        norm: cursor.norm,
+        frequency,
+        norm,
     })
 }
 

@@ -1,30 +1,46 @@
 //! Counts the matches in the buckets of facets. A document counts once in each bucket in which it
 //! has a value.
 
-use std::collections::BTreeMap;
-
 use bson::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::validate::DOCUMENT_BYTES_MAX;
+use search_segments::Field;
 
 use super::bind::Binder;
 use super::bind_values::{equal_range, needs_type};
 use super::corpus::{Corpus, PerPart};
-use super::plan::Match;
-use crate::definition::ValueType;
-use crate::index::Column;
+use super::plan::{Match, Plan};
+use super::string_counts::{Partition, StringCounts};
 use crate::query::facet::{Buckets, Facet};
 use crate::query::operator::{Operator, OperatorKind};
 use crate::syntax::{Result, invalid};
 use crate::value::Scalar;
 
+/// The memory for the distinct strings of all facets.
+const STRINGS_BYTES_MAX: usize = 16 << 20;
+
 pub(super) struct BoundFacet<'a> {
     facet: &'a Facet,
-    value_type: ValueType,
-    columns: PerPart<Option<&'a Column>>,
+    columns: PerPart<Option<Field<'a>>>,
+    /// Whether `doesNotAffect` gives it matches of its own.
+    pub is_exempt: bool,
+    counts: Counts,
 }
 
-pub(super) fn bind<'a>(corpus: &Corpus<'a>, facets: &'a [Facet]) -> Result<Vec<BoundFacet<'a>>> {
+enum Counts {
+    Strings(StringCounts),
+    /// The last bucket counts the values outside the boundaries.
+    Ranges {
+        starts: Vec<Vec<u8>>,
+        counts: Vec<i64>,
+    },
+}
+
+pub(super) fn bind<'a>(
+    corpus: &Corpus<'a>,
+    facets: &'a [Facet],
+    operator: &Operator,
+) -> Result<Vec<BoundFacet<'a>>> {
     let bind_one = |facet: &'a Facet| {
         let (sample, type_names) = match &facet.buckets {
             Buckets::Strings { .. } => (&Scalar::String(String::new()), "token or stringFacet"),
@@ -39,39 +55,55 @@ pub(super) fn bind<'a>(corpus: &Corpus<'a>, facets: &'a [Facet]) -> Result<Vec<B
             .filter(|it| it.accepts(sample));
         let value_type = types.max_by_key(|it| it.is_facet_only);
         let value_type = value_type.ok_or_else(|| needs_type(&facet.path, type_names))?;
+        let counts = match &facet.buckets {
+            Buckets::Strings { .. } => Counts::Strings(StringCounts::new(
+                Partition::ALL,
+                STRINGS_BYTES_MAX / facets.len(),
+            )),
+            Buckets::Ranges { boundaries, .. } => Counts::Ranges {
+                starts: Vec::from_iter(
+                    boundaries
+                        .iter()
+                        .map(|it| equal_range(value_type, &it.0).start),
+                ),
+                counts: vec![0; boundaries.len()],
+            },
+        };
+        // Count this as work, because `is_exempt` may compare up to a million names.
+        corpus.poll(4096)?;
         Ok(BoundFacet {
             facet,
-            value_type,
-            columns: corpus.columns(&value_type.field_name(&facet.path)),
+            columns: corpus.fields(&value_type.field_name(&facet.path)),
+            is_exempt: is_exempt(&facet.name, operator),
+            counts,
         })
     };
     facets.iter().map(bind_one).collect()
 }
 
-/// Appends the field `facet` to `out`, if there are facets. `matches` must be the matches of
-/// `operator`.
-pub(super) fn write(
-    corpus: &Corpus<'_>,
-    facets: &[BoundFacet<'_>],
-    operator: &Operator,
-    matches: &[Vec<Match>],
+/// Appends the field `facet` to `out`, if there are facets. Those that are not exempt must have
+/// counted the matches of `plan`.
+pub(super) fn write<'a>(
+    corpus: &Corpus<'a>,
+    facets: Vec<BoundFacet<'a>>,
+    operator: &'a Operator,
+    plan: &Plan<'a>,
     out: &mut DocumentWriter,
 ) -> Result<()> {
     if facets.is_empty() {
         return Ok(());
     }
     out.open_document("facet");
-    for bound in facets {
-        // Count this as work, because `is_exempt` may compare up to a million names.
-        corpus.poll(4096)?;
+    for mut bound in facets {
         let name = &bound.facet.name;
         out.open_document(name);
         out.open_array("buckets");
-        if is_exempt(name, operator) {
-            let plan = Binder::new(corpus, None, Some(name)).bind(operator)?;
-            bound.write_buckets(corpus, &corpus.matches(&plan)?, out)?;
+        if bound.is_exempt {
+            let plan = Binder::new(*corpus, None, Some(name)).bind(operator)?;
+            bound.count_all(corpus, &plan)?;
+            bound.write_buckets(corpus, &plan, out)?;
         } else {
-            bound.write_buckets(corpus, matches, out)?;
+            bound.write_buckets(corpus, plan, out)?;
         }
         out.close();
         out.close();
@@ -94,11 +126,44 @@ fn is_exempt(facet: &str, operator: &Operator) -> bool {
             .any(|it| is_exempt(facet, it))
 }
 
-impl<'a> BoundFacet<'a> {
+impl BoundFacet<'_> {
+    pub fn count(&mut self, corpus: &Corpus<'_>, part: usize, matches: &[Match]) -> Result<()> {
+        let Some(mut column) = self.columns[part].map(|it| it.column()) else {
+            return Ok(());
+        };
+        for found in matches {
+            let values = column.values_of(found.number);
+            corpus.poll(1 + 8 * values.len())?;
+            match &mut self.counts {
+                Counts::Strings(counts) => values.for_each(|value| counts.add(value)),
+                Counts::Ranges { starts, counts } => {
+                    // The values ascend, so only the outside bucket can recur after another.
+                    let (outside, mut is_outside, mut previous) = (starts.len() - 1, false, 0);
+                    for value in values {
+                        let started = starts.partition_point(|start| **start <= *value);
+                        if !(1..=outside).contains(&started) {
+                            is_outside = true;
+                        } else if std::mem::replace(&mut previous, started) != started {
+                            counts[started - 1] += 1;
+                        }
+                    }
+                    counts[outside] += i64::from(is_outside);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn count_all(&mut self, corpus: &Corpus<'_>, plan: &Plan<'_>) -> Result<()> {
+        corpus.each_window(plan, None, |part, matches| {
+            self.count(corpus, part, matches).map(|()| 0.0)
+        })
+    }
+
     fn write_buckets(
-        &self,
+        mut self,
         corpus: &Corpus<'_>,
-        matches: &[Vec<Match>],
+        plan: &Plan<'_>,
         out: &mut DocumentWriter,
     ) -> Result<()> {
         let mut write = |id: RawBsonRef<'_>, count: i64| {
@@ -113,66 +178,35 @@ impl<'a> BoundFacet<'a> {
             }
             Ok(())
         };
-        match &self.facet.buckets {
-            Buckets::Strings { count_max } => {
-                let mut counts = BTreeMap::<&[u8], i64>::new();
-                self.visit(corpus, matches, |_, value| {
-                    *counts.entry(value).or_default() += 1
-                })?;
-                let mut counts = Vec::from_iter(counts);
-                counts.sort_by_key(|(_, count)| -count);
-                for (value, count) in counts.into_iter().take(*count_max) {
-                    write(RawBsonRef::String(&String::from_utf8_lossy(value)), count)?;
-                }
+        match (&self.facet.buckets, &self.counts) {
+            (
+                Buckets::Ranges {
+                    boundaries,
+                    default,
+                },
+                Counts::Ranges { counts, .. },
+            ) => {
+                let ids = boundaries[..boundaries.len() - 1].iter();
+                let ids = ids.map(|(_, id)| id.as_raw_bson_ref());
+                let ids = ids.chain(default.as_deref().map(RawBsonRef::String));
+                ids.zip(counts)
+                    .try_for_each(|(id, count)| write(id, *count))
             }
-            Buckets::Ranges {
-                boundaries,
-                default,
-            } => {
-                let starts: Vec<_> = boundaries
-                    .iter()
-                    .map(|it| equal_range(self.value_type, &it.0).start)
-                    .collect();
-                // The last bucket counts the values outside the boundaries.
-                let outside = starts.len() - 1;
-                let mut buckets = vec![(0, None); starts.len()];
-                self.visit(corpus, matches, |document, value| {
-                    let bucket = starts
-                        .partition_point(|start| **start <= *value)
-                        .checked_sub(1);
-                    let (count, last_document) = &mut buckets[bucket.unwrap_or(outside)];
-                    *count += i64::from(last_document.replace(document) != Some(document));
-                })?;
-                for ((_, id), (count, _)) in boundaries.iter().zip(&buckets[..outside]) {
-                    write(id.as_raw_bson_ref(), *count)?;
+            (Buckets::Strings { count_max }, _) => {
+                let (mut best, mut partitions) = (Vec::new(), Vec::new());
+                while let Counts::Strings(counts) = self.counts {
+                    partitions.extend(counts.finish(&mut best, *count_max));
+                    let Some(next) = partitions.pop() else {
+                        break;
+                    };
+                    self.counts = Counts::Strings(StringCounts::new(next, STRINGS_BYTES_MAX));
+                    self.count_all(corpus, plan)?;
                 }
-                if let Some(default) = default {
-                    write(RawBsonRef::String(default), buckets[outside].0)?;
-                }
+                best.iter().try_for_each(|(count, value)| {
+                    write(RawBsonRef::String(&String::from_utf8_lossy(value)), count.0)
+                })
             }
+            _ => unreachable!("the counts are made for the buckets"),
         }
-        Ok(())
-    }
-
-    /// Visits each value of each match, with the part and number of its document.
-    fn visit(
-        &self,
-        corpus: &Corpus<'_>,
-        matches: &[Vec<Match>],
-        mut visit: impl FnMut((usize, u32), &'a [u8]),
-    ) -> Result<()> {
-        for (part, (column, matches)) in self.columns.iter().zip(matches).enumerate() {
-            let Some(column) = column else {
-                continue;
-            };
-            for found in matches {
-                corpus.poll(1)?;
-                for value in column.values_of(found.number) {
-                    corpus.poll(8)?;
-                    visit((part, found.number), value);
-                }
-            }
-        }
-        Ok(())
     }
 }

@@ -14,9 +14,6 @@ use crate::syntax::Result;
 const REACH: usize = 2;
 /// The value stored for every distance above `REACH`, the maximum edit distance.
 const FAR: u8 = REACH as u8 + 1;
-/// The number of non-matching terms to step over before seeking past the rest. Stepping over this
-/// many costs about as much as a seek in the dictionary.
-const SKIPPED_TERMS_MAX: usize = 16;
 
 /// One row of the banded distance matrix. Cell `k` of row `i` is the distance between the first `i`
 /// characters of the term and the first `i + k - REACH` characters of the word.
@@ -31,15 +28,15 @@ struct Matrix {
 
 enum Verdict {
     Distance(u8),
-    /// The term's prefix of this many bytes rules out a match for every term that starts with it.
-    Hopeless(usize),
+    /// No term that agrees with this one up to and including this offset and character can match.
+    Hopeless(usize, char),
 }
 
 /// The terms of all parts that are similar to `word`, each with Lucene's boost. Sorted by
 /// descending boost, then by term.
 pub(super) fn similar_terms(
     corpus: &Corpus<'_>,
-    field: &FieldStatistics,
+    field: &FieldStatistics<'_>,
     word: &str,
     fuzzy: Fuzzy,
 ) -> Result<Vec<(String, f32)>> {
@@ -47,31 +44,18 @@ pub(super) fn similar_terms(
     let word_chars = word.chars().count();
     let mut matrix = Matrix::new(&word[prefix.len()..], fuzzy.edits_max);
     let mut found = Vec::new();
-    for (part, id) in corpus.parts.iter().zip(&field.ids) {
-        let Some(id) = *id else {
-            continue;
-        };
-        let mut terms = part.index.dictionary.terms_from(id, prefix.as_bytes());
-        let (mut hopeless, mut passed) = (vec![0xff], 0);
-        while let Some((term, _)) = terms.next()
-            && term.starts_with(prefix.as_bytes())
+    let mut target = Vec::new();
+    for field in field.fields.iter().flatten() {
+        let mut terms = field.terms_from(prefix.as_bytes());
+        while let Some(Ok(term)) = terms.term().map(str::from_utf8)
+            && let Some(rest) = term.strip_prefix(prefix)
         {
-            corpus.poll(16 + term.len())?;
-            if term.starts_with(&hopeless) {
-                passed += 1;
-                if passed == SKIPPED_TERMS_MAX {
-                    hopeless.push(0xff);
-                    terms = part.index.dictionary.terms_from(id, &hopeless);
-                }
-                continue;
-            }
-            let Ok(term) = str::from_utf8(term) else {
-                continue;
-            };
-            match matrix.compare(&term[prefix.len()..]) {
-                Verdict::Hopeless(bytes) => {
-                    term.as_bytes()[..prefix.len() + bytes].clone_into(&mut hopeless);
-                    passed = 0;
+            corpus.poll(64 + term.len())?;
+            match matrix.compare(rest) {
+                Verdict::Hopeless(offset, c) => {
+                    matrix.next_hopeful(&term[..prefix.len() + offset], c, &mut target);
+                    terms.seek(&target);
+                    continue;
                 }
                 Verdict::Distance(edits) if edits <= fuzzy.edits_max => {
                     let shorter = word_chars.min(term.chars().count()).max(1);
@@ -79,6 +63,7 @@ pub(super) fn similar_terms(
                 }
                 Verdict::Distance(_) => {}
             }
+            terms.advance();
         }
     }
     found.sort_unstable_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
@@ -116,7 +101,7 @@ impl Matrix {
         for (offset, c) in term.char_indices().skip(shared) {
             let row = self.next_row(c);
             if row.iter().all(|distance| *distance > self.edits_max) {
-                return Verdict::Hopeless(offset + c.len_utf8());
+                return Verdict::Hopeless(offset, c);
             }
             self.term.push(c);
             self.rows.push(row);
@@ -127,6 +112,33 @@ impl Matrix {
                 .and_then(|k| self.rows[self.term.len()].get(k))
                 .unwrap_or(&FAR),
         )
+    }
+
+    /// Replaces `target` with the least string after a hopeless `c` that could begin a match.
+    /// `shared` is the term before `c`.
+    fn next_hopeful(&mut self, mut shared: &str, mut c: char, target: &mut Vec<u8>) {
+        target.clear();
+        loop {
+            // A character that the word lacks nearby is the worst case, and that was hopeless.
+            let nearby = self.word.iter().take(self.term.len() + REACH + 1);
+            let nearby = nearby.skip(self.term.len().saturating_sub(REACH + 1));
+            let is_hopeful = |it: char| self.next_row(it).iter().any(|it| *it <= self.edits_max);
+            if let Some(next) = nearby.filter(|it| **it > c && is_hopeful(**it)).min() {
+                target.extend_from_slice(shared.as_bytes());
+                return target.extend(next.encode_utf8(&mut [0; 4]).bytes());
+            }
+            // The same holds one character earlier, unless an edit was left there.
+            let earlier = self.term.len().checked_sub(1);
+            match earlier.filter(|it| self.rows[*it].iter().all(|it| *it >= self.edits_max)) {
+                Some(length) => {
+                    c = self.term[length];
+                    shared = &shared[..shared.len() - c.len_utf8()];
+                    self.term.pop();
+                    self.rows.pop();
+                }
+                None => return target.extend(shared.bytes().chain([0xff])),
+            }
+        }
     }
 
     fn next_row(&self, c: char) -> Row {

@@ -45,16 +45,14 @@ fn count_text(
     frequencies: &mut Frequencies,
 ) {
     let name = Kind::Text.field_name(path, "");
-    let fields: Vec<_> = (corpus.parts.iter())
-        .filter_map(|part| Some((&part.index.dictionary, part.index.text_id(&name)?)))
-        .collect();
+    let fields = Vec::from_iter(corpus.fields(&name).into_iter().flatten());
     if fields.is_empty() {
         return;
     }
     let is_indexed = |term: &str| {
         fields
             .iter()
-            .any(|(terms, id)| terms.get(*id, term.as_bytes()).is_some())
+            .any(|it| it.postings(term.as_bytes()).is_some())
     };
     let terms = frequencies.entry(path.to_owned()).or_default();
     text_type.analyzer.analyze(text, &mut |token| {

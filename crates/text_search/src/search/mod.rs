@@ -1,9 +1,10 @@
 //! Evaluates a query in three steps: `bind` resolves it against the mappings and the statistics of
-//! all parts, `evaluate` lists the matches of each part, and `ranking` and `facets` merge them.
+//! all parts, `evaluate` lists the matches of each window, and `ranking` and `facets` collect them.
 
 mod bind;
 mod bind_text;
 mod bind_values;
+mod boolean;
 mod corpus;
 mod evaluate;
 mod explain;
@@ -15,42 +16,52 @@ mod phrase;
 mod plan;
 mod pruning;
 mod ranking;
+mod row_set;
+mod string_counts;
 mod union;
+mod windows;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bson::{RawArrayBuf, RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use document::raw::DocumentWriter;
+use search_segments::Part;
 
 use crate::definition::Definition;
-use crate::index::Index;
 use crate::query::Query;
 use crate::syntax::invalid;
 use bind::Binder;
 use corpus::Corpus;
+use evaluate::Evaluator;
 use highlight::Highlighter;
+use plan::Plan;
+use ranking::Ranking;
 
 /// The limit on the total size of `scoreDetails`, which are held in memory for all hits at once.
 const SCORE_DETAILS_BYTES_MAX: usize = 64 << 20;
 
-/// One of the indexes that are searched together. All have the same definition.
-pub struct Part<'a> {
-    /// The index, whose documents are searched unless they are removed or masked.
-    pub index: &'a Index,
-    /// The numbers of the documents to exclude from this search, in any order. Duplicates and
-    /// removed documents are allowed.
-    pub masked: &'a [u32],
-    /// Maps a document number to its key, which must be unique among the searched documents and
-    /// breaks ties in the sort order.
-    pub key: &'a dyn Fn(u32) -> &'a [u8],
-    /// Reads a document, to sort by strings that are indexed only as text. `None` fails the search.
-    pub document: &'a dyn Fn(u32) -> Option<RawDocumentBuf>,
+/// What a search reads.
+pub struct Source<'a> {
+    /// The definition by which the parts were built.
+    pub definition: &'a Arc<Definition>,
+    /// Their keys must be distinct. The caller checks them for faults after the search.
+    pub parts: &'a [Part],
+    /// Reads a document by its key, to sort by strings that are indexed only as text. `None` fails
+    /// the search.
+    pub document: &'a dyn Fn(&[u8]) -> Option<RawDocumentBuf>,
+    /// Is told each path that the search reads, followed by NUL, or a prefix of those that it may read.
+    pub reads: &'a dyn Fn(&str),
+    /// Is called regularly; true fails the search.
+    pub stop: &'a dyn Fn() -> bool,
 }
 
 /// A matching document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Hit {
+    /// The key of the document, which breaks ties in the sort order.
+    pub key: Box<[u8]>,
     /// The index of the document's part in the `parts` that were searched.
     pub part: usize,
     /// The document's number within that part.
@@ -90,10 +101,12 @@ impl Position {
 pub struct Results {
     /// The hits in the order of the query's `sort`, by default by descending score.
     pub hits: Vec<Hit>,
-    /// The place of the last hit, for [`search_after`].
+    /// The place of the last hit, where another search can continue.
     pub last: Option<Position>,
     /// The metadata document `{count, facet}`, if it was requested.
     pub meta: Option<RawDocumentBuf>,
+    /// The number of matches that were ranked or counted. Others were skipped for their low scores.
+    pub collected: u64,
     /// Projects and highlights the hits' documents once the caller has fetched them.
     pub presenter: Presenter,
 }
@@ -105,82 +118,58 @@ pub struct Presenter {
     highlighter: Option<Highlighter>,
 }
 
-/// Searches the documents of `parts`, of which there must be at least one.
+/// Returns the hits that follow `after`, the end of an earlier search with the same query and documents.
 ///
-/// Fails if the query does not fit the mappings, has too many terms, or `stop` returns true.
+/// Fails if the query does not fit the mappings, or has too many terms.
 pub fn search(
     query: &Query,
-    parts: &[Part<'_>],
-    wanted: Wanted,
-    stop: &dyn Fn() -> bool,
-) -> Result<Results, DocumentError> {
-    search_after(query, parts, wanted, None, stop)
-}
-
-/// Like [`search`], but returns only hits that follow one from an earlier search with the same
-/// query and documents.
-pub fn search_after(
-    query: &Query,
-    parts: &[Part<'_>],
+    source: &Source<'_>,
     wanted: Wanted,
     after: Option<&Position>,
-    stop: &dyn Fn() -> bool,
 ) -> Result<Results, DocumentError> {
-    let definition = &parts
-        .first()
-        .ok_or_else(|| invalid("there is no index to search"))?
-        .index
-        .definition;
+    let definition = source.definition;
     if query.returns_stored_source && definition.stored_source.is_none() {
         return Err(invalid(
             "\"returnStoredSource\" requires an index that defines \"storedSource\"",
         ));
     }
-    let corpus = Corpus::new(definition, parts, stop);
+    let work_until_poll = Cell::new(0);
+    let corpus = Corpus::new(source, &work_until_poll);
     let highlighter = query
         .highlight
         .as_ref()
         .map(|it| Highlighter::new(definition, it));
-    let mut binder = Binder::new(&corpus, highlighter.transpose()?, None);
+    let mut binder = Binder::new(corpus, highlighter.transpose()?, None);
     let plan = binder.bind(&query.operator)?;
-    let facets = facets::bind(&corpus, &query.facets)?;
-    let matches = match wanted.hits {
-        Some(limit)
-            if !wanted.meta
-                && after.is_none()
-                && query.order.start.is_none()
-                && query.order.leads_with_best_score() =>
-        {
-            pruning::leading_matches(&corpus, &plan, limit)?
-        }
-        _ => corpus.matches(&plan)?,
+    let mut facets = facets::bind(&corpus, &query.facets, &query.operator)?;
+    let (limit, mut collected) = (wanted.hits.unwrap_or(usize::MAX), 0);
+    let mut ranking = Ranking::new(corpus, &query.order, limit, after)?;
+    let floor = if wanted.meta || !query.order.leads_with_best_score() {
+        None
+    } else if after.is_some() || query.order.start.is_some() {
+        Some(0.0)
+    } else {
+        Some(pruning::first_floor(&corpus, &plan, limit)?)
     };
-    let (mut hits, last) = ranking::rank(&corpus, &query.order, &matches, wanted, after, parts)?;
-    if query.wants_score_details {
-        let mut bytes = 0;
-        for hit in &mut hits {
-            hit.score_details = explain::explain(&corpus.evaluator(hit.part), &plan, hit.number)?;
-            bytes += hit
-                .score_details
-                .as_ref()
-                .map_or(0, |it| it.as_bytes().len());
-            if bytes > SCORE_DETAILS_BYTES_MAX {
-                return Err(invalid(format!(
-                    "\"scoreDetails\" of all hits exceed {SCORE_DETAILS_BYTES_MAX} bytes; add a $limit"
-                )));
-            }
+    corpus.each_window(&plan, floor, |part, matches| {
+        collected += matches.len() as u64;
+        for facet in facets.iter_mut().filter(|it| wanted.meta && !it.is_exempt) {
+            facet.count(&corpus, part, matches)?;
         }
+        ranking.add(part, matches)?;
+        Ok(ranking.score_min)
+    })?;
+    let (mut hits, last) = ranking.finish(wanted.sequence_tokens);
+    if query.wants_score_details {
+        add_score_details(&corpus, &plan, &mut hits)?;
     }
     let mut meta = None;
     if wanted.meta {
         let mut out = DocumentWriter::new();
         out.open_document("count");
-        out.i64(
-            query.count_name,
-            matches.iter().map(|it| it.len() as i64).sum(),
-        );
+        out.i64(query.count_name, collected as i64);
         out.close();
-        facets::write(&corpus, &facets, &query.operator, &matches, &mut out)?;
+        facets::write(&corpus, facets, &query.operator, &plan, &mut out)?;
         meta = Some(out.finish());
     }
     let presenter = Presenter {
@@ -191,8 +180,28 @@ pub fn search_after(
         hits,
         last,
         meta,
+        collected,
         presenter,
     })
+}
+
+fn add_score_details(
+    corpus: &Corpus<'_>,
+    plan: &Plan<'_>,
+    hits: &mut [Hit],
+) -> Result<(), DocumentError> {
+    let mut bytes = 0;
+    for hit in hits {
+        let evaluator = Evaluator::new(corpus, hit.part, hit.number..hit.number + 1);
+        hit.score_details = explain::explain(&evaluator, plan, hit.number)?;
+        bytes += (hit.score_details.as_ref()).map_or(0, |it| it.as_bytes().len());
+        if bytes > SCORE_DETAILS_BYTES_MAX {
+            return Err(invalid(format!(
+                "\"scoreDetails\" of all hits exceed {SCORE_DETAILS_BYTES_MAX} bytes; add a $limit"
+            )));
+        }
+    }
+    Ok(())
 }
 
 impl Presenter {

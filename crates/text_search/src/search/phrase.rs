@@ -1,10 +1,13 @@
 //! Finds the occurrences of phrases and spans. As in Lucene, each is weighted by `1 / (1 + slack)`,
 //! where the slack is its distance in positions from an exact match.
 
+use std::collections::BTreeMap;
+
+use search_segments::Cursor;
+
 use super::evaluate::{Evaluator, Within};
 use super::plan::{Match, Scorer, Slot};
 use super::union::Union;
-use crate::index::Cursor;
 use crate::query::span::Span;
 use crate::syntax::{Result, invalid};
 
@@ -22,11 +25,18 @@ pub(super) struct Occurrences {
 /// A candidate occurrence of a phrase: one chosen position for each slot (term of the phrase).
 /// Slots with the same term have strictly ascending positions.
 struct Window<'a> {
-    slots: &'a [Slot<'a>],
-    /// For each slot, the index of its list in `positions`. Slots with the same term share a list.
-    sources: &'a [usize],
+    slots: &'a [Place],
     positions: &'a [Vec<u32>],
     chosen: &'a mut [usize],
+}
+
+/// One position of a phrase.
+struct Place {
+    offset: u32,
+    /// The next place with the same terms.
+    repeated_by: Option<usize>,
+    /// The last place with the same terms, which has their positions.
+    source: usize,
 }
 
 impl Occurrences {
@@ -43,83 +53,124 @@ impl Evaluator<'_> {
         &self,
         slots: &[Slot<'_>],
         slop: u32,
+        scorer: &Scorer,
         within: Within<'_>,
+        floor: f64,
     ) -> Result<Vec<Occurrences>> {
-        let postings: Option<Vec<_>> = slots.iter().map(|slot| slot.postings[self.part]).collect();
-        let Some(rarest) = postings.iter().flatten().min_by_key(|it| it.len()) else {
+        let groups = Vec::from_iter(slots.chunk_by(|a, b| a.offset == b.offset));
+        let places = places(&groups);
+        let mut sources = Vec::from_iter((0..places.len()).filter(|it| places[*it].source == *it));
+        sources.sort_by_key(|at| {
+            groups[*at]
+                .iter()
+                .map(|it| u64::from(it.count(self.part)))
+                .sum::<u64>()
+        });
+        // An exact phrase occurs at most as often as each of its terms.
+        let is_plain = slop == 0 && sources.len() == slots.len();
+        let floor = if is_plain { floor } else { 0.0 };
+        let candidates = self.with_any(groups[sources[0]], scorer, within, floor)?;
+        if candidates.is_empty() {
             return Ok(Vec::new());
-        };
-        let mut cursors: Vec<Cursor<'_>> =
-            postings.iter().flatten().map(|it| it.cursor()).collect();
-        let mut positions = vec![Vec::new(); slots.len()];
-        let mut chosen = vec![0; slots.len()];
-        let mut sources = vec![0; slots.len()];
-        for (at, slot) in slots.iter().enumerate().rev() {
-            sources[at] = slot.repeated_by.map_or(at, |next| sources[next]);
         }
-        let mut found = Vec::new();
-        for Match { number, .. } in self.postings(rarest, within, |_| 0.0)? {
+        // The rarest term is known to be there, so it is sought last.
+        sources.rotate_left(1);
+        let cursors = sources
+            .iter()
+            .map(|at| self.cursors(groups[*at]).flatten().collect());
+        let mut cursors: Vec<Vec<_>> = cursors.collect();
+        let (mut positions, mut more) = (vec![Vec::new(); places.len()], Vec::new());
+        let (mut chosen, mut found, mut norm) = (vec![0; places.len()], Vec::new(), 0);
+        for Match { number, .. } in candidates {
             self.corpus.poll(slots.len())?;
-            if !cursors.iter_mut().all(|cursor| cursor.seek(number)) {
+            let mut may_match = |cursor: &mut Cursor<'_>| {
+                cursor.seek(number) == Some(number) && {
+                    let frequency;
+                    (frequency, norm) = cursor.details();
+                    scorer.score(frequency as f32, norm) >= floor as f32
+                }
+            };
+            if !cursors
+                .iter_mut()
+                .all(|it| it.iter_mut().any(&mut may_match))
+            {
                 continue;
             }
-            for at in (0..slots.len()).filter(|at| sources[*at] == *at) {
-                cursors[at].read_positions(&mut positions[at]);
-                self.corpus.poll(positions[at].len())?;
+            for (at, alternatives) in sources.iter().zip(&mut cursors) {
+                read_positions(alternatives, number, &mut positions[*at], &mut more);
+                self.corpus.poll(positions[*at].len())?;
             }
             let window = Window {
-                slots,
-                sources: &sources,
+                slots: &places,
                 positions: &positions,
                 chosen: &mut chosen,
             };
-            let frequency = self.phrase_frequency(window, slop.into())?;
+            let frequency = if is_plain {
+                window.exact_frequency()
+            } else {
+                self.phrase_frequency(window, slop.into())?
+            };
             if frequency > 0.0 {
                 found.push(Occurrences {
                     number,
                     frequency,
-                    norm: cursors[0].norm,
+                    norm,
                 });
             }
         }
         Ok(found)
     }
 
+    /// The rows that have any of the terms.
+    fn with_any(
+        &self,
+        slots: &[Slot<'_>],
+        scorer: &Scorer,
+        within: Within<'_>,
+        floor: f64,
+    ) -> Result<Vec<Match>> {
+        let mut union = Union::new(self.rows.clone());
+        for postings in slots.iter().flat_map(|it| &it.postings[self.part]) {
+            union.add(self.term(postings, scorer, within, floor)?);
+        }
+        Ok(union.finish(1))
+    }
+
+    fn cursors<'s>(&self, slots: &[Slot<'s>]) -> impl Iterator<Item = Option<Cursor<'s>>> {
+        slots
+            .iter()
+            .map(|it| Some(it.postings[self.part].as_ref()?.cursor()))
+    }
+
     pub fn span(
         &self,
         slots: &[Slot<'_>],
         span: &Span,
+        scorer: &Scorer,
         within: Within<'_>,
     ) -> Result<Vec<Occurrences>> {
-        let mut candidates = Union::new(self.documents());
-        for postings in slots.iter().filter_map(|slot| slot.postings[self.part]) {
-            candidates.add(&self.postings(postings, within, |_| 0.0)?);
-        }
-        let mut cursors: Vec<_> = slots
-            .iter()
-            .map(|slot| Some(slot.postings[self.part]?.cursor()))
-            .collect();
+        let mut cursors = Vec::from_iter(self.cursors(slots));
         let mut positions = vec![Vec::new(); slots.len()];
         let mut found = Vec::new();
-        for Match { number, .. } in candidates.finish(1) {
-            // Skip removed and masked documents, which must not trigger the limit error below.
-            if !self.corpus.parts[self.part].contains(number) {
+        for Match { number, .. } in self.with_any(slots, scorer, within, 0.0)? {
+            // Skip removed documents, which must not trigger the limit error below.
+            if self.corpus.parts[self.part].is_removed(number) {
                 continue;
             }
             let (mut norm, mut total) = (0, 0);
             for (cursor, out) in cursors.iter_mut().zip(&mut positions) {
                 out.clear();
                 if let Some(cursor) = cursor
-                    && cursor.seek(number)
+                    && cursor.seek(number) == Some(number)
                 {
-                    total += cursor.frequency as usize;
+                    total += cursor.details().0 as usize;
                     if total > SPAN_POSITIONS_MAX {
                         return Err(invalid(format!(
                             "the terms of a span occur more than {SPAN_POSITIONS_MAX} times in one document"
                         )));
                     }
                     cursor.read_positions(out);
-                    norm = cursor.norm;
+                    norm = cursor.details().1;
                 }
             }
             self.corpus.poll(slots.len() + total)?;
@@ -184,16 +235,67 @@ impl Evaluator<'_> {
     }
 }
 
+fn places(groups: &[&[Slot<'_>]]) -> Vec<Place> {
+    let (mut next_with_terms, mut places) = (BTreeMap::new(), Vec::new());
+    for (at, group) in groups.iter().enumerate().rev() {
+        let terms = Vec::from_iter(group.iter().map(|it| &it.term));
+        let (source, next) = next_with_terms.entry(terms).or_insert((at, None));
+        places.push(Place {
+            offset: group[0].offset,
+            repeated_by: next.replace(at),
+            source: *source,
+        });
+    }
+    places.reverse();
+    places
+}
+
+/// Replaces `out` with the positions of any of the terms in the row `number`.
+#[inline]
+fn read_positions(terms: &mut [Cursor<'_>], number: u32, out: &mut Vec<u32>, more: &mut Vec<u32>) {
+    if let [only] = terms {
+        return only.read_positions(out);
+    }
+    out.clear();
+    for cursor in terms {
+        if cursor.seek(number) == Some(number) {
+            cursor.read_positions(more);
+            out.append(more);
+        }
+    }
+    out.sort_unstable();
+    out.dedup();
+}
+
 impl Window<'_> {
+    /// Counts the occurrences of a phrase without slop and without repeated terms.
+    fn exact_frequency(self) -> f32 {
+        self.chosen.fill(0);
+        let is_start = |first: &&u32| {
+            let others = self.slots.iter().zip(self.positions).zip(&mut *self.chosen);
+            others.skip(1).all(|((slot, positions), at)| {
+                let wanted = first.saturating_add(slot.offset - self.slots[0].offset);
+                *at += positions[*at..]
+                    .iter()
+                    .take_while(|it| **it < wanted)
+                    .count();
+                let is_there = positions.get(*at) == Some(&wanted);
+                *at += usize::from(is_there);
+                is_there
+            })
+        };
+        self.positions[0].iter().filter(is_start).count() as f32
+    }
+
     /// The start position of the phrase that this slot's chosen position implies.
     fn start(&self, slot: usize) -> i64 {
-        i64::from(self.positions[self.sources[slot]][self.chosen[slot]])
+        i64::from(self.positions[self.slots[slot].source][self.chosen[slot]])
             - i64::from(self.slots[slot].offset)
     }
 
     /// Moves later slots with the same term past `slot`. False if a slot has no position left.
     fn separate_repeats(&mut self, mut slot: usize) -> bool {
-        while self.chosen[slot] < self.positions[self.sources[slot]].len() {
+        while self.chosen[slot] < self.positions[self.slots[slot].source].len() {
             match self.slots[slot].repeated_by {
                 Some(next) if self.chosen[next] <= self.chosen[slot] => {
                     self.chosen[next] = self.chosen[slot] + 1;

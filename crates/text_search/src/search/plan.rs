@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
+use search_segments::{Field, Impacts, PACK, Postings, Totals, ValueRange, decode_length};
+
 use super::corpus::PerPart;
+use super::row_set::RowSet;
 use crate::definition::Detail;
-use crate::index::{Column, Postings, Totals, ValueRange, decode_length};
 use crate::query::geo::GeoTest;
 use crate::query::operator::Origin;
 use crate::query::score::Function;
@@ -35,13 +37,11 @@ pub(super) enum Plan<'a> {
         span: &'a Span,
         scorer: Scorer,
     },
-    /// The documents with any of these terms, with score 1.
-    AnyTerm(PerPart<Vec<&'a Postings>>),
-    /// The documents in any of these lists, with score 1.
-    AnyField(PerPart<Vec<&'a [u32]>>),
+    /// The documents in these sets, with score 1.
+    Rows(PerPart<RowSet<'a>>),
     /// The documents that have a value in one of `ranges` and that pass `test`.
     Values {
-        columns: PerPart<Option<&'a Column>>,
+        columns: PerPart<Option<Field<'a>>>,
         ranges: Box<[ValueRange]>,
         test: ValueTest<'a>,
     },
@@ -56,11 +56,9 @@ pub(super) enum Plan<'a> {
 /// One term of a query.
 pub(super) struct Slot<'a> {
     pub term: String,
-    pub postings: PerPart<Option<&'a Postings>>,
-    /// The term's position within its phrase.
+    pub postings: PerPart<Option<Postings<'a>>>,
+    /// The term's position within its phrase. Slots with the same offset are alternatives.
     pub offset: u32,
-    /// The next slot of the phrase with the same term.
-    pub repeated_by: Option<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -89,7 +87,7 @@ pub(super) struct Boolean<'a> {
 
 pub(super) struct NumberField<'a> {
     pub kind: Kind,
-    pub columns: PerPart<Option<&'a Column>>,
+    pub columns: PerPart<Option<Field<'a>>>,
 }
 
 /// The statistics and settings of a field that BM25 uses.
@@ -132,13 +130,10 @@ impl<'a> Plan<'a> {
     }
 }
 
-impl NumberField<'_> {
-    /// The field's greatest value in the document `number`.
-    pub fn get(&self, part: usize, number: u32) -> Option<f64> {
-        Some(
-            self.kind
-                .decode_number(self.columns[part]?.values_of(number).next_back()?),
-        )
+impl Slot<'_> {
+    /// The number of postings in a part.
+    pub fn count(&self, part: usize) -> u32 {
+        self.postings[part].as_ref().map_or(0, Postings::count)
     }
 }
 
@@ -184,7 +179,30 @@ impl Scorer {
     /// encoded field length.
     #[inline]
     pub fn score(&self, frequency: f32, norm: u8) -> f32 {
+        self.saturate(frequency * self.field.inverse_norms[usize::from(norm)])
+    }
+
+    /// The upper bound of the scores in a pack.
+    #[inline]
+    pub fn best(&self, impacts: Impacts) -> f32 {
+        let weighted = impacts.map(|it| it.0 as f32 * self.field.inverse_norms[usize::from(it.1)]);
+        self.saturate(weighted.into_iter().fold(0.0, f32::max))
+    }
+
+    /// The table is read in a loop of its own, so that the divisions are vectorized.
+    #[inline]
+    pub fn score_all(&self, frequencies: &[u32], norms: &[u32], scores: &mut [f32; PACK]) {
+        for (score, norm) in scores.iter_mut().zip(norms) {
+            *score = self.field.inverse_norms[usize::from(*norm as u8)];
+        }
+        for (score, frequency) in scores.iter_mut().zip(frequencies) {
+            *score = self.saturate(*frequency as f32 * *score);
+        }
+    }
+
+    #[inline]
+    fn saturate(&self, weighted_frequency: f32) -> f32 {
         let weight = self.weight();
-        weight - weight / (1.0 + frequency * self.field.inverse_norms[usize::from(norm)])
+        weight - weight / (1.0 + weighted_frequency)
     }
 }

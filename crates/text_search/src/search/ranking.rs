@@ -8,12 +8,13 @@ use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 use bson::RawDocument;
+use search_segments::{Column, Field};
 
-use super::corpus::{Corpus, PerPart, Searched};
+use super::corpus::{Corpus, PerPart};
 use super::plan::Match;
-use super::{Hit, Part, Position, Wanted};
+use super::{Hit, Position};
 use crate::definition::{FieldType, ValueType};
-use crate::index::{Column, Leaf, each_leaf};
+use crate::index::{Leaf, each_leaf};
 use crate::query::order::{Order, SortField};
 use crate::syntax::{Result, invalid};
 use crate::value::{Kind, Scalar};
@@ -21,147 +22,126 @@ use crate::value::{Kind, Scalar};
 /// Only this many leading bytes of a string are compared, which bounds the size of a sort key and
 /// of a sequence token.
 const SORTED_BYTES_MAX: usize = 8192;
-/// The limit on the sort keys that are held at once if they include strings from documents. Other
-/// keys are no larger than the columns, which `--search-memory` limits.
+/// The limit on the sort keys that are held at once if they include strings from documents.
 const READ_KEYS_BYTES_MAX: usize = 64 << 20;
 
 /// The columns of a sort field, in ascending order of type.
-type SortColumns<'a> = Vec<(Kind, PerPart<Option<&'a Column>>)>;
+type SortColumns<'a> = Vec<(Kind, PerPart<Option<Field<'a>>>)>;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     /// The sort key, inverted for `searchBefore`.
     key: Vec<u8>,
+    document_key: Box<[u8]>,
     part: usize,
     number: u32,
     score_bits: u32,
 }
 
 /// A top-k collector: the first `limit` entries after `start` among those offered so far.
-struct Leading<'a> {
+pub(super) struct Ranking<'a> {
+    corpus: Corpus<'a>,
     order: &'a Order,
+    /// For each sort field, its columns, and the field whose strings are read from the documents.
+    fields: Vec<(SortColumns<'a>, PerPart<Option<Field<'a>>>)>,
     limit: usize,
     start: Option<Vec<u8>>,
     /// A max-heap, so the entry that sorts last is evicted first.
     heap: BinaryHeap<Entry>,
     /// The total size of the keys in the heap.
     key_bytes: usize,
+    has_read_documents: bool,
     /// The lowest score that can still enter the heap. Only raised when sorting by descending
     /// score.
-    score_min: f32,
+    pub score_min: f32,
 }
 
-pub(super) fn rank(
-    corpus: &Corpus<'_>,
-    order: &Order,
-    matches: &[Vec<Match>],
-    wanted: Wanted,
-    after: Option<&Position>,
-    parts: &[Part<'_>],
-) -> Result<(Vec<Hit>, Option<Position>)> {
-    let columns: Vec<_> = order
-        .fields
-        .iter()
-        .map(|it| sort_columns(corpus, it))
-        .collect::<Result<_>>()?;
-    let limit = wanted.hits.unwrap_or(usize::MAX);
-    if limit == 0 {
-        return Ok((Vec::new(), None));
+/// Reads one sort field in one part.
+struct SortReader<'a> {
+    field: &'a SortField,
+    columns: Vec<(Kind, Column<'a>)>,
+    texts: Option<Column<'a>>,
+}
+
+impl<'a> Ranking<'a> {
+    pub fn new(
+        corpus: Corpus<'a>,
+        order: &'a Order,
+        limit: usize,
+        after: Option<&Position>,
+    ) -> Result<Ranking<'a>> {
+        let fields = (order.fields.iter().enumerate()).map(|(at, field)| {
+            Ok((
+                sort_columns(&corpus, field)?,
+                only_as_text(&corpus, order, at),
+            ))
+        });
+        let mut start = order.start.clone();
+        (start.iter_mut()).for_each(|start| invert_if(order.is_reversed, start));
+        Ok(Ranking {
+            corpus,
+            order,
+            fields: fields.collect::<Result<_>>()?,
+            limit,
+            start: after.map(|it| it.0.clone()).or(start),
+            heap: BinaryHeap::new(),
+            key_bytes: 0,
+            has_read_documents: false,
+            score_min: 0.0,
+        })
     }
-    let texts: Vec<_> = (0..order.fields.len())
-        .map(|position| only_as_text(corpus, order, position))
-        .collect();
-    let mut start = order.start.clone();
-    start
-        .iter_mut()
-        .for_each(|start| invert_if(order.is_reversed, start));
-    let mut leading = Leading {
-        order,
-        limit,
-        start: after.map(|it| it.0.clone()).or(start),
-        heap: BinaryHeap::new(),
-        key_bytes: 0,
-        score_min: 0.0,
-    };
-    let (mut key, mut has_read) = (Vec::new(), false);
-    for (part, matches) in matches.iter().enumerate() {
-        'matches: for found in matches {
-            if found.score < leading.score_min {
+
+    pub fn add(&mut self, part: usize, matches: &[Match]) -> Result<()> {
+        if self.limit == 0 || matches.is_empty() {
+            return Ok(());
+        }
+        self.raise_score_min(matches);
+        let (mut readers, mut keys) =
+            (self.readers(part), self.corpus.parts[part].segment().keys());
+        let (mut key, is_by_score) = (
+            Vec::new(),
+            self.order.leads_with_best_score() && readers.len() == 1,
+        );
+        self.corpus.poll(4 * matches.len())?;
+        for found in matches {
+            if found.score < self.score_min {
+                continue;
+            }
+            // With a constant score, nearly every match ends here.
+            if let Some(last) = self.last()
+                && is_by_score
+                && last.score_bits == found.score.to_bits()
+                && *key_of(&mut keys, found) >= *last.document_key
+            {
                 continue;
             }
             key.clear();
-            for ((field, columns), texts) in order.fields.iter().zip(&columns).zip(&texts) {
-                let mut string = None;
-                if texts[part].binary_search(&found.number).is_ok() {
-                    // Read the document only if the earlier fields have not ruled it out.
-                    if !leading.has_room_for(&key) {
-                        corpus.poll(8 + key.len())?;
-                        continue 'matches;
-                    }
-                    has_read = true;
-                    let document = (parts[part].document)(found.number)
-                        .ok_or_else(|| invalid("a matching document cannot be read"))?;
-                    corpus.poll(document.as_bytes().len())?;
-                    string = extreme_string(corpus, field, &document);
-                }
-                let start = key.len();
-                push_sort_value(field, columns, part, *found, string.as_deref(), &mut key);
-                invert_if(field.descends != order.is_reversed, &mut key[start..]);
+            self.push_sort_values(&mut readers, &mut keys, found, &mut key)?;
+            self.corpus.poll(8 + key.len())?;
+            // Most matches are rejected on their sort values alone, without reading their key.
+            let precedes = |start: &Vec<u8>| key < *start && !start.starts_with(&key);
+            if self.has_room_for(&key) && !self.start.as_ref().is_some_and(precedes) {
+                self.offer(&mut key, key_of(&mut keys, found), part, found);
             }
-            corpus.poll(8 + key.len())?;
-            // Most matches are rejected on their sort values alone, without looking up their
-            // document's key.
-            if leading.has_room_for(&key) {
-                let values_end = key.len();
-                push_terminated((parts[part].key)(found.number), &mut key);
-                invert_if(order.is_reversed, &mut key[values_end..]);
-                leading.offer(&key, part, *found);
-            }
-            if has_read && leading.key_bytes > READ_KEYS_BYTES_MAX {
+            if self.has_read_documents && self.key_bytes > READ_KEYS_BYTES_MAX {
                 return Err(invalid(format!(
                     "the sort keys exceed {READ_KEYS_BYTES_MAX} bytes; add or lower a $limit, or \
                      map the sorted strings as \"token\""
                 )));
             }
         }
-    }
-    let last = leading.heap.peek().map(|it| Position(it.key.clone()));
-    Ok((leading.into_hits(wanted.sequence_tokens), last))
-}
-
-impl Leading<'_> {
-    fn has_room_for(&self, key: &[u8]) -> bool {
-        self.heap.len() < self.limit || self.heap.peek().is_some_and(|last| *key < *last.key)
+        Ok(())
     }
 
-    fn offer(&mut self, key: &[u8], part: usize, found: Match) {
-        if !self.has_room_for(key) || self.start.as_deref().is_some_and(|start| key <= start) {
-            return;
-        }
-        if self.heap.len() == self.limit {
-            self.key_bytes -= self.heap.pop().map_or(0, |last| last.key.len());
-        }
-        self.key_bytes += key.len();
-        self.heap.push(Entry {
-            key: key.to_vec(),
-            part,
-            number: found.number,
-            score_bits: found.score.to_bits(),
-        });
-        if self.order.leads_with_best_score() && self.heap.len() == self.limit {
-            self.score_min = self
-                .heap
-                .peek()
-                .map_or(0.0, |last| f32::from_bits(last.score_bits));
-        }
-    }
-
-    fn into_hits(self, with_tokens: bool) -> Vec<Hit> {
+    /// The hits in order, and the place of the last.
+    pub fn finish(self, with_tokens: bool) -> (Vec<Hit>, Option<Position>) {
+        let last = self.heap.peek().map(|it| Position(it.key.clone()));
         let mut entries = self.heap.into_vec();
         entries.sort_unstable();
         let hit = |mut entry: Entry| {
             invert_if(self.order.is_reversed, &mut entry.key);
             Hit {
+                key: entry.document_key,
                 part: entry.part,
                 number: entry.number,
                 score: f32::from_bits(entry.score_bits),
@@ -169,8 +149,104 @@ impl Leading<'_> {
                 score_details: None,
             }
         };
-        entries.into_iter().map(hit).collect()
+        (entries.into_iter().map(hit).collect(), last)
     }
+
+    /// Saves reading the keys of matches that later ones in the same list would evict.
+    fn raise_score_min(&mut self, matches: &[Match]) {
+        if self.start.is_some()
+            || !self.order.leads_with_best_score()
+            || matches.len() * 4 < self.limit
+        {
+            return;
+        }
+        let better = matches.iter().filter(|it| it.score > self.score_min);
+        let mut scores = Vec::from_iter(better.map(|it| it.score.to_bits()));
+        scores.extend(self.heap.iter().map(|it| it.score_bits));
+        if let Some(worse) = scores.len().checked_sub(self.limit) {
+            self.score_min = f32::from_bits(*scores.select_nth_unstable(worse).1);
+        }
+    }
+
+    fn readers(&self, part: usize) -> Vec<SortReader<'a>> {
+        let column = |fields: &PerPart<Option<Field<'a>>>| Some((*fields.get(part)?)?.column());
+        let fields = self.order.fields.iter().zip(&self.fields);
+        let readers = fields.map(|(field, (columns, texts))| SortReader {
+            field,
+            columns: Vec::from_iter(columns.iter().filter_map(|it| Some((it.0, column(&it.1)?)))),
+            texts: column(texts),
+        });
+        readers.collect()
+    }
+
+    /// Ends early if the values so far leave the match no room.
+    fn push_sort_values(
+        &mut self,
+        readers: &mut [SortReader<'_>],
+        keys: &mut Column<'_>,
+        found: &Match,
+        key: &mut Vec<u8>,
+    ) -> Result<()> {
+        for SortReader {
+            field,
+            columns,
+            texts,
+        } in readers
+        {
+            if !key.is_empty() && !self.has_room_for(key) {
+                break;
+            }
+            let mut string = None;
+            if texts.as_mut().and_then(|it| it.next_row(found.number)) == Some(found.number) {
+                self.has_read_documents = true;
+                let document = (self.corpus.source.document)(key_of(keys, found))
+                    .ok_or_else(|| invalid("a matching document cannot be read"))?;
+                self.corpus.poll(document.as_bytes().len())?;
+                string = extreme_string(&self.corpus, field, &document);
+            }
+            let start = key.len();
+            push_sort_value(field, columns, *found, string.as_deref(), key);
+            invert_if(field.descends != self.order.is_reversed, &mut key[start..]);
+        }
+        Ok(())
+    }
+
+    /// The entry that a new one would evict.
+    fn last(&self) -> Option<&Entry> {
+        self.heap.peek().filter(|_| self.heap.len() == self.limit)
+    }
+
+    fn has_room_for(&self, key: &[u8]) -> bool {
+        self.last().is_none_or(|last| *key < *last.key)
+    }
+
+    fn offer(&mut self, key: &mut Vec<u8>, document_key: &[u8], part: usize, found: &Match) {
+        let values_end = key.len();
+        push_terminated(document_key, key);
+        invert_if(self.order.is_reversed, &mut key[values_end..]);
+        if !self.has_room_for(key) || self.start.as_ref().is_some_and(|start| *key <= *start) {
+            return;
+        }
+        if self.heap.len() == self.limit {
+            self.key_bytes -= self.heap.pop().map_or(0, |last| last.key.len());
+        }
+        self.key_bytes += key.len();
+        self.heap.push(Entry {
+            key: key.clone(),
+            document_key: document_key.into(),
+            part,
+            number: found.number,
+            score_bits: found.score.to_bits(),
+        });
+        if let Some(last) = self.last().filter(|_| self.order.leads_with_best_score()) {
+            self.score_min = self.score_min.max(f32::from_bits(last.score_bits));
+        }
+    }
+}
+
+#[inline]
+fn key_of<'k>(keys: &'k mut Column<'_>, found: &Match) -> &'k [u8] {
+    keys.values_of(found.number).next().unwrap_or_default()
 }
 
 fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumns<'a>> {
@@ -189,15 +265,19 @@ fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumn
     types.sort_by_key(|it| it.kind as u8);
     let columns = types
         .iter()
-        .map(|it| (it.kind, corpus.columns(&it.field_name(path))));
+        .map(|it| (it.kind, corpus.fields(&it.field_name(path))));
     Ok(columns
         .filter(|(_, columns)| columns.iter().any(Option::is_some))
         .collect())
 }
 
-/// For each part, the documents whose strings in a sort field are indexed only as text, as with a
-/// dynamic mapping. No column has these strings, so they are read from the documents.
-fn only_as_text<'a>(corpus: &Corpus<'a>, order: &Order, position: usize) -> PerPart<&'a [u32]> {
+/// The text field of a sort field whose strings are indexed only as text, as with a dynamic mapping;
+/// otherwise empty. No column has these strings, so they are read from the documents.
+fn only_as_text<'a>(
+    corpus: &Corpus<'a>,
+    order: &Order,
+    position: usize,
+) -> PerPart<Option<Field<'a>>> {
     let field = &order.fields[position];
     let name = field.path.as_deref().filter(|path| {
         // The document's key, which breaks ties, is an ascending `_id`.
@@ -206,15 +286,9 @@ fn only_as_text<'a>(corpus: &Corpus<'a>, order: &Order, position: usize) -> PerP
         let mut types = corpus.definition.value_types(path);
         !is_tie_breaker && !types.any(|it| it.kind == Kind::Token && !it.is_facet_only)
     });
-    let name = name.map(|path| Kind::Text.field_name(path, ""));
-    // Only the field itself counts, not its `multi` variants, whose names begin with its name.
-    let numbers = |part: &Searched<'a>| {
-        let name = name.as_deref()?;
-        let (first, numbers) = part.index.fields_under(name).next()?;
-        (first == name).then_some(numbers)
-    };
-    let parts = corpus.parts.iter();
-    parts.map(|part| numbers(part).unwrap_or(&[])).collect()
+    name.map_or_else(Vec::new, |path| {
+        corpus.fields(&Kind::Text.field_name(path, ""))
+    })
 }
 
 /// The string of `document` by which it sorts, among those that are indexed as text in `field`.
@@ -243,8 +317,7 @@ fn extreme_string(
 /// ascending order, and by its greatest in descending order. `string` is a value that no column has.
 fn push_sort_value(
     field: &SortField,
-    columns: &SortColumns<'_>,
-    part: usize,
+    columns: &mut [(Kind, Column<'_>)],
     found: Match,
     string: Option<&[u8]>,
     key: &mut Vec<u8>,
@@ -254,8 +327,8 @@ fn push_sort_value(
         key.extend(found.score.to_bits().to_be_bytes());
     } else {
         let missing = if field.missing_is_highest { u8::MAX } else { 0 };
-        let extremes = columns.iter().filter_map(|(kind, columns)| {
-            let mut values = columns[part]?.values_of(found.number);
+        let extremes = columns.iter_mut().filter_map(|(kind, column)| {
+            let mut values = column.values_of(found.number);
             let value = if field.descends {
                 values.next_back()
             } else {

@@ -304,7 +304,7 @@ impl Binary {
 }
 
 /// The distance between unit vectors at an angle of `share * π`. This is a Taylor polynomial,
-/// because `f32::sin` differs between platforms.
+/// because the standard sine differs between platforms.
 #[inline]
 fn chord(share: f32) -> f32 {
     let angle = share * std::f32::consts::PI;

@@ -41,7 +41,13 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("text_analysis", &[]),
     (
         "text_search",
-        &["document", "geometry", "search_syntax", "text_analysis"],
+        &[
+            "search_segments",
+            "document",
+            "geometry",
+            "search_syntax",
+            "text_analysis",
+        ],
     ),
     (
         "search",
@@ -51,6 +57,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "query",
             "query_language",
             "state_machine",
+            "search_segments",
             "text_search",
             "vector_search",
         ],

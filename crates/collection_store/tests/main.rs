@@ -8,6 +8,7 @@ mod embedding;
 mod natural_order;
 mod search;
 mod search_indexes;
+mod search_operators;
 mod transactions;
 
 use std::time::{Duration, Instant};

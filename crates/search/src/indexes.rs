@@ -15,6 +15,7 @@ use crate::history::Host;
 use crate::index::Index;
 use crate::indexer::Driver;
 use crate::registry::{Registered, Registry};
+use crate::searching::SynonymCache;
 use crate::store::Store;
 
 /// The number of pauses after which a wait for the change history is abandoned. The history trails
@@ -36,6 +37,7 @@ pub struct SearchIndexes {
     /// Searches take turns to analyze large documents.
     pub(crate) large_analysis: Mutex<()>,
     pub(crate) sizes: BatchSizes,
+    pub(crate) synonyms: SynonymCache,
     pub(crate) registry: Mutex<Registry>,
     /// Held during a step, so that [`SearchIndexes::close`] can wait for it.
     stepping: Mutex<()>,
@@ -62,6 +64,7 @@ impl SearchIndexes {
             document_bytes_max: Builder::BYTES_MAX / 4 * 3,
             large_analysis: Mutex::default(),
             sizes: BatchSizes::for_memory(memory_bytes_max),
+            synonyms: SynonymCache::default(),
             registry: Mutex::default(),
             stepping: Mutex::default(),
         };

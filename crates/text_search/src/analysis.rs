@@ -1,5 +1,6 @@
 //! The parts of the `text_analysis` crate that indexes and queries use.
 
 pub(crate) use text_analysis::{
-    Analyzer, Grams, Sink, Token, Tokenization, first_chars, lowercase, push_lowercase,
+    Analyzer, Budget as AnalysisBudget, Grams, Sink, Token, Tokenization, first_chars, lowercase,
+    push_lowercase,
 };

@@ -23,10 +23,12 @@ mod definition;
 mod index;
 mod query;
 mod search;
+mod synonyms;
 mod value;
 
 use search_syntax as syntax;
 
 pub use definition::Definition;
-pub use query::{Query, Stage};
-pub use search::{Hit, Position, Presenter, Results, Source, Wanted, search};
+pub use query::{Nearest, Query, Stage};
+pub use search::{Hit, Position, Presenter, Results, Selection, Source, Wanted, search};
+pub use synonyms::{SynonymMapping, Synonyms};

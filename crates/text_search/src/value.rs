@@ -30,9 +30,8 @@ impl Kind {
         name
     }
 
-    /// Replaces `name` with the [`Kind::field_name`].
+    /// Appends the [`Kind::field_name`] to `name`.
     pub fn write_field_name(self, path: &str, variant: &str, name: &mut String) {
-        name.clear();
         name.push_str(path);
         name.push('\0');
         name.push(char::from(self as u8));

@@ -22,7 +22,7 @@ fn invalid_definitions_name_the_cause() {
         ),
         (
             rawdoc! { "mappings": {}, "synonyms": [{}] },
-            r#""definition.synonyms" is not supported"#,
+            r#""definition.synonyms.0" requires "name""#,
         ),
         (
             with(rawbson!({ "type": "text" })),
@@ -68,8 +68,8 @@ fn invalid_queries_name_the_cause() {
             r#"unrecognized field "txet"; expected one of"#,
         ),
         (
-            rawdoc! { "knnBeta": {} },
-            r#""$search.knnBeta" is not supported"#,
+            rawdoc! { "compound": { "must": { "knnBeta": {} } } },
+            r#""$search.compound.must.knnBeta" is allowed only at the top level"#,
         ),
         (
             rawdoc! { "compound": { "must": [{ "text": { "path": "f" } }] } },

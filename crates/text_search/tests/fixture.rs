@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, key_encoding, raw};
 use search_segments::{Builder, Part, Segment};
-use text_search::{Definition, Query, Results, Source, Stage, Wanted, search};
+use text_search::{Definition, Query, Results, Source, Stage, Synonyms, Wanted, search};
 
 pub const EVERYTHING: Wanted = Wanted {
     hits: None,
@@ -17,6 +17,7 @@ pub struct Fixture {
     pub definition: Arc<Definition>,
     pub part: Part,
     pub documents: Vec<RawDocumentBuf>,
+    pub synonyms: Vec<(&'static str, Arc<Synonyms>)>,
 }
 
 pub fn key(document: &RawDocument) -> Vec<u8> {
@@ -45,6 +46,7 @@ impl Fixture {
             definition,
             part,
             documents,
+            synonyms: Vec::new(),
         }
     }
 
@@ -53,8 +55,21 @@ impl Fixture {
         self.part.remove(&found.expect("it is indexed"));
     }
 
+    /// The position in `documents` of the row `number`.
+    pub fn position(&self, number: u32) -> usize {
+        if self.part.segment().rows() as usize == self.documents.len() {
+            return number as usize;
+        }
+        let mut before = 0;
+        self.part
+            .segment()
+            .keys()
+            .each_row(0..number, |_, _, _| before += 1);
+        before
+    }
+
     pub fn id(&self, number: u32) -> i32 {
-        self.documents[number as usize]
+        self.documents[self.position(number)]
             .get_i32("_id")
             .expect("ids are integers")
     }
@@ -95,6 +110,8 @@ pub fn search_all(
         definition: &fixtures[0].definition,
         parts: &Vec::from_iter(fixtures.iter().map(|it| it.part.clone())),
         document: &document,
+        synonyms: &fixtures[0].synonyms,
+        nearest: &[],
         reads: &|_| {},
         stop,
     };

@@ -6,10 +6,12 @@
 )]
 
 mod analyzers;
+mod embedded;
 mod errors;
 mod fixture;
 mod limits;
 mod manual;
 mod model;
 mod properties;
+mod synonyms;
 mod tables;

@@ -182,3 +182,90 @@ fn the_edges_of_polygons_are_straight_on_the_map() {
     assert_eq!(points.ids(&shape("intersects", &crossed)), [0, 2]);
     assert!(bands.search(&shape("intersects", &crossed)).is_err());
 }
+
+#[test]
+fn polygons_across_the_antimeridian_or_around_a_pole_stay_on_the_sphere() {
+    let geo = || rawbson!({ "type": "geo", "indexShapes": true });
+    let points = [(179, 0), (0, 0), (20, 88)]
+        .map(|(x, y)| rawbson!({ "type": "Point", "coordinates": [x, y] }));
+    for (ring, inside) in [
+        (
+            rawbson!([[170, -5], [-170, -5], [-170, 5], [170, 5], [170, -5]]),
+            0,
+        ),
+        (rawbson!([[0, 70], [120, 70], [-120, 70], [0, 70]]), 2),
+        (rawbson!([[0, 70], [40, 70], [0, 90], [0, 70]]), 2),
+    ] {
+        let polygon = rawbson!({ "type": "Polygon", "coordinates": [ring] });
+        let within = rawdoc! { "geoWithin": { "path": "f", "geometry": polygon.clone() } };
+        assert_eq!(mapped(geo(), points.clone()).ids(&within), [inside]);
+        let stored = mapped(geo(), [polygon]);
+        for (at, point) in (0..).zip(&points) {
+            for relation in ["contains", "intersects"] {
+                let shape =
+                    rawdoc! { "path": "f", "relation": relation, "geometry": point.clone() };
+                assert_eq!(
+                    stored.ids(&rawdoc! { "geoShape": shape }).is_empty(),
+                    at != inside
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn autocomplete_favors_exact_matches_in_a_string_field() {
+    let ids = |mapping| {
+        mapped(mapping, ["teal", "tea for two"].map(RawBson::from))
+            .ids(&rawdoc! { "autocomplete": { "path": "f", "query": "tea" } })
+    };
+    assert_eq!(ids(rawbson!({ "type": "autocomplete" })), [0, 1]);
+    assert_eq!(
+        ids(rawbson!([{ "type": "autocomplete" }, { "type": "string" }])),
+        [1, 0]
+    );
+}
+
+#[test]
+fn a_word_that_the_searched_field_lacks_is_highlighted_in_others() {
+    let fixture = dynamic([rawdoc! { "_id": 0, "f": "tea", "g": "a kettle" }]);
+    assert_eq!(
+        highlights(&fixture, text("tea kettle"), "g".into()).0,
+        ["g:kettle"]
+    );
+}
+
+#[test]
+fn more_like_this_uses_every_analyzer() {
+    let english = rawdoc! { "type": "string", "analyzer": "lucene.english" };
+    let fixture = mapped(
+        rawbson!({ "type": "string", "multi": { "stems": english } }),
+        ["kettle", "kettles", "pot"].map(RawBson::from),
+    );
+    assert_eq!(
+        fixture.ids(&rawdoc! { "moreLikeThis": { "like": { "f": "kettles" } } }),
+        [1, 0]
+    );
+}
+
+#[test]
+fn a_wildcard_is_folded_like_its_field() {
+    let folding = rawdoc! { "name": "a", "tokenizer": { "type": "standard" }, "tokenFilters": [{ "type": "icuFolding" }] };
+    let definition =
+        rawdoc! { "analyzer": "a", "analyzers": [folding], "mappings": { "dynamic": true } };
+    let fixture = Fixture::new(&definition, [rawdoc! { "_id": 0, "f": "two cafés" }]);
+    let search =
+        rawdoc! { "wildcard": { "path": "f", "query": "C?FÉ*", "allowAnalyzedField": true } };
+    assert_close(&scores(&fixture, search), &[1.0]);
+}
+
+#[test]
+fn an_undefined_logarithm_makes_the_score_zero() {
+    let sum = rawdoc! { "add": [{ "log": { "path": "f" } }, { "constant": 3 }] };
+    let search = rawdoc! { "exists": { "path": "f", "score": { "function": sum } } };
+    let fixture = mapped(
+        rawbson!({ "type": "number" }),
+        [10, 0, -5].map(RawBson::from),
+    );
+    assert_close(&scores(&fixture, search), &[4.0, 0.0, 0.0]);
+}

@@ -6,7 +6,11 @@ use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use splitmix::Random;
 
 pub fn definition() -> RawDocumentBuf {
-    rawdoc! { "mappings": { "dynamic": true, "fields": { "tag": { "type": "token" } } } }
+    let fields = (0..2).fold(rawdoc! { "tag": { "type": "token" } }, |fields, _| {
+        let children = rawdoc! { "type": "embeddedDocuments", "dynamic": true, "fields": fields };
+        rawdoc! { "tag": { "type": "token" }, "e": children }
+    });
+    rawdoc! { "mappings": { "dynamic": true, "fields": fields } }
 }
 
 #[derive(Debug, Clone)]
@@ -16,6 +20,8 @@ pub struct Row {
     texts: [Option<Vec<String>>; 2],
     pub numbers: Vec<i32>,
     pub tags: Vec<String>,
+    /// The embedded documents in `e`.
+    children: Vec<Row>,
 }
 
 #[derive(Debug)]
@@ -45,6 +51,8 @@ pub enum Clause {
     Exists(usize),
     Near(i32),
     Boost(Box<Clause>),
+    /// A clause on the descendants this many levels below, and the aggregate of their scores.
+    Embedded(Box<Clause>, usize, &'static str),
     /// `must`, `filter`, `should`, `mustNot` and `minimumShouldMatch`.
     Compound([Vec<Clause>; 4], usize),
 }
@@ -88,6 +96,15 @@ fn number(random: &mut Random) -> i32 {
 
 impl Row {
     pub fn random(random: &mut Random, id: i32) -> Row {
+        Row::with_levels(random, id, 2)
+    }
+
+    fn with_levels(random: &mut Random, id: i32, levels: usize) -> Row {
+        let children_max = if levels > 0 && random.chance(1, 4) {
+            4
+        } else {
+            0
+        };
         // Enough numbers to fill several blocks of a column.
         let numbers_max = if random.chance(1, 4) { 300 } else { 2 };
         Row {
@@ -95,6 +112,9 @@ impl Row {
             texts: [8, 70].map(|words| random.chance(4, 5).then(|| list(random, 0, words, word))),
             numbers: list(random, 0, numbers_max, number),
             tags: list(random, 0, 2, word),
+            children: list(random, 0, children_max, |it| {
+                Row::with_levels(it, id, levels - 1)
+            }),
         }
     }
 
@@ -109,7 +129,21 @@ impl Row {
                 .iter()
                 .for_each(|words| document.append(name, words.join(" ")));
         }
+        document.append(
+            bson::cstr!("e"),
+            RawArrayBuf::from_iter(self.children.iter().map(Row::document)),
+        );
         document
+    }
+
+    fn descendants(&self, levels: usize) -> Vec<Row> {
+        if levels == 0 {
+            return vec![self.clone()];
+        }
+        self.children
+            .iter()
+            .flat_map(|it| it.descendants(levels - 1))
+            .collect()
     }
 
     fn words(&self, field: usize) -> &[String] {
@@ -119,6 +153,19 @@ impl Row {
 
 impl Clause {
     pub fn random(random: &mut Random, depth: usize) -> Clause {
+        Clause::with_levels(random, depth, 2)
+    }
+
+    fn with_levels(random: &mut Random, depth: usize, levels: usize) -> Clause {
+        if levels > 0 && random.chance(1, 5) {
+            let down = 1 + random.index(levels);
+            let inner = Box::new(Clause::with_levels(random, depth, levels - down));
+            return Clause::Embedded(
+                inner,
+                down,
+                ["sum", "maximum", "minimum", "mean"][random.index(4)],
+            );
+        }
         let field = random.index(2);
         match random.index(if depth == 0 { 9 } else { 16 }) {
             0 => Clause::Text {
@@ -144,13 +191,19 @@ impl Clause {
             6 => Clause::Tags(list(random, 1, 3, word)),
             7 => Clause::Exists(field),
             8 => Clause::Near(number(random)),
-            9 => Clause::Boost(Box::new(Clause::random(random, depth - 1))),
+            9 => Clause::Boost(Box::new(Clause::with_levels(random, depth - 1, levels))),
             _ => {
                 let mut clauses = [2, 1, 3, 1].map(|max| {
                     let max = max * random.index(2);
-                    list(random, 0, max, |random| Clause::random(random, depth - 1))
+                    list(random, 0, max, |random| {
+                        Clause::with_levels(random, depth - 1, levels)
+                    })
                 });
-                clauses[[0, 1, 2, 2, 3][random.index(5)]].push(Clause::random(random, depth - 1));
+                clauses[[0, 1, 2, 2, 3][random.index(5)]].push(Clause::with_levels(
+                    random,
+                    depth - 1,
+                    levels,
+                ));
                 let should_min = random.index(clauses[2].len() + 1);
                 Clause::Compound(clauses, should_min)
             }
@@ -177,8 +230,19 @@ impl Clause {
     }
 
     pub fn specification(&self) -> RawDocumentBuf {
-        let path = |field: &usize| format!("t{field}");
+        self.below("")
+    }
+
+    fn below(&self, prefix: &str) -> RawDocumentBuf {
+        let path = |field: &usize| format!("{prefix}t{field}");
+        let [n, tag] = ["n", "tag"].map(|name| format!("{prefix}{name}"));
         match self {
+            Clause::Embedded(inner, levels, aggregate) => {
+                let prefix = prefix.to_owned() + &"e.".repeat(*levels);
+                let (path, operator) = (prefix.trim_end_matches('.'), inner.below(&prefix));
+                let score = rawdoc! { "embedded": { "aggregate": *aggregate } };
+                rawdoc! { "embeddedDocument": { "path": path, "operator": operator, "score": score } }
+            }
             Clause::Text {
                 field,
                 words,
@@ -188,7 +252,7 @@ impl Clause {
                 rawdoc! { "text": { "path": path(field), "query": words.join(" "), "matchCriteria": criteria } }
             }
             Clause::AnyField(word) => {
-                rawdoc! { "text": { "path": { "wildcard": "t*" }, "query": &**word } }
+                rawdoc! { "text": { "path": { "wildcard": "*t*" }, "query": &**word } }
             }
             Clause::Fuzzy {
                 field,
@@ -209,15 +273,15 @@ impl Clause {
                 rawdoc! { "wildcard": { "path": path(field), "query": query, "allowAnalyzedField": true } }
             }
             Clause::Range(low, width) => {
-                rawdoc! { "range": { "path": "n", "gt": *low, "lte": low + width } }
+                rawdoc! { "range": { "path": n, "gt": *low, "lte": low + width } }
             }
-            Clause::Tags(tags) => rawdoc! { "in": { "path": "tag", "value": strings(tags) } },
+            Clause::Tags(tags) => rawdoc! { "in": { "path": tag, "value": strings(tags) } },
             Clause::Exists(field) => rawdoc! { "exists": { "path": path(field) } },
             Clause::Near(origin) => {
-                rawdoc! { "near": { "path": "n", "origin": *origin, "pivot": 7 } }
+                rawdoc! { "near": { "path": n, "origin": *origin, "pivot": 7 } }
             }
             Clause::Boost(inner) => {
-                rawdoc! { "compound": { "must": inner.specification(), "score": { "boost": { "value": 3 } } } }
+                rawdoc! { "compound": { "must": inner.below(prefix), "score": { "boost": { "value": 3 } } } }
             }
             Clause::Compound(clauses, should_min) => {
                 let mut body = rawdoc! { "minimumShouldMatch": *should_min as i32 };
@@ -231,7 +295,7 @@ impl Clause {
                 {
                     body.append(
                         name,
-                        RawArrayBuf::from_iter(clauses.iter().map(Clause::specification)),
+                        RawArrayBuf::from_iter(clauses.iter().map(|it| it.below(prefix))),
                     );
                 }
                 rawdoc! { "compound": body }
@@ -305,6 +369,7 @@ impl Clause {
             Clause::Near(origin) => each(rows, |row| {
                 Some(7.0 / f64::from(7 + row.numbers.iter().map(|it| it.abs_diff(*origin)).min()?))
             }),
+            Clause::Embedded(inner, levels, aggregate) => embedded(rows, inner, *levels, aggregate),
             Clause::Boost(inner) => inner
                 .scores(rows)
                 .into_iter()
@@ -313,6 +378,29 @@ impl Clause {
             Clause::Compound(clauses, should_min) => compound(rows, clauses, *should_min),
         }
     }
+}
+
+fn embedded(rows: &[Row], inner: &Clause, levels: usize, aggregate: &str) -> Scores {
+    let (mut parents, mut children) = (Vec::new(), Vec::new());
+    for (at, row) in rows.iter().enumerate() {
+        children.extend(row.descendants(levels));
+        parents.resize(children.len(), at);
+    }
+    let mut groups = BTreeMap::<usize, Vec<f64>>::new();
+    for (child, score) in inner.scores(&children) {
+        groups.entry(parents[child]).or_default().push(score);
+    }
+    let combine = |scores: Vec<f64>| match (aggregate, scores.iter().sum::<f64>()) {
+        (_, sum) if sum.is_nan() => sum,
+        ("maximum", _) => scores.into_iter().fold(0.0, f64::max),
+        ("minimum", sum) => scores.into_iter().fold(sum, f64::min),
+        ("mean", sum) => sum / scores.len() as f64,
+        (_, sum) => sum,
+    };
+    groups
+        .into_iter()
+        .map(|(row, scores)| (row, combine(scores)))
+        .collect()
 }
 
 fn compound(rows: &[Row], clauses: &[Vec<Clause>; 4], should_min: usize) -> Scores {

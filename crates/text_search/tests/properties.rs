@@ -34,7 +34,7 @@ fn matches_and_scores_equal_the_model() {
             assert!(hits.is_sorted_by(|a, b| (b.score, a.number) < (a.score, b.number)));
             let found: BTreeMap<_, _> = hits
                 .iter()
-                .map(|hit| (hit.number as usize, f64::from(hit.score)))
+                .map(|hit| (fixture.position(hit.number), f64::from(hit.score)))
                 .collect();
             assert!(found.keys().eq(expected.keys()), "seed {seed}: {clause:?}");
             for (found, expected) in found.values().zip(expected.values()) {
@@ -110,7 +110,7 @@ fn outcome(
     };
     let results = search_all(parts, specification, wanted, &|| false).unwrap();
     let hits = results.hits.into_iter().map(|hit| {
-        let document = &parts[hit.part].documents[hit.number as usize];
+        let document = &parts[hit.part].documents[parts[hit.part].position(hit.number)];
         let highlights = results.presenter.highlights(document);
         (
             parts[hit.part].id(hit.number),

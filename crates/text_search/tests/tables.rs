@@ -636,33 +636,3 @@ fn stored_source() {
         }
     }
 }
-
-#[test]
-fn embedded_documents_are_not_indexed_and_their_operators_are_rejected() {
-    let definition = rawdoc! { "mappings": { "dynamic": true, "fields": {
-        "a": { "type": "embeddedDocuments" },
-        "b": [{ "type": "embeddedDocuments", "dynamic": true, "storedSource": true }, { "type": "string" }],
-    } } };
-    let documents = [
-        rawdoc! { "_id": 0, "a": [{ "t": "x" }, "x", null], "b": [{ "t": "x" }] },
-        rawdoc! { "_id": 1, "b": ["x"] },
-        rawdoc! { "_id": 2, "c": [{ "t": "x" }] },
-    ];
-    let fixture = Fixture::new(&definition, documents);
-    let text = || rawdoc! { "text": { "path": { "wildcard": "*" }, "query": "x" } };
-    finds(&fixture, text(), &[1, 2]);
-    finds(&fixture, rawdoc! { "exists": { "path": "a" } }, &[]);
-    let embedded = || rawdoc! { "embeddedDocument": { "path": "b", "operator": text() } };
-    for specification in [
-        embedded(),
-        rawdoc! { "compound": { "mustNot": embedded() } },
-        rawdoc! { "facet": { "operator": embedded() } },
-        rawdoc! { "hasRoot": { "operator": text() } },
-        rawdoc! { "hasAncestor": { "ancestorPath": "b", "operator": text() } },
-        rawdoc! { "exists": { "path": "b" }, "returnScope": { "path": "b" } },
-        rawdoc! { "exists": { "path": "b", "score": { "embedded": {} } } },
-    ] {
-        let error = fixture.search(&specification).err().unwrap();
-        assert!(error.message.ends_with("is not supported"), "{error}");
-    }
-}

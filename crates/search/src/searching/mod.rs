@@ -1,7 +1,9 @@
 //! Answers the search stages as of a snapshot.
 
 mod catch_up;
+mod nearest;
 mod snapshot_segments;
+mod synonyms;
 mod text;
 mod vector;
 
@@ -21,6 +23,7 @@ use crate::history::read_changes;
 use crate::index::{Contents, Index, LOCK_POLL};
 use crate::indexes::SearchIndexes;
 use crate::segments::Segments;
+pub(crate) use synonyms::SynonymCache;
 
 /// Validates a stage's argument as far as is possible without the index definition.
 pub fn check_query(kind: SearchKind, specification: &RawDocument) -> Result<(), DocumentError> {

@@ -12,9 +12,9 @@ use state_machine::SearchIndexKind;
 use text_search::{Hit, Position, Presenter, Query, Results, Source, Stage, Wanted};
 
 use super::snapshot_segments::SnapshotSegments;
-use super::{Search, no_results};
+use super::{Search, nearest, no_results};
 use crate::definition::Mapping;
-use crate::documents::parsed;
+use crate::documents::{Key, parsed};
 
 /// The number of hits computed initially when there is no `$limit`. The search is repeated for the
 /// following hits only if the client reads further.
@@ -42,6 +42,14 @@ pub(super) fn run(
     let Some(search) = open(query.index_name(), SearchIndexKind::Search)? else {
         return Ok(no_results(query.meta_without_index()));
     };
+    let mut nearest = Vec::new();
+    if let Some(operator) = query.nearest()
+        && let Some(vectors) = open(query.index_name(), SearchIndexKind::VectorSearch)?
+    {
+        (nearest, _) = with_source(&search, &query, |text| {
+            nearest::find(&vectors, operator, text)
+        })?;
+    }
     let mut memory = MemoryShare::of_operation();
     let hits = match (request.kind, request.rows_wanted) {
         (SearchKind::TextMeta, _) => 0,
@@ -54,7 +62,7 @@ pub(super) fn run(
         sequence_tokens: request.wants_sequence_tokens,
     };
     memory.insist(hits * HIT_BYTES);
-    let (found, searched) = find(&search, &query, wanted, None)?;
+    let (found, searched) = find(&search, &query, &nearest, wanted, None)?;
     let statistics = request
         .wants_statistics
         .then(|| statistics(&search, &found, &searched));
@@ -68,6 +76,7 @@ pub(super) fn run(
         memory,
         search,
         query,
+        nearest,
     };
     rows.keep(found.hits, found.last, hits);
     Ok(SearchOutput {
@@ -88,6 +97,8 @@ fn page_hits(memory: &MemoryShare, found_hits: usize, hit_bytes: usize) -> usize
 struct Rows {
     search: Search,
     query: Query,
+    /// The documents of `knnBeta`. They are found once, as another vector search could differ.
+    nearest: Vec<(Key, f32)>,
     presenter: Presenter,
     hits: IntoIter<Hit>,
     /// The end of the current page; `None` if no hit follows it.
@@ -130,7 +141,13 @@ impl Rows {
             meta: false,
             sequence_tokens: self.wants_sequence_tokens,
         };
-        let (found, _) = find(&self.search, &self.query, wanted, Some(after))?;
+        let (found, _) = find(
+            &self.search,
+            &self.query,
+            &self.nearest,
+            wanted,
+            Some(after),
+        )?;
         self.keep(found.hits, found.last, hits);
         Ok(())
     }
@@ -165,14 +182,30 @@ impl Iterator for Rows {
 fn find(
     search: &Search,
     query: &Query,
+    nearest: &[(Key, f32)],
     wanted: Wanted,
     after: Option<&Position>,
 ) -> Result<(Results, SnapshotSegments), QueryError> {
+    let (results, searched) = with_source(search, query, |source| {
+        let source = Source { nearest, ..*source };
+        Ok(text_search::search(query, &source, wanted, after)?)
+    })?;
+    search.interrupt.examined(results.hits.len() as u64, 0);
+    Ok((results, searched))
+}
+
+/// Runs `read` on the snapshot's segments, and again if they prove unreadable or outdated.
+fn with_source<T>(
+    search: &Search,
+    query: &Query,
+    read: impl Fn(&Source<'_>) -> Result<T, QueryError>,
+) -> Result<(T, SnapshotSegments), QueryError> {
     let name = &search.name;
     let Mapping::Text(definition) = &search.definition.mapping else {
         let message = format!("search index '{name}' has type vectorSearch; use $vectorSearch");
         return Err(DocumentError::location(8, message).into());
     };
+    let synonyms = search.synonyms(definition, query)?;
     let (index, mut repairs) = (search.followed_index()?, 0);
     let mut predecessor = index
         .as_ref()
@@ -190,6 +223,8 @@ fn find(
         let source = Source {
             definition,
             parts: searched.segments.parts(),
+            synonyms: &synonyms,
+            nearest: &[],
             document: &|key| {
                 let document = search.fetch_result(key);
                 let document = document.and_then(|it| Ok(parsed(&it)?.to_owned()));
@@ -201,7 +236,7 @@ fn find(
             },
             stop: &|| needs_new_mapping.get() || search.is_stopped(),
         };
-        let results = text_search::search(query, &source, wanted, after);
+        let result = read(&source);
         search.check_interrupt()?;
         match searched.segments.fault() {
             Some(fault) if repairs == REPAIRS_MAX => {
@@ -212,9 +247,7 @@ fn find(
             None if needs_new_mapping.get() => {}
             None => {
                 failure.take().map_or(Ok(()), Err)?;
-                let results = results?;
-                search.interrupt.examined(results.hits.len() as u64, 0);
-                return Ok((results, searched));
+                return Ok((result?, searched));
             }
         }
     }

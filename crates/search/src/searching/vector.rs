@@ -40,32 +40,10 @@ pub(super) fn run(
         return Err(DocumentError::location(8, message).into());
     };
     let bound = query.bind(definition)?;
-    let mut best = Best::new(query.limit());
-    let keys = match search.followed_index()? {
-        Some(index) => search
-            .with_index(&index, |pinned, changed| {
-                Ok(candidates(&search, &bound, pinned, changed))
-            })?
-            .flatten(),
-        None => None,
-    };
-    // An interrupted graph search returns no candidates, which must not pass for an empty result.
-    search.check_interrupt()?;
+    let (best, (source, scored)) = best_of(&search, &bound, query.limit())?;
     let statistics = request.wants_statistics.then(|| {
-        let scan = ("collection", search.documents.count() as usize);
-        let (source, scored) = keys.as_ref().map_or(scan, |it| (it.0, it.1.len()));
         rawdoc! { "metadata": { "indexName": &*search.name }, "source": source, "scoredDocuments": scored as i64 }
     });
-    match keys {
-        Some((_, keys)) => {
-            for key in keys {
-                if let Some(document) = search.fetch(&key)? {
-                    best.offer(&bound, &document)?;
-                }
-            }
-        }
-        None => search.scan(|document| best.offer(&bound, document))?,
-    }
     let rows = best.heap.into_sorted_vec().into_iter().map(move |found| {
         let document = match found.document {
             Some(document) => document,
@@ -83,6 +61,35 @@ pub(super) fn run(
         meta: None,
         statistics,
     })
+}
+
+/// Also returns what was searched, and the number of scored documents.
+pub(super) fn best_of(
+    search: &Search,
+    query: &BoundQuery,
+    limit: usize,
+) -> Result<(Best, (&'static str, usize)), QueryError> {
+    let mut best = Best::new(limit);
+    let keys = match search.followed_index()? {
+        Some(index) => search
+            .with_index(&index, |pinned, changed| {
+                Ok(candidates(search, query, pinned, changed))
+            })?
+            .flatten(),
+        None => None,
+    };
+    // An interrupted graph search returns no candidates, which must not pass for an empty result.
+    search.check_interrupt()?;
+    let Some((source, keys)) = keys else {
+        search.scan(|document| best.offer(query, document))?;
+        return Ok((best, ("collection", search.documents.count() as usize)));
+    };
+    for key in &keys {
+        if let Some(document) = search.fetch(key)? {
+            best.offer(query, &document)?;
+        }
+    }
+    Ok((best, (source, keys.len())))
 }
 
 /// Returns what was searched, and the keys of the documents to score; `None` if a collection scan is
@@ -131,7 +138,7 @@ fn candidates(
 }
 
 /// The top `limit` documents so far, in a heap with the lowest-ranked one at its root.
-struct Best {
+pub(super) struct Best {
     heap: BinaryHeap<Scored>,
     limit: usize,
     kept_bytes: usize,
@@ -144,7 +151,7 @@ struct Scored {
 }
 
 impl Best {
-    fn new(limit: usize) -> Best {
+    pub fn new(limit: usize) -> Best {
         Best {
             heap: BinaryHeap::new(),
             limit,
@@ -152,7 +159,13 @@ impl Best {
         }
     }
 
-    fn offer(&mut self, query: &BoundQuery, document: &Slice) -> Result<(), QueryError> {
+    /// The keys and scores, the best first.
+    pub fn into_scores(self) -> Vec<(Key, f32)> {
+        let sorted = self.heap.into_sorted_vec().into_iter();
+        sorted.map(|it| (it.key, it.score)).collect()
+    }
+
+    pub fn offer(&mut self, query: &BoundQuery, document: &Slice) -> Result<(), QueryError> {
         let Some(score) = query.score(parsed(document)?) else {
             return Ok(());
         };

@@ -2,6 +2,7 @@
 
 mod analyzers;
 mod parse;
+pub(crate) mod scope;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,8 +12,10 @@ use document::DocumentError;
 pub(crate) use search_segments::Detail;
 
 use crate::analysis::{Analyzer, Grams, push_lowercase};
+use crate::synonyms::SynonymMapping;
 use crate::syntax::Setting;
 use crate::value::{Kind, Number, Scalar, encode_double, encode_integer};
+use scope::Scope;
 pub(crate) use search_syntax::StoredSource;
 
 /// The maximum length of an indexed path; longer paths are skipped. Each field stores its whole
@@ -26,6 +29,8 @@ pub struct Definition {
     pub(crate) stored_source: Option<StoredSource>,
     /// The query analyzer for paths that are not mapped as strings.
     pub(crate) default_search_analyzer: Analyzer,
+    pub(crate) scope: Scope,
+    synonyms: BTreeMap<String, SynonymMapping>,
 }
 
 /// The mappings of a document's fields.
@@ -40,6 +45,8 @@ pub(crate) struct Mappings {
 #[derive(Debug)]
 pub(crate) enum FieldType {
     Document(Mappings),
+    /// `embeddedDocuments`.
+    Embedded(Box<Definition>),
     /// A `string` field. The first element is the field itself, with an empty variant name; the
     /// rest are its `multi` variants.
     Text(Vec<TextType>),
@@ -49,7 +56,7 @@ pub(crate) enum FieldType {
         has_shapes: bool,
     },
     /// Indexes nothing, but excludes the field from dynamic mapping. Used for vectors, which the
-    /// `vector_search` crate indexes, and for `embeddedDocuments`, whose operators are unsupported.
+    /// `vector_search` crate indexes.
     Unindexed,
 }
 
@@ -77,8 +84,7 @@ pub(crate) struct ValueType {
 
 impl Definition {
     /// Parses the `definition` of `createSearchIndexes`. Fields of type `knnVector` and `vector`
-    /// are accepted without validation. Neither vector fields nor `embeddedDocuments` are indexed
-    /// here.
+    /// are accepted without validation, and are not indexed here.
     pub fn parse(definition: &RawDocument) -> Result<Definition, DocumentError> {
         Setting::root("definition", definition).options(parse::definition)
     }
@@ -94,8 +100,16 @@ impl Definition {
         self.mappings.dynamic.is_none().then(|| names.collect())
     }
 
+    /// The synonym mapping with this name.
+    pub fn synonym_mapping(&self, name: &str) -> Option<&SynonymMapping> {
+        self.synonyms.get(name)
+    }
+
     /// The types of a dotted path, and whether they are mapped statically.
-    pub(crate) fn lookup(&self, mut path: &str) -> (&[FieldType], bool) {
+    pub(crate) fn lookup(&self, path: &str) -> (&[FieldType], bool) {
+        let Some(mut path) = path.strip_prefix(&self.scope.path_prefix) else {
+            return (&[], false);
+        };
         let mut mappings = &self.mappings;
         loop {
             if let Some(types) = mappings.fields.get(path) {
@@ -146,6 +160,18 @@ impl TextType {
 impl FieldType {
     pub fn is_indexed(&self) -> bool {
         !matches!(self, FieldType::Unindexed)
+    }
+
+    /// Whether it indexes values in the row of the document that has the field.
+    pub fn is_in_row(&self) -> bool {
+        !matches!(self, FieldType::Unindexed | FieldType::Embedded(_))
+    }
+
+    pub fn as_embedded(&self) -> Option<&Definition> {
+        match self {
+            FieldType::Embedded(child) => Some(child),
+            _ => None,
+        }
     }
 
     pub fn as_document(&self) -> Option<&Mappings> {

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use bson::RawBsonRef;
 
 use super::analyzers::Analyzers;
+use super::scope::Scope;
 use super::{
     Definition, Detail, FieldType, Mappings, PATH_BYTES_MAX, StoredSource, TextType, ValueType,
 };
 use crate::analysis::{Grams, Tokenization};
+use crate::synonyms::SynonymMapping;
 use crate::syntax::{NON_NEGATIVE, Options, Result, Setting};
 use crate::value::Kind;
 
@@ -17,6 +19,8 @@ use crate::value::Kind;
 /// of an index.
 const GRAM_CHARS_MAX: u32 = 64;
 const VARIANTS_MAX: usize = 32;
+/// One search can hold all synonym mappings in memory.
+const SYNONYM_MAPPINGS_MAX: usize = 16;
 
 /// The top-level settings that mappings inherit: analyzers, the default string type and type sets.
 struct Context {
@@ -28,7 +32,7 @@ struct Context {
 pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
     let analyzers = Analyzers::parse(options)?;
     let analyzer = |it: &Setting<'_>| analyzers.resolve(it);
-    options.unsupported("synonyms")?;
+    let synonyms = options.optional("synonyms", |it| synonyms(it, &analyzers))?;
     // `numPartitions` is validated but ignored, because it does not affect results.
     options.integer("numPartitions", 1..=4, 1)?;
     let index_analyzer = options.optional("analyzer", analyzer)?.unwrap_or_default();
@@ -52,15 +56,38 @@ pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
         let sets = sets.array(|set| set.options(|set| context.type_set(set)))?;
         context.type_sets.extend(sets);
     }
+    let mut mappings = options
+        .required("mappings")?
+        .options(|it| context.mappings(it, 0))?;
+    let mut scope = Scope::default();
+    scope.locate_children(&mut mappings, "");
     Ok(Definition {
-        mappings: options
-            .required("mappings")?
-            .options(|it| context.mappings(it, 0))?,
+        mappings,
+        scope,
+        synonyms: synonyms.unwrap_or_default(),
         stored_source: options
             .optional("storedSource", StoredSource::parse)?
             .flatten(),
         default_search_analyzer: search_analyzer,
     })
+}
+
+fn synonyms(list: &Setting<'_>, analyzers: &Analyzers) -> Result<BTreeMap<String, SynonymMapping>> {
+    let mut mappings = BTreeMap::new();
+    let mut add = |options: &mut Options<'_>| {
+        let name = options.required("name")?;
+        let source = options.required("source")?;
+        let mapping = SynonymMapping {
+            collection: source.options(|it| it.required("collection")?.non_empty_string())?,
+            analyzer: analyzers.resolve_for_words(&options.required("analyzer")?)?,
+        };
+        let earlier = mappings.insert(name.non_empty_string()?, mapping);
+        earlier.map_or(Ok(()), |_| Err(name.error("must be unique")))
+    };
+    if list.array(|it| it.options(&mut add))?.len() > SYNONYM_MAPPINGS_MAX {
+        return Err(list.error(format_args!("has more than {SYNONYM_MAPPINGS_MAX} entries")));
+    }
+    Ok(mappings)
 }
 
 impl Context {
@@ -69,7 +96,7 @@ impl Context {
         let types = self.field_types(&options.required("types")?, 0)?;
         if types
             .iter()
-            .any(|it| matches!(it, FieldType::Document(_) | FieldType::Unindexed))
+            .any(|it| it.as_document().is_some() || !it.is_in_row())
         {
             return Err(options.error("cannot contain document, embeddedDocuments or vector types"));
         }
@@ -169,11 +196,15 @@ impl Context {
                 options.skip_rest();
                 FieldType::Unindexed
             }
-            "embeddedDocuments" => {
-                self.mappings(options, prefix_bytes)?;
-                options.optional("storedSource", StoredSource::parse)?;
-                FieldType::Unindexed
-            }
+            "embeddedDocuments" => FieldType::Embedded(Box::new(Definition {
+                mappings: self.mappings(options, prefix_bytes)?,
+                stored_source: options
+                    .optional("storedSource", StoredSource::parse)?
+                    .flatten(),
+                default_search_analyzer: self.text.search_analyzer.clone(),
+                scope: Scope::default(),
+                synonyms: BTreeMap::new(),
+            })),
             _ => return Err(options.error(format_args!("has an unsupported type: \"{name}\""))),
         })
     }

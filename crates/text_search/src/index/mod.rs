@@ -8,7 +8,8 @@ use bson::RawDocument;
 pub(crate) use search_segments::ValueRange;
 use search_segments::{Builder, FieldId, Layout};
 
-use crate::analysis::Grams;
+use crate::analysis::{AnalysisBudget, Grams};
+use crate::definition::scope::DESCENDANTS;
 use crate::definition::{Definition, Detail, FieldType, TextType, ValueType};
 use crate::query::geo;
 use crate::value::{Kind, Scalar};
@@ -24,13 +25,16 @@ struct Analysis<'a> {
     builder: &'a mut Builder,
     bytes_max: usize,
     grams_left: usize,
+    budget: &'a AnalysisBudget,
+    /// The prefix of field names in the scope of the current row.
+    name_prefix: String,
     /// Scratch space.
     name: String,
     value: Vec<u8>,
 }
 
 impl Definition {
-    /// Adds a document's fields to the current row of `builder`; the caller ends the document.
+    /// Adds a document's children and then its fields to `builder`; the caller ends the document.
     /// Values that do not fit their mapping are skipped.
     ///
     /// Returns false as soon as the document takes more than `bytes_max`, which can be a hundred
@@ -46,14 +50,39 @@ impl Definition {
             builder,
             bytes_max,
             grams_left: GRAMS_MAX,
+            budget: &AnalysisBudget::default(),
+            name_prefix: String::new(),
             name: String::with_capacity(64),
             value: Vec::new(),
         };
-        each_leaf(self, document, |path, leaf| analysis.leaf(path, leaf)).is_continue()
+        analysis.rows(self, document).is_continue()
     }
 }
 
 impl Analysis<'_> {
+    /// Adds the rows of a document's descendants, and the fields of its own. Returns the number of all.
+    fn rows(&mut self, definition: &Definition, document: &RawDocument) -> ControlFlow<(), u32> {
+        let (scope, mut descendants) = (&definition.scope, 0_u32);
+        if scope.has_children {
+            each_leaf(definition, document, |_, leaf| {
+                if let Leaf::Child(child, definition) = leaf {
+                    descendants += self.rows(definition, child)?;
+                    self.builder.end_child();
+                }
+                self.check_memory()
+            })?;
+        }
+        if descendants > 0 || !scope.is_root() {
+            let field = self
+                .builder
+                .field(&scope.stored_name(DESCENDANTS), Layout::Values);
+            self.builder.add_value(field, &descendants.to_be_bytes());
+            self.name_prefix.clone_from(&scope.name_prefix);
+        }
+        each_leaf(definition, document, |path, leaf| self.leaf(path, leaf))?;
+        ControlFlow::Continue(descendants + 1)
+    }
+
     fn leaf(&mut self, path: &str, leaf: Leaf<'_>) -> ControlFlow<()> {
         self.value.clear();
         match leaf {
@@ -83,7 +112,7 @@ impl Analysis<'_> {
             {
                 self.add_grams(path, grams, text);
             }
-            Leaf::Scalar(..) => {}
+            Leaf::Scalar(..) | Leaf::Child(..) => {}
         }
         self.check_memory()
     }
@@ -103,15 +132,17 @@ impl Analysis<'_> {
         let last = self.builder.last_position(field);
         let start = last.map_or(0, |last| last.saturating_add(1 + POSITION_GAP));
         let mut previous = None;
-        mapping.analyzer.analyze(text, &mut |token| {
-            let position = start.saturating_add(token.position);
-            self.builder
-                .add_term(field, token.term.as_bytes(), position);
-            if previous.replace(token.position) == Some(token.position) {
-                self.builder.discount_term(field);
-            }
-            self.check_memory()
-        });
+        mapping
+            .analyzer
+            .analyze_within(text, self.budget, &mut |token| {
+                let position = start.saturating_add(token.position);
+                self.builder
+                    .add_term(field, token.term.as_bytes(), position);
+                if previous.replace(token.position) == Some(token.position) {
+                    self.builder.discount_term(field);
+                }
+                self.check_memory()
+            });
     }
 
     fn add_grams(&mut self, path: &str, grams: &Grams, text: &str) {
@@ -121,7 +152,7 @@ impl Analysis<'_> {
             "",
             Layout::Terms(Detail::Frequencies),
         );
-        grams.analyze(text, &mut |token| {
+        grams.analyze_within(text, self.budget, &mut |token| {
             self.builder.add_term(field, token.term.as_bytes(), 0);
             self.grams_left -= 1;
             if self.grams_left == 0 {
@@ -132,6 +163,7 @@ impl Analysis<'_> {
     }
 
     fn field(&mut self, path: &str, kind: Kind, variant: &str, layout: Layout) -> FieldId {
+        self.name.clone_from(&self.name_prefix);
         kind.write_field_name(path, variant, &mut self.name);
         self.builder.field(&self.name, layout)
     }

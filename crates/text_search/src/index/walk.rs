@@ -18,6 +18,8 @@ pub(crate) enum Leaf<'a> {
         has_shapes: bool,
     },
     Scalar(Scalar<&'a str>, &'a FieldType),
+    /// An element of `embeddedDocuments`.
+    Child(&'a RawDocument, &'a Definition),
 }
 
 /// Calls `visit` with each mapped value and its path, until it breaks.
@@ -26,7 +28,7 @@ pub(crate) fn each_leaf(
     document: &RawDocument,
     visit: impl FnMut(&str, Leaf<'_>) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    let path = String::new();
+    let path = definition.scope.path_prefix.clone();
     Walk { path, visit }.fields(document, |name| Mapped::of(&definition.mappings, name), 0)
 }
 
@@ -99,6 +101,8 @@ impl<V: FnMut(&str, Leaf<'_>) -> ControlFlow<()>> Walk<V> {
                 for field_type in mapped.types {
                     if let FieldType::Document(mappings) = field_type {
                         self.fields(document, |name| Mapped::of(mappings, name), depth)?;
+                    } else if let FieldType::Embedded(child) = field_type {
+                        (self.visit)(&self.path, Leaf::Child(document, child))?;
                     } else if let FieldType::Geo { has_shapes } = *field_type {
                         (self.visit)(
                             &self.path,
@@ -113,6 +117,7 @@ impl<V: FnMut(&str, Leaf<'_>) -> ControlFlow<()>> Walk<V> {
                     self.fields(document, |_| Some(mapped), depth)?;
                 }
             }
+            RawBsonRef::Null if !mapped.types.iter().any(FieldType::is_in_row) => {}
             RawBsonRef::Null => (self.visit)(&self.path, Leaf::Null)?,
             _ => {
                 if let Some(scalar) = Scalar::<&str>::of(value) {

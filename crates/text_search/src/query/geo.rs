@@ -43,8 +43,8 @@ pub(crate) enum GeoTest {
     Contains(Geometry),
 }
 
-/// The geometry of a query. A polygon is compared with a point in the plane; all other pairs are
-/// compared on the sphere.
+/// The geometry of a query. A polygon is compared with a point in the plane, unless it wraps around
+/// the sphere and is valid there. All other pairs are compared on the sphere.
 #[derive(Debug)]
 pub(crate) struct Shape {
     flat: Option<Polygons>,
@@ -106,7 +106,7 @@ impl Shape {
         match (Polygons::parse(setting.value), region(setting, relation)) {
             (None, Err(error)) => Err(error),
             (flat, spherical) => Ok(Shape {
-                flat,
+                flat: flat.filter(|it| !it.wraps || spherical.is_err()),
                 point: Position::parse(setting)
                     .ok()
                     .and_then(|_| Geometry::parse_stored(setting.value).ok()),
@@ -117,7 +117,7 @@ impl Shape {
 
     fn matches(&self, relation: Relation, stored: RawBsonRef<'_>) -> Option<bool> {
         if let Some(point) = &self.point
-            && let Some(polygons) = Polygons::parse(stored)
+            && let Some(polygons) = Polygons::parse(stored).filter(|it| !it.wraps)
         {
             return polygons.contains(point);
         }
@@ -214,11 +214,7 @@ impl GeoTest {
         // of vertices.
         let work = match self {
             GeoTest::Box { .. } | GeoTest::Circle { .. } => 64,
-            GeoTest::Contains(_) => 4096,
-            GeoTest::PointsWithin(shape)
-            | GeoTest::Within(shape)
-            | GeoTest::Intersects(shape)
-            | GeoTest::Disjoint(shape) => 4096 + shape.flat.as_ref().map_or(0, |it| it.ring_count),
+            _ => 4096,
         };
         for geometry in stored {
             poll(work + geometry.len())?;
@@ -269,7 +265,7 @@ impl GeoTest {
             GeoTest::Disjoint(shape) => Some(!relates(shape, Relation::Intersects)?),
             GeoTest::Contains(geometry) => with_geojson(stored, |it| {
                 if geometry.flat_point().is_some()
-                    && let Some(polygons) = Polygons::parse(it)
+                    && let Some(polygons) = Polygons::parse(it).filter(|it| !it.wraps)
                 {
                     return polygons.contains(geometry);
                 }

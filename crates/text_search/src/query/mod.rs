@@ -3,6 +3,7 @@
 
 pub(crate) mod facet;
 pub(crate) mod geo;
+mod nearest;
 pub(crate) mod operator;
 pub(crate) mod order;
 pub(crate) mod pattern;
@@ -11,11 +12,14 @@ mod query_string;
 pub(crate) mod score;
 pub(crate) mod span;
 
+use std::collections::BTreeSet;
+
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use document::DocumentError;
 
 use crate::syntax::{NON_NEGATIVE, Options, POSITIVE, Result, Setting, invalid};
 use facet::Facet;
+pub use nearest::Nearest;
 use operator::{Operator, OperatorKind, Path};
 use order::Order;
 
@@ -79,6 +83,25 @@ impl Query {
         &self.index_name
     }
 
+    /// The synonym mappings that it names.
+    pub fn synonym_mappings(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        self.operator.each(&mut |operator| {
+            if let OperatorKind::Text { synonyms, .. } = &operator.kind {
+                names.extend(synonyms.as_deref());
+            }
+        });
+        names
+    }
+
+    /// Its operator, if that is `knnBeta`.
+    pub fn nearest(&self) -> Option<&Nearest> {
+        match &self.operator.kind {
+            OperatorKind::Nearest(nearest) => Some(nearest),
+            _ => None,
+        }
+    }
+
     /// The metadata when the collection has no index of that name. If the collection itself does
     /// not exist, MongoDB's `$searchMeta` returns no row; the caller must tell these cases apart.
     pub fn meta_without_index(&self) -> Option<RawDocumentBuf> {
@@ -100,7 +123,16 @@ impl Query {
         }
         let budget = &mut Budget::default();
         let (operator, facets) = match options.get("facet") {
-            None => (Operator::read(options, budget)?, Vec::new()),
+            None => match options.get("knnBeta") {
+                None => (Operator::read(options, budget)?, Vec::new()),
+                Some(body)
+                    if order.fields.len() > 1
+                        || order.fields.iter().any(|it| it.path.is_some()) =>
+                {
+                    return Err(body.error("cannot be used with \"sort\""));
+                }
+                Some(body) => (body.options(|it| Nearest::read(it, budget))?, Vec::new()),
+            },
             Some(collector) => collector.options(|collector| {
                 let operator = collector.optional("operator", |it| Operator::parse(it, budget))?;
                 let facets = Facet::parse_all(&collector.required("facets")?)?;
@@ -128,6 +160,11 @@ fn flag(stage: Stage, options: &mut Options<'_>, name: &str) -> Result<bool> {
     }
     let given = options.nullable(name).map_or(Ok(false), |it| it.boolean());
     given.map_err(|error| DocumentError::location(13111, error.message))
+}
+
+/// An empty array counts as absent for `synonyms` and `embedded`, as earlier releases accept it.
+fn is_empty_array(setting: &Setting<'_>) -> bool {
+    setting.value.as_array().is_some_and(|it| it.is_empty())
 }
 
 fn count_name(options: &mut Options<'_>) -> Result<&'static str> {

@@ -7,16 +7,17 @@ use bson::{RawBsonRef, RawDocumentBuf};
 
 use super::geo::{GeoTest, Position};
 use super::pattern::Pattern;
-use super::score::Function;
+use super::score::{Aggregate, Function};
 use super::span::Span;
-use super::{Budget, query_string};
+use super::{Budget, Nearest, is_empty_array, query_string};
 use crate::analysis::lowercase;
 use crate::syntax::{NON_NEGATIVE, Options, Result, Setting};
 use crate::value::{Number, Scalar};
 
-const SUPPORTED: [&str; 17] = [
+const SUPPORTED: [&str; 18] = [
     "autocomplete",
     "compound",
+    "embeddedDocument",
     "equals",
     "exists",
     "geoShape",
@@ -33,13 +34,7 @@ const SUPPORTED: [&str; 17] = [
     "text",
     "wildcard",
 ];
-const UNSUPPORTED: [&str; 5] = [
-    "embeddedDocument",
-    "hasAncestor",
-    "hasRoot",
-    "knnBeta",
-    "vectorSearch",
-];
+const UNSUPPORTED: [&str; 3] = ["hasAncestor", "hasRoot", "vectorSearch"];
 
 #[derive(Debug)]
 pub(crate) struct Operator {
@@ -57,6 +52,8 @@ pub(crate) enum OperatorKind {
         queries: Vec<String>,
         paths: Vec<Path>,
         mode: TextMode,
+        /// The name of a synonym mapping.
+        synonyms: Option<String>,
     },
     /// `wildcard` and `regex`.
     Patterns {
@@ -77,6 +74,12 @@ pub(crate) enum OperatorKind {
         is_sequential: bool,
     },
     Compound(Compound),
+    Embedded {
+        path: String,
+        operator: Box<Operator>,
+        aggregate: Aggregate,
+    },
+    Nearest(Nearest),
     /// `equals` and `in`. All values have the same type.
     In {
         paths: Vec<String>,
@@ -132,6 +135,8 @@ pub(crate) struct CasedPattern {
     pub exact: Pattern,
     /// Replaces `exact` on fields whose analyzer converts to lower case.
     pub lowercase: Option<Pattern>,
+    /// The text of a wildcard with characters outside ASCII, which an analyzer may fold.
+    pub foldable: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -172,6 +177,20 @@ impl From<OperatorKind> for Operator {
 }
 
 impl Operator {
+    /// Visits this operator and all within it.
+    pub fn each<'a>(&'a self, visit: &mut impl FnMut(&'a Operator)) {
+        visit(self);
+        match &self.kind {
+            OperatorKind::Compound(it) => {
+                let lists = [&it.must, &it.filter, &it.should, &it.must_not];
+                lists.into_iter().flatten().for_each(|it| it.each(visit));
+            }
+            OperatorKind::Embedded { operator, .. } => operator.each(visit),
+            OperatorKind::Nearest(nearest) => nearest.filter.iter().for_each(|it| it.each(visit)),
+            _ => {}
+        }
+    }
+
     /// Parses a document that contains only an operator.
     pub(super) fn parse(setting: &Setting<'_>, budget: &mut Budget) -> Result<Operator> {
         setting.options(|options| Operator::read(options, budget))
@@ -181,9 +200,15 @@ impl Operator {
         if let Some(operator) = UNSUPPORTED.iter().find_map(|name| options.get(name)) {
             return Err(operator.error("is not supported"));
         }
+        if let Some(operator) = options.get("knnBeta") {
+            return Err(operator.error("is allowed only at the top level"));
+        }
         let (name, body) = options.one_of(&SUPPORTED)?;
         if !matches!(name, "compound" | "queryString" | "span") {
             budget.spend_clauses(1)?;
+        }
+        if name == "embeddedDocument" {
+            return body.options(|it| embedded(it, budget));
         }
         body.options(|options| {
             let score = options.optional("score", Function::parse)?;
@@ -193,7 +218,7 @@ impl Operator {
                 }
                 _ => None,
             };
-            // Only `compound` recurses. It is kept out of `leaf`, whose large stack frame would
+            // `compound` recurses, so it is kept out of `leaf`, whose large stack frame would
             // otherwise be paid for at every nesting level.
             let kind = match name {
                 "compound" => compound(options, budget)?,
@@ -241,6 +266,21 @@ fn leaf(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<Op
             let default_path = options.required("defaultPath")?.string()?;
             query_string::parse(&options.required("query")?, &default_path, budget)?
         }
+    })
+}
+
+fn embedded(options: &mut Options<'_>, budget: &mut Budget) -> Result<Operator> {
+    let (aggregate, score) = options
+        .optional("score", Aggregate::parse)?
+        .unwrap_or_default();
+    let kind = OperatorKind::Embedded {
+        path: options.required("path")?.string()?,
+        operator: Box::new(Operator::parse(&options.required("operator")?, budget)?),
+        aggregate,
+    };
+    Ok(Operator {
+        score,
+        ..kind.into()
     })
 }
 
@@ -292,7 +332,12 @@ fn plain_paths(options: &mut Options<'_>) -> Result<Vec<String>> {
 }
 
 fn text(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<OperatorKind> {
-    options.unsupported("synonyms")?;
+    let synonyms = options.get("synonyms").filter(|it| !is_empty_array(it));
+    if let Some(synonyms) = &synonyms
+        && (name == "term" || options.get("fuzzy").is_some())
+    {
+        return Err(synonyms.error("cannot be used with \"fuzzy\" or in \"term\""));
+    }
     let mode = match name {
         "phrase" => TextMode::Phrase {
             slop: options.integer("slop", NON_NEGATIVE, 0)?,
@@ -300,9 +345,15 @@ fn text(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<Op
         "term" => TextMode::Unanalyzed {
             fuzzy: options.optional("fuzzy", Fuzzy::parse)?,
         },
-        _ => TextMode::Terms {
-            fuzzy: options.optional("fuzzy", Fuzzy::parse)?,
-            needs_all: options.choice("matchCriteria", &[("any", false), ("all", true)])?,
+        _ => match options.optional("matchCriteria", |it| {
+            it.choice(&[("any", false), ("all", true)])
+        })? {
+            // Atlas Search then matches the words only in their order.
+            None if synonyms.is_some() => TextMode::Phrase { slop: 0 },
+            needs_all => TextMode::Terms {
+                fuzzy: options.optional("fuzzy", Fuzzy::parse)?,
+                needs_all: needs_all.unwrap_or(false),
+            },
         },
     };
     let paths = Path::parse_all(&options.required("path")?, budget)?;
@@ -310,6 +361,7 @@ fn text(name: &str, options: &mut Options<'_>, budget: &mut Budget) -> Result<Op
         queries: queries(options)?,
         paths,
         mode,
+        synonyms: synonyms.map(|it| it.non_empty_string()).transpose()?,
     })
 }
 
@@ -451,6 +503,7 @@ impl CasedPattern {
         let lower = Some(lowercase(text)).filter(|lower| lower != text);
         Ok(CasedPattern {
             exact,
+            foldable: (!text.is_ascii()).then(|| text.to_owned()),
             lowercase: lower.map(|it| Pattern::wildcard(&it, budget)).transpose()?,
         })
     }
@@ -459,6 +512,7 @@ impl CasedPattern {
         Ok(CasedPattern {
             exact: Pattern::regex(text, budget)?,
             lowercase: None,
+            foldable: None,
         })
     }
 }

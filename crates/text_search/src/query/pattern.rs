@@ -48,7 +48,7 @@ type Parsed<T> = std::result::Result<T, &'static str>;
 impl Pattern {
     /// Compiles a wildcard pattern: `*` matches any string, `?` matches one character, and a
     /// backslash escapes the next character.
-    pub(super) fn wildcard(text: &str, budget: &mut Budget) -> Result<Pattern> {
+    pub fn wildcard(text: &str, budget: &mut Budget) -> Result<Pattern> {
         check_length(text)?;
         let mut chars = text.chars();
         let mut parts = Vec::new();

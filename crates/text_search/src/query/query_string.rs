@@ -225,6 +225,7 @@ impl<'a> Parser<'a> {
         let paths = || vec![path.clone()];
         let text = |query, mode| OperatorKind::Text {
             queries: vec![unescape(query)],
+            synonyms: None,
             paths: paths(),
             mode,
         };

@@ -2,7 +2,7 @@
 
 use bson::RawBsonRef;
 
-use super::Budget;
+use super::{Budget, is_empty_array};
 use crate::syntax::{Options, Result, Setting};
 
 #[derive(Debug)]
@@ -22,7 +22,7 @@ enum Expression {
     },
     Add(Vec<Expression>),
     Multiply(Vec<Expression>),
-    /// `log10(argument + offset)`, or 0 if that sum is not positive.
+    /// `log10(argument + offset)`, or NaN if that sum is not positive, which makes the score 0.
     Log {
         argument: Box<Expression>,
         offset: f64,
@@ -42,11 +42,59 @@ struct Parser {
     budget: Budget,
 }
 
+/// How the scores of a document's matching children are combined.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Aggregate {
+    #[default]
+    Sum,
+    Maximum,
+    Minimum,
+    Mean,
+}
+
+impl Aggregate {
+    /// Parses the `score` of `embeddedDocument`. The function applies to the aggregate.
+    pub(super) fn parse(setting: &Setting<'_>) -> Result<(Aggregate, Option<Function>)> {
+        if !setting
+            .entries()?
+            .any(|(name, it)| name == "embedded" && it.value != RawBsonRef::Null)
+        {
+            return Ok((Aggregate::Sum, Some(Function::parse(setting)?)));
+        }
+        let names = [
+            ("sum", Aggregate::Sum),
+            ("maximum", Aggregate::Maximum),
+            ("minimum", Aggregate::Minimum),
+            ("mean", Aggregate::Mean),
+        ];
+        let embedded = setting.options(|it| it.required("embedded"))?;
+        embedded.options(|it| {
+            Ok((
+                it.choice("aggregate", &names)?,
+                it.optional("outerScore", Function::parse)?,
+            ))
+        })
+    }
+
+    /// There must be at least one score.
+    pub fn apply(self, scores: impl ExactSizeIterator<Item = f64>) -> f64 {
+        let count = scores.len() as f64;
+        match self {
+            Aggregate::Sum => scores.sum(),
+            Aggregate::Maximum => scores.fold(0.0, f64::max),
+            Aggregate::Minimum => scores.fold(f64::MAX, f64::min),
+            Aggregate::Mean => scores.sum::<f64>() / count,
+        }
+    }
+}
+
 impl Function {
     pub(super) fn parse(setting: &Setting<'_>) -> Result<Function> {
         let mut parser = Parser::default();
         let choice = setting.options(|options| {
-            options.unsupported("embedded")?;
+            if let Some(embedded) = options.get("embedded").filter(|it| !is_empty_array(it)) {
+                return Err(embedded.error("is allowed only in embeddedDocument"));
+            }
             options.one_of(&["boost", "constant", "function"])
         });
         let expression = match choice? {
@@ -124,7 +172,7 @@ impl Expression {
                 if argument > 0.0 {
                     libm::log10(argument)
                 } else {
-                    0.0
+                    f64::NAN
                 }
             }
             Expression::Gauss {

@@ -8,12 +8,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::bind_text::TextField;
+use super::bind_values::needs_type;
 use super::corpus::Corpus;
 use super::highlight::Highlighter;
-use super::plan::{Boolean, Plan};
+use super::join::Join;
+use super::plan::{Boolean, Match, Plan};
 use super::row_set::RowSet;
+use super::selection::row_of;
+use crate::analysis::AnalysisBudget;
 use crate::query::Budget;
 use crate::query::operator::{Compound, Operator, OperatorKind};
+use crate::query::score::Aggregate;
 use crate::syntax::{Result, invalid};
 
 const EXPANSIONS_MAX: usize = 1 << 16;
@@ -25,6 +30,7 @@ pub(super) struct Binder<'a> {
     /// Collects the terms to highlight.
     pub highlighter: Option<Highlighter>,
     pub budget: Budget,
+    pub analysis: AnalysisBudget,
     /// The limit on the fields and terms that wildcard paths and fuzzy words expand into.
     pub expansions: Allowance,
     /// The limit on the values of `in` and `range`, which are counted once per path.
@@ -33,7 +39,7 @@ pub(super) struct Binder<'a> {
     /// limits, it also counts those that occur only in removed documents. It exceeds the indexes'
     /// total of terms and fields, so one clause alone cannot reach it.
     pub lists: Allowance,
-    /// A cache of the text fields bound so far, keyed by field name.
+    /// A cache of the text fields bound so far in this scope, keyed by field name.
     pub text_fields: BTreeMap<String, Rc<TextField<'a>>>,
     /// Set when binding for one facet: operators whose `doesNotAffect` names it are omitted.
     facet: Option<&'a str>,
@@ -79,6 +85,7 @@ impl<'a> Binder<'a> {
             ),
 
             budget: Budget::default(),
+            analysis: AnalysisBudget::default(),
             text_fields: BTreeMap::new(),
             facet,
         }
@@ -100,6 +107,11 @@ impl<'a> Binder<'a> {
         }
         let plan = match &operator.kind {
             OperatorKind::Compound(compound) => self.compound(compound)?,
+            OperatorKind::Embedded {
+                path,
+                operator,
+                aggregate,
+            } => self.embedded(path, operator, *aggregate)?,
             kind => Some(self.leaf(kind)?),
         };
         let Some(function) = &operator.score else {
@@ -141,7 +153,7 @@ impl<'a> Binder<'a> {
         // `should` clauses must stay optional if `doesNotAffect` removed the required clauses.
         let had_required = !compound.must.is_empty() || !compound.filter.is_empty();
         if must.is_empty() && filter.is_empty() && (had_required || should.is_empty()) {
-            filter.push(Plan::All);
+            filter.push(self.all());
         }
         let should_min = compound.should_min.min(should.len());
         Ok(Some(Plan::Boolean(Boolean {
@@ -153,15 +165,75 @@ impl<'a> Binder<'a> {
         })))
     }
 
+    fn embedded(
+        &mut self,
+        path: &str,
+        operator: &'a Operator,
+        aggregate: Aggregate,
+    ) -> Result<Option<Plan<'a>>> {
+        let outer = self.corpus;
+        outer.check_in_scope(path)?;
+        (outer.source.reads)(&format!("{path}\0"));
+        self.corpus.definition = outer
+            .definition
+            .embedded(path)
+            .ok_or_else(|| needs_type(path, "embeddedDocuments"))?;
+        let outer_fields = std::mem::take(&mut self.text_fields);
+        let children = self.clause(operator)?;
+        (self.corpus, self.text_fields) = (outer, outer_fields);
+        Ok(children.map(|children| {
+            Plan::Join(Join {
+                children: Box::new(children),
+                parents: outer.descendants(),
+                aggregate,
+            })
+        }))
+    }
+
+    /// Every row of the current scope.
+    fn all(&self) -> Plan<'a> {
+        if self.corpus.definition.scope.is_root() {
+            return Plan::All;
+        }
+        let fields = self.corpus.parts.iter().zip(self.corpus.descendants());
+        let sets = fields.map(|(part, field)| {
+            let mut set = RowSet::new(part);
+            field.into_iter().for_each(|it| set.add_field(it));
+            set.finish()
+        });
+        Plan::Rows(sets.collect())
+    }
+
+    fn nearest(&self) -> Result<Plan<'a>> {
+        let parts = self.corpus.parts;
+        let mut matches = vec![Vec::new(); parts.len()];
+        for (key, score) in self.corpus.source.nearest {
+            self.corpus.poll(64 * parts.len())?;
+            if let Some((at, number)) =
+                (0..parts.len()).find_map(|at| Some((at, row_of(&parts[at], key)?)))
+            {
+                matches[at].push(Match::summed(number, score.max(0.0).into()));
+            }
+        }
+        matches
+            .iter_mut()
+            .for_each(|list| list.sort_unstable_by_key(|it| it.number));
+        Ok(Plan::Nearest(matches))
+    }
+
     fn leaf(&mut self, kind: &'a OperatorKind) -> Result<Plan<'a>> {
         match kind {
-            OperatorKind::All => Ok(Plan::All),
-            OperatorKind::Compound(compound) => Ok(self.compound(compound)?.unwrap_or(Plan::All)),
+            OperatorKind::All => Ok(self.all()),
+            OperatorKind::Compound(_) | OperatorKind::Embedded { .. } => {
+                unreachable!("`clause` binds the operators that have clauses")
+            }
+            OperatorKind::Nearest(_) => self.nearest(),
             OperatorKind::Text {
                 queries,
                 paths,
                 mode,
-            } => self.text(queries, paths, *mode),
+                synonyms,
+            } => self.text(queries, paths, *mode, synonyms.as_deref()),
             OperatorKind::Patterns {
                 patterns,
                 paths,
@@ -206,13 +278,18 @@ impl<'a> Binder<'a> {
         self.budget.spend_clauses(paths.len())?;
         paths
             .iter()
-            .map(|path| bind(self, path))
+            .map(|path| {
+                self.corpus
+                    .check_in_scope(path)
+                    .and_then(|()| bind(self, path))
+            })
             .collect::<Result<_>>()
             .map(Plan::any)
     }
 
     /// A path exists if any value is indexed at it or below it.
     fn exists(&mut self, path: &str) -> Result<Plan<'a>> {
+        self.corpus.check_in_scope(path)?;
         let mut sets = Vec::from_iter(self.corpus.parts.iter().map(RowSet::new));
         for prefix in [format!("{path}\0"), format!("{path}.")] {
             self.corpus.each_field_under(&prefix, |part, _, field| {

@@ -14,7 +14,7 @@ use super::corpus::FieldStatistics;
 use super::fuzzy;
 use super::highlight::Terms;
 use super::like_terms;
-use super::plan::{FieldScorer, Plan, Scorer, Slot};
+use super::plan::{Boolean, FieldScorer, Plan, Scorer, Slot};
 use super::row_set::RowSet;
 use crate::analysis::{Analyzer, Sink, lowercase};
 use crate::definition::Detail;
@@ -23,6 +23,7 @@ use crate::query::operator::{CasedPattern, Fuzzy, Path, TextMode};
 use crate::query::pattern::Pattern;
 use crate::query::span::Span;
 use crate::query::{CLAUSES_MAX, too_many_clauses};
+use crate::synonyms::{Choice, Synonyms, Word, is_phrase, phrases};
 use crate::syntax::{Result, invalid};
 use crate::value::Kind;
 
@@ -35,9 +36,6 @@ pub(super) struct TextField<'a> {
     statistics: FieldStatistics<'a>,
     scorer: Rc<FieldScorer>,
 }
-
-/// A term of a query, and its position.
-type Word = (String, u32);
 
 /// Collects the tokens of a query string. Fails as soon as they exceed the clause limit, without
 /// analyzing the rest of the text.
@@ -64,7 +62,14 @@ fn weight(term: &str) -> usize {
 }
 
 impl<'a> Binder<'a> {
-    pub fn text(&mut self, queries: &[String], paths: &[Path], mode: TextMode) -> Result<Plan<'a>> {
+    pub fn text(
+        &mut self,
+        queries: &[String],
+        paths: &[Path],
+        mode: TextMode,
+        synonyms: Option<&str>,
+    ) -> Result<Plan<'a>> {
+        let synonyms = synonyms.map(|name| self.synonyms(name)).transpose()?;
         let mut plans = Vec::new();
         for path in paths {
             let fields = self.fields(path)?;
@@ -76,11 +81,20 @@ impl<'a> Binder<'a> {
                     self.corpus.poll(query.len())?;
                     let words = match mode {
                         TextMode::Unanalyzed { .. } => vec![(query.clone(), 0)],
-                        _ => words(|sink| field.analyzer.analyze(query, sink))?,
+                        _ => words(|sink| {
+                            field.analyzer.analyze_within(query, &self.analysis, sink)
+                        })?,
                     };
                     clauses = clauses.max(words.len());
+                    if let Some(synonyms) = synonyms {
+                        let choices = synonyms.choices(&words, |work| self.corpus.poll(work))?;
+                        let (plan, count) = self.choices(field, choices, mode)?;
+                        plans.extend(plan);
+                        clauses = clauses.max(count);
+                        continue;
+                    }
                     plans.extend(match mode {
-                        TextMode::Phrase { slop } if words.iter().any(|it| it.1 != words[0].1) => {
+                        TextMode::Phrase { slop } if is_phrase(&words) => {
                             self.phrase(field, &words, slop)?
                         }
                         TextMode::Phrase { .. } => self.terms(field, &words, None, false)?,
@@ -96,6 +110,45 @@ impl<'a> Binder<'a> {
             }
         }
         Ok(Plan::any(plans))
+    }
+
+    fn synonyms(&self, name: &str) -> Result<&'a Synonyms> {
+        let found = self.corpus.source.synonyms.iter().find(|it| it.0 == name);
+        let unknown = || invalid(format!("the index has no synonym mapping named '{name}'"));
+        Ok(&found.ok_or_else(unknown)?.1)
+    }
+
+    /// Binds a query with its synonyms, and also returns the number of its terms.
+    fn choices(
+        &mut self,
+        field: &TextField<'a>,
+        choices: Vec<Choice>,
+        mode: TextMode,
+    ) -> Result<(Option<Plan<'a>>, usize)> {
+        let (groups, slop) = match mode {
+            TextMode::Phrase { slop } => (vec![phrases(&choices)?], slop),
+            _ => (choices.into_iter().map(|it| it.alternatives).collect(), 0),
+        };
+        let mut clauses = Vec::new();
+        for alternatives in &groups {
+            let mut plans = Vec::new();
+            for words in alternatives {
+                plans.extend(if is_phrase(words) {
+                    self.phrase(field, words, slop)?
+                } else {
+                    self.blended(field, words.iter().map(|it| (it.0.clone(), 1.0)), None)?
+                });
+            }
+            clauses.extend((!plans.is_empty()).then(|| Plan::any(plans)));
+        }
+        let plan = match mode {
+            _ if clauses.is_empty() => None,
+            TextMode::Terms {
+                needs_all: true, ..
+            } => (clauses.len() == groups.len()).then(|| Plan::all(clauses)),
+            _ => Some(Plan::any(clauses)),
+        };
+        Ok((plan, groups.iter().flatten().map(Vec::len).sum()))
     }
 
     pub fn autocomplete(
@@ -114,7 +167,7 @@ impl<'a> Binder<'a> {
         let mut plans = Vec::new();
         for query in queries {
             self.corpus.poll(query.len())?;
-            let words = words(|sink| grams.words(query, sink))?;
+            let words = words(|sink| grams.words_within(query, &self.analysis, sink))?;
             self.budget.spend_clauses(words.len().max(1))?;
             let mut terms: Vec<&str> = words.iter().map(|(word, _)| &**word).collect();
             // The whole word sequence is always searched as a term, so that documents with the
@@ -128,9 +181,30 @@ impl<'a> Binder<'a> {
                 .iter()
                 .map(|it| (grams.truncate(it).to_owned(), 0))
                 .collect();
-            plans.extend(self.terms(&field, &Vec::from_iter(terms), fuzzy, false)?);
+            if let Some(plan) = self.terms(&field, &Vec::from_iter(terms), fuzzy, false)? {
+                plans.push(self.favor_exact(plan, path, query)?);
+            }
         }
         Ok(Plan::any(plans))
+    }
+
+    /// Adds the score of `query` as a whole term, if the path is also mapped as a string.
+    fn favor_exact(&mut self, plan: Plan<'a>, path: &str, query: &str) -> Result<Plan<'a>> {
+        if self.corpus.definition.text_type(path, "").is_none() {
+            return Ok(plan);
+        }
+        let field = self.field(Kind::Text, path, "")?;
+        let highlighter = self.highlighter.take();
+        let exact = self.term(&field, query, None)?;
+        self.highlighter = highlighter;
+        Ok(match exact {
+            Some(exact) => Plan::Boolean(Boolean {
+                must: vec![plan],
+                should: vec![exact],
+                ..Boolean::default()
+            }),
+            None => plan,
+        })
     }
 
     pub fn span(&mut self, path: &Path, span: &'a Span, terms: &[String]) -> Result<Plan<'a>> {
@@ -164,17 +238,61 @@ impl<'a> Binder<'a> {
                         field.scorer.path
                     )));
                 }
-                for CasedPattern { exact, lowercase } in patterns {
+                for CasedPattern {
+                    exact,
+                    lowercase,
+                    foldable,
+                } in patterns
+                {
                     let pattern = lowercase
                         .as_ref()
                         .filter(|_| field.analyzer.lowercases())
                         .unwrap_or(exact);
-                    self.highlight(&field, || Terms::Matching(pattern.clone()));
-                    plans.push(self.any_term(&field, &pattern.candidates(), Some(pattern))?);
+                    let folded = foldable
+                        .as_ref()
+                        .map(|it| self.folded(&field.analyzer, it))
+                        .transpose()?
+                        .flatten();
+                    let mut selections = Vec::new();
+                    for pattern in std::iter::once(pattern).chain(&folded) {
+                        self.highlight(&field, || Terms::Matching(pattern.clone()));
+                        selections.push((pattern.candidates(), pattern));
+                    }
+                    plans.push(
+                        self.any_term(&field, selections.iter().map(|it| (&it.0, Some(it.1))))?,
+                    );
                 }
             }
         }
         Ok(Plan::any(plans))
+    }
+
+    /// A wildcard with its characters as the analyzer folds them, if that changes more than their case.
+    /// Each is analyzed alone, so that the pattern is neither split nor stemmed. A few rules depend on
+    /// the context, so the original is searched too, and suffices if the budget has no room for both.
+    fn folded(&mut self, analyzer: &Analyzer, wildcard: &str) -> Result<Option<Pattern>> {
+        let text = if analyzer.lowercases() {
+            lowercase(wildcard)
+        } else {
+            wildcard.to_owned()
+        };
+        let mut folded = String::new();
+        for character in text.split_inclusive(|_| true) {
+            self.corpus.poll(64)?;
+            let mut replacement = None;
+            if !character.is_ascii() {
+                self.corpus.poll(1024)?;
+                analyzer.analyze_within(character, &self.analysis, &mut |token| {
+                    let is_letters = (1..=16).contains(&token.term.len())
+                        && token.term.chars().all(char::is_alphabetic);
+                    replacement = is_letters.then(|| token.term.to_owned());
+                    ControlFlow::Break(())
+                });
+            }
+            folded.push_str(replacement.as_deref().unwrap_or(character));
+        }
+        let changed = Some(folded).filter(|it| *it != text);
+        Ok(changed.and_then(|it| Pattern::wildcard(&it, &mut self.budget).ok()))
     }
 
     pub fn term_range(
@@ -199,7 +317,7 @@ impl<'a> Binder<'a> {
             } else {
                 &exact
             };
-            plans.push(self.any_term(&field, range, None)?);
+            plans.push(self.any_term(&field, [(&**range, None)])?);
             self.highlight(&field, || Terms::Within(range.clone()));
         }
         Ok(Plan::any(plans))
@@ -207,9 +325,15 @@ impl<'a> Binder<'a> {
 
     /// Searches for the terms of `documents` that have the highest TF-IDF weights.
     pub fn more_like_this(&mut self, documents: &[RawDocumentBuf]) -> Result<Plan<'a>> {
+        if !self.corpus.definition.scope.is_root() {
+            return Err(invalid(
+                "moreLikeThis is not allowed inside embeddedDocument",
+            ));
+        }
         let mut ranked = Vec::new();
-        for (path, terms) in like_terms::count(&self.corpus, documents)? {
-            let Some(field) = self.field_with_terms(&path)? else {
+        for ((path, variant), terms) in like_terms::count(&self.corpus, &self.analysis, documents)?
+        {
+            let Some(field) = self.field_with_terms(&path, &variant)? else {
                 continue;
             };
             for (term, frequency) in terms {
@@ -252,18 +376,18 @@ impl<'a> Binder<'a> {
         })?;
         let mut fields = Vec::new();
         for path in paths {
-            fields.extend(self.field_with_terms(&path)?);
+            fields.extend(self.field_with_terms(&path, "")?);
         }
         Ok(fields)
     }
 
-    fn field_with_terms(&mut self, path: &str) -> Result<Option<Rc<TextField<'a>>>> {
-        let statistics = self.corpus.field(&Kind::Text.field_name(path, ""))?;
+    fn field_with_terms(&mut self, path: &str, variant: &str) -> Result<Option<Rc<TextField<'a>>>> {
+        let statistics = self.corpus.field(&Kind::Text.field_name(path, variant))?;
         if statistics.totals.documents == 0 {
             return Ok(None);
         }
         self.expansions.spend(1)?;
-        self.field(Kind::Text, path, "").map(Some)
+        self.field(Kind::Text, path, variant).map(Some)
     }
 
     fn field(&mut self, kind: Kind, path: &str, variant: &str) -> Result<Rc<TextField<'a>>> {
@@ -271,6 +395,7 @@ impl<'a> Binder<'a> {
         if let Some(field) = self.text_fields.get(&name) {
             return Ok(field.clone());
         }
+        self.corpus.check_in_scope(path)?;
         let definition = self.corpus.definition;
         let mapped = definition
             .text_type(path, variant)
@@ -333,26 +458,36 @@ impl<'a> Binder<'a> {
         word: &str,
         fuzzy: Option<Fuzzy>,
     ) -> Result<Option<Plan<'a>>> {
-        let (candidates, count_max) = match fuzzy {
-            None => (vec![(word.to_owned(), 1.0)], 1),
-            Some(fuzzy) => (
-                fuzzy::similar_terms(&self.corpus, &field.statistics, word, fuzzy)?,
-                fuzzy.expansions_max,
-            ),
+        let Some(fuzzy) = fuzzy else {
+            return self.blended(field, [(word.to_owned(), 1.0)], None);
         };
+        let similar = fuzzy::similar_terms(&self.corpus, &field.statistics, word, fuzzy)?;
+        self.blended(field, similar, Some(fuzzy.expansions_max))
+    }
+
+    /// Binds the variants of one word, with their boosts. Only fuzzy variants have a `count_max`.
+    fn blended(
+        &mut self,
+        field: &TextField<'a>,
+        candidates: impl IntoIterator<Item = (String, f32)>,
+        count_max: Option<usize>,
+    ) -> Result<Option<Plan<'a>>> {
         let mut found = Vec::new();
         for (term, boost) in candidates {
             let statistics = self.corpus.term(&field.statistics, &term)?;
-            if statistics.documents > 0 {
+            // A word that this field lacks is still highlighted in others.
+            if statistics.documents > 0 || count_max.is_none() {
                 self.highlight(field, || Terms::One(term.clone()));
+            }
+            if statistics.documents > 0 {
                 found.push((term, boost, statistics));
             }
-            if found.len() == count_max {
+            if Some(found.len()) == count_max {
                 break;
             }
         }
-        // As in Lucene, all fuzzy variants use the document frequency of the most frequent one, so
-        // that a rare misspelling does not rank first.
+        // As in Lucene, all variants use the document frequency of the most frequent one, so
+        // that a rare misspelling or synonym does not rank first.
         let Some(documents) = found
             .iter()
             .map(|(_, _, statistics)| statistics.documents)
@@ -433,27 +568,29 @@ impl<'a> Binder<'a> {
         ))
     }
 
-    fn any_term(
+    /// The rows with a term that is in one of the ranges, and matches that range's pattern.
+    fn any_term<'s>(
         &mut self,
         field: &TextField<'a>,
-        range: &ValueRange,
-        pattern: Option<&Pattern>,
+        selections: impl IntoIterator<Item = (&'s ValueRange, Option<&'s Pattern>)> + Clone,
     ) -> Result<Plan<'a>> {
         self.expansions.spend(1)?;
-        self.corpus.poll(64 + range.start.len() / 16)?;
         let (mut sets, mut cursor) = (Vec::new(), None);
         for (part, field) in self.corpus.parts.iter().zip(&field.statistics.fields) {
             let mut set = RowSet::new(part);
-            let mut terms = field.map(|it| it.terms_from(&range.start));
-            while let Some(terms) = &mut terms
-                && let Some(term) = terms.term().filter(|it| range.contains(it))
-            {
-                (self.corpus).poll(32 + pattern.map_or(0, |it| it.work(term)))?;
-                if pattern.is_none_or(|pattern| pattern.matches(term)) {
-                    self.lists.spend(1)?;
-                    set.add_term(terms.postings(), &mut cursor);
+            for (range, pattern) in selections.clone() {
+                self.corpus.poll(64 + range.start.len() / 16)?;
+                let mut terms = field.map(|it| it.terms_from(&range.start));
+                while let Some(terms) = &mut terms
+                    && let Some(term) = terms.term().filter(|it| range.contains(it))
+                {
+                    (self.corpus).poll(32 + pattern.map_or(0, |it| it.work(term)))?;
+                    if pattern.is_none_or(|pattern| pattern.matches(term)) {
+                        self.lists.spend(1)?;
+                        set.add_term(terms.postings(), &mut cursor);
+                    }
+                    terms.advance();
                 }
-                terms.advance();
             }
             sets.push(set.finish());
         }

@@ -146,6 +146,8 @@ impl Evaluator<'_> {
                 self.corpus.poll(1024)?;
                 columns[self.part].map_or(0, |it| it.column().estimate(self.rows.clone(), ranges))
             }
+            Plan::Join(join) => self.estimate(&join.children)?,
+            Plan::Nearest(matches) => self.share_of(matches[self.part].len() as u32),
             Plan::Rescored { inner, .. } => self.estimate(inner)?,
             Plan::Boolean(it) if it.must.is_empty() && it.filter.is_empty() => {
                 self.estimate_any(&it.should)?

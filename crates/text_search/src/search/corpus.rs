@@ -8,7 +8,8 @@ use search_segments::{Field, Part, Postings, Totals};
 
 use super::Source;
 use crate::definition::Definition;
-use crate::syntax::Result;
+use crate::definition::scope::{DESCENDANTS, VISIBLE_NAME_MIN};
+use crate::syntax::{Result, invalid};
 
 /// The work between two calls of `stop`, in units of about one posting.
 const POLL_INTERVAL: usize = 1 << 15;
@@ -18,6 +19,7 @@ pub(super) type PerPart<T> = Vec<T>;
 
 #[derive(Clone, Copy)]
 pub(super) struct Corpus<'a> {
+    /// That of the current scope, whose fields are the only visible ones.
     pub definition: &'a Definition,
     pub parts: &'a [Part],
     pub source: &'a Source<'a>,
@@ -63,6 +65,29 @@ impl<'a> Corpus<'a> {
     /// The field with this [`crate::value::Kind::field_name`] in each part.
     pub fn fields(&self, name: &str) -> PerPart<Option<Field<'a>>> {
         (self.source.reads)(name);
+        if name < VISIBLE_NAME_MIN {
+            return vec![None; self.parts.len()];
+        }
+        self.stored_fields(name)
+    }
+
+    /// The field [`DESCENDANTS`] in each part.
+    pub fn descendants(&self) -> PerPart<Option<Field<'a>>> {
+        self.stored_fields(DESCENDANTS)
+    }
+
+    pub fn check_in_scope(&self, path: &str) -> Result<()> {
+        let prefix = &self.definition.scope.path_prefix;
+        if !path.starts_with(prefix) {
+            return Err(invalid(format!(
+                "Path '{path}' must start with '{prefix}' inside this embeddedDocument"
+            )));
+        }
+        Ok(())
+    }
+
+    fn stored_fields(&self, name: &str) -> PerPart<Option<Field<'a>>> {
+        let name = &self.definition.scope.stored_name(name);
         self.parts
             .iter()
             .map(|it| it.segment().field(name))
@@ -76,9 +101,12 @@ impl<'a> Corpus<'a> {
         mut visit: impl FnMut(usize, &str, Field<'a>) -> Result<()>,
     ) -> Result<()> {
         (self.source.reads)(prefix);
+        let scope = &self.definition.scope;
+        let first = scope.stored_name(prefix.max(VISIBLE_NAME_MIN));
         for (at, part) in self.parts.iter().enumerate() {
-            let mut fields = part.segment().fields_from(prefix);
+            let mut fields = part.segment().fields_from(&first);
             while let Some((name, field)) = fields.current()
+                && let Some(name) = name.strip_prefix(&scope.name_prefix)
                 && name.starts_with(prefix)
             {
                 self.poll(16 + name.len())?;

@@ -7,6 +7,7 @@ use search_segments::{Cursor, Field, PACK, Postings, ValueRange};
 use super::corpus::Corpus;
 use super::plan::{Match, Plan, Scorer, ValueTest};
 use super::pruning::MARGIN;
+use crate::definition::scope::DESCENDANTS;
 use crate::query::geo::Position;
 use crate::query::operator::Origin;
 use crate::syntax::Result;
@@ -77,7 +78,7 @@ impl<'a> Evaluator<'a> {
             _ if within.is_some_and(<[Match]>::is_empty) => Vec::new(),
             Plan::All => match within {
                 Some(within) => with_score_one(within.iter().map(|it| it.number)),
-                None => with_score_one(self.rows.clone()),
+                None => self.roots(),
             },
             Plan::Term(slot, scorer) => match &slot.postings[self.part] {
                 Some(postings) => self.term(postings, scorer, within, floor)?,
@@ -110,6 +111,8 @@ impl<'a> Evaluator<'a> {
                 }
                 None => Vec::new(),
             },
+            Plan::Join(join) => self.join(join, within, floor)?,
+            Plan::Nearest(matches) => self.restricted(&matches[self.part], within),
             Plan::Boolean(boolean) => self.boolean(boolean, within, floor)?,
             Plan::Rescored {
                 inner,
@@ -134,6 +137,26 @@ impl<'a> Evaluator<'a> {
         };
         self.corpus.poll(16 + matches.len())?;
         Ok(matches)
+    }
+
+    fn roots(&self) -> Vec<Match> {
+        let segment = self.corpus.parts[self.part].segment();
+        if segment.field(DESCENDANTS).is_none() {
+            return with_score_one(self.rows.clone());
+        }
+        let mut roots = Vec::new();
+        segment.keys().each_row(self.rows.clone(), |number, _, _| {
+            roots.push(Match { number, score: 1.0 })
+        });
+        roots
+    }
+
+    fn restricted(&self, matches: &[Match], within: Within<'_>) -> Vec<Match> {
+        let mut lookup = ascending_lookup(within.unwrap_or(matches));
+        let rest = skip_to(matches, self.rows.start).iter().copied();
+        rest.take_while(|it| it.number < self.rows.end)
+            .filter(|it| lookup(it.number).is_some())
+            .collect()
     }
 
     pub fn term(

@@ -3,6 +3,7 @@
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 
 use super::evaluate::Evaluator;
+use super::join::Join;
 use super::phrase::Occurrences;
 use super::plan::{B, K1, Match, Plan, Scorer, Slot, ValueTest};
 use crate::syntax::Result;
@@ -77,8 +78,36 @@ fn explain_at(
             let description = "distance score, computed as pivot / (pivot + distance) from:";
             node(score, description, [node(*pivot as f32, "pivot", [])])
         }
+        Plan::Join(join) => explain_join(evaluator, join, score, depth)?,
+        Plan::Nearest(_) => node(score, "vector similarity", []),
         Plan::All | Plan::Rows(_) | Plan::Values { .. } => node(score, "constant score", []),
     }))
+}
+
+/// As in Lucene, only the best child is shown. The window must consist of the parent.
+fn explain_join(
+    evaluator: &Evaluator<'_>,
+    join: &Join<'_>,
+    score: f32,
+    depth: usize,
+) -> Result<RawDocumentBuf> {
+    let children = match evaluator.for_children(join) {
+        Some((evaluator, _)) => evaluator.matches(&join.children, None)?,
+        None => Vec::new(),
+    };
+    let (best, mut details) = (
+        children.iter().max_by(|a, b| a.score.total_cmp(&b.score)),
+        None,
+    );
+    if let Some(&Match { number, .. }) = best.filter(|_| depth < DEPTH_MAX) {
+        let evaluator = Evaluator::new(evaluator.corpus, evaluator.part, number..number + 1);
+        details = explain_at(&evaluator, &join.children, number, depth + 1)?;
+    }
+    let description = format!(
+        "score based on {} child documents, best match:",
+        children.len()
+    );
+    Ok(node(score, &description, details))
 }
 
 fn occurrences(slot: &Slot<'_>, part: usize, number: u32) -> Option<Occurrences> {

@@ -12,7 +12,7 @@ use super::corpus::{Corpus, PerPart};
 use super::plan::{Match, Plan};
 use super::string_counts::{Partition, StringCounts};
 use crate::query::facet::{Buckets, Facet};
-use crate::query::operator::{Operator, OperatorKind};
+use crate::query::operator::Operator;
 use crate::syntax::{Result, invalid};
 use crate::value::Scalar;
 
@@ -114,16 +114,9 @@ pub(super) fn write<'a>(
 
 /// Whether any `doesNotAffect` names the facet.
 fn is_exempt(facet: &str, operator: &Operator) -> bool {
-    let clauses = match &operator.kind {
-        OperatorKind::Compound(it) => &[&it.must, &it.filter, &it.should, &it.must_not][..],
-        _ => &[],
-    };
-    operator.unaffected_facets.iter().any(|name| name == facet)
-        || clauses
-            .iter()
-            .copied()
-            .flatten()
-            .any(|it| is_exempt(facet, it))
+    let mut is_named = false;
+    operator.each(&mut |it| is_named |= it.unaffected_facets.iter().any(|name| name == facet));
+    is_named
 }
 
 impl BoundFacet<'_> {

@@ -18,7 +18,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use super::bind_values::needs_type;
 use super::plan::{B, K1};
-use crate::analysis::{Grams, Token, Tokenization, first_chars};
+use crate::analysis::{AnalysisBudget, Grams, Token, Tokenization, first_chars};
 use crate::definition::{Definition, PATH_BYTES_MAX};
 use crate::index::ValueRange;
 use crate::query::Highlight;
@@ -144,11 +144,13 @@ impl Highlighter {
     /// The best passages of `document`, ordered by path, then by position.
     pub fn highlights(&self, document: &RawDocument) -> RawArrayBuf {
         let (mut out, mut work) = (RawArrayBuf::new(), Work(WORK_MAX));
+        let budget = &AnalysisBudget::default();
         for (path, values) in &self.strings(document) {
             let named = self.named.get(path).into_iter().flatten();
             let plain = self.has_wildcard_for(path, &mut work).then_some("");
             for variant in BTreeSet::from_iter(named.map(String::as_str).chain(plain)) {
-                for (score, passage) in self.best_passages(path, variant, values, &mut work) {
+                for (score, passage) in self.best_passages(path, variant, values, &mut work, budget)
+                {
                     let (score, texts) = (f64::from(score), passage.texts());
                     let path = match variant {
                         "" => rawbson!(&**path),
@@ -200,6 +202,7 @@ impl Highlighter {
         variant: &str,
         values: &[&'d str],
         work: &mut Work,
+        budget: &AnalysisBudget,
     ) -> Vec<(f32, Passage<'d>)> {
         let (mut passages, mut offset, mut chars_left) = (Vec::new(), 0, self.chars_max);
         for value in values {
@@ -211,7 +214,10 @@ impl Highlighter {
                 break;
             }
             chars_left -= value.chars().count();
-            let mut hits = self.hits(path, variant, value, work).into_iter().peekable();
+            let mut hits = self
+                .hits(path, variant, value, work, budget)
+                .into_iter()
+                .peekable();
             for text in sentences(value) {
                 if hits.peek().is_none() {
                     break;
@@ -245,7 +251,14 @@ impl Highlighter {
         scored
     }
 
-    fn hits(&self, path: &str, variant: &str, text: &str, work: &mut Work) -> Vec<Hit> {
+    fn hits(
+        &self,
+        path: &str,
+        variant: &str,
+        text: &str,
+        work: &mut Work,
+        budget: &AnalysisBudget,
+    ) -> Vec<Hit> {
         let mut hits = Vec::new();
         let mut check = |searched: &Searched, token: Token<'_>, hits: &mut Vec<_>| {
             let term = token.term.as_bytes();
@@ -267,14 +280,16 @@ impl Highlighter {
                 .text_type(path, variant)
                 .filter(|it| it.is_stored)
         {
-            mapped
-                .analyzer
-                .analyze(text, &mut |token| check(&self.text, token, &mut hits));
+            mapped.analyzer.analyze_within(text, budget, &mut |token| {
+                check(&self.text, token, &mut hits)
+            });
         }
         if let Some((searched, grams)) = self.fragments.get(path).zip(self.definition.grams(path)) {
             let mut fragments = Vec::new();
-            grams.analyze(text, &mut |token| check(searched, token, &mut fragments));
-            hits.extend(shingles(grams, text, fragments));
+            grams.analyze_within(text, budget, &mut |token| {
+                check(searched, token, &mut fragments)
+            });
+            hits.extend(shingles(grams, text, budget, fragments));
         }
         hits.sort_by_key(|hit| hit.1.start);
         hits
@@ -301,14 +316,14 @@ impl Work {
 
 /// Replaces each matching fragment by the shingles of its sentence that yield it, which are what
 /// Atlas Search highlights and counts.
-fn shingles(grams: &Grams, text: &str, fragments: Vec<Hit>) -> Vec<Hit> {
+fn shingles(grams: &Grams, text: &str, budget: &AnalysisBudget, fragments: Vec<Hit>) -> Vec<Hit> {
     let Some(end) = fragments.iter().map(|(_, source)| source.end).max() else {
         return fragments;
     };
     // Each word up to the last shingle, with the end of its sentence.
     let mut words = Vec::new();
     let (mut sentences, mut sentence_end, mut words_after) = (sentences(text), 0, 0);
-    grams.words(text, &mut |word| {
+    grams.words_within(text, budget, &mut |word| {
         while sentence_end <= word.source.start
             && let Some(sentence) = sentences.next()
         {

@@ -11,12 +11,14 @@ mod explain;
 mod facets;
 mod fuzzy;
 mod highlight;
+mod join;
 mod like_terms;
 mod phrase;
 mod plan;
 mod pruning;
 mod ranking;
 mod row_set;
+mod selection;
 mod string_counts;
 mod union;
 mod windows;
@@ -31,6 +33,7 @@ use search_segments::Part;
 
 use crate::definition::Definition;
 use crate::query::Query;
+use crate::synonyms::Synonyms;
 use crate::syntax::invalid;
 use bind::Binder;
 use corpus::Corpus;
@@ -38,6 +41,7 @@ use evaluate::Evaluator;
 use highlight::Highlighter;
 use plan::Plan;
 use ranking::Ranking;
+pub use selection::Selection;
 
 /// The limit on the total size of `scoreDetails`, which are held in memory for all hits at once.
 const SCORE_DETAILS_BYTES_MAX: usize = 64 << 20;
@@ -48,6 +52,10 @@ pub struct Source<'a> {
     pub definition: &'a Arc<Definition>,
     /// Their keys must be distinct. The caller checks them for faults after the search.
     pub parts: &'a [Part],
+    /// The rules for each name in [`Query::synonym_mappings`] that the definition has.
+    pub synonyms: &'a [(&'a str, Arc<Synonyms>)],
+    /// The distinct keys and the scores of the documents that [`Query::nearest`] asks for.
+    pub nearest: &'a [(Arc<[u8]>, f32)],
     /// Reads a document by its key, to sort by strings that are indexed only as text. `None` fails
     /// the search.
     pub document: &'a dyn Fn(&[u8]) -> Option<RawDocumentBuf>,

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use search_segments::{Field, Impacts, PACK, Postings, Totals, ValueRange, decode_length};
 
 use super::corpus::PerPart;
+use super::join::Join;
 use super::row_set::RowSet;
 use crate::definition::Detail;
 use crate::query::geo::GeoTest;
@@ -24,7 +25,7 @@ pub(super) struct Match {
 }
 
 pub(super) enum Plan<'a> {
-    /// Every document, with score 1.
+    /// Every root document, with score 1.
     All,
     Term(Slot<'a>, Scorer),
     Phrase {
@@ -46,6 +47,9 @@ pub(super) enum Plan<'a> {
         test: ValueTest<'a>,
     },
     Boolean(Boolean<'a>),
+    Join(Join<'a>),
+    /// The documents that `knnBeta` has found.
+    Nearest(PerPart<Vec<Match>>),
     Rescored {
         inner: Box<Plan<'a>>,
         function: &'a Function,

@@ -159,7 +159,7 @@ impl Evaluator<'_> {
     }
 
     /// No match in the window has a higher score, apart from rounding.
-    fn bound(&self, plan: &Plan<'_>) -> Result<f64> {
+    pub fn bound(&self, plan: &Plan<'_>) -> Result<f64> {
         self.corpus.poll(64)?;
         Ok(match plan {
             Plan::All | Plan::Rows(_) | Plan::Values { .. } => 1.0,
@@ -170,6 +170,8 @@ impl Evaluator<'_> {
                     .into()
             }
             Plan::Phrase { scorer, .. } | Plan::Span { scorer, .. } => scorer.weight().into(),
+            Plan::Join(join) => self.bound_of_join(join)?,
+            Plan::Nearest(_) => f32::MAX.into(),
             Plan::Boolean(it) => self.bound_of_sum(&it.must)? + self.bound_of_sum(&it.should)?,
             Plan::Rescored {
                 inner, function, ..

@@ -72,6 +72,8 @@ impl Size {
             }
             Plan::Rows(sets) => sets[part].counts().for_each(add_list),
             Plan::Values { columns, .. } => add_list(columns[part].map_or(0, |it| it.rows())),
+            Plan::Join(join) => self.add(&join.children, part, rows),
+            Plan::Nearest(matches) => add_list(matches[part].len() as u32),
             Plan::Rescored { inner, .. } => self.add(inner, part, rows),
             Plan::Boolean(Boolean {
                 must,

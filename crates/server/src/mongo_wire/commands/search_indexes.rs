@@ -2,10 +2,10 @@
 //! `$listSearchIndexes`.
 
 use bson::raw::RawBsonRef;
-use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, rawdoc};
 use database::search_definitions::{self, Selector};
 use database::values;
-use document::raw::DocumentWriter;
+use document::raw::{self, DocumentWriter};
 use state_machine::Namespace;
 
 use super::{Command, CommandFuture};
@@ -14,7 +14,7 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, read_point};
 use crate::request::{Fields, Request, unknown_field};
-use crate::security::{Needs, actions};
+use crate::security::{Clearance, Need, Needs, actions};
 
 pub(super) static CREATE: Command = Command {
     fields: Some(Fields {
@@ -113,6 +113,9 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let indexes: Vec<_> = models
             .map(search_definitions::parse)
             .collect::<Result<_, _>>()?;
+        for index in &indexes {
+            authorize_sources(invocation, &CREATE, &index.definition)?;
+        }
         let names: Vec<String> = indexes.iter().map(|index| index.name.clone()).collect();
         let ids = search_definitions::create(&invocation.context, &namespace, indexes).await?;
         let created: RawArrayBuf = (ids.into_iter().zip(names))
@@ -130,9 +133,50 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let definition = request.document("definition")?;
         let definition = definition.ok_or_else(|| request.missing("definition"))?;
         let (namespace, selector) = (namespace(request)?, required_selector(request)?);
+        authorize_sources(invocation, &UPDATE, definition)?;
         search_definitions::update(&invocation.context, &namespace, selector, definition).await?;
         Ok(DocumentWriter::new().into())
     })
+}
+
+/// Searches reveal the contents of synonym collections, so naming one requires `find` on it.
+fn authorize_sources(
+    invocation: &Invocation<'_>,
+    command: &Command,
+    definition: &RawDocument,
+) -> Result<(), Failure> {
+    let (request, subject) = (&invocation.request, invocation.subject());
+    let lists = values_named(RawBsonRef::Document(definition), "synonyms");
+    let mappings = lists
+        .filter_map(RawBsonRef::as_array)
+        .flat_map(raw::members);
+    let sources = mappings.flat_map(|it| values_named(it, "source"));
+    for name in sources
+        .flat_map(|it| values_named(it, "collection"))
+        .filter_map(RawBsonRef::as_str)
+    {
+        let need = Need::read(&Namespace::new(request.database, name));
+        // The invocation's own clearance already holds the command's fixed privilege.
+        subject.authorize_parsed(
+            command.name,
+            &command.needs,
+            request,
+            need,
+            &Clearance::default(),
+        )?;
+    }
+    Ok(())
+}
+
+/// A document can repeat a field name.
+fn values_named<'a>(
+    document: RawBsonRef<'a>,
+    name: &'a str,
+) -> impl Iterator<Item = RawBsonRef<'a>> {
+    let fields = document.as_document().into_iter().flat_map(raw::elements);
+    fields
+        .filter(move |it| it.name == name)
+        .map(|it| it.value())
 }
 
 fn remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

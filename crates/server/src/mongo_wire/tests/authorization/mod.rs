@@ -4,6 +4,7 @@
 mod long_names;
 mod matrix;
 mod scenarios;
+mod synonym_sources;
 mod transaction_limits;
 
 use bson::{Document, doc};

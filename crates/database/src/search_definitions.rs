@@ -14,7 +14,7 @@ use state_machine::{
     Namespace, NewSearchIndex, SearchIndexChange, SearchIndexEntry, SearchIndexKind,
 };
 
-use crate::search::{SearchIndexState, check_definition};
+use crate::search::{SearchIndexState, check_definition, feature_level};
 use crate::{Database, Error, ErrorKind, OperationContext, catalog, proposals, read_point, values};
 
 /// The name of an index that is created without one.
@@ -95,6 +95,7 @@ pub async fn create(
     // map orders the fields differently in each run. So reuse the bytes of an equivalent existing
     // definition.
     for index in &mut indexes {
+        feature_level::check(context.database, &index.definition).await?;
         if let Some(existing) = collection.search_index(&index.name)
             && is_equivalent((&*existing.definition).into(), (&*index.definition).into())
         {
@@ -121,6 +122,7 @@ pub async fn update(
     change.check_limits()?;
     let check = || check_definition(index.kind, definition);
     context.database.runtime.blocking(true, check)?;
+    feature_level::check(context.database, definition).await?;
     propose(context, namespace, change).await?;
     Ok(())
 }

@@ -21,6 +21,7 @@ use state_machine::{
 use crate::cursors::Rows;
 use crate::index_build::{self, IndexesCreated};
 use crate::pipeline_output::{self, Output};
+use crate::search::feature_level::FEATURE_LEVEL_ANALYZERS;
 use crate::tests_cluster::{Members, depose, with_cluster_at, write};
 use crate::{
     Caller, Database, Error, ErrorKind, OperationContext, Uninterrupted, capped, catalog,
@@ -300,6 +301,43 @@ fn out_keeps_index_collations_so_that_a_concurrent_out_succeeds() {
         assert_eq!(definition(), before);
         complete(members, first).expect("the target has the same definition");
     });
+}
+
+#[test]
+fn a_search_definition_that_older_members_cannot_parse_needs_their_upgrade() {
+    let field = |analyzer: &str| rawdoc! { "fields": { "f": [{ "type": "string", "analyzer": analyzer }] } };
+    let custom = rawdoc! { "name": "a", "tokenizer": { "type": "keyword" } };
+    let synonyms =
+        rawdoc! { "name": "s", "analyzer": "lucene.simple", "source": { "collection": "s" } };
+    let definitions = [
+        rawdoc! { "mappings": field("lucene.swedish"), "analyzers": [], "synonyms": [] },
+        rawdoc! { "mappings": field("lucene.czech") },
+        rawdoc! { "mappings": {}, "analyzers": [custom] },
+        rawdoc! { "mappings": {}, "synonyms": [synonyms] },
+    ];
+    for level in [FEATURE_LEVEL_ANALYZERS - 1, FEATURE_LEVEL_ANALYZERS] {
+        with_cluster_at(level, |members| {
+            let database = members.all[0].database.clone();
+            fill(members, "a", 1);
+            let (context, namespace) =
+                (OperationContext::new(&database, &Uninterrupted), named("a"));
+            for (at, definition) in definitions.iter().enumerate() {
+                let model = rawdoc! { "name": at.to_string(), "definition": definition.clone() };
+                let indexes = vec![search_definitions::parse(&model).expect("valid")];
+                let first = search_definitions::Selector::Name("0");
+                let created = complete(
+                    members,
+                    search_definitions::create(&context, &namespace, indexes),
+                );
+                let updated = complete(
+                    members,
+                    search_definitions::update(&context, &namespace, first, definition),
+                );
+                let is_allowed = at == 0 || level == FEATURE_LEVEL_ANALYZERS;
+                assert_eq!([created.is_ok(), updated.is_ok()], [is_allowed; 2], "{at}");
+            }
+        });
+    }
 }
 
 #[test]

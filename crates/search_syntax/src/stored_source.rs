@@ -24,6 +24,13 @@ struct Paths {
     children: BTreeMap<String, Paths>,
 }
 
+impl Paths {
+    /// A dotted field name stands for the path with the same spelling.
+    fn below(&self, name: &str) -> Option<&Paths> {
+        name.split('.').try_fold(self, |at, it| at.children.get(it))
+    }
+}
+
 impl StoredSource {
     /// Parses the `storedSource` option. Returns `None` if it is `false`.
     pub fn parse(setting: &Setting<'_>) -> Result<Option<StoredSource>> {
@@ -63,7 +70,7 @@ impl StoredSource {
             self.copy(
                 field.name,
                 field.value(),
-                self.paths.children.get(field.name),
+                self.paths.below(field.name),
                 0,
                 &mut out,
             );
@@ -105,7 +112,7 @@ impl StoredSource {
                 _ => self.copy(
                     field.name,
                     field.value(),
-                    paths.children.get(field.name),
+                    paths.below(field.name),
                     depth + 1,
                     out,
                 ),

@@ -9,6 +9,7 @@ use crate::char_filter::{CharFilter, Filtered};
 use crate::filter::{Edit, Filter, Stage, finish, push};
 use crate::token::{Sink, Token};
 use crate::tokenizer::Tokenizer;
+use crate::{folding, normalization};
 
 /// Turns text into tokens. Cloning is cheap. The default is `lucene.standard`.
 #[derive(Debug, Clone)]
@@ -78,6 +79,26 @@ impl Analyzer {
         }
     }
 
+    /// A key that is the same for clones, and differs for other live analyzers.
+    pub fn identity(&self) -> usize {
+        match &self.0 {
+            Kind::BuiltIn(chain) => std::ptr::from_ref(*chain).addr(),
+            Kind::Custom(chain) => Arc::as_ptr(chain).addr(),
+        }
+    }
+
+    /// Applies the character filters, and the token filters that only replace letters, to a part of a
+    /// term. The result is empty if the budget is exceeded.
+    pub fn normalize(&self, text: &str, budget: &Budget) -> String {
+        match &self.0 {
+            Kind::BuiltIn(chain) => normalization::built_in(&chain.name, text),
+            Kind::Custom(chain) => budget
+                .for_text(text, || chain.normalize(text, budget))
+                .continue_value()
+                .unwrap_or_default(),
+        }
+    }
+
     /// Whether the output has overlapping alternatives, such as n-grams, instead of a sequence of
     /// words. Atlas Search allows no such analyzer for autocomplete and synonyms.
     pub fn is_graph(&self) -> bool {
@@ -111,6 +132,25 @@ impl Analyzer {
 }
 
 impl Custom {
+    fn normalize(&self, text: &str, budget: &Budget) -> ControlFlow<(), String> {
+        let mut term = Filtered::new(text, &self.char_filters, budget)?
+            .text
+            .into_owned();
+        for filter in &self.filters {
+            budget.charge_term(&term, 4)?;
+            match filter {
+                Filter::Edit(edit @ (Edit::Lowercase | Edit::IcuFolding | Edit::Normalize(_))) => {
+                    edit.apply(&mut term);
+                }
+                Filter::AsciiFolding { .. } => {
+                    folding::push_ascii(&std::mem::take(&mut term), &mut term)
+                }
+                _ => {}
+            }
+        }
+        ControlFlow::Continue(term)
+    }
+
     fn analyze(&self, text: &str, budget: &Budget, sink: Sink<'_>) -> ControlFlow<()> {
         budget.charge(text.len() + 8 * (self.char_filters.len() + self.filters.len()))?;
         let filtered = Filtered::new(text, &self.char_filters, budget)?;

@@ -4,7 +4,11 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
-const STEPS_MAX: usize = 1 << 28;
+const DOCUMENT_STEPS_MAX: usize = 1 << 28;
+/// The analysis of one text cannot be interrupted, so a query gets less.
+const QUERY_STEPS_MAX: usize = 1 << 25;
+/// Ordinary patterns such as `.*@` take quadratic time on a text that they do not match.
+const STEPS_PER_BYTE_SQUARED: usize = 8;
 /// Enough for all n-grams of up to 50 characters.
 const STEPS_PER_BYTE: usize = 4096;
 const STEPS_PER_TOKEN: usize = 8;
@@ -13,26 +17,49 @@ const STEPS_PER_TOKEN: usize = 8;
 /// that passes through one filter, or one instruction of a regular expression.
 #[derive(Debug)]
 pub struct Budget {
+    steps_max: usize,
     steps_left: Cell<usize>,
+    is_exceeded: Cell<bool>,
 }
 
 impl Default for Budget {
     fn default() -> Budget {
-        Budget {
-            steps_left: Cell::new(STEPS_MAX),
-        }
+        Budget::new(DOCUMENT_STEPS_MAX)
     }
 }
 
 impl Budget {
+    /// The budget of a query, or of one highlighted document. The default is that of an indexed one.
+    pub fn for_query() -> Budget {
+        Budget::new(QUERY_STEPS_MAX)
+    }
+
+    fn new(steps_max: usize) -> Budget {
+        Budget {
+            steps_max,
+            steps_left: Cell::new(steps_max),
+            is_exceeded: Cell::new(false),
+        }
+    }
+
+    /// Whether a limit on work or memory has cut any text short.
+    pub fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
+    }
+
+    pub(crate) fn note_exceeded(&self) {
+        self.is_exceeded.set(true);
+    }
+
     /// The steps that were taken so far.
     pub fn steps(&self) -> usize {
-        STEPS_MAX - self.steps_left.get()
+        self.steps_max - self.steps_left.get()
     }
 
     /// Runs `work` with the share of the budget that one text may use.
     pub(crate) fn for_text<T>(&self, text: &str, work: impl FnOnce() -> T) -> T {
-        let share = (text.len() + 4).saturating_mul(STEPS_PER_BYTE);
+        let per_byte = STEPS_PER_BYTE.max(STEPS_PER_BYTE_SQUARED * text.len());
+        let share = (text.len() + 4).saturating_mul(per_byte);
         let withheld = self.steps_left.get().saturating_sub(share);
         self.steps_left.update(|left| left - withheld);
         let result = work();
@@ -43,6 +70,7 @@ impl Budget {
     pub(crate) fn charge(&self, steps: usize) -> ControlFlow<()> {
         self.steps_left.update(|left| left.saturating_sub(steps));
         if self.steps_left.get() == 0 {
+            self.note_exceeded();
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())

@@ -15,6 +15,7 @@ use crate::words::WordSet;
 
 #[derive(Debug)]
 pub(crate) struct BuiltIn {
+    pub name: String,
     pub tokenizer: Tokenizer,
     edits: Vec<Edit>,
 }
@@ -35,7 +36,11 @@ macro_rules! chains {
         match $wanted {
             $($name => {
                 static CHAIN: OnceLock<BuiltIn> = OnceLock::new();
-                Some(CHAIN.get_or_init(|| BuiltIn { tokenizer: $tokenizer, edits: $edits.into() }))
+                Some(CHAIN.get_or_init(|| BuiltIn {
+                    name: $wanted.to_owned(),
+                    tokenizer: $tokenizer,
+                    edits: $edits.into(),
+                }))
             })*
             _ => None,
         }

@@ -16,6 +16,7 @@ mod chars;
 mod filter;
 mod folding;
 mod grams;
+mod normalization;
 mod pattern;
 mod stem;
 mod token;

@@ -194,6 +194,9 @@ impl Synonyms {
                     .map_or(ControlFlow::Break(()), ControlFlow::Continue)
             });
             self.check_size(entry.len())?;
+            if budget.is_exceeded() {
+                return Err(setting.error("exceeds the limits of a custom analyzer"));
+            }
             let (number, is_new) = self.entries.insert(&entry);
             self.entries_bytes += usize::from(is_new) * (ENTRY_BYTES + entry.len() * 3 / 2);
             Ok(previous.map(|_| number))

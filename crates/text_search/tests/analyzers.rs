@@ -1,9 +1,11 @@
 //! Searches and highlights with custom analyzers.
 
-use bson::{rawbson, rawdoc};
+use std::cell::Cell;
+
+use bson::{RawArrayBuf, RawDocumentBuf, rawbson, rawdoc};
 use document::raw;
 
-use crate::fixture::Fixture;
+use crate::fixture::{EVERYTHING, Fixture, search_all};
 
 #[test]
 fn highlights_mark_the_original_text_although_tokens_overlap() {
@@ -67,5 +69,84 @@ fn highlights_mark_the_original_text_although_tokens_overlap() {
             marked.collect::<String>(),
             text.replace(expected, &format!("*{expected}*"))
         );
+    }
+}
+
+fn keywords(filters: Vec<RawDocumentBuf>, text: &str) -> Fixture {
+    let filters = RawArrayBuf::from_iter(filters);
+    let analyzer =
+        rawdoc! { "name": "a", "tokenizer": { "type": "keyword" }, "tokenFilters": filters };
+    let definition =
+        rawdoc! { "analyzer": "a", "mappings": { "dynamic": true }, "analyzers": [analyzer] };
+    Fixture::new(&definition, [rawdoc! { "_id": 0, "f": text }])
+}
+
+fn removing(pattern: &str) -> Vec<RawDocumentBuf> {
+    vec![rawdoc! { "type": "regex", "pattern": pattern, "replacement": "", "matches": "all" }]
+}
+
+#[test]
+fn a_quadratic_pattern_indexes_a_long_value() {
+    let text = "a".repeat(2_500);
+    let search = rawdoc! { "term": { "path": "f", "query": &*text } };
+    assert_eq!(keywords(removing(".*@"), &text).ids(&search), [0]);
+}
+
+#[test]
+fn a_query_that_exceeds_its_analyzer_fails_and_can_be_stopped() {
+    let (fixtures, text) = ([keywords(removing("(a|aa)+b"), "x")], "a".repeat(60));
+    for search in [
+        rawdoc! { "text": { "path": "f", "query": &*text } },
+        rawdoc! { "moreLikeThis": { "like": { "f": &*text } } },
+    ] {
+        for (polls_max, message) in [(9, "limits of a custom analyzer"), (1, "interrupted")] {
+            let polls = Cell::new(0);
+            let stop = || polls.replace(polls.get() + 1) >= polls_max;
+            let error = search_all(&fixtures, &search, EVERYTHING, &stop)
+                .err()
+                .unwrap();
+            assert!(error.message.contains(message), "{error}");
+        }
+    }
+}
+
+#[test]
+fn highlighting_repeated_long_terms_takes_bounded_memory() {
+    let fixture = keywords(vec![rawdoc! { "type": "keywordRepeat" }; 13], "a");
+    let search =
+        rawdoc! { "wildcard": { "path": "f", "query": "a*" }, "highlight": { "path": "f" } };
+    let presenter = fixture.search(&search).unwrap().presenter;
+    let document = rawdoc! { "f": RawArrayBuf::from_iter(vec!["a".repeat(30_000); 16]) };
+    let memory = allocation_counter::measure(|| drop(presenter.highlights(&document)));
+    assert!(memory.bytes_max < 64 << 20, "{memory:?}");
+}
+
+#[test]
+fn patterns_and_ranges_are_normalized_like_their_field() {
+    for (language, text, prefix) in [
+        ("turkish", "IRMAK", "IR"),
+        ("german", "Müller", "Mül"),
+        ("greek", "θάλασσα", "Θάλ"),
+        ("persian", "کتاب", "کت"),
+        ("french", "télévision", "télé"),
+        ("standard", "Kettle", "KET"),
+    ] {
+        let definition =
+            rawdoc! { "analyzer": format!("lucene.{language}"), "mappings": { "dynamic": true } };
+        let fixture = Fixture::new(
+            &definition,
+            [
+                rawdoc! { "_id": 0, "f": text },
+                rawdoc! { "_id": 1, "f": "other" },
+            ],
+        );
+        for query in [
+            format!("{prefix}*"),
+            format!("/{prefix}\\S+/"),
+            format!("[{prefix} TO {text}]"),
+        ] {
+            let search = rawdoc! { "queryString": { "defaultPath": "f", "query": &*query } };
+            assert_eq!(fixture.ids(&search), [0], "{query}");
+        }
     }
 }

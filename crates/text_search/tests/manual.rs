@@ -172,7 +172,9 @@ fn the_edges_of_polygons_are_straight_on_the_map() {
     assert_eq!(points.ids(&within), [0]);
     assert_eq!(points.ids(&shape("within", &band)), [0]);
     assert_eq!(points.ids(&shape("disjoint", &band)), [1, 2]);
-    let bands = mapped(geo(), [band]);
+    let on_edges = mapped(geo(), [(0, 54), (0, 56), (-40, 50), (40, 60)].map(point));
+    assert_eq!(on_edges.ids(&within), [0, 1, 2, 3]);
+    let mut bands = mapped(geo(), [band]);
     for relation in ["contains", "intersects"] {
         assert_eq!(bands.ids(&shape(relation, &point((0, 41)))), [0]);
         assert!(bands.ids(&shape(relation, &point((0, 61)))).is_empty());
@@ -181,6 +183,10 @@ fn the_edges_of_polygons_are_straight_on_the_map() {
     let crossed = polygon(rawbson!([[[-5, 40], [5, 40], [-5, 60], [5, 60], [-5, 40]]]));
     assert_eq!(points.ids(&shape("intersects", &crossed)), [0, 2]);
     assert!(bands.search(&shape("intersects", &crossed)).is_err());
+    let unreached = rawdoc! { "compound": { "must": [text("x"), shape("intersects", &crossed)] } };
+    assert!(bands.search(&unreached).is_err());
+    bands.remove(0);
+    assert!(bands.ids(&shape("intersects", &crossed)).is_empty());
 }
 
 #[test]

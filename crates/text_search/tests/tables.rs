@@ -615,12 +615,12 @@ fn highlights() {
 
 #[test]
 fn stored_source() {
-    let document = rawdoc! { "_id": 0, "a": [7, { "b": 1, "c": 2 }], "d": 3 };
+    let document = rawdoc! { "_id": 0, "a": [7, { "b": 1, "c": 2 }], "d": 3, "a.b": 4 };
     for (stored, expected) in [
         (rawbson!(true), document.clone()),
         (
             rawbson!({ "include": ["a.b"] }),
-            rawdoc! { "_id": 0, "a": [{ "b": 1 }] },
+            rawdoc! { "_id": 0, "a": [{ "b": 1 }], "a.b": 4 },
         ),
         (
             rawbson!({ "exclude": ["a.b", "d", "_id"] }),

@@ -1,6 +1,7 @@
 //! This member's search indexes, which the crate `search` implements. A build without the Cargo
 //! feature `search` replicates index definitions, but can neither create nor query a search index.
 
+pub(crate) mod feature_level;
 #[cfg_attr(not(feature = "search"), path = "disabled.rs")]
 mod service;
 

@@ -125,6 +125,9 @@ impl<'t> Filtered<'t> {
             output.push_str(replacement);
             at += length;
         }
+        if at < self.text.len() {
+            budget.note_exceeded();
+        }
         self.text = Cow::Owned(output);
         self.changes.push(changes);
         ControlFlow::Continue(())

@@ -72,6 +72,7 @@ impl<'a> Matcher<'a> {
         loop {
             self.budget.charge(1)?;
             if self.trail.len() >= TRAIL_MAX {
+                self.budget.note_exceeded();
                 return ControlFlow::Break(());
             }
             if let Instruction::Accept = self.pattern.program[address] {

@@ -49,8 +49,8 @@ pub(crate) fn dutch(word: &mut String) {
     }
 }
 
-/// Savoy's light stemmer (2006), after umlauts and their spellings with `e` are simplified.
-pub(crate) fn german(word: &mut String) {
+/// Simplifies umlauts and their spellings with `e`.
+pub(crate) fn normalize_german(word: &mut String) {
     if word.contains('ß') {
         *word = word.replace('ß', "ss");
     }
@@ -63,6 +63,11 @@ pub(crate) fn german(word: &mut String) {
         (!is_umlaut).then_some(c)
     });
     translate(word, "äöüàáâòóôïìíîùúû", "aouaaaoooiiiiuuu");
+}
+
+/// Savoy's light stemmer (2006).
+pub(crate) fn german(word: &mut String) {
+    normalize_german(word);
     let takes_s = |stem: &str| stem.ends_with(['b', 'd', 'f', 'g', 'h', 'k', 'l', 'm', 'n', 't']);
     if !rules!(word, "stem>2 ern em en er es e") {
         table!("stem>2 s").apply(word, takes_s);
@@ -112,6 +117,10 @@ pub(crate) fn latvian(word: &mut String) {
 /// Removes the suffixes after an apostrophe, and converts to lower case with a dotless `ı`.
 pub(crate) fn normalize_turkish(word: &mut String) {
     word.truncate(word.find(['\'', '’']).unwrap_or(word.len()));
+    lowercase_turkish(word);
+}
+
+pub(crate) fn lowercase_turkish(word: &mut String) {
     if word.contains('\u{307}') {
         *word = word.replace("I\u{307}", "i");
     }

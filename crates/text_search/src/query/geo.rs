@@ -5,7 +5,7 @@
 //! GeoJSON document.
 
 use bson::{RawBsonRef, RawDocument, rawdoc};
-use document::raw;
+use document::{DocumentError, raw};
 use geometry::{Geometry, Point, Region, Relation};
 
 use super::polygons::Polygons;
@@ -179,6 +179,22 @@ impl GeoTest {
         )
     }
 
+    /// The stored values that the query's geometry cannot be compared with, and the error for them.
+    pub fn incomparable(&self) -> Option<(ValueRange, &DocumentError)> {
+        let (GeoTest::Within(shape) | GeoTest::Intersects(shape) | GeoTest::Disjoint(shape)) = self
+        else {
+            return None;
+        };
+        let error = shape.spherical.as_ref().err()?;
+        Some((
+            ValueRange {
+                start: vec![SHAPE_TAG],
+                end: None,
+            },
+            error,
+        ))
+    }
+
     /// A range of encoded values that contains every stored geometry that can match.
     pub fn candidates(&self) -> ValueRange {
         let (south, north) = match self {
@@ -218,13 +234,6 @@ impl GeoTest {
         };
         for geometry in stored {
             poll(work + geometry.len())?;
-            if let GeoTest::Within(shape) | GeoTest::Intersects(shape) | GeoTest::Disjoint(shape) =
-                self
-                && let Err(error) = &shape.spherical
-                && geometry.first() == Some(&SHAPE_TAG)
-            {
-                return Err(error.clone());
-            }
             if (self.holds(geometry) == Some(true)) != needs_all {
                 return Ok(!needs_all);
             }

@@ -1,6 +1,7 @@
 //! Parses the argument of `$search` and `$searchMeta`, and validates it as far as is possible
 //! without the index definition.
 
+mod bounds_tree;
 pub(crate) mod facet;
 pub(crate) mod geo;
 mod nearest;

@@ -135,8 +135,6 @@ pub(crate) struct CasedPattern {
     pub exact: Pattern,
     /// Replaces `exact` on fields whose analyzer converts to lower case.
     pub lowercase: Option<Pattern>,
-    /// The text of a wildcard with characters outside ASCII, which an analyzer may fold.
-    pub foldable: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -503,7 +501,6 @@ impl CasedPattern {
         let lower = Some(lowercase(text)).filter(|lower| lower != text);
         Ok(CasedPattern {
             exact,
-            foldable: (!text.is_ascii()).then(|| text.to_owned()),
             lowercase: lower.map(|it| Pattern::wildcard(&it, budget)).transpose()?,
         })
     }
@@ -512,7 +509,6 @@ impl CasedPattern {
         Ok(CasedPattern {
             exact: Pattern::regex(text, budget)?,
             lowercase: None,
-            foldable: None,
         })
     }
 }

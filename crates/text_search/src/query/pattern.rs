@@ -28,6 +28,14 @@ pub(crate) struct Pattern {
     /// The literal prefix that every matching term starts with.
     pub prefix: Arc<[u8]>,
     rest: Rest,
+    source: Source,
+}
+
+/// The text of a pattern. Its syntax tree is not kept, because it can be fifty times as large.
+#[derive(Debug, Clone)]
+struct Source {
+    text: Arc<str>,
+    parser: fn(&str) -> Result<Hir>,
 }
 
 #[derive(Debug, Clone)]
@@ -48,8 +56,27 @@ type Parsed<T> = std::result::Result<T, &'static str>;
 impl Pattern {
     /// Compiles a wildcard pattern: `*` matches any string, `?` matches one character, and a
     /// backslash escapes the next character.
-    pub fn wildcard(text: &str, budget: &mut Budget) -> Result<Pattern> {
+    pub(super) fn wildcard(text: &str, budget: &mut Budget) -> Result<Pattern> {
+        Pattern::new(text, Pattern::parse_wildcard, budget)
+    }
+
+    pub(super) fn regex(text: &str, budget: &mut Budget) -> Result<Pattern> {
+        Pattern::new(text, Pattern::parse_regex, budget)
+    }
+
+    fn new(text: &str, parser: fn(&str) -> Result<Hir>, budget: &mut Budget) -> Result<Pattern> {
         check_length(text)?;
+        Pattern::compile(
+            parser(text)?,
+            Source {
+                text: text.into(),
+                parser,
+            },
+            budget,
+        )
+    }
+
+    fn parse_wildcard(text: &str) -> Result<Hir> {
         let mut chars = text.chars();
         let mut parts = Vec::new();
         while let Some(c) = chars.next() {
@@ -60,11 +87,10 @@ impl Pattern {
                 _ => literal(c),
             });
         }
-        Pattern::compile(Hir::concat(parts), budget)
+        Ok(Hir::concat(parts))
     }
 
-    pub(super) fn regex(text: &str, budget: &mut Budget) -> Result<Pattern> {
-        check_length(text)?;
+    fn parse_regex(text: &str) -> Result<Hir> {
         let mut parser = Parser {
             chars: text.chars().peekable(),
             numbers: 0,
@@ -80,7 +106,24 @@ impl Pattern {
                 "invalid regular expression: {problem} in \"{text}\""
             ))
         };
-        Pattern::compile(parsed.map_err(fail)?, budget)
+        parsed.map_err(fail)
+    }
+
+    /// The pattern with each literal part replaced; `None` if that gives `known`, or is too complex.
+    pub fn rewritten(
+        &self,
+        rewrite: &dyn Fn(&str) -> String,
+        known: &Pattern,
+        budget: &mut Budget,
+    ) -> Option<Pattern> {
+        let parse = |it: &Source| (it.parser)(&it.text).ok();
+        let hir = map_literals(&parse(&self.source)?, rewrite);
+        if hir == parse(&known.source)? {
+            return None;
+        }
+        let pattern = Pattern::compile(hir, self.source.clone(), budget).ok()?;
+        budget.pattern_bytes += pattern.prefix.len();
+        (budget.pattern_bytes <= QUERY_AUTOMATA_BYTES_MAX).then_some(pattern)
     }
 
     /// A key that is the same for clones, and differs for live patterns that match differently.
@@ -126,7 +169,7 @@ impl Pattern {
             })
     }
 
-    fn compile(hir: Hir, budget: &mut Budget) -> Result<Pattern> {
+    fn compile(hir: Hir, source: Source, budget: &mut Budget) -> Result<Pattern> {
         let mut parts = match hir.kind() {
             HirKind::Concat(parts) => parts.clone(),
             _ => vec![hir],
@@ -142,7 +185,11 @@ impl Pattern {
             } else {
                 Rest::Anything
             };
-            return Ok(Pattern { prefix, rest });
+            return Ok(Pattern {
+                prefix,
+                rest,
+                source,
+            });
         }
         parts.insert(0, Hir::look(Look::Start));
         parts.push(Hir::look(Look::End));
@@ -164,12 +211,24 @@ impl Pattern {
             ));
         }
         Ok(Pattern {
+            source,
             prefix,
             rest: Rest::Matching {
                 regex: Arc::new(regex),
                 bytes,
             },
         })
+    }
+}
+
+fn map_literals(hir: &Hir, rewrite: &dyn Fn(&str) -> String) -> Hir {
+    let map = |it| map_literals(it, rewrite);
+    match hir.kind() {
+        HirKind::Literal(it) => Hir::literal(rewrite(&String::from_utf8_lossy(&it.0)).into_bytes()),
+        HirKind::Repetition(it) => Hir::repetition(it.with(map(&it.sub))),
+        HirKind::Concat(parts) => Hir::concat(parts.iter().map(map).collect()),
+        HirKind::Alternation(branches) => Hir::alternation(branches.iter().map(map).collect()),
+        _ => hir.clone(),
     }
 }
 

@@ -85,7 +85,7 @@ impl<'a> Binder<'a> {
             ),
 
             budget: Budget::default(),
-            analysis: AnalysisBudget::default(),
+            analysis: AnalysisBudget::for_query(),
             text_fields: BTreeMap::new(),
             facet,
         }

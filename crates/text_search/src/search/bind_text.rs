@@ -1,7 +1,8 @@
 //! Binds the operators on terms: `text`, `phrase`, `term`, `span`, `autocomplete`, `wildcard`,
 //! `regex` and `moreLikeThis`.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::highlight::Terms;
 use super::like_terms;
 use super::plan::{Boolean, FieldScorer, Plan, Scorer, Slot};
 use super::row_set::RowSet;
-use crate::analysis::{Analyzer, Sink, lowercase};
+use crate::analysis::{Analyzer, Sink};
 use crate::definition::Detail;
 use crate::index::ValueRange;
 use crate::query::operator::{CasedPattern, Fuzzy, Path, TextMode};
@@ -35,24 +36,6 @@ pub(super) struct TextField<'a> {
     analyzer: Analyzer,
     statistics: FieldStatistics<'a>,
     scorer: Rc<FieldScorer>,
-}
-
-/// Collects the tokens of a query string. Fails as soon as they exceed the clause limit, without
-/// analyzing the rest of the text.
-fn words(analyze: impl FnOnce(Sink<'_>)) -> Result<Vec<Word>> {
-    let mut words = Vec::new();
-    analyze(&mut |token| {
-        words.push((token.term.to_owned(), token.position));
-        if words.len() > CLAUSES_MAX {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    });
-    if words.len() > CLAUSES_MAX {
-        return Err(too_many_clauses());
-    }
-    Ok(words)
 }
 
 /// The number of expansions that a term counts as. Each field copies the term, so a long one counts
@@ -81,7 +64,7 @@ impl<'a> Binder<'a> {
                     self.corpus.poll(query.len())?;
                     let words = match mode {
                         TextMode::Unanalyzed { .. } => vec![(query.clone(), 0)],
-                        _ => words(|sink| {
+                        _ => self.words(|sink| {
                             field.analyzer.analyze_within(query, &self.analysis, sink)
                         })?,
                     };
@@ -110,6 +93,25 @@ impl<'a> Binder<'a> {
             }
         }
         Ok(Plan::any(plans))
+    }
+
+    /// Collects the tokens of a query string. Fails as soon as they exceed the clause limit, without
+    /// analyzing the rest of the text.
+    fn words(&self, analyze: impl FnOnce(Sink<'_>)) -> Result<Vec<Word>> {
+        let mut words = Vec::new();
+        let sink: Sink<'_> = &mut |token| {
+            words.push((token.term.to_owned(), token.position));
+            if words.len() > CLAUSES_MAX {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        };
+        self.corpus.analyze(&self.analysis, || analyze(sink))?;
+        if words.len() > CLAUSES_MAX {
+            return Err(too_many_clauses());
+        }
+        Ok(words)
     }
 
     fn synonyms(&self, name: &str) -> Result<&'a Synonyms> {
@@ -167,7 +169,7 @@ impl<'a> Binder<'a> {
         let mut plans = Vec::new();
         for query in queries {
             self.corpus.poll(query.len())?;
-            let words = words(|sink| grams.words_within(query, &self.analysis, sink))?;
+            let words = self.words(|sink| grams.words_within(query, &self.analysis, sink))?;
             self.budget.spend_clauses(words.len().max(1))?;
             let mut terms: Vec<&str> = words.iter().map(|(word, _)| &**word).collect();
             // The whole word sequence is always searched as a term, so that documents with the
@@ -229,7 +231,7 @@ impl<'a> Binder<'a> {
         allows_analyzed: bool,
     ) -> Result<Plan<'a>> {
         self.budget.spend_clauses(patterns.len() * paths.len())?;
-        let mut plans = Vec::new();
+        let (mut plans, mut by_analyzer) = (Vec::new(), BTreeMap::new());
         for path in paths {
             for field in self.fields(path)? {
                 if !allows_analyzed && !field.analyzer.is_keyword() {
@@ -238,23 +240,13 @@ impl<'a> Binder<'a> {
                         field.scorer.path
                     )));
                 }
-                for CasedPattern {
-                    exact,
-                    lowercase,
-                    foldable,
-                } in patterns
-                {
-                    let pattern = lowercase
-                        .as_ref()
-                        .filter(|_| field.analyzer.lowercases())
-                        .unwrap_or(exact);
-                    let folded = foldable
-                        .as_ref()
-                        .map(|it| self.folded(&field.analyzer, it))
-                        .transpose()?
-                        .flatten();
+                let normalized = match by_analyzer.entry(field.analyzer.identity()) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(self.normalized(&field.analyzer, patterns)?),
+                };
+                for forms in normalized.iter() {
                     let mut selections = Vec::new();
-                    for pattern in std::iter::once(pattern).chain(&folded) {
+                    for pattern in forms {
                         self.highlight(&field, || Terms::Matching(pattern.clone()));
                         selections.push((pattern.candidates(), pattern));
                     }
@@ -267,32 +259,27 @@ impl<'a> Binder<'a> {
         Ok(Plan::any(plans))
     }
 
-    /// A wildcard with its characters as the analyzer folds them, if that changes more than their case.
-    /// Each is analyzed alone, so that the pattern is neither split nor stemmed. A few rules depend on
-    /// the context, so the original is searched too, and suffices if the budget has no room for both.
-    fn folded(&mut self, analyzer: &Analyzer, wildcard: &str) -> Result<Option<Pattern>> {
-        let text = if analyzer.lowercases() {
-            lowercase(wildcard)
-        } else {
-            wildcard.to_owned()
-        };
-        let mut folded = String::new();
-        for character in text.split_inclusive(|_| true) {
-            self.corpus.poll(64)?;
-            let mut replacement = None;
-            if !character.is_ascii() {
-                self.corpus.poll(1024)?;
-                analyzer.analyze_within(character, &self.analysis, &mut |token| {
-                    let is_letters = (1..=16).contains(&token.term.len())
-                        && token.term.chars().all(char::is_alphabetic);
-                    replacement = is_letters.then(|| token.term.to_owned());
-                    ControlFlow::Break(())
-                });
-            }
-            folded.push_str(replacement.as_deref().unwrap_or(character));
+    /// The forms to search for each pattern. The one that is at most converted to lower case is among
+    /// them, because some analyzers keep the accents of short words, or depend on neighboring letters.
+    fn normalized(
+        &mut self,
+        analyzer: &Analyzer,
+        patterns: &[CasedPattern],
+    ) -> Result<Vec<Vec<Pattern>>> {
+        let mut all = Vec::new();
+        for CasedPattern { exact, lowercase } in patterns {
+            self.corpus.poll(1024 + exact.work(&exact.prefix))?;
+            let plain = lowercase
+                .as_ref()
+                .filter(|_| analyzer.lowercases())
+                .unwrap_or(exact);
+            let normalize = |text: &str| analyzer.normalize(text, &self.analysis);
+            let folded = self.corpus.analyze(&self.analysis, || {
+                exact.rewritten(&normalize, plain, &mut self.budget)
+            })?;
+            all.push(Vec::from_iter(folded.into_iter().chain([plain.clone()])));
         }
-        let changed = Some(folded).filter(|it| *it != text);
-        Ok(changed.and_then(|it| Pattern::wildcard(&it, &mut self.budget).ok()))
+        Ok(all)
     }
 
     pub fn term_range(
@@ -302,21 +289,24 @@ impl<'a> Binder<'a> {
         upper: &Bound<String>,
     ) -> Result<Plan<'a>> {
         self.budget.spend_clauses(1)?;
-        // The bounds can be long, so all fields share them.
-        let [exact, lowercased] = [str::to_owned, lowercase].map(|convert| {
-            let equal = |term: &String| ValueRange::only(convert(term).into_bytes());
-            Arc::new(between(
-                lower.as_ref().map(equal),
-                upper.as_ref().map(equal),
-            ))
-        });
-        let mut plans = Vec::new();
+        // The bounds can be long, so fields share them.
+        let (mut plans, mut by_analyzer, mut distinct) =
+            (Vec::new(), BTreeMap::new(), BTreeSet::new());
         for field in self.fields(path)? {
-            let range = if field.analyzer.lowercases() {
-                &lowercased
-            } else {
-                &exact
+            let equal = |term: &String| {
+                ValueRange::only(field.analyzer.normalize(term, &self.analysis).into_bytes())
             };
+            let entry = by_analyzer.entry(field.analyzer.identity());
+            let range = self.corpus.analyze(&self.analysis, || {
+                entry.or_insert_with(|| {
+                    let range = Arc::new(between(
+                        lower.as_ref().map(equal),
+                        upper.as_ref().map(equal),
+                    ));
+                    distinct.insert(range.clone());
+                    distinct.get(&range).cloned().unwrap_or(range)
+                })
+            })?;
             plans.push(self.any_term(&field, [(&**range, None)])?);
             self.highlight(&field, || Terms::Within(range.clone()));
         }

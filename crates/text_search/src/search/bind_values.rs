@@ -139,6 +139,17 @@ impl<'a> Binder<'a> {
 
     pub fn geo(&self, path: &str, test: &'a GeoTest) -> Result<Plan<'a>> {
         let value_type = self.geo_type(path, test.needs_shapes())?;
+        // This must not depend on the rows that the search reaches, which differ between members.
+        if let Some((range, error)) = test.incomparable() {
+            let shapes = self.values(value_type, path, [range].into(), ValueTest::None);
+            self.corpus.each_window(&shapes, None, |_, found| {
+                if found.is_empty() {
+                    Ok(0.0)
+                } else {
+                    Err(error.clone())
+                }
+            })?;
+        }
         Ok(self.values(
             value_type,
             path,

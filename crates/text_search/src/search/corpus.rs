@@ -7,6 +7,7 @@ use document::{DocumentError, ErrorKind};
 use search_segments::{Field, Part, Postings, Totals};
 
 use super::Source;
+use crate::analysis::AnalysisBudget;
 use crate::definition::Definition;
 use crate::definition::scope::{DESCENDANTS, VISIBLE_NAME_MIN};
 use crate::syntax::{Result, invalid};
@@ -60,6 +61,18 @@ impl<'a> Corpus<'a> {
             ));
         }
         Ok(())
+    }
+
+    /// Runs an analysis of query text, and records its work. Fails if it was cut short.
+    pub fn analyze<T>(&self, budget: &AnalysisBudget, run: impl FnOnce() -> T) -> Result<T> {
+        let (before, result) = (budget.steps(), run());
+        self.poll(budget.steps() - before)?;
+        if budget.is_exceeded() {
+            return Err(invalid(
+                "the query's text exceeds the limits of a custom analyzer",
+            ));
+        }
+        Ok(result)
     }
 
     /// The field with this [`crate::value::Kind::field_name`] in each part.

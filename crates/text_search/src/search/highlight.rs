@@ -144,7 +144,7 @@ impl Highlighter {
     /// The best passages of `document`, ordered by path, then by position.
     pub fn highlights(&self, document: &RawDocument) -> RawArrayBuf {
         let (mut out, mut work) = (RawArrayBuf::new(), Work(WORK_MAX));
-        let budget = &AnalysisBudget::default();
+        let budget = &AnalysisBudget::for_query();
         for (path, values) in &self.strings(document) {
             let named = self.named.get(path).into_iter().flatten();
             let plain = self.has_wildcard_for(path, &mut work).then_some("");
@@ -268,8 +268,8 @@ impl Highlighter {
             let is_hit = searched.terms.contains(token.term)
                 || searched.patterns.iter().any(|it| work.matches(it, term))
                 || searched.ranges.iter().any(|it| it.contains(term));
-            // A hit's cost includes the path and variant, which each passage repeats in the result.
-            if is_hit && work.spend(HIT_WORK + path.len() + variant.len()) {
+            // A hit's cost includes its term, and the path and variant that each passage repeats.
+            if is_hit && work.spend(HIT_WORK + term.len() + path.len() + variant.len()) {
                 hits.push((token.term.to_owned(), token.source));
             }
             ControlFlow::Continue(())
@@ -289,7 +289,7 @@ impl Highlighter {
             grams.analyze_within(text, budget, &mut |token| {
                 check(searched, token, &mut fragments)
             });
-            hits.extend(shingles(grams, text, budget, fragments));
+            hits.extend(shingles(grams, text, budget, fragments, work));
         }
         hits.sort_by_key(|hit| hit.1.start);
         hits
@@ -316,7 +316,13 @@ impl Work {
 
 /// Replaces each matching fragment by the shingles of its sentence that yield it, which are what
 /// Atlas Search highlights and counts.
-fn shingles(grams: &Grams, text: &str, budget: &AnalysisBudget, fragments: Vec<Hit>) -> Vec<Hit> {
+fn shingles(
+    grams: &Grams,
+    text: &str,
+    budget: &AnalysisBudget,
+    fragments: Vec<Hit>,
+    work: &mut Work,
+) -> Vec<Hit> {
     let Some(end) = fragments.iter().map(|(_, source)| source.end).max() else {
         return fragments;
     };
@@ -330,7 +336,7 @@ fn shingles(grams: &Grams, text: &str, budget: &AnalysisBudget, fragments: Vec<H
             sentence_end += sentence.len();
         }
         words_after += usize::from(word.source.start >= end);
-        if words_after == SHINGLE_WORDS_MAX {
+        if words_after == SHINGLE_WORDS_MAX || !work.spend(size_of::<(Range<usize>, usize)>()) {
             return ControlFlow::Break(());
         }
         words.push((word.source, sentence_end));
@@ -351,7 +357,11 @@ fn shingles(grams: &Grams, text: &str, budget: &AnalysisBudget, fragments: Vec<H
             };
             let is_wider =
                 range.start <= source.start && source.end <= range.end && range != source;
-            if is_anchored && is_wider && head.1 == tail.1 {
+            if is_anchored
+                && is_wider
+                && head.1 == tail.1
+                && work.spend(size_of::<Hit>() + term.len())
+            {
                 hits.push((term.clone(), range));
             }
         }

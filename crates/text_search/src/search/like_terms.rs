@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use bson::RawDocumentBuf;
 
 use super::corpus::Corpus;
-use crate::analysis::AnalysisBudget;
+use crate::analysis::{AnalysisBudget, Sink};
 use crate::definition::{Detail, FieldType, TextType};
 use crate::index::{Leaf, each_leaf};
 use crate::syntax::Result;
@@ -79,22 +79,22 @@ fn count_text(
     let terms = frequencies
         .entry((path.to_owned(), text_type.variant.clone()))
         .or_default();
-    text_type
-        .analyzer
-        .analyze_within(text, budget, &mut |token| {
-            if let Some(known) = terms.get_mut(token.term) {
-                if text_type.detail != Detail::Documents || known.last_document != document {
-                    known.count += 1;
-                }
-                known.last_document = document;
-            } else if is_indexed(token.term) {
-                let first = Frequency {
-                    count: 1,
-                    last_document: document,
-                };
-                terms.insert(token.term.to_owned(), first);
+    let sink: Sink<'_> = &mut |token| {
+        if let Some(known) = terms.get_mut(token.term) {
+            if text_type.detail != Detail::Documents || known.last_document != document {
+                known.count += 1;
             }
-            ControlFlow::Continue(())
-        });
-    Ok(())
+            known.last_document = document;
+        } else if is_indexed(token.term) {
+            let first = Frequency {
+                count: 1,
+                last_document: document,
+            };
+            terms.insert(token.term.to_owned(), first);
+        }
+        ControlFlow::Continue(())
+    };
+    corpus.analyze(budget, || {
+        text_type.analyzer.analyze_within(text, budget, sink)
+    })
 }

@@ -15,6 +15,7 @@ mod files;
 mod log;
 mod mutate;
 mod peers;
+mod search;
 mod stored;
 mod tables;
 mod wire;
@@ -111,6 +112,7 @@ pub const TARGETS: &[Target] = &[
         tables::checkpoint,
         tables::checkpoint_seeds,
     ),
+    target("search_segment", search::segment, search::seeds),
 ];
 
 /// Runs the target of a name; for the binaries in `fuzz/`.

@@ -233,6 +233,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     (
         "fuzz_targets",
         &[
+            "search_segments",
             "splitmix",
             "wire_protocol",
             "consensus",

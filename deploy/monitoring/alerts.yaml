@@ -225,8 +225,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the search index {{ $labels.index }} of {{ $labels.database }}.{{ $labels.collection }} has failed"
           description: >-
-            The dashboard, and getSearchIndexes() on that member, show the cause. If it is memory, raise --search-memory or index
-            fewer fields.
+            The dashboard, and getSearchIndexes() on that member, show the cause. It is usually a nearly full disk, or one
+            document that is too large to analyze.
 
       - alert: CstoreCertificateEnds
         expr: cstore_certificate_expires_seconds - time() < 14 * 86400

@@ -214,7 +214,7 @@ fn an_index_without_a_disk_reports_that_and_resumes() -> Result<()> {
     wait_for_statuses(&notes, &["FAILED"]);
     let error = matches(&notes, "t", "w5").expect_err("it is incomplete");
     assert!(
-        error.to_string().contains("cannot write its files"),
+        error.to_string().contains("cannot use its files"),
         "{error}"
     );
     std::fs::remove_file(obstacle).expect("writable");

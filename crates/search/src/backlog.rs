@@ -97,9 +97,8 @@ impl Backlog {
         *changed = log_index.max(*changed);
     }
 
-    /// Whether no change has been recorded.
-    pub fn is_untouched(&self) -> bool {
-        self.coverage != Coverage::Lost && self.recent.is_empty()
+    pub fn may_be_pending(&self, key: &Key) -> bool {
+        self.coverage == Coverage::Lost || self.pending.contains_key(key)
     }
 
     pub fn pending(&self) -> impl ExactSizeIterator<Item = &Key> {

@@ -154,9 +154,12 @@ impl<D: Disk> Files for OnDisk<D> {
             Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
             entries => entries?,
         };
-        (entries.into_iter().map(|it| it.name))
+        let removals = (entries.into_iter().map(|it| it.name))
             .filter(|name| name.contains(EXTENSION) && !wanted(name))
-            .try_for_each(|name| self.disk.remove_file(&self.path.join(name)))
+            .filter_map(|name| self.disk.remove_file(&self.path.join(name)).err());
+        // One failure must not keep the other files.
+        let mut errors = Vec::from_iter(removals.filter(|it| it.kind() != NotFound));
+        errors.pop().map_or(Ok(()), Err)
     }
 }
 

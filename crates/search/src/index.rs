@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bson::RawDocument;
@@ -34,6 +34,10 @@ pub(crate) struct Index {
     pub work: Mutex<Work>,
     /// The number of searches that wait for the work lock.
     pub waiting_searches: AtomicUsize,
+    /// Is shared with each search that was admitted while the index was not built.
+    pub admitted: Arc<()>,
+    /// Set while the graph is locked for long, so that searches scan instead.
+    pub is_shrinking: AtomicBool,
     /// Locked only to be cloned or replaced.
     contents: Mutex<Contents>,
     pub backlog: Mutex<Backlog>,
@@ -54,7 +58,7 @@ pub(crate) enum Failure {
     /// The analysis of a document exceeds the member's memory. Indexing resumes once it has shrunk
     /// or is deleted.
     Document { key: Key, bytes: usize },
-    /// A segment could be neither written nor kept in memory. This is retried.
+    /// A segment could be neither written nor kept in memory, or new ones are unreadable. This is retried.
     Disk { is_full: bool, cause: String },
     /// Indexing or maintenance panicked; the server log has the location. The index is empty.
     Panic,
@@ -66,6 +70,7 @@ pub(crate) struct MergeSchedule {
     pub has_changed: bool,
     pub changed_at: Duration,
     pub failed_at: Option<Duration>,
+    pub searches_resume_at: Duration,
 }
 
 #[derive(Default)]
@@ -83,6 +88,8 @@ pub(crate) struct Work {
     pub saved_files: Vec<Arc<Home>>,
     /// Set if a vector index has segments: the size of its graph relative to its collection.
     pub graph_ratio: Option<f64>,
+    /// When segments were recently dropped for faults.
+    pub repairs: Vec<Duration>,
 }
 
 #[derive(Default)]
@@ -106,14 +113,15 @@ pub(crate) struct Scan {
     pub remaining: Option<KeyRange>,
     /// The contents at the start, and the place from which their documents may have been deleted.
     pub unchecked: Option<(Contents, u64)>,
-    pub began_empty: bool,
+    /// Whether the index has only documents that this scan has read.
+    pub is_only_writer: bool,
 }
 
 /// Statistics that can be read without the index's locks.
 #[derive(Default)]
 pub(crate) struct Gauges {
     pub documents: AtomicU64,
-    contents_bytes: AtomicU64,
+    pub contents_bytes: AtomicU64,
     /// An estimate of the size of the contents without the removed documents.
     live_bytes: AtomicU64,
     /// The total number of documents processed from the backlog.
@@ -138,6 +146,8 @@ impl Index {
             collection_uuid: collection.uuid,
             work: Mutex::default(),
             waiting_searches: AtomicUsize::new(0),
+            admitted: Arc::default(),
+            is_shrinking: AtomicBool::new(false),
             contents: Mutex::new(Contents::empty(&definition)),
             definition,
             backlog: Mutex::default(),
@@ -294,7 +304,7 @@ impl Failure {
                 "cannot grow because the disk is nearly full; it resumes once there is space"
                     .to_owned(),
             ),
-            Failure::Disk { cause, .. } => (1, format!("cannot write its files: {cause}")),
+            Failure::Disk { cause, .. } => (1, format!("cannot use its files: {cause}")),
             Failure::Panic => (
                 1,
                 "failed with an internal error; see the server log".to_owned(),

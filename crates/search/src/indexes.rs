@@ -34,8 +34,9 @@ pub struct SearchIndexes {
     pub(crate) analysis_bytes_max: AtomicU64,
     /// A document is analyzed as a whole, for which it may take the memory of the whole member.
     pub(crate) document_bytes_max: usize,
-    /// Searches take turns to analyze large documents.
+    /// Searches take turns to analyze large documents, and whole collections.
     pub(crate) large_analysis: Mutex<()>,
+    pub(crate) collection_analysis: Mutex<()>,
     pub(crate) sizes: BatchSizes,
     pub(crate) synonyms: SynonymCache,
     pub(crate) registry: Mutex<Registry>,
@@ -63,6 +64,7 @@ impl SearchIndexes {
             analysis_bytes_max: AtomicU64::new(0),
             document_bytes_max: Builder::BYTES_MAX / 4 * 3,
             large_analysis: Mutex::default(),
+            collection_analysis: Mutex::default(),
             sizes: BatchSizes::for_memory(memory_bytes_max),
             synonyms: SynonymCache::default(),
             registry: Mutex::default(),

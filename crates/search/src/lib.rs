@@ -17,6 +17,7 @@
 //! a graph's lock for a long time, so waits for that lock have a timeout.
 #![forbid(unsafe_code)]
 
+mod admission;
 mod backlog;
 mod batch_sizes;
 mod checkpoint;
@@ -37,6 +38,7 @@ mod searching;
 mod segments;
 mod store;
 
+pub use admission::Admission;
 pub use definition::check_definition;
 pub use files::Directory;
 pub use history::{HistoryLost, Host, Records};

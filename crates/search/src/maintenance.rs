@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use platform::panics::{self, Panic};
 
 use crate::backlog::Coverage;
@@ -27,7 +28,7 @@ const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(600);
 impl SearchIndexes {
     /// Compacts an index and writes its checkpoint, if either is due.
     pub(crate) fn maintain(&self, index: &Index, now: Duration) {
-        let work = &mut *index.work.lock();
+        let work = &mut index.work.lock();
         let maintained = panics::catch(|| {
             self.compact(index, work);
             if is_checkpoint_due(index, work, now) {
@@ -47,6 +48,7 @@ impl SearchIndexes {
     }
 
     pub(crate) fn delete_unused_files(&self) {
+        self.store.cache.evict_closed_files();
         self.report_deletion(self.store.delete_unused_files());
         let mut registry = self.registry.lock();
         if std::mem::replace(&mut registry.are_files_current, true) {
@@ -111,7 +113,15 @@ impl SearchIndexes {
         }
     }
 
-    fn checkpoint(&self, index: &Index, work: &mut Work, now: Duration) {
+    fn checkpoint(&self, index: &Index, work: &mut MutexGuard<'_, Work>, now: Duration) {
+        // A removal may have missed its document, and a restart would forget the fault.
+        if index
+            .contents()
+            .segments()
+            .is_some_and(|it| it.fault().is_some())
+        {
+            return;
+        }
         (work.saved_at, work.wants_checkpoint) = (Some(now), false);
         let checkpoint = Checkpoint {
             position: self.position(index),
@@ -122,16 +132,17 @@ impl SearchIndexes {
             let stop = || self.is_closed();
             checkpoint.write(index, &mut Stoppable { out, stop })
         };
-        let name = index.file_name();
-        match self
-            .store
-            .files
-            .replace(&name, index.memory_bytes(), &mut encode)
-        {
+        let (name, unsaved) = (index.file_name(), work.unsaved);
+        // Searches may add segments meanwhile. Only this thread changes a graph.
+        match MutexGuard::unlocked(work, || {
+            self.store
+                .files
+                .replace(&name, index.memory_bytes(), &mut encode)
+        }) {
             Ok(bytes) => {
                 index.gauges.checkpoint_bytes.store(bytes, Relaxed);
                 work.saved_files = checkpoint.contents.files().cloned().collect();
-                work.unsaved = 0;
+                work.unsaved = work.unsaved.saturating_sub(unsaved);
             }
             Err(_) if self.is_closed() => {}
             Err(error) => {

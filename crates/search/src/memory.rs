@@ -82,7 +82,11 @@ impl SearchIndexes {
             .indexes()
             .map(|it| it.gauges.segment_file_bytes.load(Relaxed))
             .sum();
-        let used: u64 = registry.indexes().map(|it| it.memory_bytes()).sum();
+        // Backlogs do not count, so that a burst of writes degrades no graph for good.
+        let used: u64 = registry
+            .indexes()
+            .map(|it| it.gauges.contents_bytes.load(Relaxed))
+            .sum();
         let limit = self.memory_bytes_max.min(i64::MAX as u64);
         limit as i64 - (used + files.min(limit / CACHE_SHARE)) as i64
     }
@@ -127,7 +131,12 @@ impl SearchIndexes {
         let Some(mut graph) = graph.try_write_for(WAIT_MAX) else {
             return;
         };
-        if graph.shrink(&|| self.is_closed()) {
+        index.is_shrinking.store(true, Relaxed);
+        let shrunk = platform::panics::catch(|| graph.shrink(&|| self.is_closed()));
+        index.is_shrinking.store(false, Relaxed);
+        if let Err(panic) = &shrunk {
+            self.fail_after_panic(index, work, panic);
+        } else if let Ok(true) = shrunk {
             index.measure_graph(&graph);
             work.unsaved += graph.live();
             self.host.warn(format!(

@@ -50,13 +50,18 @@ impl SearchIndexes {
         };
         let bytes: u64 = claim.0.parts().iter().map(|it| it.live_bytes()).sum();
         let (mut polls, applied) = (0, self.host.snapshot().as_of());
+        let mut next_turn = now;
         let merged = self.merge(index, &claim, &mut || {
             self.yield_to_writes(applied);
             polls += 1;
-            self.is_closed()
-                || polls % POLLS_PER_TURN == 0
-                    && (self.work_on_all(bytes / NESTED_SHARE).is_err()
-                        || !self.registry.lock().contains(index))
+            let began = self.host.now();
+            if polls % POLLS_PER_TURN != 0 || began < next_turn {
+                return self.is_closed();
+            }
+            let has_failed = self.work_on_all(bytes / NESTED_SHARE).is_err();
+            // The merge gets two thirds of the time, or a build would add segments faster than it.
+            next_turn = began + self.host.now().saturating_sub(began) * 3;
+            has_failed || !self.registry.lock().contains(index)
         });
         match merged {
             Ok(()) => return Progress::Worked,
@@ -85,10 +90,14 @@ impl SearchIndexes {
             .contents()
             .segments()
             .is_some_and(|it| it.parts().len() > SEGMENTS_MAX)
+            && index.merges.lock().searches_resume_at <= self.host.now()
             && let Some(claim) = self.claim(index, activity(index, false), bytes_max)
+            && self
+                .merge(index, &claim, &mut || stop() || self.is_closed())
+                .is_err()
         {
-            // The background thread reports failures.
-            drop(self.merge(index, &claim, &mut || stop()));
+            // The next search would probably time out too. The background thread reports failures.
+            index.merges.lock().searches_resume_at = self.host.now() + RETRY_AFTER;
         }
     }
 

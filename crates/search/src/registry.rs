@@ -14,6 +14,9 @@ use crate::documents::Key;
 use crate::history::{Host, read_changes};
 use crate::index::Index;
 
+/// All backlogs together may be as large as this many full ones.
+const FULL_BACKLOGS_MAX: usize = 4;
+
 /// The one or two indexes of a definition, or the error if this release cannot parse it.
 pub(crate) type Registered = Result<Arc<[Arc<Index>]>, DocumentError>;
 
@@ -182,5 +185,11 @@ impl Registry {
             }
             lost.since
         });
+        let bytes = |index: &Arc<Index>| index.backlog.lock().memory_bytes();
+        while self.indexes().map(bytes).sum::<usize>() / FULL_BACKLOGS_MAX > bytes_max
+            && let Some(largest) = self.indexes().max_by_key(|it| bytes(it))
+        {
+            *largest.backlog.lock() = Backlog::default();
+        }
     }
 }

@@ -119,10 +119,11 @@ impl Segments {
             after.homes.remove(at);
             merged.repeat_removals(earlier, &after.parts.remove(at));
         }
+        let is_sound = inputs.fault().or(merged.segment().fault()).is_none();
         if merged.documents() > 0 {
             after.add((merged, home));
         }
-        inputs.fault().is_none().then_some(after)
+        is_sound.then_some(after)
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quick_cache::{OptionsBuilder, Weighter};
 
 use crate::encoding::{Reader, push_varint};
@@ -25,6 +26,7 @@ pub trait ReadAt: Send + Sync {
 pub struct Cache {
     blocks: quick_cache::sync::Cache<(u64, u64), Bytes, Weight, BuildHasherDefault<Multiply>>,
     next_file: AtomicU64,
+    closed: Mutex<Vec<u64>>,
 }
 
 #[derive(Clone)]
@@ -89,12 +91,21 @@ impl Cache {
         Arc::new(Cache {
             blocks: quick_cache::sync::Cache::with_options(options, Weight, hasher, lifecycle),
             next_file: AtomicU64::new(0),
+            closed: Mutex::default(),
         })
     }
 
     /// Evicts blocks if needed.
     pub fn set_capacity(&self, bytes: u64) {
         self.blocks.set_capacity(bytes);
+    }
+
+    /// Frees the blocks of dropped segments, in one pass over the cache if there are any.
+    pub fn evict_closed_files(&self) {
+        let closed = std::mem::take(&mut *self.closed.lock());
+        if !closed.is_empty() {
+            self.blocks.retain(|key, _| !closed.contains(&key.0));
+        }
     }
 
     /// The memory in use.
@@ -213,7 +224,7 @@ impl Drop for Source {
         } = &self.place
             && is_cached.load(Relaxed)
         {
-            cache.blocks.retain(|key, _| key.0 != *id);
+            cache.closed.lock().push(*id);
         }
     }
 }

@@ -211,6 +211,7 @@ fn segments_equal_the_model_through_removals_and_merges() {
         assert_eq!(restored.documents() as usize, kept.len() - 1);
         assert!((1..=256 << 10).contains(&cache.bytes()));
         drop((parts, later));
+        cache.evict_closed_files();
         assert_eq!(cache.bytes(), 0);
     }
 }

@@ -53,8 +53,6 @@ pub(crate) enum Threads {
     /// Like `Query` if the request names a collection, and otherwise like `Other`. For example, an
     /// `aggregate` with `$currentOp` names no collection.
     QueryOfCollection,
-    /// Half of the limit for queries, since searches can sleep for as long as an index is built.
-    Search,
     Other,
     /// No limit. The command is short, and a client that has reached its limits still needs it for
     /// monitoring, logging in or stopping its operations.

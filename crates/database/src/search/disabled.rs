@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bson::RawDocument;
+use bson::{RawArray, RawDocument};
 use document::DocumentError;
 use node::{Node, Notices};
 use platform::Disk;
@@ -25,6 +25,10 @@ pub(crate) struct SearchService(Node);
 impl SearchService {
     pub fn new(_: impl Disk, node: &Node, _: &Config, _: &Notices, _: &Runtime) -> Self {
         SearchService(node.clone())
+    }
+
+    pub fn admit(&self, _: &Namespace, _: &RawArray) -> Option<()> {
+        Some(())
     }
 
     pub fn cache_bytes(&self) -> u64 {

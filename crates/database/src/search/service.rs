@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bson::RawDocument;
+use bson::{RawArray, RawDocument};
 use document::DocumentError;
 use node::{HistoryError, Node, Notices, Part};
 use platform::{Disk, IdleCores};
@@ -12,7 +12,7 @@ use query::{
     SearchRequest,
 };
 pub use search::check_definition;
-use search::{Directory, HistoryLost, Host, Progress, Records, SearchIndexes};
+use search::{Admission, Directory, HistoryLost, Host, Progress, Records, SearchIndexes};
 use state_machine::limits::STACK_BYTES;
 use state_machine::{Namespace, ReadableState};
 use tokio::sync::Notify;
@@ -59,6 +59,10 @@ impl SearchService {
             indexes: Arc::new(indexes),
             wake: Notify::new(),
         }
+    }
+
+    pub fn admit(&self, namespace: &Namespace, pipeline: &RawArray) -> Option<Admission> {
+        self.indexes.admit(namespace, pipeline)
     }
 
     pub fn cache_bytes(&self) -> u64 {

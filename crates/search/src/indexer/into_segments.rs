@@ -43,7 +43,7 @@ enum Problem {
 }
 
 impl Step<'_> {
-    /// With `are_new`, no version is in `segments`.
+    /// See [`Step::put`].
     pub(super) fn put_into_segments(
         &self,
         segments: &Segments,
@@ -60,7 +60,7 @@ impl Step<'_> {
             problem: None,
         });
         let work = || {
-            self.work_on(&batch, Some(segments).filter(|_| !are_new))
+            self.work_on(&batch, segments, are_new)
                 .unwrap_or_else(|problem| {
                     batch.lock().problem.get_or_insert(problem);
                     false
@@ -101,7 +101,8 @@ impl Step<'_> {
     fn work_on(
         &self,
         batch: &Mutex<Batch<'_>>,
-        indexed: Option<&Segments>,
+        segments: &Segments,
+        are_new: bool,
     ) -> Result<bool, Problem> {
         let (indexes, definition) = (self.indexes, &self.index.definition);
         let mut shared = batch.lock();
@@ -127,7 +128,10 @@ impl Step<'_> {
                 .map(parsed)
                 .transpose()
                 .map_err(Problem::Read)?;
-            if let Some(found) = indexed.and_then(|it| it.find(key)) {
+            // A scan can meet a document twice if it was deleted and inserted again.
+            if (!are_new || self.index.backlog.lock().may_be_pending(key))
+                && let Some(found) = segments.find(key)
+            {
                 if document.is_some_and(|it| definition.fingerprint(it) == found.1.fingerprint) {
                     continue;
                 }

@@ -24,6 +24,9 @@ use crate::indexes::{Progress, SearchIndexes};
 /// entries than this plus the number of indexed documents. The scan is then cheaper.
 const REPLAY_ENTRIES_MIN: u64 = 10_000;
 const BACKLOG_BATCH_MAX: usize = 8192;
+/// More repairs within this period mean that the disk corrupts new segments too.
+const REPAIRS_MAX: usize = 16;
+const REPAIRS_PERIOD: Duration = Duration::from_secs(600);
 /// After a lock wait times out, the indexer backs off for this multiple of the wait. During a slow
 /// search, new searches therefore queue behind the indexer about a tenth of the time.
 const BACKOFF: u32 = 10;
@@ -107,7 +110,9 @@ impl Step<'_> {
         if self.has_failed(work)? || !self.indexes.follow(self.documents.state.as_of(), self.stop) {
             return Ok(Outcome::Idle);
         }
-        self.drop_faulty_segments();
+        if let Err(failure) = self.drop_faulty_segments(work) {
+            return Ok(Outcome::Failed(failure));
+        }
         if let Some(ratio) = work.graph_ratio
             && self
                 .indexes
@@ -188,11 +193,17 @@ impl Step<'_> {
     }
 
     /// The scan that follows indexes only their documents again.
-    fn drop_faulty_segments(&self) {
+    fn drop_faulty_segments(&self, work: &mut Work) -> Result<(), Failure> {
         let contents = self.index.contents();
         if let Some(segments) = contents.segments()
             && let Some(fault) = segments.fault()
         {
+            let now = self.indexes.host.now();
+            work.repairs.retain(|it| now < *it + REPAIRS_PERIOD);
+            if work.repairs.len() >= REPAIRS_MAX {
+                return Err(Failure::disk(&std::io::Error::other(fault)));
+            }
+            work.repairs.push(now);
             *self.index.backlog.lock() = Backlog::default();
             let mut sound = segments.clone();
             sound.retain(|part| part.segment().fault().is_none());
@@ -203,6 +214,7 @@ impl Step<'_> {
                 "{index}: cannot read a segment ({fault}); building it again"
             ));
         }
+        Ok(())
     }
 
     fn load(&self, work: &mut Work) -> Phase {
@@ -313,7 +325,7 @@ impl Step<'_> {
     }
 
     /// Takes at least one version, and indexes those whose fingerprints differ from the indexed
-    /// ones. With `are_new`, the index has none of their keys.
+    /// ones. With `are_new`, the index has none of their keys, except pending ones.
     fn put(&self, versions: Versions<'_>, are_new: bool) -> Result<Outcome, QueryError> {
         match self.index.contents() {
             Contents::Segments(segments) => self.put_into_segments(&segments, versions, are_new),

@@ -18,7 +18,7 @@ impl Step<'_> {
             since: self.start_backlog(),
             unchecked: (!is_empty).then(|| (self.index.contents(), 0)),
             remaining: None,
-            began_empty: is_empty,
+            is_only_writer: is_empty,
         })
     }
 
@@ -29,6 +29,7 @@ impl Step<'_> {
         }
         // A backlog that overflows would restart the scan.
         if self.index.backlog.lock().memory_bytes() > self.indexes.backlog_bytes_max() / 2 {
+            scan.is_only_writer = false;
             let outcome = self.index_backlog()?;
             if !matches!(outcome, Outcome::Indexed(_) | Outcome::Idle) {
                 return Ok(Some(outcome));
@@ -78,8 +79,6 @@ impl Step<'_> {
                 (scan.remaining).insert((first, Bound::Included(last.to_vec())))
             }
         };
-        // A changed document may be indexed already: from the backlog, or under another storage key.
-        let are_new = scan.began_empty && self.index.backlog.lock().is_untouched();
         let (mut last_key, mut count) = (None, 0);
         let entries = self.documents.scan_range(remaining);
         let mut versions = entries.take(self.documents_per_step()).map(|entry| {
@@ -87,7 +86,7 @@ impl Step<'_> {
             (last_key, count) = (Some(storage_key), count + 1);
             Ok((key_of(&document)?, Some(document)))
         });
-        let outcome = self.put(&mut versions, are_new)?;
+        let outcome = self.put(&mut versions, scan.is_only_writer)?;
         drop(versions);
         Ok(last_key.map(|last_key| {
             if let Outcome::Indexed(_) = outcome {

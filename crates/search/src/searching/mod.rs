@@ -145,6 +145,7 @@ impl Search {
             self.check_interrupt()?;
             let earlier = index.contents();
             let graph = match &earlier {
+                Contents::Graph(_) if index.is_shrinking.load(Relaxed) => return Ok(None),
                 Contents::Graph(graph) => graph.try_read_for(LOCK_POLL),
                 Contents::Segments(_) => None,
             };

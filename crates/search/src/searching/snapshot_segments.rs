@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bson::RawDocument;
+use document::DocumentError;
 use query::QueryError;
 use search_segments::Builder;
 
@@ -18,6 +19,8 @@ use crate::segments::{Activity, Segments};
 
 /// A search that would analyze more than this indexes the backlog instead.
 const ANALYZED_BYTES_MAX: usize = 32 << 10;
+/// Searches take turns to analyze a larger collection.
+const UNQUEUED_SCAN_BYTES_MAX: u64 = 1 << 20;
 /// The memory that temporary segments may take beyond the limit, while the disk is full.
 const OVERDRAFT_BYTES: u64 = 64 << 20;
 
@@ -46,8 +49,30 @@ impl Search {
         {
             return Ok(found);
         }
+        let is_large = self.documents.bytes() > UNQUEUED_SCAN_BYTES_MAX;
+        let _turn = is_large
+            .then(|| self.lock(&self.indexes.collection_analysis))
+            .transpose()?;
+        let is_dropped = index.is_none_or(|it| !self.indexes.registry.lock().contains(it));
         let mut temporary = Temporary::new(self, &self.definition);
-        self.scan(|document| temporary.add(&key_of(document)?, parsed(document)?))?;
+        self.scan(|document| {
+            temporary.add(&key_of(document)?, parsed(document)?)?;
+            let bytes = temporary
+                .segments
+                .parts()
+                .iter()
+                .map(|it| it.segment().bytes());
+            // Dropping an index must end its build, even if a search was waiting for it.
+            if is_dropped && bytes.sum::<u64>() > self.indexes.memory_bytes_max.max(OVERDRAFT_BYTES)
+            {
+                let message = format!(
+                    "search index '{}' was dropped or updated after this read began",
+                    self.name
+                );
+                return Err(DocumentError::location(175, message).into());
+            }
+            Ok(())
+        })?;
         temporary.finish(Arc::default())
     }
 

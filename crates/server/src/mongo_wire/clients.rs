@@ -26,8 +26,6 @@ pub(crate) struct Client {
     pub execution_bytes: Arc<Semaphore>,
     spool_units: Arc<Semaphore>,
     pub query_threads: Semaphore,
-    /// A search needs one of these as well.
-    search_threads: Semaphore,
     /// Thread permits for commands other than queries. They are separate from `query_threads`
     /// because a write that waits for a thread may hold a lock that other clients need.
     pub other_threads: Semaphore,
@@ -59,23 +57,18 @@ impl Client {
         threads: Threads,
         mut command: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        let searches = (threads == Threads::Search).then_some(&self.search_threads);
         let threads = match threads {
-            Threads::Query | Threads::QueryOfCollection | Threads::Search => &self.query_threads,
+            Threads::Query | Threads::QueryOfCollection => &self.query_threads,
             Threads::Other => &self.other_threads,
             Threads::Exempt => return command.await,
         };
         loop {
-            let search = match searches {
-                Some(searches) => Some(searches.acquire().await),
-                None => None,
-            };
             let permit = match threads.try_acquire() {
                 Ok(permit) => Ok(permit),
                 Err(_) => threads.acquire().await,
             };
             let polled = poll_fn(|context| Poll::Ready(command.as_mut().poll(context))).await;
-            drop((permit, search));
+            drop(permit);
             match polled {
                 Poll::Ready(output) => return output,
                 Poll::Pending => next_wakeup().await,
@@ -112,7 +105,6 @@ impl Clients {
             execution_bytes: Arc::new(Semaphore::new(MESSAGE_BYTES_MAX)),
             spool_units: Arc::new(Semaphore::new(CLIENT_SPOOL_UNITS_MAX)),
             query_threads: Semaphore::new(CLIENT_THREADS_MAX),
-            search_threads: Semaphore::new(CLIENT_THREADS_MAX / 2),
             other_threads: Semaphore::new(CLIENT_THREADS_MAX),
         });
         clients.insert(id, Arc::downgrade(&client));

@@ -13,7 +13,6 @@ use std::time::Duration;
 use database::{ClientId, containment};
 use node::{Notice, Part, Severity};
 use platform::panics;
-use query_language::aggregation::ranked_source;
 use tokio::net::TcpStream;
 use wire_protocol::compression::{self, Compressor};
 use wire_protocol::frame::{self, FrameError, OP_MSG, OP_QUERY};
@@ -319,13 +318,6 @@ fn threads_of(body: &[u8]) -> Threads {
     };
     match commands::find(name.as_str()).map_or(Threads::Other, |command| command.threads) {
         Threads::QueryOfCollection if target.as_str().is_none() => Threads::Other,
-        Threads::QueryOfCollection
-            if body
-                .and_then(|it| ranked_source(it.get_array("pipeline").ok()?))
-                .is_some() =>
-        {
-            Threads::Search
-        }
         threads => threads,
     }
 }

@@ -119,7 +119,9 @@ impl<'a> Evaluator<'a> {
                 function,
                 fields,
             } => {
-                let floor = function.factor().map_or(0.0, |it| floor / it / MARGIN);
+                // Subnormal scores round by more than the margin.
+                let factor = function.factor().filter(|_| floor > 1e-20);
+                let floor = factor.map_or(0.0, |it| floor / it / MARGIN);
                 let mut matches = self.leading(inner, within, floor)?;
                 let columns = fields
                     .iter()

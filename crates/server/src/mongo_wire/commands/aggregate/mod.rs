@@ -252,6 +252,7 @@ async fn run(
     output: Option<Output>,
 ) -> Result<Answer, Failure> {
     let shape = shape(&invocation.request)?;
+    let _admitted = database::search::admit(&invocation.context, &aggregate).await;
     let Some(output) = output else {
         return reads::aggregate(invocation, aggregate, shape).await;
     };

@@ -1,5 +1,6 @@
 //! Varints and arrays of integers. Reading past the end yields zeros.
 
+use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -21,6 +22,16 @@ pub(crate) fn prefix(bytes: &[u8]) -> u64 {
         Some(first) => u64::from_be_bytes(*first),
         None => (bytes.iter().zip((0..8).rev()))
             .fold(0, |all, (byte, at)| all | u64::from(*byte) << (8 * at)),
+    }
+}
+
+/// Compares byte strings, most of them without a call of `memcmp`.
+#[inline(always)]
+pub fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    match a.first_chunk::<8>().zip(b.first_chunk::<8>()) {
+        Some((x, y)) if x != y => u64::from_be_bytes(*x).cmp(&u64::from_be_bytes(*y)),
+        Some(_) if a.len() == 8 || b.len() == 8 => a.len().cmp(&b.len()),
+        _ => a.cmp(b),
     }
 }
 
@@ -146,11 +157,13 @@ impl Integers {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, block: &Bytes, at: usize) -> u32 {
+        if self.width == 0 {
+            return self.base.wrapping_add(self.step.wrapping_mul(at as u32));
+        }
         let bytes = |width: usize| block.get(self.start + at * width..).unwrap_or_default();
         self.base.wrapping_add(match self.width {
-            0 => self.step.wrapping_mul(at as u32),
             1 => bytes(1).first().map_or(0, |it| u32::from(*it)),
             2 => (bytes(2).first_chunk()).map_or(0, |it| u16::from_le_bytes(*it).into()),
             _ => (bytes(4).first_chunk()).map_or(0, |it| u32::from_le_bytes(*it)),

@@ -31,6 +31,7 @@ mod writer;
 pub use blocks::{Cache, ReadAt};
 pub use builder::{Builder, FieldId};
 pub use column::{Column, ColumnBlock, ValueRange};
+pub use encoding::compare;
 pub use merge::merge;
 pub use part::Part;
 pub use postings::{Cursor, Impacts, PACK, Postings, decode_length};

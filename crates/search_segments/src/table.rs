@@ -14,7 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::blocks::{Address, BlockWriter, Blocks};
-use crate::encoding::{Reader, partition_point, push_varint};
+use crate::encoding::{Reader, compare, partition_point, push_varint};
 
 const BLOCK_BYTES: usize = 3_900;
 const RESTART_INTERVAL: usize = 12;
@@ -253,14 +253,14 @@ impl BlockCursor {
         let passed = partition_point(0..restarts.len(), |at| {
             let mut reader = Reader::new(entries, offset(at));
             let (_, suffix, _) = (reader.u32(), reader.u32(), reader.u32());
-            reader.take(suffix as usize) <= key
+            compare(reader.take(suffix as usize), key).is_le()
         });
         let start = passed.checked_sub(1).map_or(0, offset);
         if !is_ahead || start > self.value.end {
             self.value = start..start;
         }
         while self.advance() {
-            if *self.key >= *key {
+            if compare(&self.key, key).is_ge() {
                 return true;
             }
         }

@@ -60,71 +60,78 @@ impl ColumnBlock {
     }
 
     /// The number of rows.
-    #[inline]
+    #[inline(always)]
     pub fn rows(&self) -> usize {
         self.rows
     }
 
     /// The number after that of the last row.
-    #[inline]
+    #[inline(always)]
     pub fn end(&self) -> u32 {
         self.end
     }
 
     /// The number of a row in its segment.
-    #[inline]
+    #[inline(always)]
     pub fn number(&self, row: usize) -> u32 {
         self.numbers.get(&self.bytes, row).min(self.end - 1)
     }
 
     /// The row with this number.
-    #[inline]
+    #[inline(always)]
     pub fn row_of(&self, number: u32) -> Option<usize> {
+        if self.numbers.step == 1 {
+            return Some(number.wrapping_sub(self.numbers.base) as usize)
+                .filter(|row| *row < self.rows);
+        }
         Some(self.rows_before(number)).filter(|row| *row < self.rows && self.number(*row) == number)
     }
 
     /// The values of a row.
-    #[inline]
+    #[inline(always)]
     pub fn values(&self, row: usize) -> impl ExactSizeIterator<Item = &[u8]> {
         self.ordinals(row).map(|ordinal| self.value(ordinal))
     }
 
     /// The ordinals of a row's values, each below [`ColumnBlock::distinct`].
-    #[inline]
+    #[inline(always)]
     pub fn ordinals(&self, row: usize) -> impl ExactSizeIterator<Item = usize> {
         self.entries(row).map(|entry| self.ordinal(entry))
     }
 
     /// The number of ordinals.
-    #[inline]
+    #[inline(always)]
     pub fn distinct(&self) -> usize {
         self.distinct.max(1)
     }
 
     /// The value with this ordinal.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self, ordinal: usize) -> &[u8] {
         let offset = |at| self.values_start + self.offsets.get(&self.bytes, at) as usize;
         let value = self.bytes.get(offset(ordinal)..offset(ordinal + 1));
         value.unwrap_or_default()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn rows_before(&self, number: u32) -> usize {
         self.numbers.count_below(&self.bytes, self.rows, number)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn entries(&self, row: usize) -> Range<usize> {
+        if self.first_entries.step == 1 {
+            return row..row + 1;
+        }
         self.first_entry(row)..self.first_entry(row + 1)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn ordinal(&self, entry: usize) -> usize {
         (self.ordinals.get(&self.bytes, entry) as usize).min(self.distinct() - 1)
     }
 
-    #[inline]
+    #[inline(always)]
     fn first_entry(&self, row: usize) -> usize {
         (self.first_entries.get(&self.bytes, row) as usize).min(self.entries)
     }

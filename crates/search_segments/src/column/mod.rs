@@ -11,7 +11,7 @@ mod writer;
 use std::ops::Range;
 
 use crate::blocks::Address;
-use crate::encoding::{Reader, prefix};
+use crate::encoding::{Reader, compare, prefix};
 use crate::table::TableCursor;
 pub use block::ColumnBlock;
 pub(crate) use writer::ColumnWriter;
@@ -57,7 +57,7 @@ impl<'a> Column<'a> {
     }
 
     /// The first block with a row at or after `number`. The next one is at its [`ColumnBlock::end`].
-    #[inline]
+    #[inline(always)]
     pub fn block_from(&mut self, number: u32) -> Option<&ColumnBlock> {
         if !self.covered.contains(&number) {
             let end = self.seek(number);
@@ -67,7 +67,7 @@ impl<'a> Column<'a> {
     }
 
     /// The values of a row.
-    #[inline]
+    #[inline(always)]
     pub fn values_of(
         &mut self,
         number: u32,
@@ -149,6 +149,18 @@ impl<'a> Column<'a> {
         (f64::from(candidates) * share.unwrap_or(0.0)) as usize
     }
 
+    /// A row up to which no row from `number` on has a value below `bound`; perhaps `number` itself.
+    /// Reads no block of values.
+    pub fn skip_above(&mut self, number: u32, bound: &[u8]) -> u32 {
+        if !self.covered.contains(&number)
+            && let Some(next) = self.seek(number)
+            && self.summary().is_some_and(|it| it.least > prefix(bound))
+        {
+            return next;
+        }
+        number
+    }
+
     /// Finds the entry of the next block, and returns the row after that block.
     fn seek(&mut self, number: u32) -> Option<u32> {
         self.directory.seek(&directory_key(self.field, number));
@@ -224,12 +236,14 @@ impl ValueRange {
     /// Whether any of `ranges` contains `value`. The ranges must be ascending and disjoint.
     #[inline]
     pub fn any_contains(ranges: &[ValueRange], value: &[u8]) -> bool {
-        let started = ranges.partition_point(|range| *range.start <= *value);
+        let started = ranges.partition_point(|range| compare(&range.start, value).is_le());
         started > 0 && ranges[started - 1].ends_after(value)
     }
 
     #[inline]
     fn ends_after(&self, value: &[u8]) -> bool {
-        self.end.as_deref().is_none_or(|end| value < end)
+        self.end
+            .as_deref()
+            .is_none_or(|end| compare(value, end).is_lt())
     }
 }

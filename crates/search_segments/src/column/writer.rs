@@ -57,8 +57,8 @@ impl ColumnWriter {
             (0..self.values.len()).collect()
         };
         let (values, rows) = (&mut self.values, self.numbers.len() as u32);
-        let extremes = values.len().checked_sub(1).map(|last| [0, last]);
-        let extremes = extremes.map_or([0; 2], |it| it.map(|at| prefix(values.get(at))));
+        let prefixes = (0..values.len()).map(|at| prefix(values.get(at)));
+        let extremes = prefixes.fold([u64::MAX, 0], |all, it| [all[0].min(it), all[1].max(it)]);
         let mut entry = vec![0];
         for count in [rows, ordinals.len() as u32, values.len()] {
             push_varint(&mut entry, count);

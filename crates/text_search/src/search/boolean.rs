@@ -99,35 +99,36 @@ impl Evaluator<'_> {
         let filters = boolean.filter.iter().map(|it| (it, 0.0));
         let scored = boolean.must.iter().zip(self.floors(&boolean.must, floor)?);
         let clauses = Vec::from_iter(filters.chain(scored));
-        let mut rarest = (usize::MAX, 0);
+        let mut order = Vec::from_iter((0..clauses.len()).map(|at| (0, at)));
         if clauses.len() > 1 && within.is_none() {
-            for (at, (clause, floor)) in clauses.iter().enumerate() {
-                rarest = rarest.min((pruned(self.estimate(clause)?, *floor), at));
+            for ((estimate, _), (clause, floor)) in order.iter_mut().zip(&clauses) {
+                *estimate = pruned(self.estimate(clause)?, *floor);
             }
+            order.sort_unstable();
         }
-        let (first, first_floor) = clauses[rarest.1];
-        let mut candidates = self.leading(first, within, first_floor)?;
-        let mut sums = vec![0.0; candidates.len()];
-        for (at, (clause, floor)) in clauses.into_iter().enumerate() {
-            let factor = f64::from(u8::from(at >= boolean.filter.len()));
-            if at == rarest.1 {
-                let pairs = sums.iter_mut().zip(&candidates);
-                pairs.for_each(|(sum, it)| *sum += factor * f64::from(it.score));
-                continue;
+        // The matches of each clause are a subset of those of the one before.
+        let mut lists: Vec<(usize, Vec<Match>)> = Vec::with_capacity(clauses.len());
+        for (_, at) in order {
+            let candidates = lists.last().map(|it| &it.1[..]).or(within);
+            let matches = self.leading(clauses[at].0, candidates, clauses[at].1)?;
+            if matches.is_empty() {
+                return Ok(matches);
             }
-            let matches = self.leading(clause, Some(&candidates), floor)?;
-            let mut row = 0;
-            for (kept, found) in matches.iter().enumerate() {
-                while candidates[row].number < found.number {
-                    row += 1;
-                }
-                candidates[kept] = candidates[row];
-                sums[kept] = sums[row] + factor * f64::from(found.score);
-            }
-            candidates.truncate(matches.len());
+            lists.pop_if(|it| it.0 < boolean.filter.len());
+            lists.push((at, matches));
         }
-        (candidates.iter_mut().zip(sums)).for_each(|(it, sum)| *it = Match::summed(it.number, sum));
-        Ok(candidates)
+        let mut matches = lists.last().map(|it| it.1.clone()).unwrap_or_default();
+        lists.retain(|it| it.0 >= boolean.filter.len());
+        lists.sort_unstable_by_key(|it| it.0);
+        let mut lookups = Vec::from_iter(lists.iter().map(|it| ascending_lookup(&it.1)));
+        for found in &mut matches {
+            let scores = lookups.iter_mut().filter_map(|it| it(found.number));
+            *found = Match::summed(
+                found.number,
+                scores.fold(0.0, |sum, it| sum + f64::from(it)),
+            );
+        }
+        Ok(matches)
     }
 
     /// The expected number of matches.

@@ -4,7 +4,7 @@
 use bson::RawBsonRef;
 use document::raw::DocumentWriter;
 use document::validate::DOCUMENT_BYTES_MAX;
-use search_segments::Field;
+use search_segments::{Field, compare};
 
 use super::bind::Binder;
 use super::bind_values::{equal_range, needs_type};
@@ -133,7 +133,7 @@ impl BoundFacet<'_> {
                     // The values ascend, so only the outside bucket can recur after another.
                     let (outside, mut is_outside, mut previous) = (starts.len() - 1, false, 0);
                     for value in values {
-                        let started = starts.partition_point(|start| **start <= *value);
+                        let started = starts.partition_point(|start| compare(start, value).is_le());
                         if !(1..=outside).contains(&started) {
                             is_outside = true;
                         } else if std::mem::replace(&mut previous, started) != started {

@@ -4,11 +4,12 @@
 //! no encoding is a prefix of another. Inverting the bytes of an encoding therefore reverses its
 //! order.
 
+use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 use bson::RawDocument;
-use search_segments::{Column, Field};
+use search_segments::{Column, Field, compare};
 
 use super::corpus::{Corpus, PerPart};
 use super::plan::Match;
@@ -61,6 +62,36 @@ struct SortReader<'a> {
     field: &'a SortField,
     columns: Vec<(Kind, Column<'a>)>,
     texts: Option<Column<'a>>,
+    /// A value that was too late in the order by itself. Kept for a first field with one column.
+    rejected: Option<Vec<u8>>,
+}
+
+impl SortReader<'_> {
+    /// Saves encoding the sort keys of most matches.
+    #[inline]
+    fn is_ruled_out(&mut self, found: &Match, order: &Order) -> bool {
+        let Some(rejected) = &self.rejected else {
+            return false;
+        };
+        let earlier = if self.field.descends == order.is_reversed {
+            Ordering::Less
+        } else {
+            Ordering::Greater
+        };
+        extreme(self.field, &mut self.columns[0].1, found)
+            .is_some_and(|it| compare(it, rejected) != earlier)
+    }
+}
+
+/// An array sorts by its least element in ascending order, and by its greatest in descending order.
+#[inline]
+fn extreme<'c>(field: &SortField, column: &'c mut Column<'_>, found: &Match) -> Option<&'c [u8]> {
+    let mut values = column.values_of(found.number);
+    if field.descends {
+        values.next_back()
+    } else {
+        values.next()
+    }
 }
 
 impl<'a> Ranking<'a> {
@@ -103,17 +134,23 @@ impl<'a> Ranking<'a> {
             self.order.leads_with_best_score() && readers.len() == 1,
         );
         self.corpus.poll(4 * matches.len())?;
+        // The rows before this one lose a tie with the last entry, as long as that stays the last.
+        let mut losers_end = 0;
         for found in matches {
-            if found.score < self.score_min {
+            if found.score < self.score_min || readers[0].is_ruled_out(found, self.order) {
                 continue;
             }
             // With a constant score, nearly every match ends here.
             if let Some(last) = self.last()
                 && is_by_score
                 && last.score_bits == found.score.to_bits()
-                && *key_of(&mut keys, found) >= *last.document_key
             {
-                continue;
+                if found.number >= losers_end {
+                    losers_end = keys.skip_above(found.number, &last.document_key);
+                }
+                if found.number < losers_end || *key_of(&mut keys, found) >= *last.document_key {
+                    continue;
+                }
             }
             key.clear();
             self.push_sort_values(&mut readers, &mut keys, found, &mut key)?;
@@ -122,6 +159,7 @@ impl<'a> Ranking<'a> {
             let precedes = |start: &Vec<u8>| key < *start && !start.starts_with(&key);
             if self.has_room_for(&key) && !self.start.as_ref().is_some_and(precedes) {
                 self.offer(&mut key, key_of(&mut keys, found), part, found);
+                losers_end = 0;
             }
             if self.has_read_documents && self.key_bytes > READ_KEYS_BYTES_MAX {
                 return Err(invalid(format!(
@@ -175,6 +213,7 @@ impl<'a> Ranking<'a> {
             field,
             columns: Vec::from_iter(columns.iter().filter_map(|it| Some((it.0, column(&it.1)?)))),
             texts: column(texts),
+            rejected: None,
         });
         readers.collect()
     }
@@ -191,11 +230,9 @@ impl<'a> Ranking<'a> {
             field,
             columns,
             texts,
+            rejected,
         } in readers
         {
-            if !key.is_empty() && !self.has_room_for(key) {
-                break;
-            }
             let mut string = None;
             if texts.as_mut().and_then(|it| it.next_row(found.number)) == Some(found.number) {
                 self.has_read_documents = true;
@@ -207,6 +244,14 @@ impl<'a> Ranking<'a> {
             let start = key.len();
             push_sort_value(field, columns, *found, string.as_deref(), key);
             invert_if(field.descends != self.order.is_reversed, &mut key[start..]);
+            if !self.has_room_for(key) {
+                if let (0, None, [(_, only)]) = (start, texts, &mut columns[..])
+                    && let Some(value) = extreme(field, only, found)
+                {
+                    *rejected = Some(value.to_vec());
+                }
+                break;
+            }
         }
         Ok(())
     }
@@ -313,8 +358,7 @@ fn extreme_string(
     extreme
 }
 
-/// Appends a match's value for one sort field to `key`. An array sorts by its least element in
-/// ascending order, and by its greatest in descending order. `string` is a value that no column has.
+/// Appends a match's value for one sort field to `key`. `string` is a value that no column has.
 fn push_sort_value(
     field: &SortField,
     columns: &mut [(Kind, Column<'_>)],
@@ -328,12 +372,7 @@ fn push_sort_value(
     } else {
         let missing = if field.missing_is_highest { u8::MAX } else { 0 };
         let extremes = columns.iter_mut().filter_map(|(kind, column)| {
-            let mut values = column.values_of(found.number);
-            let value = if field.descends {
-                values.next_back()
-            } else {
-                values.next()
-            }?;
+            let value = extreme(field, column, &found)?;
             Some((
                 if *kind == Kind::Null {
                     missing

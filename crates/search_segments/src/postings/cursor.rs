@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{IMPACT_FREQUENCIES, Impacts, PACK, Postings};
 use crate::blocks::Address;
-use crate::encoding::Reader;
+use crate::encoding::{Reader, prefix, push_varint};
 
 /// Reads postings in ascending order of row, a pack at a time. A tail counts as a short pack.
 pub struct Cursor<'a> {
@@ -35,9 +35,11 @@ struct State {
     packed: Option<PackedDetails>,
     unread_positions: Option<Address>,
     positions: Bytes,
-    /// A posting of the current pack, and the offset of its positions.
+    /// A posting of the current pack, and the offset of its positions in bits.
     positions_of: usize,
     positions_at: usize,
+    /// 0 for varints.
+    position_width: u8,
     next_pack_positions: usize,
 }
 
@@ -84,14 +86,15 @@ impl<'a> Cursor<'a> {
                 return false;
             }
             let state = &mut self.state;
-            state.positions_at = state.next_pack_positions;
+            (state.positions_at, state.position_width) = (state.next_pack_positions * 8, 0);
             if state.chunk_left < PACK as u32 {
                 return self.decode_tail();
             }
             let (mut reader, first) = (Reader::new(&state.chunk, state.chunk_at), state.next_row);
             state.next_row = first.saturating_add(reader.u32());
             state.next_pack_positions += reader.u32() as usize;
-            let Some(&[gaps, frequencies, norms, ref least @ ..]) = reader.take(7).as_array::<7>()
+            let Some(&[gaps, frequencies, norms, positions, ref least @ ..]) =
+                reader.take(8).as_array::<8>()
             else {
                 return self.fail();
             };
@@ -101,7 +104,11 @@ impl<'a> Cursor<'a> {
             if state.next_row <= rows.start {
                 continue;
             }
-            if packed.len() < bits * PACK / 8 || gaps.max(frequencies) > 31 || norms > 8 {
+            if packed.len() < bits * PACK / 8
+                || gaps.max(frequencies) > 31
+                || norms > 8
+                || positions > 32
+            {
                 return self.fail();
             }
             let impacts = std::array::from_fn(|at| {
@@ -109,6 +116,7 @@ impl<'a> Cursor<'a> {
                 (below_next.min(1 << frequencies), least[at])
             });
             if is_wanted(impacts) {
+                state.position_width = positions;
                 state.packed = Some(PackedDetails {
                     offset: packed.start + usize::from(gaps) * PACK / 8,
                     widths: [frequencies, norms],
@@ -168,31 +176,22 @@ impl<'a> Cursor<'a> {
     /// Replaces `out` with the positions of that posting. Call it at most once per posting.
     #[inline]
     pub fn read_positions(&mut self, out: &mut Vec<u32>) {
-        let at = self.state.at;
-        let (mut reader, frequency) = self.positions_from(at);
         let mut position = 0_u32;
         out.clear();
-        while out.len() < frequency as usize && !reader.is_empty() {
-            position = position.saturating_add(reader.u32());
+        self.each_gap(self.state.at, |gap| {
+            position = position.saturating_add(gap);
             out.push(position);
-        }
-        (self.state.positions_at, self.state.positions_of) = (reader.at, at + 1);
+        });
     }
 
-    /// Appends the encoded positions of the pack's posting `at`, which must ascend between calls.
+    /// Appends the positions of the pack's posting `at` as varints. It must ascend between calls.
     #[inline]
     pub(crate) fn copy_positions(&mut self, at: usize, out: &mut Vec<u8>) {
-        let (mut reader, mut left) = self.positions_from(at);
-        while left > 0 && !reader.is_empty() {
-            let byte = reader.byte();
-            out.push(byte);
-            left -= u32::from(byte < 0x80);
-        }
-        (self.state.positions_at, self.state.positions_of) = (reader.at, at + 1);
+        self.each_gap(at, |gap| push_varint(out, gap));
     }
 
     #[inline]
-    fn positions_from(&mut self, at: usize) -> (Reader<'_>, u32) {
+    fn each_gap(&mut self, at: usize, mut visit: impl FnMut(u32)) {
         self.pack();
         let state = &mut self.state;
         if let Some(address) = state.unread_positions.take() {
@@ -203,10 +202,30 @@ impl<'a> Cursor<'a> {
         } else {
             &state.chunk
         };
-        let mut reader = Reader::new(bytes, state.positions_at);
         let skipped = self.frequencies[state.positions_of..at].iter();
-        reader.skip_varints(skipped.map(|it| u64::from(*it)).sum());
-        (reader, self.frequencies[at])
+        let skipped: usize = skipped.map(|it| *it as usize).sum();
+        let (mut left, width) = (self.frequencies[at], usize::from(state.position_width));
+        state.positions_of = at + 1;
+        if width == 0 {
+            let mut reader = Reader::new(bytes, state.positions_at / 8);
+            reader.skip_varints(skipped as u64);
+            while left > 0 && !reader.is_empty() {
+                visit(reader.u32());
+                left -= 1;
+            }
+            state.positions_at = reader.at * 8;
+            return;
+        }
+        state.positions_at += skipped * width;
+        while left > 0
+            && let Some(rest) = bytes.get(state.positions_at / 8..)
+        {
+            visit(
+                ((prefix(rest).swap_bytes() >> (state.positions_at % 8)) & ((1 << width) - 1))
+                    as u32,
+            );
+            (left, state.positions_at) = (left - 1, state.positions_at + width);
+        }
     }
 
     fn skip_to_pack(&mut self, number: u32) -> bool {
@@ -276,7 +295,7 @@ impl<'a> Cursor<'a> {
             next_row += 1;
         }
         if !self.list.has_chunks {
-            state.positions_at = reader.at;
+            state.positions_at = reader.at * 8;
         }
         state.next_row = next_row as u32;
         (state.len > 0 && next_row <= self.list.blocks.rows.into()) || self.fail()

@@ -4,12 +4,13 @@
 //! list  = count << 1, tail, positions                  a short list, within the term's entry
 //!       | count << 1 | 1, (rows spanned, count, address, length of positions)*     one per chunk
 //! chunk = pack*, tail                                  a block; the next block has its positions
-//! pack  = rows spanned, length of positions, 3 bit widths, 4 least norms, gaps, frequencies, norms
+//! pack  = rows spanned, length of positions, 4 bit widths, 4 least norms, gaps, frequencies, norms
 //! tail  = (gap << 1 | (frequency == 1), frequency unless 1, norm)*
 //! ```
 //!
-//! Positions are varint gaps. A *norm* is the field's encoded length. Storing it in each posting
-//! saves a search the reads from an array over all rows.
+//! Positions are gaps. Those of a pack have its fourth bit width, unless that is 0; others are varints.
+//! A *norm* is the field's encoded length. Storing it in each posting saves a search the reads from an
+//! array over all rows.
 
 mod cursor;
 mod writer;

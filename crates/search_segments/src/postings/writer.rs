@@ -4,7 +4,7 @@ use bitpacking::{BitPacker, BitPacker4x};
 
 use super::{IMPACT_FREQUENCIES, PACK};
 use crate::blocks::BlockWriter;
-use crate::encoding::push_varint;
+use crate::encoding::{Reader, push_varint};
 
 const INLINE_BYTES_MAX: usize = 96;
 /// A chunk ends with the pack that takes its postings and positions to this size.
@@ -21,6 +21,8 @@ pub(crate) struct PostingsWriter {
     /// The positions of the chunk. The caller appends those of a posting before it pushes it.
     pub positions: Vec<u8>,
     packed_positions: usize,
+    /// Scratch space.
+    gaps: Vec<u32>,
     chunk: Vec<u8>,
     chunk_count: u32,
     /// The row after the last chunk, and after the last encoded posting.
@@ -39,6 +41,7 @@ impl PostingsWriter {
             pending: 0,
             positions: Vec::new(),
             packed_positions: 0,
+            gaps: Vec::new(),
             chunk: Vec::new(),
             chunk_count: 0,
             chunk_start: 0,
@@ -104,10 +107,16 @@ impl PostingsWriter {
             packer.num_bits(&frequencies),
             packer.num_bits(&norms),
         ];
+        let position_width = self.pack_positions();
         let (chunk, end) = (&mut self.chunk, self.numbers[PACK - 1] + 1);
         push_varint(chunk, end - self.next_row);
         push_varint(chunk, (self.positions.len() - self.packed_positions) as u64);
-        chunk.extend(widths.into_iter().chain(least_norms));
+        chunk.extend(
+            widths
+                .into_iter()
+                .chain([position_width])
+                .chain(least_norms),
+        );
         let mut at = chunk.len();
         let sizes = widths.map(BitPacker4x::compressed_block_size);
         chunk.resize(at + sizes.iter().sum::<usize>(), 0);
@@ -116,6 +125,36 @@ impl PostingsWriter {
         packer.compress(&norms, &mut chunk[at..], widths[2]);
         (self.next_row, self.packed_positions) = (end, self.positions.len());
         self.chunk_count += std::mem::take(&mut self.pending) as u32;
+    }
+
+    /// Encodes the positions of a pack in a fixed number of bits, and returns it; 0 if varints are
+    /// smaller.
+    fn pack_positions(&mut self) -> u8 {
+        let varints = &self.positions[self.packed_positions..];
+        if varints.len() > POSITIONS_BYTES_MAX {
+            return 0;
+        }
+        let mut reader = Reader::new(varints, 0);
+        self.gaps.clear();
+        self.gaps.extend(std::iter::from_fn(|| {
+            (!reader.is_empty()).then(|| reader.u32())
+        }));
+        let width = self.gaps.iter().fold(1, |all, it| all | it).ilog2() + 1;
+        if self.gaps.len() * width as usize > varints.len() * 8 {
+            return 0;
+        }
+        self.positions.truncate(self.packed_positions);
+        let (mut bits, mut count) = (0_u64, 0);
+        for gap in &self.gaps {
+            (bits, count) = (bits | u64::from(*gap) << count, count + width);
+            if count >= 32 {
+                self.positions.extend((bits as u32).to_le_bytes());
+                (bits, count) = (bits >> 32, count - 32);
+            }
+        }
+        self.positions
+            .extend(&bits.to_le_bytes()[..count.div_ceil(8) as usize]);
+        width as u8
     }
 
     fn write_tail(&mut self) {

@@ -37,6 +37,10 @@ class Server:
         self.uri = f"mongodb://127.0.0.1:{port}"
         self._process = self._spawn()
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
     def _spawn(self) -> subprocess.Popen[bytes]:
         with self._log.open("a") as log:
             return subprocess.Popen(self.arguments, stdout=log, stderr=log)

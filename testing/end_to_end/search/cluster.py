@@ -1,7 +1,7 @@
 """A cluster on fixed loopback ports, whose leader can be killed and restarted. The caller provides a network namespace."""
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,8 +14,8 @@ _FLAGS = ["--election-timeout-ms", "1000"]
 
 
 class Cluster:
-    def __init__(self, program: Path, data: Path, logs: Path) -> None:
-        self._program, self._data, self._logs = program, data, logs
+    def __init__(self, program: Path, data: Path, logs: Path, flags: Sequence[str]) -> None:
+        self._program, self._data, self._logs, self._flags = program, data, logs, [*_FLAGS, *flags]
         self.members: list[Server] = []
 
     @property
@@ -60,7 +60,7 @@ class Cluster:
 
     def _start(self, number: int) -> Server:
         port = _FIRST_PORT + 3 * number
-        arguments = [str(self._program), "serve", "--data-dir", str(self._data / f"member-{number + 1}"), *_FLAGS]
+        arguments = [str(self._program), "serve", "--data-dir", str(self._data / f"member-{number + 1}"), *self._flags]
         for offset, flag in enumerate(("--listen", "--peer-listen", "--admin-listen")):
             arguments += [flag, f"127.0.0.1:{port + offset}"]
         if number > 0:
@@ -69,10 +69,10 @@ class Cluster:
 
 
 @contextmanager
-def started(program: Path, size: int, logs: Path) -> Iterator[Cluster]:
+def started(program: Path, size: int, logs: Path, flags: Sequence[str] = ()) -> Iterator[Cluster]:
     logs.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as data:
-        cluster = Cluster(program, Path(data), logs)
+        cluster = Cluster(program, Path(data), logs, flags)
         try:
             for _ in range(size):
                 cluster.add()

@@ -9,11 +9,12 @@ import cluster
 import consistency
 import failover
 import functional
+import large
 
-SCENARIOS = ("langchain", "llamaindex", "consistency")
+SCENARIOS = ("langchain", "llamaindex", "consistency", "large")
 
 
-def run_scenario(name: str, members: cluster.Cluster, rounds: int) -> str:
+def run_scenario(name: str, members: cluster.Cluster, arguments: argparse.Namespace) -> str:
     # Each library takes seconds to import.
     if name == "langchain":
         from langchain_store import LangChain
@@ -23,7 +24,9 @@ def run_scenario(name: str, members: cluster.Cluster, rounds: int) -> str:
         from llamaindex_store import LlamaIndex
 
         return failover.run(members, LlamaIndex)
-    return consistency.run(members, rounds)
+    if name == "large":
+        return large.run(members, arguments.documents)
+    return consistency.run(members, arguments.rounds)
 
 
 def main() -> None:
@@ -31,6 +34,7 @@ def main() -> None:
     parser.add_argument("--cstore", required=True, type=Path, help="path of cstore")
     parser.add_argument("--work", required=True, type=Path, help="directory for logs and reports")
     parser.add_argument("--rounds", type=int, default=10_000, help="writes in the consistency scenario (default: %(default)s)")
+    parser.add_argument("--documents", type=int, default=1_000_000, help="in the large scenario (default: %(default)s)")
     parser.add_argument(
         "--functional", type=Path, metavar="CHECKOUT", help="run the search tests of documentdb/functional-tests instead"
     )
@@ -52,8 +56,8 @@ def main() -> None:
                 print(f"${stage:14}{functional.run(arguments.functional, stage, members.uri, results / stage)}", flush=True)
         return
     for name in arguments.names or SCENARIOS:
-        with cluster.started(arguments.cstore, 3, results / name) as members:
-            print(f"{name:13}{run_scenario(name, members, arguments.rounds)}", flush=True)
+        with cluster.started(arguments.cstore, 3, results / name, large.FLAGS if name == "large" else []) as members:
+            print(f"{name:13}{run_scenario(name, members, arguments)}", flush=True)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests search through unchanged clients, against three members whose leader is killed. Installs the clients under the target
 # directory. CSTORE defaults to the release build.
-# Usage: bash run.sh [--rounds N] [langchain] [llamaindex] [consistency]
+# Usage: bash run.sh [--rounds N] [--documents N] [langchain] [llamaindex] [consistency] [large]
 #        bash run.sh --functional CHECKOUT    # counts the passing search tests of a checkout of documentdb/functional-tests
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)

@@ -1,4 +1,4 @@
-"""Measures vector search beside pgvector and faiss, and full-text search beside `$text`, with one client."""
+"""Measures vector search beside pgvector and faiss, and full-text search beside `$text` and tantivy, with one client."""
 
 import argparse
 import json
@@ -16,6 +16,7 @@ import corpus
 import faiss
 import numpy as np
 import servers
+import text_indexes
 from bson.binary import Binary
 from corpus import DIMENSIONS, Vectors
 from pymongo.collection import Collection
@@ -182,7 +183,8 @@ def main() -> None:
         parser.add_argument(name, type=Path, required=True)
     parser.add_argument("--vectors", type=int, default=100_000)
     parser.add_argument("--texts", type=int, default=200_000)
-    parser.add_argument("--only", choices=["vectors", "graph", "text"])
+    parser.add_argument("--only", choices=["vectors", "graph", "text", "tantivy"])
+    parser.add_argument("--beside", type=Path, action="append", default=[], help="another cstore, for the part with tantivy")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=arguments.work) as directory:
         for name, measure in (("vectors", measure_vectors), ("graph", measure_graph)):
@@ -191,6 +193,9 @@ def main() -> None:
                 measure(arguments, Path(directory), vectors[:-QUERIES], vectors[-QUERIES:])
         if arguments.only in (None, "text"):
             measure_text(arguments, Path(directory))
+        if arguments.only in (None, "tantivy"):
+            programs = [arguments.cstore, *arguments.beside]
+            text_indexes.measure(programs, corpus.glosses(arguments.work), arguments.texts, Path(directory))
 
 
 if __name__ == "__main__":

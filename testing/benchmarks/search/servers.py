@@ -39,10 +39,10 @@ def running(command: list[Any], user: str | None = None) -> Iterator[None]:
 
 
 @contextmanager
-def cstore(program: Path, directory: Path) -> Iterator[Database[Any]]:
+def cstore(program: Path, directory: Path, *more: str) -> Iterator[Database[Any]]:
     client, peer, admin = (f"127.0.0.1:{free_port()}" for _ in range(3))
     flags = ["--data-dir", directory / "cstore", "--listen", client, "--peer-listen", peer, "--admin-listen", admin]
-    with running([program, "serve", *flags]), MongoClient[Any](client) as connection:
+    with running([program, "serve", *flags, *more]), MongoClient[Any](client) as connection:
         yield connection.bench
     shutil.rmtree(directory / "cstore")
 

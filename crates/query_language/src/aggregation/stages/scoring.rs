@@ -46,6 +46,7 @@ impl Normalization {
             Self::None => score,
             Self::Sigmoid => 1.0 / (1.0 + libm::exp(-score)),
             Self::MinMax if range.min < range.max => (score - range.min) / (range.max - range.min),
+            Self::MinMax if range.min.is_nan() && !range.max.is_nan() => f64::NAN,
             Self::MinMax => 0.0,
         }
     }
@@ -54,11 +55,14 @@ impl Normalization {
 impl ScoreRange {
     pub const EMPTY: ScoreRange = ScoreRange {
         min: f64::INFINITY,
-        max: f64::NEG_INFINITY,
+        max: f64::NAN,
     };
 
     pub fn include(&mut self, score: f64) {
-        self.min = self.min.min(score);
+        // NaN is the least number in BSON's order.
+        if score < self.min || score.is_nan() {
+            self.min = score;
+        }
         self.max = self.max.max(score);
     }
 }

@@ -6,103 +6,143 @@ use std::sync::Arc;
 
 use bson::{RawArray, RawDocument};
 use document::raw;
-use query::SearchKind;
 use state_machine::Namespace;
 use text_search::{Query, Source, Stage, Wanted};
 
-use crate::definition::Mapping;
+use crate::definition::{Mapping, Remapped};
 use crate::index::Index;
 use crate::indexes::SearchIndexes;
 
 /// One search builds the index at a normal priority, and another takes over if that one ends.
 const ADMITTED_MAX: usize = 2;
 
-/// A pipeline's places among the searches that wait for builds. Dropping it frees them.
+/// The text searches of a pipeline whose indexes are not built.
 #[derive(Default)]
-pub struct Admission(Vec<Arc<()>>);
+pub struct Awaited<'p>(Vec<(Arc<Index>, &'p RawDocument)>);
+
+/// The outcome of [`SearchIndexes::admit`].
+pub enum Admission {
+    /// The pipeline's places among the searches that wait. Dropping them frees them.
+    Granted(Vec<Arc<()>>),
+    /// Enough searches wait for one of its indexes.
+    Deferred,
+    /// An index was dropped or updated, so the pipeline must be examined again.
+    Outdated,
+}
+
+impl Awaited<'_> {
+    /// Whether the pipeline can run at once.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
 
 impl SearchIndexes {
-    /// `None` if the pipeline begins with a search that would wait for a build, as enough others do.
-    pub fn admit(&self, namespace: &Namespace, pipeline: &RawArray) -> Option<Admission> {
-        let (mut admission, searches) = (Admission::default(), leading_searches(pipeline));
-        for search in searches {
-            if let Some(index) = self.awaited(namespace, search)
-                && !admission
+    /// Adds the searches of a pipeline and its sub-pipelines. This is cheap.
+    pub fn find_awaited<'p>(
+        &self,
+        namespace: &Namespace,
+        pipeline: &'p RawArray,
+        awaited: &mut Awaited<'p>,
+    ) {
+        let stages =
+            raw::members(pipeline).filter_map(|it| raw::elements(it.as_document()?).next());
+        for (name, argument) in stages.filter_map(|it| Some((it.name, it.value().as_document()?))) {
+            match name {
+                "$search" | "$searchMeta" => awaited
                     .0
-                    .iter()
-                    .any(|it| Arc::ptr_eq(it, &index.admitted))
-            {
-                admission.0.push(index.admitted.clone());
-                if Arc::strong_count(&index.admitted) > 1 + ADMITTED_MAX {
-                    return None;
+                    .extend(self.unbuilt(namespace, argument).map(|it| (it, argument))),
+                "$rankFusion" | "$scoreFusion" => {
+                    let inputs = argument
+                        .get_document("input")
+                        .and_then(|it| it.get_document("pipelines"));
+                    let inputs = inputs.into_iter().flat_map(raw::elements);
+                    for input in inputs.filter_map(|it| it.value().as_array()) {
+                        self.find_awaited(namespace, input, awaited);
+                    }
                 }
+                "$lookup" | "$unionWith" => {
+                    if let Ok(inner) = argument.get_array("pipeline")
+                        && let Ok(name) = argument
+                            .get_str("from")
+                            .or_else(|_| argument.get_str("coll"))
+                    {
+                        self.find_awaited(
+                            &Namespace::new(&namespace.database, name),
+                            inner,
+                            awaited,
+                        );
+                    }
+                }
+                _ => {}
             }
         }
-        Some(admission)
     }
 
-    fn awaited(&self, namespace: &Namespace, search: &RawDocument) -> Option<Arc<Index>> {
+    /// Removes the searches that the previous version of their index can answer. This parses them.
+    pub fn exclude_served(&self, awaited: &mut Awaited<'_>) {
+        awaited.0.retain(|(index, search)| {
+            let predecessor = self.registry.lock().predecessor(index);
+            predecessor.is_none_or(|it| reads_remapped(index, search, &it.remapped))
+        });
+    }
+
+    /// Decides whether the pipeline may run now.
+    pub fn admit(&self, awaited: &Awaited<'_>) -> Admission {
+        let (registry, mut places) = (self.current_registry(), Vec::new());
+        for (index, _) in &awaited.0 {
+            if registry.get(&index.entry).is_none() {
+                return Admission::Outdated;
+            } else if index.is_exact() || places.iter().any(|it| Arc::ptr_eq(it, &index.admitted)) {
+                continue;
+            } else if Arc::strong_count(&index.admitted) > ADMITTED_MAX {
+                return Admission::Deferred;
+            }
+            places.push(index.admitted.clone());
+        }
+        Admission::Granted(places)
+    }
+
+    fn unbuilt(&self, namespace: &Namespace, search: &RawDocument) -> Option<Arc<Index>> {
         let (state, name) = (
             self.host.snapshot(),
             search.get_str("index").unwrap_or("default"),
         );
         let entry = state.catalog().collection(namespace)?.search_index(name)?;
-        let index = self
-            .current_registry()
-            .get(entry)?
-            .as_ref()
-            .ok()?
-            .first()?
-            .clone();
-        let (Mapping::Text(definition), false) = (&index.definition.mapping, index.is_exact())
-        else {
-            return None;
-        };
-        let Some(predecessor) = self.registry.lock().predecessor(&index) else {
-            return Some(index);
-        };
-        // A search of no segments shows which fields the query reads.
-        let is_affected = Cell::new(false);
-        let source = Source {
-            definition,
-            parts: &[],
-            synonyms: &[],
-            nearest: &[],
-            document: &|_| None,
-            reads: &|path| is_affected.update(|it| it || predecessor.remapped.affects(path)),
-            stop: &|| is_affected.get(),
-        };
-        let wanted = Wanted {
-            hits: Some(0),
-            meta: false,
-            sequence_tokens: false,
-        };
-        let query = Query::parse(Stage::SearchMeta, search).ok()?;
-        drop(text_search::search(&query, &source, wanted, None));
-        is_affected.get().then_some(index)
+        let registered = self.current_registry().get(entry)?.clone().ok()?;
+        registered.first().filter(|it| !it.is_exact()).cloned()
     }
 }
 
-/// The argument of the first stage if that is a text search, or those in the inputs of a fusion.
-fn leading_searches(pipeline: &RawArray) -> Vec<&RawDocument> {
-    let first = raw::members(pipeline)
-        .next()
-        .and_then(|it| raw::elements(it.as_document()?).next());
-    let Some((name, Some(argument))) = first.map(|it| (it.name, it.value().as_document())) else {
-        return Vec::new();
+/// A search of no segments shows which fields the query reads. An invalid one fails without waiting.
+fn reads_remapped(index: &Index, search: &RawDocument, remapped: &Remapped) -> bool {
+    let (Mapping::Text(definition), Ok(query)) = (
+        &index.definition.mapping,
+        Query::parse(Stage::Search, search),
+    ) else {
+        return false;
     };
-    match SearchKind::of_stage(name) {
-        Some(SearchKind::Text | SearchKind::TextMeta) => vec![argument],
-        _ if matches!(name, "$rankFusion" | "$scoreFusion") => {
-            let inputs = argument
-                .get_document("input")
-                .and_then(|it| it.get_document("pipelines"));
-            let inputs = inputs.into_iter().flat_map(raw::elements);
-            inputs
-                .filter_map(|it| it.value().as_array())
-                .flat_map(leading_searches)
-                .collect()
-        }
-        _ => Vec::new(),
-    }
+    let is_affected = Cell::new(false);
+    let source = Source {
+        definition,
+        parts: &[],
+        synonyms: &Vec::from_iter(
+            query
+                .synonym_mappings()
+                .into_iter()
+                .map(|it| (it, Arc::default())),
+        ),
+        nearest: &[],
+        document: &|_| None,
+        reads: &|path| is_affected.update(|it| it || remapped.affects(path)),
+        stop: &|| is_affected.get(),
+    };
+    let wanted = Wanted {
+        hits: Some(0),
+        meta: false,
+        sequence_tokens: false,
+    };
+    drop(query.nearest().map(|it| it.select(&source)));
+    drop(text_search::search(&query, &source, wanted, None));
+    is_affected.get()
 }

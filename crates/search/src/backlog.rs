@@ -37,7 +37,8 @@ pub(crate) struct Backlog {
     recent: VecDeque<(u64, Key)>,
     recent_since: u64,
     recent_max: usize,
-    bytes: usize,
+    recent_bytes: usize,
+    pending_bytes: usize,
 }
 
 /// The documents that a search must evaluate from its snapshot instead of the index.
@@ -79,19 +80,19 @@ impl Backlog {
         }
         self.add_pending(log_index, key);
         self.recent.push_back((log_index, key.clone()));
-        self.bytes += bytes_of(key);
+        self.recent_bytes += bytes_of(key);
         if self.recent.len() > self.recent_max
             && let Some((oldest, key)) = self.recent.pop_front()
         {
             self.recent_since = oldest;
-            self.bytes -= bytes_of(&key);
+            self.recent_bytes -= bytes_of(&key);
         }
     }
 
     /// Marks a document as pending. Also used for changes from before the backlog was started.
     pub fn add_pending(&mut self, log_index: u64, key: &Key) {
         let changed = self.pending.entry(key.clone()).or_insert_with(|| {
-            self.bytes += bytes_of(key);
+            self.pending_bytes += bytes_of(key);
             log_index
         });
         *changed = log_index.max(*changed);
@@ -120,7 +121,7 @@ impl Backlog {
         for key in keys {
             if self.pending.get(key).is_some_and(|it| *it <= as_of) {
                 self.pending.remove(key);
-                self.bytes -= bytes_of(key);
+                self.pending_bytes -= bytes_of(key);
             }
         }
         self.last_indexed = keys.last().cloned().unwrap_or_default();
@@ -137,7 +138,12 @@ impl Backlog {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.pending_bytes + self.recent_bytes
+    }
+
+    /// The part of that memory that indexing frees.
+    pub fn pending_bytes(&self) -> usize {
+        self.pending_bytes
     }
 }
 

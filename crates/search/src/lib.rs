@@ -38,7 +38,7 @@ mod searching;
 mod segments;
 mod store;
 
-pub use admission::Admission;
+pub use admission::{Admission, Awaited};
 pub use definition::check_definition;
 pub use files::Directory;
 pub use history::{HistoryLost, Host, Records};

@@ -138,6 +138,11 @@ impl Registry {
             .then(|| found.clone())
     }
 
+    /// The pending bytes up to which no backlog is dropped, even if all have as many.
+    pub fn safe_backlog_bytes(&self, bytes_max: usize) -> usize {
+        bytes_max / self.indexes().count().div_ceil(FULL_BACKLOGS_MAX).max(1)
+    }
+
     pub fn until(&self) -> u64 {
         self.until
     }
@@ -185,7 +190,7 @@ impl Registry {
             }
             lost.since
         });
-        let bytes = |index: &Arc<Index>| index.backlog.lock().memory_bytes();
+        let bytes = |index: &Arc<Index>| index.backlog.lock().pending_bytes();
         while self.indexes().map(bytes).sum::<usize>() / FULL_BACKLOGS_MAX > bytes_max
             && let Some(largest) = self.indexes().max_by_key(|it| bytes(it))
         {

@@ -58,8 +58,10 @@ impl Budget {
 
     /// Runs `work` with the share of the budget that one text may use.
     pub(crate) fn for_text<T>(&self, text: &str, work: impl FnOnce() -> T) -> T {
-        let per_byte = STEPS_PER_BYTE.max(STEPS_PER_BYTE_SQUARED * text.len());
-        let share = (text.len() + 4).saturating_mul(per_byte);
+        let bytes = text.len() + 4;
+        // One such text must leave the other fields of its document enough.
+        let quadratic = (STEPS_PER_BYTE_SQUARED * bytes * bytes).min(self.steps_left.get() / 2);
+        let share = quadratic.max(STEPS_PER_BYTE * bytes);
         let withheld = self.steps_left.get().saturating_sub(share);
         self.steps_left.update(|left| left - withheld);
         let result = work();

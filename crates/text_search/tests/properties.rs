@@ -328,3 +328,21 @@ fn random_patterns_and_query_strings_give_results_or_errors() {
     }
     assert!(valid > 1000);
 }
+
+#[test]
+fn a_path_with_two_mappings_scores_alike_in_any_order() {
+    let definition = rawdoc! { "analyzer": "lucene.french", "mappings": {
+        "dynamic": true, "fields": { "a.b": { "type": "string", "indexOptions": "docs" } },
+    } };
+    let documents = [
+        rawdoc! { "_id": 1, "a.b": "blé" },
+        rawdoc! { "_id": 2, "a": { "b": "blé blé" } },
+    ];
+    let reversed = [Fixture::new(&definition, documents.iter().rev().cloned())];
+    let forward = [Fixture::new(&definition, documents)];
+    let text = rawdoc! { "text": { "path": "a.b", "query": "blé" } };
+    assert_eq!(outcome(&forward, &text, 2), outcome(&reversed, &text, 2));
+    assert_eq!(forward[0].definition.dotted_name(), Some("a.b"));
+    let range = rawdoc! { "queryString": { "defaultPath": "a.b", "query": "[blé TO blé]" } };
+    assert_eq!(forward[0].ids(&range), [1, 2]);
+}

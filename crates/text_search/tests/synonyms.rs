@@ -135,3 +135,13 @@ fn memory_is_linear_and_expansions_are_limited() {
         assert!(error.message.contains(message), "{error}");
     }
 }
+
+#[test]
+fn one_word_does_not_fill_two_places_of_a_sloppy_phrase() {
+    let rule = rawdoc! { "mappingType": "explicit", "input": ["chair"], "synonyms": ["cheap", "seat", "sofa"] };
+    let fixture = fixture(&[rule]).unwrap();
+    let phrase =
+        |query| rawdoc! { "phrase": { "path": "f", "query": query, "synonyms": "s", "slop": 1 } };
+    assert_eq!(fixture.ids(&phrase("chair seat")), [0; 0]);
+    assert_eq!(fixture.ids(&phrase("chair sofa")), [0]);
+}

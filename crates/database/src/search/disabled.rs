@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use bson::{RawArray, RawDocument};
+use bson::RawDocument;
 use document::DocumentError;
 use node::{Node, Notices};
 use platform::Disk;
 use query::{
-    Interrupt, QueryError, SearchIndexState, SearchIndexStatus, SearchKind, SearchOutput,
-    SearchProvider, SearchRequest,
+    AggregateRequest, Interrupt, QueryError, SearchIndexState, SearchIndexStatus, SearchKind,
+    SearchOutput, SearchProvider, SearchRequest,
 };
 use state_machine::{Namespace, ReadableState, SearchIndexKind};
 
 use crate::runtime::Runtime;
-use crate::{Config, Database};
+use crate::{Config, Database, OperationContext};
 
 /// Rejects every definition.
 pub fn check_definition(_: SearchIndexKind, _: &RawDocument) -> Result<(), DocumentError> {
@@ -25,10 +25,6 @@ pub(crate) struct SearchService(Node);
 impl SearchService {
     pub fn new(_: impl Disk, node: &Node, _: &Config, _: &Notices, _: &Runtime) -> Self {
         SearchService(node.clone())
-    }
-
-    pub fn admit(&self, _: &Namespace, _: &RawArray) -> Option<()> {
-        Some(())
     }
 
     pub fn cache_bytes(&self) -> u64 {
@@ -62,6 +58,9 @@ impl SearchProvider for SearchService {
         Err(not_enabled().into())
     }
 }
+
+/// Admits every pipeline at once.
+pub async fn admit(_: &OperationContext<'_>, _: &AggregateRequest) -> impl Send + use<> {}
 
 pub(crate) async fn run(_: Arc<Database>) {}
 

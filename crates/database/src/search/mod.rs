@@ -6,44 +6,13 @@ pub(crate) mod feature_level;
 mod service;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use query::{AggregateRequest, SearchProvider};
+use query::SearchProvider;
 pub use query::{SearchIndexState, SearchIndexStatus};
-pub use service::check_definition;
 pub(crate) use service::{SearchService, run};
+pub use service::{admit, check_definition};
 
-use crate::{Database, OperationContext};
-
-const ADMISSION_PAUSE_MIN: Duration = Duration::from_millis(2);
-const ADMISSION_PAUSE_MAX: Duration = Duration::from_millis(100);
-
-/// Waits, without a thread, while a pipeline would only join others that wait for the build of a
-/// search index. Keep the result until the first batch is computed.
-///
-/// An interrupted operation passes, to fail in its search. So does a transaction, whose snapshot may
-/// have another index.
-pub async fn admit(
-    context: &OperationContext<'_>,
-    request: &AggregateRequest,
-) -> impl Send + use<> {
-    let mut pause = ADMISSION_PAUSE_MIN;
-    loop {
-        let admission = context
-            .database
-            .search
-            .admit(&request.namespace, &request.pipeline);
-        if admission.is_some()
-            || context.transaction.is_some()
-            || context.caller.is_killed()
-            || context.is_out_of_time()
-        {
-            return admission;
-        }
-        context.database.runtime.sleep(pause).await;
-        pause = ADMISSION_PAUSE_MAX.min(pause * 2);
-    }
-}
+use crate::Database;
 
 impl Database {
     /// The status on this member of every search index in the catalog.

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bson::{RawArray, RawDocument};
+use bson::RawDocument;
 use document::DocumentError;
 use node::{HistoryError, Node, Notices, Part};
 use platform::{Disk, IdleCores};
 use query::{
-    Interrupt, QueryError, SearchIndexStatus, SearchKind, SearchOutput, SearchProvider,
-    SearchRequest,
+    AggregateRequest, Interrupt, QueryError, SearchIndexStatus, SearchKind, SearchOutput,
+    SearchProvider, SearchRequest,
 };
 pub use search::check_definition;
-use search::{Admission, Directory, HistoryLost, Host, Progress, Records, SearchIndexes};
+use search::{Admission, Awaited, Directory, HistoryLost, Host, Progress, Records, SearchIndexes};
 use state_machine::limits::STACK_BYTES;
 use state_machine::{Namespace, ReadableState};
 use tokio::sync::Notify;
 
 use crate::runtime::{Runtime, ask};
-use crate::{Config, Database};
+use crate::{Config, Database, OperationContext};
 
 /// The bounds of the background task's exponential backoff while it has no work. Searches do not
 /// wait for that task.
@@ -61,10 +61,6 @@ impl SearchService {
         }
     }
 
-    pub fn admit(&self, namespace: &Namespace, pipeline: &RawArray) -> Option<Admission> {
-        self.indexes.admit(namespace, pipeline)
-    }
-
     pub fn cache_bytes(&self) -> u64 {
         self.indexes.cache_bytes()
     }
@@ -93,6 +89,36 @@ impl SearchProvider for SearchService {
         interrupt: &Interrupt,
     ) -> Result<SearchOutput, QueryError> {
         self.indexes.search(state, namespace, request, interrupt)
+    }
+}
+
+/// Waits, without a thread, while a pipeline would only join others that wait for the build of a
+/// search index. Keep the result until the first batch is computed.
+///
+/// An interrupted operation passes, to fail in its search. So does a transaction, whose snapshot may
+/// have another index.
+pub async fn admit(
+    context: &OperationContext<'_>,
+    request: &AggregateRequest,
+) -> impl Send + use<> {
+    let (indexes, runtime) = (&context.database.search.indexes, &context.database.runtime);
+    let mut pause = IDLE_MIN;
+    loop {
+        let mut awaited = Awaited::default();
+        indexes.find_awaited(&request.namespace, &request.pipeline, &mut awaited);
+        if awaited.is_empty() || context.transaction.is_some() {
+            return None;
+        }
+        runtime.blocking(true, || indexes.exclude_served(&mut awaited));
+        loop {
+            match indexes.admit(&awaited) {
+                Admission::Granted(places) => return Some(places),
+                _ if context.caller.is_killed() || context.is_out_of_time() => return None,
+                Admission::Outdated => break,
+                Admission::Deferred => runtime.sleep(pause).await,
+            }
+            pause = IDLE_MAX.min(pause * 2);
+        }
     }
 }
 

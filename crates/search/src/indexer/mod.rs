@@ -15,6 +15,7 @@ use state_machine::Slice;
 
 use crate::backlog::{Backlog, Coverage};
 use crate::checkpoint::{Checkpoint, Position};
+use crate::definition::Mapping;
 use crate::documents::{Documents, Key};
 use crate::history::read_changes;
 use crate::index::{Contents, Failure, Index, Phase, Work};
@@ -231,6 +232,15 @@ impl Step<'_> {
             }
         };
         self.indexes.delete_unsaved_files(self.index, work);
+        if let Mapping::Text(definition) = &self.index.definition.mapping
+            && let Some(name) = definition.dotted_name()
+        {
+            self.indexes.host.warn(format!(
+                "{} maps {name:?}, which matches only a field with a dot in its name; map a \
+                 nested field through the type \"document\"",
+                self.indexes.describe(self.index)
+            ));
+        }
         let until = self.start_backlog();
         let entries_max = REPLAY_ENTRIES_MIN + self.index.gauges.documents.load(Relaxed);
         let is_near = |it: &Position| it.log_index <= until && until - it.log_index <= entries_max;

@@ -28,7 +28,12 @@ impl Step<'_> {
             return Ok(Some(Outcome::Idle));
         }
         // A backlog that overflows would restart the scan.
-        if self.index.backlog.lock().memory_bytes() > self.indexes.backlog_bytes_max() / 2 {
+        let safe_bytes = self
+            .indexes
+            .registry
+            .lock()
+            .safe_backlog_bytes(self.indexes.backlog_bytes_max());
+        if self.index.backlog.lock().pending_bytes() > safe_bytes / 2 {
             scan.is_only_writer = false;
             let outcome = self.index_backlog()?;
             if !matches!(outcome, Outcome::Indexed(_) | Outcome::Idle) {

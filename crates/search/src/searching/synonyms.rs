@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+use document::DocumentError;
 use parking_lot::Mutex;
 use query::QueryError;
 use state_machine::{Layout, Namespace, STAMPED_RECORDS, keyspace};
@@ -15,6 +16,7 @@ use crate::documents::Documents;
 
 /// The cache takes at most `1 / CACHE_SHARE` of the memory limit, besides its largest entry.
 const CACHE_SHARE: u64 = 8;
+const CACHE_BYTES_MIN: u64 = 8 << 20;
 const ENTRIES_MAX: usize = 1_024;
 
 /// The analyzed mappings, the most recently used first.
@@ -56,6 +58,13 @@ impl Search {
                 continue;
             };
             let namespace = Namespace::new(&collection.namespace.database, &mapping.collection);
+            if state.catalog().is_view(&namespace)
+                || state.catalog().time_series(&namespace).is_some()
+            {
+                let message =
+                    format!("the synonym source {namespace} must be an ordinary collection");
+                return Err(DocumentError::location(166, message).into());
+            }
             let synonyms = state.catalog().collection(&namespace).map(|source| {
                 state.note_collection_read(source.id);
                 let (state, collection) = (state.clone(), source.clone());
@@ -109,7 +118,10 @@ impl Search {
             hash,
             synonyms: synonyms.clone(),
         };
-        cache.keep(entry, self.indexes.memory_bytes_max / CACHE_SHARE);
+        cache.keep(
+            entry,
+            CACHE_BYTES_MIN.max(self.indexes.memory_bytes_max / CACHE_SHARE),
+        );
         Ok(synonyms)
     }
 }

@@ -105,6 +105,25 @@ impl Definition {
         self.synonyms.get(name)
     }
 
+    /// A mapped name with a dot, which is probably meant to be a path.
+    pub fn dotted_name(&self) -> Option<&str> {
+        let mut unvisited = vec![&self.mappings];
+        while let Some(mappings) = unvisited.pop() {
+            for (name, types) in &mappings.fields {
+                if name.contains('.') && types.iter().any(FieldType::is_indexed) {
+                    return Some(name);
+                }
+                unvisited.extend(types.iter().filter_map(FieldType::as_document));
+                unvisited.extend(
+                    types
+                        .iter()
+                        .filter_map(|it| Some(&it.as_embedded()?.mappings)),
+                );
+            }
+        }
+        None
+    }
+
     /// The types of a dotted path, and whether they are mapped statically.
     pub(crate) fn lookup(&self, path: &str) -> (&[FieldType], bool) {
         let Some(mut path) = path.strip_prefix(&self.scope.path_prefix) else {

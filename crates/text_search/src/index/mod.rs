@@ -79,11 +79,13 @@ impl Analysis<'_> {
             self.builder.add_value(field, &descendants.to_be_bytes());
             self.name_prefix.clone_from(&scope.name_prefix);
         }
-        each_leaf(definition, document, |path, leaf| self.leaf(path, leaf))?;
+        each_leaf(definition, document, |path, leaf| {
+            self.leaf(definition, path, leaf)
+        })?;
         ControlFlow::Continue(descendants + 1)
     }
 
-    fn leaf(&mut self, path: &str, leaf: Leaf<'_>) -> ControlFlow<()> {
+    fn leaf(&mut self, definition: &Definition, path: &str, leaf: Leaf<'_>) -> ControlFlow<()> {
         self.value.clear();
         match leaf {
             Leaf::Null => self.add_value(path, Kind::Null, ""),
@@ -104,7 +106,15 @@ impl Analysis<'_> {
             }
             Leaf::Scalar(Scalar::String(text), FieldType::Text(variants)) => {
                 for variant in variants.iter().filter(|it| it.indexes(text)) {
-                    self.add_text(path, variant, text);
+                    // A nested field and a name with a dot share a path, which can have only one layout.
+                    let detail = if path.contains('.') {
+                        definition
+                            .text_type(path, &variant.variant)
+                            .map_or(Detail::Positions, |it| it.detail)
+                    } else {
+                        variant.detail
+                    };
+                    self.add_text(path, variant, detail, text);
                 }
             }
             Leaf::Scalar(Scalar::String(text), FieldType::Autocomplete(grams))
@@ -122,13 +132,8 @@ impl Analysis<'_> {
         self.builder.add_value(field, &self.value);
     }
 
-    fn add_text(&mut self, path: &str, mapping: &TextType, text: &str) {
-        let field = self.field(
-            path,
-            Kind::Text,
-            &mapping.variant,
-            Layout::Terms(mapping.detail),
-        );
+    fn add_text(&mut self, path: &str, mapping: &TextType, detail: Detail, text: &str) {
+        let field = self.field(path, Kind::Text, &mapping.variant, Layout::Terms(detail));
         let last = self.builder.last_position(field);
         let start = last.map_or(0, |last| last.saturating_add(1 + POSITION_GAP));
         let mut previous = None;

@@ -17,7 +17,7 @@ use super::highlight::Terms;
 use super::like_terms;
 use super::plan::{Boolean, FieldScorer, Plan, Scorer, Slot};
 use super::row_set::RowSet;
-use crate::analysis::{Analyzer, Sink};
+use crate::analysis::{Analyzer, Sink, lowercase};
 use crate::definition::Detail;
 use crate::index::ValueRange;
 use crate::query::operator::{CasedPattern, Fuzzy, Path, TextMode};
@@ -289,6 +289,13 @@ impl<'a> Binder<'a> {
         upper: &Bound<String>,
     ) -> Result<Plan<'a>> {
         self.budget.spend_clauses(1)?;
+        let equal = |term: &String| ValueRange::only(lowercase(term).into_bytes());
+        let lowercased = Some(between(
+            lower.as_ref().map(equal),
+            upper.as_ref().map(equal),
+        ));
+        let lowercased =
+            lowercased.filter(|it| !it.end.iter().chain([&it.start]).all(|it| it.is_ascii()));
         // The bounds can be long, so fields share them.
         let (mut plans, mut by_analyzer, mut distinct) =
             (Vec::new(), BTreeMap::new(), BTreeSet::new());
@@ -307,7 +314,10 @@ impl<'a> Binder<'a> {
                     distinct.get(&range).cloned().unwrap_or(range)
                 })
             })?;
-            plans.push(self.any_term(&field, [(&**range, None)])?);
+            // Stemmers leave the accents of short words, so a bound may be indexed as it is.
+            let bounds = (lowercased.iter()).filter(|_| field.analyzer.lowercases());
+            let selections = bounds.chain([&**range]).map(|it| (it, None));
+            plans.push(self.any_term(&field, selections)?);
             self.highlight(&field, || Terms::Within(range.clone()));
         }
         Ok(Plan::any(plans))

@@ -10,14 +10,11 @@ use super::bind::Binder;
 use super::bind_values::{equal_range, needs_type};
 use super::corpus::{Corpus, PerPart};
 use super::plan::{Match, Plan};
-use super::string_counts::{Partition, StringCounts};
+use super::string_counts::{Partition, STRINGS_BYTES_MAX, StringCounts};
 use crate::query::facet::{Buckets, Facet};
 use crate::query::operator::Operator;
 use crate::syntax::{Result, invalid};
 use crate::value::Scalar;
-
-/// The memory for the distinct strings of all facets.
-const STRINGS_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct BoundFacet<'a> {
     facet: &'a Facet,

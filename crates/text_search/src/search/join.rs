@@ -12,6 +12,8 @@ use super::plan::{Match, Plan};
 use crate::query::score::Aggregate;
 use crate::syntax::Result;
 
+const WINDOW_ROWS_MIN: usize = 1024;
+
 pub(super) struct Join<'a> {
     pub children: Box<Plan<'a>>,
     /// The numbers of descendants in the outer scope.
@@ -33,7 +35,17 @@ impl<'a> Evaluator<'a> {
         } else {
             0.0
         };
-        let children = evaluator.leading(&join.children, candidates.as_deref(), floor)?;
+        // One parent can have far more children than a window has rows.
+        let (mut children, step) = (Vec::new(), WINDOW_ROWS_MIN.max(2 * self.rows.len()));
+        for start in evaluator.rows.clone().step_by(step) {
+            let rows = start..evaluator.rows.end.min(start + step as u32);
+            let candidates = candidates.as_deref().map(|all| {
+                let below = |bound| all.partition_point(|it| it.number < bound);
+                &all[below(rows.start)..below(rows.end)]
+            });
+            let window = Evaluator::new(self.corpus, self.part, rows);
+            children.extend(window.leading(&join.children, candidates, floor)?);
+        }
         let (mut rest, mut matches) = (&children[..], Vec::new());
         while let Some(first) = rest.first()
             && let Some(parent) = parents.next_row(first.number)

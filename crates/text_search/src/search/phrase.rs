@@ -1,7 +1,7 @@
 //! Finds the occurrences of phrases and spans. As in Lucene, each is weighted by `1 / (1 + slack)`,
 //! where the slack is its distance in positions from an exact match.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use search_segments::Cursor;
 
@@ -108,7 +108,7 @@ impl Evaluator<'_> {
             let frequency = if is_plain {
                 window.exact_frequency()
             } else {
-                self.phrase_frequency(window, slop.into())?
+                self.phrase_frequency(window, slop.into(), places.len() < slots.len())?
             };
             if frequency > 0.0 {
                 found.push(Occurrences {
@@ -193,7 +193,12 @@ impl Evaluator<'_> {
     /// Computes the sloppy phrase frequency by repeatedly advancing the slot with the lowest start.
     /// Whenever another slot becomes the lowest, the tightest window since the previous switch
     /// counts as an occurrence if it is within the slop.
-    fn phrase_frequency(&self, mut window: Window<'_>, slop: i64) -> Result<f32> {
+    fn phrase_frequency(
+        &self,
+        mut window: Window<'_>,
+        slop: i64,
+        has_alternatives: bool,
+    ) -> Result<f32> {
         let slots = 0..window.slots.len();
         window.chosen.fill(0);
         if !slots.clone().all(|slot| window.separate_repeats(slot)) {
@@ -218,7 +223,10 @@ impl Evaluator<'_> {
                     .map(|slot| window.start(slot))
                     .max()
                     .unwrap_or(0);
-                slack = slack.min(last_start - window.start(lagging));
+                let candidate = last_start - window.start(lagging);
+                if candidate <= slop && !(has_alternatives && window.uses_a_position_twice()) {
+                    slack = slack.min(candidate);
+                }
                 window.chosen[lagging] += 1;
                 let continues = window.separate_repeats(lagging);
                 if !continues || window.start(lagging) > next_start {
@@ -285,6 +293,13 @@ impl Window<'_> {
             })
         };
         self.positions[0].iter().filter(is_start).count() as f32
+    }
+
+    /// Places that share only some of their terms are not kept apart as repeats.
+    fn uses_a_position_twice(&self) -> bool {
+        let chosen = self.slots.iter().zip(&*self.chosen);
+        BTreeSet::from_iter(chosen.map(|(slot, at)| self.positions[slot.source][*at])).len()
+            < self.slots.len()
     }
 
     /// The start position of the phrase that this slot's chosen position implies.

@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 
 use search_segments::StringSet;
 
+/// The memory for the distinct strings of all facets.
+pub(super) const STRINGS_BYTES_MAX: usize = 32 << 20;
 /// The memory of a distinct string besides its bytes.
 const STRING_BYTES: usize = 32;
 /// A string longer than the limit must not be partitioned for ever.
@@ -78,7 +80,9 @@ impl StringCounts {
         best: &mut Vec<(Reverse<i64>, Vec<u8>)>,
         count_max: usize,
     ) -> Vec<Partition> {
-        if self.has_overflowed() {
+        if self.has_overflowed() && self.bytes_max < STRINGS_BYTES_MAX {
+            return vec![self.partition];
+        } else if self.has_overflowed() {
             let Partition { divisor, remainder } = self.partition;
             let quarter = |at| Partition {
                 divisor: divisor * 4,

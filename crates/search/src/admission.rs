@@ -52,11 +52,11 @@ impl SearchIndexes {
                 "$search" | "$searchMeta" => awaited
                     .0
                     .extend(self.unbuilt(namespace, argument).map(|it| (it, argument))),
-                "$rankFusion" | "$scoreFusion" => {
+                "$facet" | "$rankFusion" | "$scoreFusion" => {
                     let inputs = argument
                         .get_document("input")
                         .and_then(|it| it.get_document("pipelines"));
-                    let inputs = inputs.into_iter().flat_map(raw::elements);
+                    let inputs = raw::elements(inputs.unwrap_or(argument));
                     for input in inputs.filter_map(|it| it.value().as_array()) {
                         self.find_awaited(namespace, input, awaited);
                     }

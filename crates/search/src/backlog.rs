@@ -81,7 +81,9 @@ impl Backlog {
         self.add_pending(log_index, key);
         self.recent.push_back((log_index, key.clone()));
         self.recent_bytes += bytes_of(key);
-        if self.recent.len() > self.recent_max
+        // Long keys count as several.
+        while (self.recent.len() > self.recent_max
+            || self.recent_bytes > self.recent_max * 2 * KEY_OVERHEAD_BYTES)
             && let Some((oldest, key)) = self.recent.pop_front()
         {
             self.recent_since = oldest;

@@ -179,7 +179,7 @@ impl Registry {
             for index in indexes {
                 let mut backlog = index.backlog.lock();
                 backlog.record(change.log_index, &key);
-                if backlog.memory_bytes() > bytes_max {
+                if backlog.pending_bytes() > bytes_max {
                     *backlog = Backlog::default();
                 }
             }

@@ -345,4 +345,16 @@ fn a_path_with_two_mappings_scores_alike_in_any_order() {
     assert_eq!(forward[0].definition.dotted_name(), Some("a.b"));
     let range = rawdoc! { "queryString": { "defaultPath": "a.b", "query": "[blé TO blé]" } };
     assert_eq!(forward[0].ids(&range), [1, 2]);
+    let german = rawdoc! { "analyzer": "lucene.german", "mappings": { "dynamic": true } };
+    let german = Fixture::new(
+        &german,
+        [
+            rawdoc! { "_id": 1, "t": "Ball" },
+            rawdoc! { "_id": 2, "t": "Zug" },
+        ],
+    );
+    assert_eq!(
+        german.ids(&rawdoc! { "queryString": { "defaultPath": "t", "query": "[a TO ö]" } }),
+        [1]
+    );
 }

@@ -141,7 +141,8 @@ fn one_word_does_not_fill_two_places_of_a_sloppy_phrase() {
     let rule = rawdoc! { "mappingType": "explicit", "input": ["chair"], "synonyms": ["cheap", "seat", "sofa"] };
     let fixture = fixture(&[rule]).unwrap();
     let phrase =
-        |query| rawdoc! { "phrase": { "path": "f", "query": query, "synonyms": "s", "slop": 1 } };
+        |query| rawdoc! { "phrase": { "path": "f", "query": query, "synonyms": "s", "slop": 2 } };
+    assert_eq!(fixture.ids(&phrase("chair cheap")), [0]);
     assert_eq!(fixture.ids(&phrase("chair seat")), [0; 0]);
     assert_eq!(fixture.ids(&phrase("chair sofa")), [0]);
 }

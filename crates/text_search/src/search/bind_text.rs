@@ -289,13 +289,12 @@ impl<'a> Binder<'a> {
         upper: &Bound<String>,
     ) -> Result<Plan<'a>> {
         self.budget.spend_clauses(1)?;
-        let equal = |term: &String| ValueRange::only(lowercase(term).into_bytes());
-        let lowercased = Some(between(
-            lower.as_ref().map(equal),
-            upper.as_ref().map(equal),
-        ));
-        let lowercased =
-            lowercased.filter(|it| !it.end.iter().chain([&it.start]).all(|it| it.is_ascii()));
+        let accented = [lower, upper].map(|bound| match bound {
+            Bound::Included(term) if !term.is_ascii() => {
+                Some(Arc::new(ValueRange::only(lowercase(term).into_bytes())))
+            }
+            _ => None,
+        });
         // The bounds can be long, so fields share them.
         let (mut plans, mut by_analyzer, mut distinct) =
             (Vec::new(), BTreeMap::new(), BTreeSet::new());
@@ -315,10 +314,14 @@ impl<'a> Binder<'a> {
                 })
             })?;
             // Stemmers leave the accents of short words, so a bound may be indexed as it is.
-            let bounds = (lowercased.iter()).filter(|_| field.analyzer.lowercases());
-            let selections = bounds.chain([&**range]).map(|it| (it, None));
-            plans.push(self.any_term(&field, selections)?);
-            self.highlight(&field, || Terms::Within(range.clone()));
+            let has_bounds = field.analyzer.lowercases() && range.contains(&range.start);
+            let ranges = accented
+                .iter()
+                .flatten()
+                .filter(|_| has_bounds)
+                .chain([&*range]);
+            plans.push(self.any_term(&field, ranges.clone().map(|it| (&**it, None)))?);
+            ranges.for_each(|it| self.highlight(&field, || Terms::Within(it.clone())));
         }
         Ok(Plan::any(plans))
     }

@@ -190,6 +190,53 @@ impl Evaluator<'_> {
         Ok(found)
     }
 
+    /// Places that share only some of their terms are not kept apart as repeats. This gives each its
+    /// own position within the slop, by bipartite matching; `i64::MAX` if that is impossible.
+    fn slack_without_sharing(&self, window: &Window<'_>, lagging: usize, slop: i64) -> Result<i64> {
+        let (first, count) = (window.start(lagging), window.slots.len());
+        let slack = |position: u32, slot: usize| {
+            i64::from(position) - i64::from(window.slots[slot].offset) - first
+        };
+        let options = Vec::from_iter((0..count).map(|slot| {
+            let rest = &window.positions[window.slots[slot].source][window.chosen[slot]..];
+            let rest = &rest[..rest.len().min(if slot == lagging { 1 } else { count })];
+            &rest[..rest.partition_point(|it| slack(*it, slot) <= slop)]
+        }));
+        let mut owners = BTreeMap::new();
+        for slot in 0..count {
+            if !self.assign(slot, &options, &mut owners, &mut BTreeSet::new())? {
+                return Ok(i64::MAX);
+            }
+        }
+        Ok(owners
+            .into_iter()
+            .map(|(position, slot)| slack(position, slot))
+            .max()
+            .unwrap_or(0))
+    }
+
+    /// Gives `slot` a free position, or one whose owner can move to another.
+    fn assign(
+        &self,
+        slot: usize,
+        options: &[&[u32]],
+        owners: &mut BTreeMap<u32, usize>,
+        tried: &mut BTreeSet<u32>,
+    ) -> Result<bool> {
+        self.corpus.poll(16 * options[slot].len())?;
+        let free = options[slot].iter().find(|it| !owners.contains_key(it));
+        for position in free.into_iter().chain(options[slot]) {
+            if free.is_some()
+                || tried.insert(*position)
+                    && self.assign(owners[position], options, owners, tried)?
+            {
+                owners.insert(*position, slot);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Computes the sloppy phrase frequency by repeatedly advancing the slot with the lowest start.
     /// Whenever another slot becomes the lowest, the tightest window since the previous switch
     /// counts as an occurrence if it is within the slop.
@@ -224,9 +271,11 @@ impl Evaluator<'_> {
                     .max()
                     .unwrap_or(0);
                 let candidate = last_start - window.start(lagging);
-                if candidate <= slop && !(has_alternatives && window.uses_a_position_twice()) {
-                    slack = slack.min(candidate);
-                }
+                slack = slack.min(if candidate <= slop && has_alternatives {
+                    self.slack_without_sharing(&window, lagging, slop)?
+                } else {
+                    candidate
+                });
                 window.chosen[lagging] += 1;
                 let continues = window.separate_repeats(lagging);
                 if !continues || window.start(lagging) > next_start {
@@ -293,13 +342,6 @@ impl Window<'_> {
             })
         };
         self.positions[0].iter().filter(is_start).count() as f32
-    }
-
-    /// Places that share only some of their terms are not kept apart as repeats.
-    fn uses_a_position_twice(&self) -> bool {
-        let chosen = self.slots.iter().zip(&*self.chosen);
-        BTreeSet::from_iter(chosen.map(|(slot, at)| self.positions[slot.source][*at])).len()
-            < self.slots.len()
     }
 
     /// The start position of the phrase that this slot's chosen position implies.

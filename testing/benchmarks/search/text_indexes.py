@@ -61,7 +61,7 @@ class Member:
         """CPU and wall microseconds per search."""
         cpu, wall = self.cpu(), time.perf_counter()
         for search in searches:
-            stages = [{"$search": {"index": "prose", **search}}, {"$limit": LIMIT}]
+            stages: list[Json] = [{"$search": {"index": "prose", **search}}, {"$limit": LIMIT}]
             meta = [{"$searchMeta": {"index": "prose", **search}}]
             list(self.database[collection].aggregate(meta if "facet" in search else stages))
         return (self.cpu() - cpu) * 1e6 / len(searches), (time.perf_counter() - wall) * 1e6 / len(searches)

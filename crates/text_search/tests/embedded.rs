@@ -100,3 +100,21 @@ fn errors_name_the_cause() {
         assert!(error.message.contains(message), "{error}");
     }
 }
+
+#[test]
+fn a_nested_join_that_is_given_candidates_sees_every_grandchild() {
+    let inner = rawdoc! { "type": "embeddedDocuments", "dynamic": true };
+    let outer = rawdoc! { "type": "embeddedDocuments", "fields": { "g": inner } };
+    let definition = rawdoc! { "mappings": { "dynamic": true, "fields": { "e": outer } } };
+    let fixture = Fixture::new(
+        &definition,
+        [rawdoc! { "_id": 1, "e": [{ "g": [{ "x": 0 }, { "x": 1 }] }, { "g": [{ "x": 2 }] }] }],
+    );
+    for x in 0..3 {
+        let inner =
+            rawdoc! { "path": "e.g", "operator": { "equals": { "path": "e.g.x", "value": x } } };
+        let outer = rawdoc! { "path": "e", "operator": { "embeddedDocument": inner } };
+        let without = rawdoc! { "compound": { "mustNot": { "embeddedDocument": outer } } };
+        assert!(fixture.ids(&without).is_empty(), "{x}");
+    }
+}

@@ -100,7 +100,10 @@ impl<'a> Evaluator<'a> {
             all.extend(
                 (rows.start.max(start)..rows.end).map(|number| Match { number, score: 0.0 }),
             );
-            start = start.max(rows.end);
+            // The candidates of a nested join include its own children, which have no descendants here.
+            if !rows.is_empty() {
+                start = start.max(rows.end);
+            }
         }
         all
     }

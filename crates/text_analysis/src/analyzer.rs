@@ -114,6 +114,13 @@ impl Analyzer {
         matches!(chain.tokenizer, Tokenizer::Grams(_)) || chain.filters.iter().any(overlaps)
     }
 
+    /// Whether a token that contains others is their concatenation.
+    pub fn concatenates(&self) -> bool {
+        let splits = |it: &Filter| matches!(it, Filter::WordDelimiter(_));
+        matches!(&self.0, Kind::Custom(chain) if chain.filters.iter().any(splits))
+            && !self.is_graph()
+    }
+
     /// Like [`Self::analyze_within`], with a budget for this text alone.
     #[inline]
     pub fn analyze(&self, text: &str, sink: Sink<'_>) {

@@ -150,3 +150,36 @@ fn patterns_and_ranges_are_normalized_like_their_field() {
         }
     }
 }
+
+#[test]
+fn a_query_matches_either_the_parts_of_a_word_or_their_concatenation() {
+    let filter =
+        rawdoc! { "type": "wordDelimiterGraph", "delimiterOptions": { "concatenateWords": true } };
+    let analyzer =
+        rawdoc! { "name": "a", "tokenizer": { "type": "whitespace" }, "tokenFilters": [filter] };
+    let definition =
+        rawdoc! { "analyzer": "a", "analyzers": [analyzer], "mappings": { "dynamic": true } };
+    let texts = [
+        "free wifi here",
+        "free wi-fi here",
+        "free wi fi here",
+        "wifi here free",
+        "free wi here",
+    ];
+    let fixture = Fixture::new(
+        &definition,
+        (0..)
+            .zip(texts)
+            .map(|(id, t)| rawdoc! { "_id": id, "t": t }),
+    );
+    let found = |mut search: bson::RawDocumentBuf| {
+        search.append(bson::cstr!("sort"), rawdoc! { "_id": 1 });
+        fixture.ids(&search)
+    };
+    let phrase = |query| found(rawdoc! { "phrase": { "path": "t", "query": query } });
+    let all =
+        |query| found(rawdoc! { "text": { "path": "t", "query": query, "matchCriteria": "all" } });
+    assert_eq!(phrase("free wi-fi here"), [0, 1, 2]);
+    assert_eq!(all("free wi-fi here"), [0, 1, 2, 3]);
+    assert!(phrase("-").is_empty() && all("-").is_empty());
+}

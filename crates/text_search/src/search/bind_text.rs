@@ -17,6 +17,7 @@ use super::highlight::Terms;
 use super::like_terms;
 use super::plan::{Boolean, FieldScorer, Plan, Scorer, Slot};
 use super::row_set::RowSet;
+use super::spellings::Spellings;
 use crate::analysis::{Analyzer, Sink, lowercase};
 use crate::definition::Detail;
 use crate::index::ValueRange;
@@ -62,10 +63,16 @@ impl<'a> Binder<'a> {
                 let mut clauses = 1;
                 for field in &fields {
                     self.corpus.poll(query.len())?;
+                    let (mut sources, concatenates) = (Vec::new(), field.analyzer.concatenates());
                     let words = match mode {
                         TextMode::Unanalyzed { .. } => vec![(query.clone(), 0)],
                         _ => self.words(|sink| {
-                            field.analyzer.analyze_within(query, &self.analysis, sink)
+                            field
+                                .analyzer
+                                .analyze_within(query, &self.analysis, &mut |token| {
+                                    sources.extend(concatenates.then(|| token.source.clone()));
+                                    sink(token)
+                                })
                         })?,
                     };
                     clauses = clauses.max(words.len());
@@ -77,6 +84,17 @@ impl<'a> Binder<'a> {
                         continue;
                     }
                     plans.extend(match mode {
+                        TextMode::Phrase { .. }
+                        | TextMode::Terms {
+                            needs_all: true, ..
+                        } if concatenates => {
+                            self.corpus.poll(words.len() * words.len())?;
+                            Some(self.any_spelling(
+                                field,
+                                &Spellings::new(&words, &sources),
+                                mode,
+                            )?)
+                        }
                         TextMode::Phrase { slop } if is_phrase(&words) => {
                             self.phrase(field, &words, slop)?
                         }
@@ -93,6 +111,36 @@ impl<'a> Binder<'a> {
             }
         }
         Ok(Plan::any(plans))
+    }
+
+    /// Binds a phrase, or a conjunction of all words.
+    fn any_spelling(
+        &mut self,
+        field: &TextField<'a>,
+        spellings: &Spellings,
+        mode: TextMode,
+    ) -> Result<Plan<'a>> {
+        let mut bind = |spellings: &Spellings| {
+            let mut plans = Vec::new();
+            for words in spellings.all()? {
+                plans.extend(match mode {
+                    TextMode::Phrase { slop } if is_phrase(&words) => {
+                        self.phrase(field, &words, slop)?
+                    }
+                    TextMode::Terms { fuzzy, .. } => self.terms(field, &words, fuzzy, true)?,
+                    _ => self.terms(field, &words, None, false)?,
+                });
+            }
+            Ok(Plan::any(plans))
+        };
+        match mode {
+            TextMode::Phrase { .. } => bind(spellings),
+            _ => spellings
+                .pieces()
+                .map(|it| bind(&it))
+                .collect::<Result<_>>()
+                .map(Plan::all),
+        }
     }
 
     /// Collects the tokens of a query string. Fails as soon as they exceed the clause limit, without

@@ -155,16 +155,19 @@ fn patterns_and_ranges_are_normalized_like_their_field() {
 fn a_query_matches_either_the_parts_of_a_word_or_their_concatenation() {
     let filter =
         rawdoc! { "type": "wordDelimiterGraph", "delimiterOptions": { "concatenateWords": true } };
-    let analyzer =
-        rawdoc! { "name": "a", "tokenizer": { "type": "whitespace" }, "tokenFilters": [filter] };
+    let analyzer = rawdoc! { "name": "a", "tokenizer": { "type": "whitespace" }, "tokenFilters": [{ "type": "asciiFolding" }, filter, { "type": "length", "min": 2 }] };
     let definition =
         rawdoc! { "analyzer": "a", "analyzers": [analyzer], "mappings": { "dynamic": true } };
+    let long = "ab-cd ".repeat(12);
     let texts = [
         "free wifi here",
         "free wi-fi here",
         "free wi fi here",
         "wifi here free",
         "free wi here",
+        "e-mail address",
+        "cafebar",
+        &long,
     ];
     let fixture = Fixture::new(
         &definition,
@@ -181,5 +184,9 @@ fn a_query_matches_either_the_parts_of_a_word_or_their_concatenation() {
         |query| found(rawdoc! { "text": { "path": "t", "query": query, "matchCriteria": "all" } });
     assert_eq!(phrase("free wi-fi here"), [0, 1, 2]);
     assert_eq!(all("free wi-fi here"), [0, 1, 2, 3]);
+    assert_eq!(
+        ["e-mail address", "café-bar", &long].map(phrase),
+        [[5], [6], [7]]
+    );
     assert!(phrase("-").is_empty() && all("-").is_empty());
 }

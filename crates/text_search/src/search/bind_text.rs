@@ -122,7 +122,7 @@ impl<'a> Binder<'a> {
     ) -> Result<Plan<'a>> {
         let mut bind = |spellings: &Spellings| {
             let mut plans = Vec::new();
-            for words in spellings.all()? {
+            for words in spellings.all() {
                 plans.extend(match mode {
                     TextMode::Phrase { slop } if is_phrase(&words) => {
                         self.phrase(field, &words, slop)?

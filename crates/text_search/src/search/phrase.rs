@@ -271,11 +271,15 @@ impl Evaluator<'_> {
                     .max()
                     .unwrap_or(0);
                 let candidate = last_start - window.start(lagging);
-                slack = slack.min(if candidate <= slop && has_alternatives {
-                    self.slack_without_sharing(&window, lagging, slop)?
-                } else {
-                    candidate
-                });
+                if !has_alternatives {
+                    slack = slack.min(candidate);
+                }
+                while candidate <= slop.min(slack - 1)
+                    && let tighter @ ..i64::MAX =
+                        self.slack_without_sharing(&window, lagging, slop.min(slack - 1))?
+                {
+                    slack = tighter;
+                }
                 window.chosen[lagging] += 1;
                 let continues = window.separate_repeats(lagging);
                 if !continues || window.start(lagging) > next_start {

@@ -3,9 +3,10 @@
 
 use std::ops::Range;
 
-use crate::query::{CLAUSES_MAX, too_many_clauses};
 use crate::synonyms::Word;
-use crate::syntax::Result;
+
+/// The spellings of a phrase multiply, so their words are limited to this multiple of its own.
+const GROWTH_MAX: usize = 16;
 
 /// Each word, with the position of the last part that it stands for.
 pub(super) struct Spellings(Vec<(Word, u32)>);
@@ -14,10 +15,15 @@ impl Spellings {
     pub fn new(words: &[Word], sources: &[Range<usize>]) -> Spellings {
         let tokens = || words.iter().zip(sources);
         let spanned = tokens().map(|(word, source)| {
-            let is_part = |it: &Range<usize>| {
-                it != source && source.start <= it.start && it.end <= source.end
-            };
-            let parts = tokens().filter(|it| is_part(it.1));
+            // After a filter that changes a word's length, all its parts have the same range.
+            let extends = |it: &Word| it.0.len() < word.0.len();
+            let is_joined =
+                (words.iter()).any(|it| it.1 == word.1 && extends(it) && word.0.starts_with(&it.0));
+            let parts = tokens().filter(|(part, range)| {
+                source.start <= range.start
+                    && range.end <= source.end
+                    && (*range != source || is_joined && extends(part) && word.0.ends_with(&part.0))
+            });
             (
                 word.clone(),
                 parts.fold(word.1, |last, it| last.max(it.0.1)),
@@ -26,8 +32,9 @@ impl Spellings {
         Spellings(spanned.collect())
     }
 
-    /// Each way to read the query as consecutive words.
-    pub fn all(&self) -> Result<Vec<Vec<Word>>> {
+    /// Each way to read the query as consecutive words. If there are too many, only the query as
+    /// it is, which matches the same text.
+    pub fn all(&self) -> Vec<Vec<Word>> {
         // A partial spelling, its next position, and how many positions its concatenations saved.
         let (mut open, mut complete, mut count) = (vec![(Vec::new(), 0, 0)], Vec::new(), 0);
         while let Some((spelling, next, saved)) = open.pop() {
@@ -38,13 +45,17 @@ impl Spellings {
                 .map(Vec::from_iter)
             else {
                 count += spelling.len();
-                if count > CLAUSES_MAX {
-                    return Err(too_many_clauses());
+                if count > GROWTH_MAX * self.0.len() {
+                    return vec![self.0.iter().map(|it| it.0.clone()).collect()];
                 }
                 complete.push(spelling);
                 continue;
             };
             here.sort_by_key(|it| it.1);
+            // A later filter has removed the first part, so continue with the others too.
+            if here[0].1 > here[0].0.1 {
+                open.push((spelling.clone(), here[0].0.1 + 1, saved));
+            }
             for alternatives in here.chunk_by(|a, b| a.1 == b.1) {
                 let ((_, first), last) = alternatives[0];
                 let mut longer = spelling.clone();
@@ -56,7 +67,7 @@ impl Spellings {
                 open.push((longer, last + 1, saved + last - first));
             }
         }
-        Ok(complete)
+        complete
     }
 
     /// Splits the query where no word spans two positions.

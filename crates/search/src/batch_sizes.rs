@@ -31,11 +31,6 @@ impl BatchSizes {
         self.scale.pow(3).max(8)
     }
 
-    /// The longest backlog that is not worth a segment to a text search.
-    pub fn pending_documents_ignored(self) -> usize {
-        self.pending_documents().min(8)
-    }
-
     /// The longest backlog that a text search evaluates from its snapshot, instead of waiting for
     /// the thread that is indexing.
     pub fn pending_documents(self) -> usize {

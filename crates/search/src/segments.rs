@@ -8,7 +8,7 @@ use search_segments::{Document, Part};
 use crate::store::{Home, Stored};
 
 /// Smaller segments count as this size, because each costs every search a lookup.
-const SMALL_BYTES: u64 = 16 << 10;
+const SMALL_BYTES: u64 = 4 << 10;
 /// A segment of either size is only rewritten for its garbage. That bounds the disk space that a
 /// merge needs, and the bits that a removal copies.
 const FULL_BYTES: u64 = 2 << 30;

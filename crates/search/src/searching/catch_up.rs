@@ -15,6 +15,8 @@ use crate::indexes::Progress;
 /// The number of indexing steps without progress after which a search stops waiting for the build
 /// and scans the collection instead.
 const IDLE_STEPS_MAX: usize = 100;
+/// A longer backlog is cheaper to index than to analyze in each search.
+const IGNORED_PENDING_MAX: usize = 1;
 /// How often a sleeping search checks whether it is interrupted.
 const INTERRUPT_POLL: Duration = Duration::from_millis(25);
 
@@ -42,7 +44,7 @@ impl Search {
                 _ => {}
             }
             if is_usable
-                && (pending <= pending_max.min(indexes.sizes.pending_documents_ignored())
+                && (pending <= pending_max.min(IGNORED_PENDING_MAX)
                     || taken >= *goal.get_or_insert(taken + pending as u64)
                     || idle_steps > 0)
             {

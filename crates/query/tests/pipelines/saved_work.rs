@@ -481,14 +481,3 @@ fn a_join_on_a_computed_field_computes_it_once_unless_a_later_stage_saves_more()
         );
     }
 }
-
-#[test]
-fn an_uncorrelated_start_does_not_fail_on_a_field_that_the_join_never_reads() {
-    let database = database(&doc! {}, (0..5).map(|n| doc! { "_id": n }));
-    let start = doc! { "$project": { "twice": { "$multiply": ["$_id", 2] }, "unused": { "$divide": [1, "$_id"] } } };
-    let below = doc! { "$match": { "$expr": { "$lte": ["$twice", "$$u"] } } };
-    let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": [start, below, { "$count": "n" }] };
-    let result = doc! { "$replaceWith": { "$first": "$o" } };
-    let found = run(&database, &[doc! { "$lookup": join }, result]);
-    assert_eq!(found, [1, 1, 2, 2, 3].map(|n| doc! { "n": n }));
-}

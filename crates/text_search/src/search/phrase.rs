@@ -191,8 +191,13 @@ impl Evaluator<'_> {
     }
 
     /// Places that share only some of their terms are not kept apart as repeats. This gives each its
-    /// own position within the slop, by bipartite matching; `i64::MAX` if that is impossible.
-    fn slack_without_sharing(&self, window: &Window<'_>, lagging: usize, slop: i64) -> Result<i64> {
+    /// own position within the slop, by bipartite matching; `None` if that is impossible.
+    fn slack_without_sharing(
+        &self,
+        window: &Window<'_>,
+        lagging: usize,
+        slop: i64,
+    ) -> Result<Option<i64>> {
         let (first, count) = (window.start(lagging), window.slots.len());
         let slack = |position: u32, slot: usize| {
             i64::from(position) - i64::from(window.slots[slot].offset) - first
@@ -205,14 +210,13 @@ impl Evaluator<'_> {
         let mut owners = BTreeMap::new();
         for slot in 0..count {
             if !self.assign(slot, &options, &mut owners, &mut BTreeSet::new())? {
-                return Ok(i64::MAX);
+                return Ok(None);
             }
         }
         Ok(owners
             .into_iter()
             .map(|(position, slot)| slack(position, slot))
-            .max()
-            .unwrap_or(0))
+            .max())
     }
 
     /// Gives `slot` a free position, or one whose owner can move to another.
@@ -275,7 +279,7 @@ impl Evaluator<'_> {
                     slack = slack.min(candidate);
                 }
                 while candidate <= slop.min(slack - 1)
-                    && let tighter @ ..i64::MAX =
+                    && let Some(tighter) =
                         self.slack_without_sharing(&window, lagging, slop.min(slack - 1))?
                 {
                     slack = tighter;

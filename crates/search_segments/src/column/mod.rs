@@ -107,7 +107,7 @@ impl<'a> Column<'a> {
     }
 
     /// Visits those of `rows` that have a value in `ranges`, in order. The ranges must be ascending
-    /// and disjoint, and the layout [`crate::Layout::Values`]. `poll` is told the work of each block.
+    /// and disjoint, and the layout [`crate::Layout::Values`]. `poll` receives the work of each block.
     pub fn select<E>(
         &mut self,
         mut rows: Range<u32>,

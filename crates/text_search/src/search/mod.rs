@@ -60,7 +60,7 @@ pub struct Source<'a> {
     /// Reads a document by its key, to sort by strings that are indexed only as text. `None` fails
     /// the search.
     pub document: &'a dyn Fn(&[u8]) -> Option<RawDocumentBuf>,
-    /// Is told each path that the search reads, followed by NUL, or a prefix of those that it may read.
+    /// Receives each path that the search reads, followed by NUL, or a prefix of those that it may read.
     pub reads: &'a dyn Fn(&str),
     /// Is called regularly; true fails the search.
     pub stop: &'a dyn Fn() -> bool,

@@ -9,7 +9,7 @@ from typing import Any
 import indexes
 from case import Case, Family
 from servers import Failure, Server
-from values import Document, are_equal, render
+from values import Document, are_equal, have_same_rows, render
 
 
 class Kind(Enum):
@@ -41,6 +41,7 @@ class Difference:
         return Kind.WE_ACCEPT if actual is None else Kind.OTHER_CODE
 
 
+_PER_DOCUMENT_STAGES = {"$graphLookup", "$match", "$project", "$addFields", "$set", "$unset", "$replaceWith", "$unwind"}
 _CLASSIC_ENGINE = (
     {"setParameter": 1, "internalQueryFrameworkControl": "forceClassicEngine"},
     {"setParameter": 1, "internalQueryFrameworkControl": "trySbeRestricted"},
@@ -77,6 +78,17 @@ class Comparison:
             return False
         unindexed = replace(case, indexes=indexes.NONE)
         return not self.difference(family, unindexed) and self._ignores_indexes(family, case, unindexed)
+
+    def depends_on_earlier_searches(self, difference: Difference) -> bool:
+        """Whether mongod itself returns cstore's rows of a $graphLookup when it gets one input document at a time."""
+        if difference.kind != Kind.WRONG_RESULT:
+            return False
+        case = difference.case
+        stages = {name for stage in case.request.get("pipeline", []) for name in stage}
+        if "$graphLookup" not in stages or stages - _PER_DOCUMENT_STAGES or have_same_rows(difference.expected, difference.actual):
+            return False
+        parts = [difference.family.observe(self.mongod, replace(case, documents=[it]))[0] for it in case.documents]
+        return all(isinstance(it, list) for it in parts) and have_same_rows([row for it in parts for row in it], difference.actual)
 
     def _ignores_indexes(self, family: Family, case: Case, unindexed: Case) -> bool:
         """Whether cstore returns the same with and without indexes."""

@@ -2,7 +2,7 @@
 matched against the shrunk case."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Context
 from typing import Any
@@ -12,9 +12,10 @@ from bson.datetime_ms import DatetimeMS
 
 from comparison import Difference
 from servers import Failure
-from values import names, render, walk
+from values import Document, have_same_rows, names, render, walk
 
 _YEAR_2000 = 946_684_800_000
+_Path = tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,52 @@ def _sets_removed_field(difference: Difference) -> bool:
     pipelines = (it[key] for it in values if isinstance(it, dict) for key in ("pipeline", "u") if isinstance(it.get(key), list))
     removing = {"$unwind", "$unset", "$project", "$addFields", "$set", "$replaceWith", "$setWindowFields", "$fill"}
     return any(names(it[:-1]) & removing for it in pipelines) and _equal_after(difference, _sorted_fields)
+
+
+def _leaves(value: Any, path: _Path) -> Iterator[tuple[_Path, Any]]:
+    """The expressions and constants in an object expression, with their paths."""
+    if isinstance(value, dict) and value and not next(iter(value)).startswith("$"):
+        for name, member in value.items():
+            yield from _leaves(member, (*path, *name.split(".")))
+    else:
+        yield path, value
+
+
+def _computed_members(stage: Document) -> Iterator[_Path]:
+    """The members of the objects that a grouping stage builds, except constants, which are never missing."""
+    fields = stage.get("$group") or (stage.get("$bucket") or stage.get("$bucketAuto") or {}).get("output", {})
+    for name, value in fields.items():
+        if name != "_id":
+            [(accumulator, value)] = value.items()
+            if accumulator.endswith("N") or accumulator in ("$top", "$bottom"):
+                value = value.get("input", value.get("output"))
+        for path, leaf in _leaves(value, (name,)):
+            is_computed = leaf.keys() - {"$literal"} if isinstance(leaf, dict) else isinstance(leaf, str) and leaf.startswith("$")
+            if is_computed and len(path) > 1:
+                yield path
+
+
+def _with_field_last(value: Any, path: _Path) -> Any:
+    if isinstance(value, list):
+        return [_with_field_last(it, path) for it in value]
+    if not isinstance(value, dict) or path[0] not in value:
+        return value
+    if len(path) > 1:
+        return value | {path[0]: _with_field_last(value[path[0]], path[1:])}
+    return dict(sorted(value.items(), key=lambda it: it[0] == path[0]))
+
+
+def _sets_missing_member_of_group(difference: Difference) -> bool:
+    """Whether the results differ only in the places of members that a grouping stage computes and a later stage sets."""
+    stages, expected, actual = difference.case.request.get("pipeline"), difference.expected, difference.actual
+    if not stages or not isinstance(expected, list) or not isinstance(actual, list) or have_same_rows(expected, actual):
+        return False
+    for at, stage in enumerate(stages):
+        assigned = [path for it in stages[at + 1 :] for path, _ in _leaves(it.get("$addFields", it.get("$set")), ())]
+        for member in _computed_members(stage):
+            if any(path[: len(member)] == member for path in assigned):
+                expected, actual = _with_field_last(expected, member), _with_field_last(actual, member)
+    return have_same_rows(expected, actual)
 
 
 def _is_one_second_later(difference: Difference) -> bool:
@@ -277,7 +324,7 @@ RULES = [
     ),
     Rule(
         "A field that one stage leaves missing and a later stage sets is appended. MongoDB remembers its position.",
-        _sets_removed_field,
+        lambda it: _sets_removed_field(it) or _sets_missing_member_of_group(it),
     ),
     Rule(
         "An update that moves or drops _id is reported as stored: with _id first, as a replacement if nothing else changed. "
@@ -337,6 +384,9 @@ RULES = [
         lambda it: _uses(it, "$round") and -(2**31) in walk([it.case.request, it.case.documents]) and it.codes == (None, None),
     ),
 ]
+
+# Recognized by `Comparison.depends_on_earlier_searches`, which needs the server.
+GRAPH_SEARCHES = "$graphLookup searches alike for every document. MongoDB can miss matches of a value that it has looked up before."
 
 # From "Known bugs" in docs/limitations.md. They count against agreement, but do not fail a run with fresh seeds.
 KNOWN_BUGS: list[Rule] = []

@@ -72,6 +72,8 @@ class Run:
         for verdict, rules in ((report.INTENDED, intended.RULES), (report.KNOWN_BUG, intended.KNOWN_BUGS)):
             if reason := intended.reason_for(difference, rules):
                 return self.report.count_listed(family.name, verdict, reason)
+        if self._comparison.depends_on_earlier_searches(difference):
+            return self.report.count_listed(family.name, report.INTENDED, intended.GRAPH_SEARCHES)
         self.report.count(family.name, difference.kind.value)
         if is_shown:
             self._printed[family.name, difference.kind] += 1

@@ -67,6 +67,11 @@ def unordered(values: list[Any]) -> list[Any]:
     return sorted(values, key=_encode)
 
 
+def have_same_rows(left: list[Any], right: list[Any]) -> bool:
+    """Whether only the order of the rows may differ."""
+    return sorted(map(render, left)) == sorted(map(render, right))
+
+
 def walk(value: Any) -> Iterator[Any]:
     """The value and everything nested in it."""
     yield value

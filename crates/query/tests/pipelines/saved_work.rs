@@ -481,3 +481,23 @@ fn a_join_on_a_computed_field_computes_it_once_unless_a_later_stage_saves_more()
         );
     }
 }
+
+#[test]
+fn an_uncorrelated_start_does_not_fail_on_a_group_that_the_join_filters_out() {
+    let database = database(&doc! {}, (0..3).map(|n| doc! { "_id": n, "k": n }));
+    let start = doc! { "$group": { "_id": "$k", "q": { "$sum": { "$divide": [1, "$k"] } } } };
+    let alone = pipeline(std::slice::from_ref(&start));
+    assert!(rows(query::aggregate(&database.reader().snapshot(), alone)).is_err());
+    let stages = vec![
+        start,
+        doc! { "$match": { "_id": 2 } },
+        doc! { "$set": { "u": "$$u" } },
+    ];
+    let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": stages };
+    let result = doc! { "$replaceWith": { "$first": "$o" } };
+    let found = run(&database, &[doc! { "$lookup": join }, result]);
+    assert_eq!(
+        found,
+        [0, 1, 2].map(|u| doc! { "_id": 2, "q": 0.5, "u": u })
+    );
+}

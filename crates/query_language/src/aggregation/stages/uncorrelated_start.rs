@@ -62,8 +62,8 @@ impl UncorrelatedStart {
         context: &Context,
     ) -> Result<Option<DocumentStream>, DocumentError> {
         if self.has_run.swap(true, Ordering::Relaxed) && self.rows.get().is_none() {
-            // The start alone may fail on a field that the whole sub-pipeline never computes. Any
-            // other error recurs there.
+            // The start alone may fail on a document that a later `$match` keeps from it in the
+            // whole sub-pipeline. Any other error recurs there.
             let rows = self.collect(from, context).unwrap_or(None);
             self.rows.get_or_init(|| rows);
         }

@@ -1,6 +1,7 @@
 //! An input or output that is named by a URL, such as `s3://bucket/key`.
 
-use std::io::{self, Write};
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,9 +9,6 @@ use object_storage::{Location, Options, Store, Upload};
 
 use crate::TransferError;
 use crate::progress::TransferProgress;
-
-/// The size of one download request.
-const RANGE_BYTES: u64 = 16 << 20;
 
 /// One object in a store.
 pub(crate) struct Remote {
@@ -51,43 +49,14 @@ impl Remote {
         Ok(self.store.upload(&self.key)?)
     }
 
-    /// Copies the object to `out` and returns its size. The inner error is a failure to write to
-    /// `out`.
-    pub fn download(
-        &self,
-        out: &mut impl Write,
-        quiet: bool,
-    ) -> Result<io::Result<u64>, TransferError> {
-        let size = self.store.size(&self.key)?;
-        let progress = TransferProgress::new(Some(size), quiet);
+    /// Copies the object to a temporary file, and returns that and its size. The inner error is a
+    /// failure to write the file.
+    pub fn download(&self, quiet: bool) -> Result<io::Result<(File, u64)>, TransferError> {
+        let progress = TransferProgress::new(Some(0), quiet);
         progress.say("downloading");
-        let copied = self.copy(size, out, &progress);
+        let report = |done, total| progress.at_of(done, total);
+        let copied = object_storage::download(&*self.store, &self.key, report);
         progress.finish();
-        copied
-    }
-
-    fn copy(
-        &self,
-        size: u64,
-        out: &mut impl Write,
-        progress: &TransferProgress,
-    ) -> Result<io::Result<u64>, TransferError> {
-        let mut copied = 0;
-        for start in (0..size).step_by(RANGE_BYTES as usize) {
-            let range = start..size.min(start + RANGE_BYTES);
-            let bytes = self.store.get_range(&self.key, range)?;
-            if let Err(error) = out.write_all(&bytes) {
-                return Ok(Err(error));
-            }
-            copied += bytes.len() as u64;
-            progress.at_least(copied);
-        }
-        if copied != size || self.store.size(&self.key)? != size {
-            return Err(TransferError::File {
-                path: self.store.url(&self.key),
-                reason: "the object was replaced during the download".to_owned(),
-            });
-        }
-        Ok(Ok(size))
+        Ok(copied?)
     }
 }

@@ -21,6 +21,12 @@ pub enum Error {
         /// What happened and, if known, what to do.
         cause: String,
     },
+    /// The credentials are valid, but the store does not let them delete.
+    #[error("cannot delete from {url}: access denied")]
+    DeleteDenied {
+        /// The store's URL.
+        url: String,
+    },
     /// The text is not a valid location. The message omits the text, because it may contain a
     /// password.
     #[error("invalid storage location: {reason}")]

@@ -1,7 +1,7 @@
 //! The syntax of keys. It is the same for every store, and a valid key cannot refer to anything
 //! outside the store's location.
 
-/// The name prefix of the directory store's temporary and lock files, which are not objects.
+/// The name prefix of a store's own temporary and lock files, which listings omit.
 pub(crate) const RESERVED_PREFIX: &str = ".cstore-partial";
 
 /// Checks the key of an object, and returns the reason if it is invalid.

@@ -9,6 +9,7 @@ mod directory;
 mod error;
 mod key;
 mod location;
+mod resume;
 mod s3;
 mod settings;
 
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 pub use error::Error;
 pub use location::Location;
+pub use resume::{ResumeFile, download};
 
 /// Settings that do not come from the environment.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +29,24 @@ pub struct Options {
     /// S3 credentials, and optionally the region and endpoint, in AWS's INI format or as
     /// `AWS_X=value` lines. Takes precedence over the environment; `~/.aws` is then not read.
     pub credentials_file: Option<PathBuf>,
+}
+
+/// How long a request to S3 is repeated after a temporary failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retries {
+    /// For a few seconds, as suits a server, which reports the failure and tries again later.
+    Brief,
+    /// For minutes (`CSTORE_S3_RETRY_SECONDS`), with notices on standard error, as suits a command.
+    Patient,
+}
+
+/// Distinguishes the successive contents of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The size of the content.
+    pub bytes: u64,
+    /// The entity tag, if the store has those.
+    pub tag: Option<String>,
 }
 
 /// An entry of a listing.
@@ -49,6 +69,11 @@ pub trait Store: Send + Sync {
     /// The address of an object, for messages. The key `""` gives the location.
     fn url(&self, key: &str) -> String;
 
+    /// Identifies the endpoint and the location; `None` if reading needs no download.
+    fn remote_id(&self) -> Option<String> {
+        None
+    }
+
     /// Creates or replaces an object.
     fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error>;
 
@@ -63,6 +88,11 @@ pub trait Store: Send + Sync {
 
     /// The size of an object in bytes, or [`Error::NotFound`].
     fn size(&self, key: &str) -> Result<u64, Error>;
+
+    /// The current version of an object, or [`Error::NotFound`].
+    fn version(&self, key: &str) -> Result<Version, Error> {
+        self.size(key).map(|bytes| Version { bytes, tag: None })
+    }
 
     /// The objects below `directory` (recursively) whose key is greater than `after`, sorted by
     /// key. A missing `directory` is empty; a missing bucket or root directory is an error.
@@ -84,31 +114,41 @@ pub trait Upload: io::Write + Send {
     fn finish(self: Box<Self>) -> Result<(), Error>;
 }
 
-/// Opens a store. Makes no request and creates nothing.
+/// Opens a store with [`Retries::Patient`]. Makes no request and creates nothing.
 ///
 /// # Errors
 /// For S3, if the settings in the environment and the credentials file are invalid or incomplete.
 pub fn open(location: &Location, options: &Options) -> Result<Arc<dyn Store>, Error> {
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    open_with_environment(location, options, &variables.collect())
+    open_with_environment(location, options, Retries::Patient, &environment())
 }
 
-/// Like [`open`], with the given variables in place of the process's environment.
+/// The process's environment, without the variables that are not UTF-8.
+pub fn environment() -> BTreeMap<String, String> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    variables.collect()
+}
+
+/// Like [`open`], with the given retries, and variables in place of the process's environment.
 ///
 /// # Errors
 /// As for [`open`].
 pub fn open_with_environment(
     location: &Location,
     options: &Options,
+    retries: Retries,
     environment: &BTreeMap<String, String>,
 ) -> Result<Arc<dyn Store>, Error> {
     match location {
         Location::Directory(root) => Ok(Arc::new(directory::DirectoryStore::new(root.clone()))),
         Location::S3 { bucket, prefix } => {
             let file = options.credentials_file.as_deref();
+            let (variables, path) = (environment.clone(), options.credentials_file.clone());
+            let reload = Box::new(move || {
+                settings::resolve(&variables, path.as_deref(), &settings::read_file_again).ok()
+            });
             let store = settings::resolve(environment, file, &settings::read_file)
-                .and_then(|settings| s3::S3Store::new(bucket, prefix, settings))
+                .and_then(|settings| s3::S3Store::new(bucket, prefix, settings, retries, reload))
                 .map_err(|cause| Error::failed("open", location.to_string(), cause))?;
             Ok(Arc::new(store))
         }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::sync::{Arc, Barrier};
 use std::time::SystemTime;
 
-use object_storage::{Error, Location, Options, Store};
+use object_storage::{Error, Location, Options, Retries, Store};
 use test_support::Minio;
 
 type Check = fn(&dyn Store);
@@ -47,12 +47,16 @@ fn run_checks(open: impl Fn(&str) -> Arc<dyn Store>) {
 
 /// Opens a store without the process's environment. A later variable overrides an earlier one.
 pub fn open(location: &str, variables: &[(&str, String)]) -> Arc<dyn Store> {
+    open_with(Retries::Brief, location, variables)
+}
+
+pub fn open_with(retries: Retries, location: &str, variables: &[(&str, String)]) -> Arc<dyn Store> {
     let location = Location::parse(location).expect("a location");
     let variables = variables
         .iter()
         .map(|(name, value)| ((*name).to_owned(), value.clone()));
     let environment: BTreeMap<_, _> = variables.collect();
-    object_storage::open_with_environment(&location, &Options::default(), &environment)
+    object_storage::open_with_environment(&location, &Options::default(), retries, &environment)
         .expect("complete settings")
 }
 
@@ -185,7 +189,7 @@ fn listings_are_sorted_by_key(store: &dyn Store) {
     assert_eq!(store.list_directories("a"), Ok(Vec::new()));
 }
 
-fn one_concurrent_create_wins(store: &dyn Store) {
+pub fn one_concurrent_create_wins(store: &dyn Store) {
     for round in 0..10 {
         let (key, barrier) = (format!("{round}/claim"), Barrier::new(8));
         // In even rounds, all writers have the same content.

@@ -14,6 +14,8 @@ pub enum Fault {
     LoseReply,
     /// The proxy answers the request itself, with this status and body.
     Answer(u16, &'static str),
+    /// The server handles one request, and then closes the connection.
+    OneRequest,
     /// Each direction carries about 250 kB a second.
     Slow,
 }
@@ -45,6 +47,14 @@ fn serve(mut client: TcpStream, server: &str, fault: Fault) -> io::Result<()> {
         return io::copy(&mut client, &mut io::sink()).map(drop);
     }
     let mut server = TcpStream::connect(server)?;
+    if let Fault::OneRequest = fault {
+        let mut byte = [0];
+        while byte != *b"\n" {
+            client.read_exact(&mut byte)?;
+            server.write_all(&byte)?;
+        }
+        server.write_all(b"Connection: close\r\n")?;
+    }
     let (from, to) = (client.try_clone()?, server.try_clone()?);
     std::thread::spawn(move || forward(from, to, fault));
     if let Fault::LoseReply = fault {

@@ -1,19 +1,21 @@
 //! The S3 store against a real MinIO server: wrong settings, network faults and outages.
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{Read, Write};
 
-use object_storage::{Error, Location, Options, Store, open_with_environment};
+use object_storage::{Error, Location, Options, Retries, Store, open_with_environment};
 use test_certificates::Authority;
 use test_support::Minio;
 
-use crate::conformance::{open, pattern};
+use crate::conformance::{keys, one_concurrent_create_wins, open, open_with, pattern};
 use crate::proxy::{self, Fault};
 
 const CONFLICT: Fault = Fault::Answer(
     409,
     "<Error><Code>ConditionalRequestConflict</Code></Error>",
 );
+
+const NOT_IMPLEMENTED: Fault = Fault::Answer(501, "<Error><Code>NotImplemented</Code></Error>");
 
 /// Makes every kind of call, in parallel, and checks the message of each.
 fn assert_all_calls_fail(store: &dyn Store, expected: &str) {
@@ -78,6 +80,8 @@ fn errors_name_the_wrong_setting() {
 fn create_reports_the_right_outcome_despite_lost_replies_and_conflicts() {
     let Some(minio) = Minio::start() else { return };
     let create = |key, faults| {
+        // The first three requests test the store's support for conditional PUT.
+        let faults = [vec![Fault::OneRequest; 3], faults].concat();
         open(&minio.url(""), &proxy::environment(&minio, faults)).create(key, vec![1])
     };
     assert_eq!(create("lost", vec![Fault::LoseReply]), Ok(true));
@@ -89,6 +93,72 @@ fn create_reports_the_right_outcome_despite_lost_replies_and_conflicts() {
 }
 
 #[test]
+fn a_store_may_lack_conditional_put_and_bulk_delete_or_require_checksums() {
+    let Some(minio) = Minio::start() else { return };
+    let after = |prefix, faults| open(&minio.url(prefix), &proxy::environment(&minio, faults));
+    let store = after("create", vec![NOT_IMPLEMENTED]);
+    assert_eq!(store.create("first", vec![1]), Ok(true));
+    assert_eq!(store.create("first", vec![2]), Ok(false));
+    let doomed = ["first".to_owned(), "missing".to_owned()];
+    assert_eq!(
+        after("create", vec![NOT_IMPLEMENTED]).delete(&doomed),
+        Ok(())
+    );
+    assert_eq!(keys(&*store, "", None), [""; 0]);
+    one_concurrent_create_wins(&*store);
+
+    // MinIO checks both the checksum and the new signature.
+    let demand = Fault::Answer(400, "<Error><Code>InvalidRequest</Code></Error>");
+    let store = after("a b+c", vec![demand]);
+    for content in [pattern(100), Vec::new()] {
+        store.put("a", content.clone()).expect("written");
+        assert_eq!(store.get("a"), Ok(content));
+    }
+}
+
+#[test]
+fn a_patient_upload_outlasts_throttling_and_a_lost_completion() {
+    let Some(minio) = Minio::start() else { return };
+    // The client by itself makes six attempts.
+    let mut faults = vec![Fault::Answer(503, ""); 6];
+    faults.extend([Fault::OneRequest; 3].into_iter().chain([Fault::LoseReply]));
+    let store = open_with(
+        Retries::Patient,
+        &minio.url(""),
+        &proxy::environment(&minio, faults),
+    );
+    let mut upload = store.upload("a").expect("started");
+    upload.write_all(&pattern(9 << 20)).expect("written");
+    upload.finish().expect("completed");
+    let downloaded = object_storage::download(&*store, "a", |_, _| {});
+    let (mut file, _) = downloaded.expect("read").expect("written");
+    let mut content = Vec::new();
+    file.read_to_end(&mut content).expect("read");
+    assert!(content == pattern(9 << 20));
+}
+
+#[test]
+fn rotated_keys_are_used_unless_they_belong_to_another_endpoint() {
+    let Some(minio) = Minio::start() else { return };
+    let valid = std::fs::read_to_string(minio.credentials_file()).expect("readable");
+    let write = |text: &str| std::fs::write(minio.credentials_file(), text).expect("writable");
+    write(&valid.replace("key_id = ", "key_id = revoked"));
+    let location = Location::parse(&minio.url("p")).expect("a location");
+    let options = Options {
+        credentials_file: Some(minio.credentials_file().into()),
+    };
+    let store = open_with_environment(&location, &options, Retries::Brief, &BTreeMap::new())
+        .expect("opened");
+    for unusable in ["", &format!("{}/other", valid.trim_end())] {
+        write(unusable);
+        let error = store.put("a", vec![1]).expect_err("revoked").to_string();
+        assert!(error.contains("the access key ID is unknown"), "{error}");
+    }
+    write(&valid);
+    assert_eq!(store.put("a", vec![1]), Ok(()));
+}
+
+#[test]
 fn a_store_works_again_after_an_outage() {
     let Some(mut minio) = Minio::start() else {
         return;
@@ -97,7 +167,8 @@ fn a_store_works_again_after_an_outage() {
     let options = Options {
         credentials_file: Some(minio.credentials_file().into()),
     };
-    let store = open_with_environment(&location, &options, &BTreeMap::new()).expect("opened");
+    let store = open_with_environment(&location, &options, Retries::Brief, &BTreeMap::new())
+        .expect("opened");
     store.put("kept", vec![1]).expect("written");
     minio.kill();
     assert_all_calls_fail(&*store, "Connection refused");

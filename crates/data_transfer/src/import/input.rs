@@ -43,10 +43,7 @@ impl Input {
             ),
         };
         if let Some(remote) = Remote::of(path, args.s3_credentials_file.as_deref())? {
-            let mut file = tempfile::tempfile().map_err(unbuffered)?;
-            let length = remote
-                .download(&mut file, args.quiet)?
-                .map_err(unbuffered)?;
+            let (file, length) = remote.download(args.quiet)?.map_err(unbuffered)?;
             return Ok(Input::of_file(file, length));
         }
         let mut given: Box<dyn Read> = match path {

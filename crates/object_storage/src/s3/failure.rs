@@ -1,4 +1,4 @@
-//! Reduces the S3 client's errors to one line.
+//! Classifies the S3 client's errors, and reduces them to one line.
 //!
 //! Of a response, only the status, the error code and the message are kept. The rest of the XML can
 //! repeat the signed request, including the session token.
@@ -18,6 +18,32 @@ pub(super) fn status(error: &object_store::Error) -> Option<StatusCode> {
 /// S3's error code, such as `NoSuchKey`. The response to HEAD has none.
 pub(super) fn code(error: &object_store::Error) -> Option<&str> {
     element(error, "Code")
+}
+
+pub(super) fn is_missing_key(error: &object_store::Error) -> bool {
+    code(error) == Some("NoSuchKey")
+}
+
+/// Whether the same request may succeed later.
+pub(super) fn is_temporary(error: &object_store::Error) -> bool {
+    find::<TransportError>(error).is_some()
+        || status(error).is_some_and(|it| matches!(it.as_u16(), 408 | 429 | 500 | 502..=504 | 520..))
+        // These also come with the status 200, 400 or 409.
+        || matches!(code(error), Some("InternalError" | "OperationAborted" | "RequestTimeout" | "ServiceUnavailable" | "SlowDown"))
+}
+
+/// Whether the store lacks the operation or one of its headers.
+pub(super) fn is_unsupported(error: &object_store::Error) -> bool {
+    status(error).is_some_and(|it| matches!(it.as_u16(), 405 | 501))
+        || matches!(
+            code(error),
+            Some("InvalidArgument" | "InvalidRequest" | "NotImplemented" | "UnsupportedHeader")
+        )
+}
+
+/// Whether other credentials may help. An expired session token has the status 400.
+pub(super) fn may_be_unauthorized(error: &object_store::Error) -> bool {
+    status(error).is_some_and(|it| matches!(it.as_u16(), 400 | 401 | 403))
 }
 
 pub(super) fn describe(error: &object_store::Error) -> String {

@@ -7,7 +7,7 @@ use crate::settings::Credentials;
 fn frozen_store() -> (S3Store, TcpListener) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
-    let settings = Settings {
+    let mut settings = Settings {
         credentials: Credentials::Static {
             key_id: "id".into(),
             secret: "secret".into(),
@@ -17,8 +17,16 @@ fn frozen_store() -> (S3Store, TcpListener) {
         endpoint: Some(endpoint.parse().expect("a URL")),
         sts_endpoint: None,
         ca_bundle: None,
+        requests: Default::default(),
     };
-    let store = S3Store::with_stall_timeout("bucket", "", settings, Duration::from_millis(50));
+    settings.requests.retry_period = Some(Duration::ZERO);
+    let store = S3Store::with_stall_timeout(
+        "bucket",
+        "",
+        settings,
+        Box::new(|| None),
+        Duration::from_millis(50),
+    );
     (store.expect("valid settings"), listener)
 }
 

@@ -2,7 +2,7 @@
 //! time as long as bytes move. (`reqwest`'s read timeout keeps running during an upload.)
 
 use std::error::Error;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +34,8 @@ pub(super) struct Transport {
     /// The client for non-local hosts, which honors `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
     proxied: reqwest::Client,
     direct: reqwest::Client,
+    /// `BUCKET.localhost`, if that is the endpoint. Not every resolver knows such names (RFC 6761).
+    loopback_name: Option<String>,
     stall_timeout: Duration,
 }
 
@@ -51,9 +53,21 @@ impl Transport {
         rustls::crypto::ring::default_provider()
             .install_default()
             .ok();
+        let host = settings.endpoint.as_ref().and_then(Url::host_str);
+        let loopback_name =
+            host.filter(|it| settings.requests.is_virtual_hosted && it.ends_with(".localhost"));
+        let mut direct = reqwest::Client::builder().no_proxy();
+        if let Some(name) = loopback_name {
+            let addresses = [
+                (Ipv4Addr::LOCALHOST, 0).into(),
+                (Ipv6Addr::LOCALHOST, 0).into(),
+            ];
+            direct = direct.resolve_to_addrs(name, &addresses);
+        }
         Ok(Transport {
             proxied: http_client(reqwest::Client::builder(), settings)?,
-            direct: http_client(reqwest::Client::builder().no_proxy(), settings)?,
+            direct: http_client(direct, settings)?,
+            loopback_name: loopback_name.map(str::to_owned),
             stall_timeout,
         })
     }
@@ -104,7 +118,7 @@ impl HttpService for Transport {
         if !content.is_empty() {
             parts.headers.insert(CONTENT_LENGTH, content.len().into());
         }
-        let client = if is_local(&url) {
+        let client = if is_local(&url) || url.host_str() == self.loopback_name.as_deref() {
             &self.direct
         } else {
             &self.proxied

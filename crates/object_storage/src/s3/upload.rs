@@ -4,11 +4,13 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use object_store::aws::AmazonS3;
+use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{MultipartUpload, ObjectStoreExt};
+use object_store::{AttributeValue, MultipartId, PutPayload};
 
-use super::S3Store;
 use super::runtime::Pending;
+use super::{S3Store, failure};
 use crate::{Error, Store, Upload};
 
 /// The time limit for aborting an upload. An abort often follows an outage, and must not add a
@@ -20,12 +22,27 @@ pub(super) struct S3Upload {
     key: String,
     path: Path,
     buffer: Vec<u8>,
-    /// The multipart upload, from when the first part is sent until completion.
-    multipart: Option<Box<dyn MultipartUpload>>,
-    parts: usize,
-    in_flight: Option<Pending<()>>,
+    /// The multipart upload and its writer's token, from the first part until completion.
+    multipart: Option<(MultipartId, AttributeValue)>,
+    stored: Vec<PartId>,
+    in_flight: Option<(Part, Pending<PartId>)>,
     /// The first error. A part is missing after it, so every later call must fail too.
     failure: Option<Error>,
+}
+
+#[derive(Clone)]
+struct Part {
+    path: Path,
+    upload: MultipartId,
+    index: usize,
+    content: PutPayload,
+}
+
+impl Part {
+    async fn send(self, s3: AmazonS3) -> object_store::Result<PartId> {
+        s3.put_part(&self.path, &self.upload, self.index, self.content)
+            .await
+    }
 }
 
 impl S3Upload {
@@ -36,30 +53,48 @@ impl S3Upload {
             path,
             buffer: Vec::new(),
             multipart: None,
-            parts: 0,
+            stored: Vec::new(),
             in_flight: None,
             failure: None,
         }
     }
 
+    /// The size of the part that is being filled.
+    fn part_bytes(&self) -> usize {
+        part_bytes(self.stored.len() + usize::from(self.in_flight.is_some()))
+    }
+
     fn send_part(&mut self) -> object_store::Result<()> {
         self.wait_for_part()?;
-        let multipart = match &mut self.multipart {
+        let (upload, _) = match &mut self.multipart {
             Some(multipart) => multipart,
             unset => {
                 let path = self.path.clone();
-                let start = |s3: super::AmazonS3| async move { s3.put_multipart(&path).await };
-                unset.insert(self.store.run(start)?)
+                let (attributes, token) = self.store.attributes_with_token(self.buffer.len());
+                let start = |s3: AmazonS3| async move {
+                    s3.create_multipart_opts(&path, attributes.into()).await
+                };
+                unset.insert((self.store.run(start)?, token))
             }
         };
-        let part = multipart.put_part(std::mem::take(&mut self.buffer).into());
-        self.in_flight = Some(self.store.runtime.spawn(part));
-        self.parts += 1;
+        let part = Part {
+            path: self.path.clone(),
+            upload: upload.clone(),
+            index: self.stored.len(),
+            content: std::mem::take(&mut self.buffer).into(),
+        };
+        let request = part.clone().send(self.store.client.clone());
+        self.in_flight = Some((part, self.store.runtime.spawn(request)));
         Ok(())
     }
 
     fn wait_for_part(&mut self) -> object_store::Result<()> {
-        self.in_flight.take().map_or(Ok(()), Pending::wait)
+        if let Some((part, pending)) = self.in_flight.take() {
+            // Only the first attempt runs in the background.
+            let repeat = |_| self.store.run(|s3| part.send(s3));
+            self.stored.push(pending.wait().or_else(repeat)?);
+        }
+        Ok(())
     }
 
     fn complete(&mut self) -> object_store::Result<()> {
@@ -67,21 +102,30 @@ impl S3Upload {
             self.send_part()?;
         }
         self.wait_for_part()?;
-        let mut multipart = self.multipart.take().expect("a part was sent");
-        self.store.run(|_| async move {
-            let result = multipart.complete().await;
-            if result.is_err() {
-                abort(multipart).await;
+        let (upload, token) = self.multipart.clone().expect("a part was sent");
+        let (path, parts) = (self.path.clone(), std::mem::take(&mut self.stored));
+        let complete =
+            |s3: AmazonS3| async move { s3.complete_multipart(&path, &upload, parts).await };
+        if let Err(error) = self.store.run(complete) {
+            // An attempt whose reply was lost may have completed the upload.
+            let is_complete = failure::code(&error) == Some("NoSuchUpload")
+                && self
+                    .store
+                    .head(self.path.clone())
+                    .is_ok_and(|(_, writer)| writer == Some(token));
+            if !is_complete {
+                return Err(error);
             }
-            result.map(drop)
-        })
+        }
+        self.multipart = None;
+        Ok(())
     }
 }
 
 impl Write for S3Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.failure.is_none()
-            && self.buffer.len() == part_bytes(self.parts)
+            && self.buffer.len() == self.part_bytes()
             && let Err(error) = self.send_part()
         {
             self.failure = Some(self.store.error("write", &self.key, &error));
@@ -89,7 +133,7 @@ impl Write for S3Upload {
         if let Some(error) = &self.failure {
             return Err(io::Error::other(error.clone()));
         }
-        let room = part_bytes(self.parts) - self.buffer.len();
+        let room = self.part_bytes() - self.buffer.len();
         let taken = &bytes[..bytes.len().min(room)];
         self.buffer.reserve_exact(room);
         self.buffer.extend_from_slice(taken);
@@ -106,7 +150,7 @@ impl Upload for S3Upload {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
-        if self.parts == 0 {
+        if self.multipart.is_none() {
             let content = std::mem::take(&mut self.buffer);
             return self.store.put(&self.key, content);
         }
@@ -118,26 +162,19 @@ impl Upload for S3Upload {
 impl Drop for S3Upload {
     fn drop(&mut self) {
         // Cancel the part first: the store could keep a part that arrives after the abort.
-        if let Some(part) = self.in_flight.take() {
-            part.cancel();
+        if let Some((_, pending)) = self.in_flight.take() {
+            pending.cancel();
         }
-        if let Some(multipart) = self.multipart.take() {
-            // Wait for the abort, because the process may be about to exit.
-            let task = |_| async move {
-                abort(multipart).await;
-                Ok(())
+        if let Some((upload, _)) = self.multipart.take() {
+            let (s3, path) = (self.store.client.clone(), self.path.clone());
+            let abort = async move {
+                Ok(tokio::time::timeout(ABORT_TIMEOUT, s3.abort_multipart(&path, &upload)).await)
             };
-            self.store.run(task).ok();
+            // Wait, because the process may be about to exit. After a failure, the parts remain
+            // unlisted until a lifecycle rule removes them.
+            self.store.runtime.spawn(abort).wait().ok();
         }
     }
-}
-
-/// Aborts a multipart upload. A failure is ignored: the parts then remain, unlisted, until a
-/// lifecycle rule removes them.
-async fn abort(mut multipart: Box<dyn MultipartUpload>) {
-    tokio::time::timeout(ABORT_TIMEOUT, multipart.abort())
-        .await
-        .ok();
 }
 
 /// The size of the part with this index. S3 allows only 10,000 parts, so parts grow after the first

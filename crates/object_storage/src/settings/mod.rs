@@ -11,6 +11,7 @@
 //! credentials: a metadata service is used only on request.
 
 mod ini;
+mod requests;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use reqwest::Url;
 
 use ini::{DEFAULT_PROFILE, Section};
+use requests::RequestSettings;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const VARIABLES: &[&str] = &[
@@ -34,6 +36,11 @@ const VARIABLES: &[&str] = &[
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT",
     "AWS_CA_BUNDLE",
+    "CSTORE_S3_ADDRESSING_STYLE",
+    "CSTORE_S3_STORAGE_CLASS",
+    "CSTORE_S3_SERVER_SIDE_ENCRYPTION",
+    "CSTORE_S3_KMS_KEY_ID",
+    "CSTORE_S3_RETRY_SECONDS",
 ];
 const ROLE_VARIABLES: &[&str] = &[
     "AWS_WEB_IDENTITY_TOKEN_FILE",
@@ -73,6 +80,7 @@ pub(crate) struct Settings {
     pub(crate) sts_endpoint: Option<Url>,
     /// CA certificates that replace the system's.
     pub(crate) ca_bundle: Option<PathBuf>,
+    pub(crate) requests: RequestSettings,
 }
 
 pub(crate) enum Credentials {
@@ -135,6 +143,7 @@ pub(crate) fn resolve(
         endpoint: endpoint(&sources, owner, S3_ENDPOINT)?,
         sts_endpoint,
         ca_bundle: first(&["ca_bundle"]).map(PathBuf::from),
+        requests: requests::resolve(&sources)?,
     })
 }
 
@@ -146,6 +155,14 @@ pub(crate) fn read_file(path: &Path) -> io::Result<String> {
         return Err(ErrorKind::FileTooLarge.into());
     }
     Ok(text)
+}
+
+/// Like [`read_file`], but skips a pipe or a terminal, on which a second read would block.
+pub(crate) fn read_file_again(path: &Path) -> io::Result<String> {
+    if !path.metadata()?.is_file() {
+        return Err(ErrorKind::NotFound.into());
+    }
+    read_file(path)
 }
 
 /// One place that settings come from.

@@ -307,3 +307,18 @@ fn a_conflicting_sts_endpoint_names_its_own_variable() {
         "set AWS_ENDPOINT_URL_STS in the credentials file",
     );
 }
+
+#[test]
+fn invalid_request_settings_are_named() {
+    for (setting, expected) in [
+        ("ADDRESSING_STYLE=dns", "must be path or virtual"),
+        ("STORAGE_CLASS=Glacier", "can be read at once"),
+        ("SERVER_SIDE_ENCRYPTION=sse-c", "SSE-C is not supported"),
+        ("KMS_KEY_ID=key", "requires CSTORE_S3_SERVER_SIDE"),
+        ("RETRY_SECONDS=5m", "a whole number"),
+    ] {
+        assert_rejected(&format!("{KEYS} CSTORE_S3_{setting}"), &[], expected);
+        let file = format!("{FILE_KEYS}CSTORE_S3_{setting}");
+        assert_rejected("", &[("given", &file)], expected);
+    }
+}

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Cursor, Read};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 
 use crate::error::Error;
-use crate::manifest::Manifest;
+use crate::manifest::DataObject;
 use crate::names::BackupName;
 use crate::repository::ClusterDirectory;
 
@@ -40,10 +41,29 @@ pub(crate) struct ContentReader {
 }
 
 impl ContentReader {
-    pub fn new(cluster: &ClusterDirectory, backup: BackupName, manifest: &Manifest) -> Self {
-        let (cluster, objects) = (cluster.clone(), manifest.objects().cloned().collect());
+    /// Each object is taken from the directory `downloads` if it is intact there, and otherwise
+    /// stored there.
+    pub fn new(
+        cluster: &ClusterDirectory,
+        backup: BackupName,
+        objects: Vec<DataObject>,
+        downloads: Option<PathBuf>,
+    ) -> Self {
+        let cluster = cluster.clone();
+        let fetch = move |object: DataObject| {
+            let Some(path) = downloads.as_ref().map(|it| it.join(&object.id)) else {
+                return cluster.data(&backup, &object);
+            };
+            match std::fs::read(&path) {
+                Ok(content) if cluster.fingerprint(&content) == object.id => Ok(content),
+                // Best effort: without the copy, a resumed restore downloads the object again.
+                _ => cluster
+                    .data(&backup, &object)
+                    .inspect(|content| drop(std::fs::write(&path, content))),
+            }
+        };
         ContentReader {
-            objects: Box::new(in_parallel(objects, move |it| cluster.data(&backup, &it))),
+            objects: Box::new(in_parallel(objects, fetch)),
             current: Cursor::default(),
         }
     }

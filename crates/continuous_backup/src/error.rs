@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use offline_tools::{BackupError, RestoreError};
+
 use crate::names::{BackupName, format_time};
 
 /// A failure to read or write a repository.
@@ -10,6 +12,12 @@ pub enum Error {
     /// A request failed, or an object is missing.
     #[error(transparent)]
     Store(#[from] object_storage::Error),
+    /// Retention needs a permission that the credentials lack.
+    #[error("{0}; allow s3:DeleteObject, or set backup_retention to \"off\"")]
+    RetentionDenied(object_storage::Error),
+    /// The store has failed during a restore, whose progress remains in the data directory.
+    #[error("{0}; the restore is incomplete, run the same command again to resume it")]
+    Interrupted(object_storage::Error),
     /// The key file is unusable.
     #[error("the key file {}: {reason}", path.display())]
     KeyFile {
@@ -175,10 +183,10 @@ pub enum Error {
     },
     /// A backup file is invalid, or could not be written.
     #[error(transparent)]
-    File(#[from] offline_tools::BackupError),
+    File(#[from] BackupError),
     /// The new data directory could not be built.
     #[error(transparent)]
-    Restore(#[from] offline_tools::RestoreError),
+    Restore(#[from] RestoreError),
     /// A local failure, in the member or its machine rather than in the repository.
     #[error("{0}")]
     Local(String),
@@ -187,6 +195,21 @@ pub enum Error {
 impl Error {
     pub(crate) fn local(cause: impl ToString) -> Self {
         Error::Local(cause.to_string())
+    }
+
+    /// The failed request behind an error of a restore. A missing object is not one.
+    pub(crate) fn failed_request(&self) -> Option<&object_storage::Error> {
+        let read = match self {
+            Error::Store(error) => return Some(error).filter(|_| !self.is_not_found()),
+            Error::File(BackupError::Read { source, .. })
+            | Error::Restore(RestoreError::Backup(BackupError::Read { source, .. })) => source,
+            Error::Restore(RestoreError::Source(source)) => match source.downcast_ref::<Error>() {
+                Some(error) => return error.failed_request(),
+                None => source.downcast_ref::<std::io::Error>()?,
+            },
+            _ => return None,
+        };
+        read.get_ref()?.downcast_ref::<Error>()?.failed_request()
     }
 
     pub(crate) fn is_not_found(&self) -> bool {

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use crate::download::in_parallel;
 use crate::error::Error;
+use crate::journal::Journal;
 use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
 use crate::policy;
 use crate::repository::{ClusterDirectory, Repository, data_name};
 use crate::restore::substitute;
-use crate::wal::{Ends, Segment, chain};
+use crate::wal::{Ends, Segment, chain, object_name};
 
 /// The backups and the WAL of one cluster, or of one of its histories after a fork.
 pub struct Inventory {
@@ -53,6 +54,8 @@ pub struct Verified {
     pub backups: Vec<BackupName>,
     /// The number of intact WAL segments.
     pub segments: u64,
+    /// The size of the objects that an interrupted verification had already checked.
+    pub resumed_bytes: u64,
     /// A message for every missing or altered object, and for every WAL gap or join of two
     /// histories after the newest backup.
     pub problems: Vec<String>,
@@ -65,6 +68,15 @@ pub struct Verified {
 enum Item {
     Data(BackupName, DataObject),
     Segment(SegmentName),
+}
+
+impl Item {
+    fn name(&self) -> String {
+        match self {
+            Item::Data(backup, object) => data_name(backup, &object.id),
+            Item::Segment(name) => object_name(name),
+        }
+    }
 }
 
 impl Repository {
@@ -310,10 +322,17 @@ impl Inventory {
     }
 
     /// Downloads and checks every object once. `progress` receives the bytes checked so far and the
-    /// total.
+    /// total. Continues an interrupted verification of a bucket.
     pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
         let items = self.items();
         let total = items.iter().map(|(bytes, _)| bytes).sum();
+        let (mut verified, mut journal) = (Verified::default(), Journal::open(&self.cluster));
+        let (checked, items): (Vec<_>, _) =
+            items.into_iter().partition(|it| journal.has(&it.1.name()));
+        for (bytes, item) in checked {
+            verified.resumed_bytes += bytes;
+            verified.segments += u64::from(matches!(item, Item::Segment(_)));
+        }
         let (cluster, ends) = (self.cluster.clone(), Ends::of(&self.segments));
         let check = move |(bytes, item)| {
             let outcome = cluster.examine(|| match &item {
@@ -322,10 +341,14 @@ impl Inventory {
             })?;
             Ok((bytes, item, outcome))
         };
-        let (mut verified, mut done) = (Verified::default(), 0);
+        let (mut done, mut has_failed_request) = (verified.resumed_bytes, false);
         let (mut bad_data, mut bad_segments) = (BTreeMap::new(), Vec::new());
         for checked in in_parallel(items, check) {
             let (bytes, item, outcome) = checked?;
+            match &outcome {
+                Ok(()) => journal.add(&item.name()),
+                Err(error) => has_failed_request |= error.failed_request().is_some(),
+            }
             match (item, outcome) {
                 (Item::Data(..), Ok(())) => {}
                 (Item::Segment(_), Ok(())) => verified.segments += 1,
@@ -339,6 +362,9 @@ impl Inventory {
         }
 
         let retained = self.cluster.backups()?;
+        if !has_failed_request {
+            journal.finish();
+        }
         let is_retained = |it: &&ListedBackup| retained.binary_search(&it.name).is_ok();
         for ListedBackup {
             name,

@@ -3,7 +3,7 @@
 //!
 //! Guarantees: a backup is listed only once all of its objects are stored, because its manifest is
 //! written last. Every object is checksummed together with its name, and with a key it is also
-//! encrypted and authenticated. A restore either completes or leaves nothing.
+//! encrypted and authenticated. No server starts on an unfinished restore.
 //!
 //! Members coordinate through the repository alone, and need no mutual exclusion. Two members
 //! may ship the same entries or take a backup at once without harm: segments may overlap, and each
@@ -26,6 +26,7 @@ mod findings;
 mod forks;
 mod history;
 mod inspect;
+mod journal;
 mod manifest;
 mod names;
 mod policy;
@@ -43,6 +44,7 @@ pub use error::Error;
 pub use forks::Resolution;
 pub use inspect::{Inventory, ListedBackup, Verified, Window};
 pub use names::{BackupName, Owner, format_time};
+pub use policy::RETENTION_OFF;
 pub use repository::Repository;
 pub use restore::{RestorePlan, Target};
 pub use upload::BackupUpload;

@@ -10,6 +10,9 @@ use std::time::Duration;
 use crate::error::Error;
 use crate::repository::{ClusterDirectory, RETENTION, Repository};
 
+/// The retention period that turns all deletion off. It is longer than any other setting.
+pub const RETENTION_OFF: Duration = Duration::from_secs(1_000 * 366 * 86_400);
+
 /// One member's retention setting.
 pub(crate) struct Declaration {
     pub member: u64,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use node::{hex, unhex};
-use object_storage::{Location, Object, Options, Store};
+use object_storage::{Location, Object, Options, Retries, Store};
 use offline_tools::BackupHead;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -73,10 +73,14 @@ impl Repository {
     pub fn open(
         location: &Location,
         options: &Options,
+        retries: Retries,
         key_file: Option<&Path>,
     ) -> Result<Self, Error> {
         let key = key_file.map(Key::load).transpose()?;
-        Ok(Self::new(object_storage::open(location, options)?, key))
+        let environment = object_storage::environment();
+        let store =
+            object_storage::open_with_environment(location, options, retries, &environment)?;
+        Ok(Self::new(store, key))
     }
 
     pub(crate) fn new(store: Arc<dyn Store>, key: Option<Key>) -> Self {
@@ -187,6 +191,12 @@ impl ClusterDirectory {
         self.store().url(self.key_of(name).trim_end_matches('/'))
     }
 
+    /// Identifies the history, and the key that reads it; `None` if reading needs no download.
+    pub fn remote_id(&self) -> Option<String> {
+        let (store, directory) = (self.store().remote_id()?, self.key_of(WAL));
+        Some(self.fingerprint(format!("{store} {directory}").as_bytes()))
+    }
+
     pub fn altered(&self, name: &str, reason: &'static str) -> Error {
         let url = self.url(name);
         Error::Altered { url, reason }
@@ -258,7 +268,7 @@ impl ClusterDirectory {
         Ok(self.store().put(&key, object)?)
     }
 
-    /// Creates an object with a conditional PUT. Returns false if it already exists.
+    /// Creates an object. Returns false if it already exists.
     pub fn create(&self, name: &str, content: &[u8]) -> Result<bool, Error> {
         let key = self.key_of(name);
         let object = envelope::seal(self.key(), &key, content);

@@ -3,21 +3,28 @@
 
 use std::collections::VecDeque;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use node::{ArchivedEntry, ReplayDecision, TimeTarget, Until};
 use offline_tools::{
-    BackupHead, BackupReader, Base, Replay, RestoreError, RestoreStep, RestoreSummary,
+    BackupHead, BackupReader, Base, Replay, RestoreDirectory, RestoreError, RestoreStep,
+    RestoreSummary,
 };
-use platform::{Clock, OsClock, OsDisk, OsEntropy};
+use platform::{Clock, Disk, OsClock, OsDisk, OsEntropy};
 
 use crate::download::{ContentReader, in_parallel};
 use crate::error::Error;
 use crate::findings::Findings;
-use crate::manifest::{Content, Manifest};
+use crate::manifest::{Content, Manifest, Section};
 use crate::names::{BackupName, Owner, SegmentName};
 use crate::repository::{ClusterDirectory, Repository, manifest_name};
 use crate::wal::{Ends, chain};
+
+/// The downloads of a backup file are kept only if the disk has room for this many times its size.
+const DOWNLOAD_SPACE_FACTOR: u64 = 4;
+/// A resumed replay reads this period before a target time again, because [`TimeTarget`] decides
+/// by the entries of the last seconds.
+const TIME_TARGET_LEAD_MS: i64 = 60_000;
 
 /// What to restore.
 #[derive(Debug, Clone, Copy)]
@@ -206,40 +213,133 @@ impl RestorePlan {
         self.manifest.last_entry.is_some()
     }
 
-    /// Creates the first member of a new cluster in `data_dir`, which must be empty.
+    /// The first backup beyond the end of the WAL, which proves that the cluster had more entries.
+    pub fn backup_after_wal(&self) -> Result<Option<BackupName>, Error> {
+        let end = self.segments.last().map_or(self.backup.index, |it| it.last);
+        Ok(self
+            .cluster
+            .backups()?
+            .into_iter()
+            .find(|it| it.index > end))
+    }
+
+    /// Creates the first member of a new cluster in `data_dir`, which must be empty or hold an
+    /// interrupted restore. Every failure but [`Error::Interrupted`] discards the progress.
     pub fn restore(
         self,
         data_dir: &Path,
         watch: impl Fn(RestoreStep) + Sync,
     ) -> Result<RestoreSummary, Error> {
-        let mut content = self.content();
-        let base = match self.manifest.content {
-            Content::File => {
-                let content: Box<dyn Read> = Box::new(content);
-                Base::File(Box::new(BackupReader::open(content)?))
-            }
-            Content::Checkpoint => {
-                let next = move || content.next_chunk().map_err(failed).transpose();
-                Base::Checkpoint(self.head(), Box::new(std::iter::from_fn(next)))
-            }
+        let mut directory = RestoreDirectory::take(&OsDisk, data_dir)?;
+        self.restore_into(&mut directory, watch)
+            .map_err(|error| match error.failed_request() {
+                Some(cause) => Error::Interrupted(cause.clone()),
+                None => {
+                    directory.discard();
+                    error
+                }
+            })
+    }
+
+    fn restore_into(
+        self,
+        directory: &mut RestoreDirectory<'_, OsDisk>,
+        watch: impl Fn(RestoreStep) + Sync,
+    ) -> Result<RestoreSummary, Error> {
+        let applied = directory.resume(self.source(self.segments.last()), |it| self.continues(it));
+        let (base, bytes) = match applied {
+            Some(_) => (Base::Resumed(self.head()), self.bytes()),
+            None => self.base(directory)?,
         };
-        let backup = self.backup.index;
-        let count = self.estimated_last() - backup;
-        let mut log = self.into_log();
+        if bytes > 0 {
+            watch(RestoreStep::Resuming { bytes });
+        }
+        let count = self.estimated_last() - self.backup.index;
+        let mut log = self.into_log(applied);
+        let start = log.read;
         let entries = Box::new(log.by_ref().map(|entry| entry.map_err(failed)));
-        let (replay, now_ms) = (Some(Replay { entries, count }), OsClock::new().wall_ms());
-        let summary = offline_tools::restore_from(
-            &OsDisk, &OsEntropy, data_dir, base, replay, now_ms, watch,
-        )?;
+        let replay = Some(Replay {
+            first: start + 1,
+            entries,
+            count,
+        });
+        let now_ms = OsClock::new().wall_ms();
+        let summary =
+            offline_tools::restore_from(directory, &OsEntropy, base, replay, now_ms, watch)?;
         Ok(RestoreSummary {
             ends_before_time: log.ends_before_time,
-            doubtful_through: log.time_target.and_then(|it| it.doubtful_through(backup)),
+            doubtful_through: log.time_target.and_then(|it| it.doubtful_through(start)),
             ..summary
         })
     }
 
-    pub(crate) fn content(&self) -> ContentReader {
-        ContentReader::new(&self.cluster, self.backup, &self.manifest)
+    /// Identifies what a restore replays. The name of its `last` segment includes a fingerprint, and
+    /// so differs between histories.
+    fn source(&self, last: Option<&SegmentName>) -> String {
+        let until = match self.until {
+            Until::End => "end".to_owned(),
+            Until::Index(index) => format!("index:{index}"),
+            Until::Time(ms) => format!("time:{ms}"),
+        };
+        let last = last.map_or("none".to_owned(), SegmentName::to_string);
+        format!(
+            "{} {} {until} {last}",
+            node::hex(&self.cluster.id),
+            self.backup
+        )
+    }
+
+    /// Whether this plan is the `earlier` one, apart from WAL that has been shipped since.
+    fn continues(&self, earlier: &str) -> bool {
+        let mut ends = self.segments.iter().rev().map(Some).chain([None]);
+        ends.any(|last| self.source(last) == earlier)
+    }
+
+    /// The backup's content, and how many of its bytes the directory already has.
+    fn base(
+        &self,
+        directory: &RestoreDirectory<'_, OsDisk>,
+    ) -> Result<(Base<'static>, u64), Error> {
+        if self.manifest.content == Content::File {
+            // A file is imported in one pass, so a resumed restore needs all of it again.
+            let downloads = directory.downloads();
+            let kept = self
+                .manifest
+                .objects()
+                .filter(|it| downloads.join(&it.id).exists());
+            let kept: u64 = kept.map(|it| it.bytes).sum();
+            let needed = self.bytes().saturating_mul(DOWNLOAD_SPACE_FACTOR);
+            let space = || {
+                OsDisk
+                    .create_dir_all(&downloads)
+                    .and_then(|()| OsDisk.space(&downloads))
+            };
+            let keeps = self.cluster.remote_id().is_some()
+                && (kept > 0 || space().is_ok_and(|it| it.available_bytes >= needed));
+            let content: Box<dyn Read> =
+                Box::new(self.content(|_| false, keeps.then_some(downloads)));
+            return Ok((Base::File(Box::new(BackupReader::open(content)?)), kept));
+        }
+        let is_kept = |it: &Section| {
+            it.name
+                .as_ref()
+                .is_some_and(|name| directory.has_table(name))
+        };
+        let kept = self.manifest.sections.iter().filter(|it| is_kept(it));
+        let kept = kept.flat_map(|it| &it.objects).map(|it| it.bytes).sum();
+        let mut content = self.content(is_kept, None);
+        let chunks = std::iter::from_fn(move || content.next_chunk().map_err(failed).transpose());
+        Ok((Base::Checkpoint(self.head(), Box::new(chunks)), kept))
+    }
+
+    pub(crate) fn content(
+        &self,
+        omits: impl Fn(&Section) -> bool,
+        downloads: Option<PathBuf>,
+    ) -> ContentReader {
+        let sections = self.manifest.sections.iter().filter(|it| !omits(it));
+        let objects = sections.flat_map(|it| it.objects.clone()).collect();
+        ContentReader::new(&self.cluster, self.backup, objects, downloads)
     }
 
     fn estimated_last(&self) -> u64 {
@@ -252,7 +352,20 @@ impl RestorePlan {
         last.map_or(self.backup.index, |it| it.last)
     }
 
-    pub(crate) fn into_log(self) -> Log {
+    /// Omits the segments that a resumed restore no longer needs. It reads its `applied` entry again,
+    /// to learn that entry's time.
+    pub(crate) fn into_log(mut self, applied: Option<u64>) -> Log {
+        let needed_ms = match self.until {
+            Until::Time(asked) => asked.saturating_sub(TIME_TARGET_LEAD_MS),
+            Until::End | Until::Index(_) => i64::MAX,
+        };
+        let is_replayed = |it: &&SegmentName| Some(it.last) < applied && it.last_ms < needed_ms;
+        let replayed = self.segments.iter().take_while(is_replayed).count();
+        let read = self
+            .segments
+            .drain(..replayed)
+            .next_back()
+            .map_or(self.backup.index, |it| it.last);
         let (cluster, listed) = (self.cluster, self.listed);
         let fetch =
             move |name: SegmentName| Ok((name.first, cluster.undisputed_entries(&name, &listed)?));
@@ -264,7 +377,7 @@ impl RestorePlan {
                 Until::Time(asked) => Some(TimeTarget::new(asked, self.backup.taken_ms)),
                 Until::End | Until::Index(_) => None,
             },
-            read: self.backup.index,
+            read,
             undecided: Vec::new(),
             ready: VecDeque::new(),
             is_at_target: self.until == Until::Index(self.backup.index),

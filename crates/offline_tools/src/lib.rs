@@ -14,8 +14,8 @@ mod disaster_recovery;
 mod tests;
 
 pub use backup::{
-    BackupError, BackupHead, BackupReader, BackupSummary, BackupWriter, Base, Replay, RestoreError,
-    RestoreStep, RestoreSummary, restore, restore_from,
+    BackupError, BackupHead, BackupReader, BackupSummary, BackupWriter, Base, Replay,
+    RestoreDirectory, RestoreError, RestoreStep, RestoreSummary, restore, restore_from,
 };
 pub use disaster_recovery::{
     AcceptedLosses, DirectoryReport, DisasterRecovery, examine_directory, examine_directory_with,

@@ -1,5 +1,5 @@
 //! Decides which member takes a backup. A *claim* is a lease stored as an object in the repository;
-//! the member whose conditional PUT creates it takes the backup.
+//! the member that creates it takes the backup.
 //!
 //! A claim is named after the previous backup and an attempt number. Its holder rewrites it
 //! periodically as a heartbeat. A member that sees the claim unchanged for too long creates the

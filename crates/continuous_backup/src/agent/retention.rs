@@ -17,7 +17,7 @@ use super::claim;
 use super::context::Context;
 use crate::error::Error;
 use crate::names::{BackupName, Owner, member_directory};
-use crate::policy::{self, Declaration};
+use crate::policy::{self, Declaration, RETENTION_OFF};
 use crate::repository::{DATA, data_name, is_object_id, manifest_name};
 use crate::wal;
 
@@ -56,7 +56,8 @@ impl Retention {
         backups: &[(BackupName, i64)],
     ) -> Result<bool, Error> {
         self.declare(context, backups)?;
-        if !context.cluster.history().forks.is_empty() {
+        let is_off = self.overridden_by.unwrap_or(context.settings.retention) == RETENTION_OFF;
+        if is_off || !context.cluster.history().forks.is_empty() {
             self.unmark();
             self.passed.clear();
             return Ok(true);
@@ -129,10 +130,13 @@ impl Retention {
         let longest = policy::longest(&declarations, now_ms(context, backups));
         let longer = longest.filter(|it| it.period > own);
         if let Some(longer) = longer.filter(|it| Some(it.period) != self.overridden_by) {
+            let period = match longer.period {
+                RETENTION_OFF => "ever".to_owned(),
+                period => format!("{} s", period.as_secs()),
+            };
             let text = format!(
-                "backups are kept for {} s, as member {} has declared, although backup_retention \
+                "backups are kept for {period}, as member {} has declared, although backup_retention \
                  is {} s here; see cstore backup --shorten-retention",
-                longer.period.as_secs(),
                 longer.member,
                 own.as_secs()
             );

@@ -108,6 +108,9 @@ impl Scheduler {
         self.note_newest(backups.last().copied());
         match self.retention.step(&context, &dated) {
             Ok(false) => {}
+            Err(Error::Store(denied @ object_storage::Error::DeleteDenied { .. })) => {
+                context.report::<()>(Task::Retention, Err(Error::RetentionDenied(denied)));
+            }
             outcome => drop(context.report(Task::Retention, outcome)),
         }
         if self.due.is_none() {

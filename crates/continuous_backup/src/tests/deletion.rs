@@ -212,6 +212,29 @@ fn the_longest_retention_applies_until_it_lapses_or_is_shortened() {
 }
 
 #[test]
+fn one_member_with_retention_off_stops_all_deletion_until_it_is_shortened() {
+    let world = World::new(1, 10);
+    set_retention(&world, 3, crate::RETENTION_OFF.as_secs());
+    world.run(100, "write");
+    let stored = world.keys("");
+    assert!(
+        world
+            .state
+            .lock()
+            .puts
+            .iter()
+            .all(|it| stored.contains(&it.1))
+    );
+    settle(&world);
+    world.restart(3);
+    world
+        .repository()
+        .shorten_retention(None, Duration::from_secs(30))
+        .expect("shortened");
+    world.run_until("write", || backups(&world).len() <= 6);
+}
+
+#[test]
 fn a_clone_deletes_nothing_and_either_history_can_be_restored_and_kept() {
     for seed in seeds(6) {
         let original = World::new(seed, 20);

@@ -25,7 +25,7 @@ fn assert_restorable_only_through(world: &Arc<World>, last: u64) {
     let repository = world.repository();
     let is_restorable = |index| {
         let plan = repository.plan(target(Until::Index(index)));
-        plan.is_ok_and(|it| it.into_log().all(|entry| entry.is_ok()))
+        plan.is_ok_and(|it| it.into_log(None).all(|entry| entry.is_ok()))
     };
     assert!(is_restorable(last) && !is_restorable(last + 1));
     let mut inventory = repository.inventory(None).expect("listed").remove(0);
@@ -215,7 +215,7 @@ fn a_listing_follows_the_older_backup_that_replaces_a_disputed_one() {
     ] {
         let repository = original.repository().with_history(Some(name.clone()));
         let plan = repository.plan(target(Until::End));
-        let restored = plan.is_ok_and(|it| it.into_log().all(|entry| entry.is_ok()));
+        let restored = plan.is_ok_and(|it| it.into_log(None).all(|entry| entry.is_ok()));
         let inventory = repository.inventory(None).expect("listed").remove(0);
         let listed = inventory.windows().last().map(|it| it.to.0);
         assert_eq!(listed == inventory.end(), restored, "{name}");

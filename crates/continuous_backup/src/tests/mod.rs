@@ -54,10 +54,10 @@ fn restored_from(world: &World, repository: &Repository, target: Target) -> Resu
     let Owner::Member(member) = owner else {
         panic!("a scheduled backup");
     };
-    let mut content = plan.content();
+    let mut content = plan.content(|_| false, None);
     let chunks = std::iter::from_fn(|| content.next_chunk().transpose());
     let chunks: Vec<_> = chunks.collect::<Result<_, _>>().map_err(Error::local)?;
-    let entries: Vec<_> = plan.into_log().collect::<Result<_, _>>()?;
+    let entries: Vec<_> = plan.into_log(None).collect::<Result<_, _>>()?;
     let state = world.state.lock();
     assert_eq!(chunks, state.tables(member, index));
     let payloads = |all: &[ArchivedEntry]| all.iter().map(|it| it.payload.clone()).collect();
@@ -211,6 +211,31 @@ fn an_idle_cluster_uploads_nothing_and_reports_no_lag() {
             .clone()
             .all(|id| world.status(id).unshipped_since_ms.is_none())
     );
+}
+
+#[test]
+fn a_resumed_replay_reaches_the_same_target_without_the_replayed_segments() {
+    let world = World::new(1, 1_000);
+    world.run(150, "write");
+    for until in [
+        Until::End,
+        Until::Index(280),
+        Until::Time(START_MS + 140_000),
+    ] {
+        let read = |applied| -> Vec<_> {
+            let plan = world.repository().plan(target(until)).expect("restorable");
+            plan.into_log(applied)
+                .map(|it| it.expect("read").payload)
+                .collect()
+        };
+        let all = read(None);
+        for applied in 140..150 {
+            let rest = read(Some(applied));
+            assert!(all.ends_with(&rest));
+            let entry = world.state.lock().log[applied as usize - 1].clone();
+            assert!(rest[..6].contains(&entry.payload), "in the first segment");
+        }
+    }
 }
 
 #[test]

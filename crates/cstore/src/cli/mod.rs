@@ -12,6 +12,7 @@ mod manual;
 mod member;
 mod migrate;
 mod password;
+mod progress_log;
 mod recover;
 mod repository;
 mod restore;

@@ -7,11 +7,12 @@ use continuous_backup::{Inventory, Repository, format_time};
 use data_transfer::progress::TransferProgress;
 use indicatif::{HumanBytes, HumanCount};
 use node::{hex, unhex};
-use object_storage::{Location, Options};
+use object_storage::{Location, Options, Retries};
 
 use super::import_export::warn;
+use super::progress_log::ProgressLog;
 use super::{CliError, counted, print, table};
-use crate::serve::Period;
+use crate::serve::{Period, Retention};
 
 /// The flags that give access to a repository.
 #[derive(clap::Args, Debug)]
@@ -71,7 +72,8 @@ impl RepositoryArgs {
         };
         let credentials_file = self.s3_credentials_file.clone();
         let (options, key_file) = (Options { credentials_file }, &self.backup_key_file);
-        let repository = Repository::open(&location, &options, key_file.as_deref())?;
+        let repository =
+            Repository::open(&location, &options, Retries::Patient, key_file.as_deref())?;
         Ok(repository.with_history(self.history.clone()))
     }
 }
@@ -111,7 +113,7 @@ pub(super) fn list(repository: &Repository, args: &RepositoryArgs) -> Result<(),
         let retention = inventory
             .retention()
             .map_err(|it| warnings.push(it.to_string()));
-        let retention = retention.ok().flatten().map(Period);
+        let retention = retention.ok().flatten().map(Retention);
         let retention = retention.map_or(String::new(), |it| format!("retention: {it}\n"));
         texts.push(format!("{heading}{rows}WAL: {bytes}\n{retention}{windows}"));
     }
@@ -194,10 +196,20 @@ pub(super) fn verify(
     let mut problems = Vec::new();
     for inventory in repository.inventory(args.cluster_id)? {
         let progress = TransferProgress::new(Some(0), quiet);
-        let verified = inventory.verify(|done, total| progress.at_of(done, total));
+        let log = ProgressLog::new(quiet);
+        let verified = inventory.verify(|done, total| {
+            progress.at_of(done, total);
+            log.at("verifying", done, total);
+        });
         progress.finish();
         let verified = verified?;
         let mut text = heading(&inventory, args, &mut problems);
+        if verified.resumed_bytes > 0 {
+            let bytes = HumanBytes(verified.resumed_bytes);
+            text.push_str(&format!(
+                "resumed: an interrupted run had already verified {bytes}\n"
+            ));
+        }
         for backup in &verified.backups {
             text.push_str(&format!("backup {backup}: verified\n"));
         }

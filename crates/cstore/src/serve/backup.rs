@@ -5,8 +5,8 @@ use std::path::{Path, absolute};
 use std::str::FromStr;
 use std::time::Duration;
 
-use continuous_backup::{AgentSettings, Repository};
-use object_storage::{Location, Options};
+use continuous_backup::{AgentSettings, RETENTION_OFF, Repository};
+use object_storage::{Location, Options, Retries};
 use serde::Deserialize;
 
 use super::options::ServeOptions;
@@ -52,6 +52,40 @@ impl TryFrom<String> for Period {
     }
 }
 
+/// A [`Period`], or `off` for [`RETENTION_OFF`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Retention(pub Duration);
+
+impl FromStr for Retention {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse() {
+            Ok(Period(period)) => Ok(Retention(period)),
+            Err(_) if text == "off" => Ok(Retention(RETENTION_OFF)),
+            Err(expected) => Err(format!("{expected}, or off")),
+        }
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            RETENTION_OFF => f.write_str("off"),
+            period => Period(period).fmt(f),
+        }
+    }
+}
+
+impl TryFrom<String> for Retention {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
 /// Invalid options of continuous backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupOptionError {
@@ -78,7 +112,12 @@ pub(super) fn resolve(
     let location = Location::parse(location).map_err(continuous_backup::Error::from)?;
     let credentials_file = options.s3_credentials_file.clone();
     let key_file = options.backup_key_file.as_deref();
-    let repository = Repository::open(&location, &Options { credentials_file }, key_file)?;
+    let repository = Repository::open(
+        &location,
+        &Options { credentials_file },
+        Retries::Brief,
+        key_file,
+    )?;
     if let (Location::Directory(directory), Some(data_dir)) = (&location, &options.data_dir)
         && let (Ok(directory), Ok(data_dir)) = (absolute(directory), absolute(data_dir))
     {

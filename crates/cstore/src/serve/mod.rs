@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 pub(crate) use addresses::PEER_PORT_OFFSET;
-pub(crate) use backup::Period;
+pub(crate) use backup::{Period, Retention};
 use initdb::{InitdbError, Initialization};
 pub(crate) use listeners::{Sockets, bind_tcp};
 pub(crate) use log_dir::check_owner as check_log_owner;

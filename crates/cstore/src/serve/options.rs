@@ -12,7 +12,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 pub(crate) use node::StartMode as Topology;
 use serde::Deserialize;
 
-use super::backup::Period;
+use super::backup::{Period, Retention};
 
 /// The options of `serve`. For `None`, the default is derived from the other options.
 #[derive(Debug, Clone, Args, Deserialize)]
@@ -279,11 +279,11 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "PERIOD", default_value = "24h")]
     #[arg(help_heading = "Backup")]
     pub backup_interval: Period,
-    /// How far back a restore must reach; older backups and WAL are deleted. The longest setting
-    /// of any member applies.
+    /// How far back a restore must reach; older backups and WAL are deleted, unless this is `off`.
+    /// The longest setting of any member applies.
     #[arg(long, value_name = "PERIOD", default_value = "7d")]
     #[arg(help_heading = "Backup")]
-    pub backup_retention: Period,
+    pub backup_retention: Retention,
     /// Time after which a write is shipped, and so about the most that a disaster loses.
     #[arg(long, value_name = "PERIOD", default_value = "10s")]
     #[arg(help_heading = "Backup")]

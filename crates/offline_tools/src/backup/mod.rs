@@ -10,6 +10,8 @@ mod error;
 mod format;
 mod reader;
 mod restore;
+mod restore_directory;
+mod restore_error;
 mod writer;
 
 #[cfg(test)]
@@ -18,5 +20,7 @@ mod tests;
 pub use error::BackupError;
 pub use format::{BackupHead, BackupSummary};
 pub use reader::BackupReader;
-pub use restore::{Base, Replay, RestoreError, RestoreStep, RestoreSummary, restore, restore_from};
+pub use restore::{Base, Replay, RestoreStep, RestoreSummary, restore, restore_from};
+pub use restore_directory::RestoreDirectory;
+pub use restore_error::RestoreError;
 pub use writer::BackupWriter;

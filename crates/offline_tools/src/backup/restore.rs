@@ -1,41 +1,37 @@
 //! Restores a backup, and optionally the archived WAL after it, as a new single-member cluster.
 //!
-//! The directory must be empty. During the restore it contains the marker file `restoring`, which
-//! makes startup refuse it; the new cluster's identity is written last. After a failure, the created
-//! files are removed.
+//! The new cluster's identity is written last. `restore_directory.rs` describes interruptions.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 
 use consensus::{EntryKind, HardState, LogIndex, LogPosition, NodeId, Term};
+use node::directory::engine_dirs;
 use node::directory::entry_codec::{decode_entry, encode_hard_state, start_of};
 use node::directory::identity::{Identity, random_id};
-use node::directory::layout::{self, RESTORING, engine_root, log_dir};
-use node::directory::lock::take_directory;
-use node::directory::{engine_dirs, small_file};
+use node::directory::layout::{engine_root, log_dir};
 use node::recovery::new_history::first_term;
 use node::{
-    Archive, ArchiveError, ArchivedEntry, FEATURE_LEVEL_FLOOR, GROUP, StartError, Until, hex,
+    Archive, ArchiveError, ArchivedEntry, FEATURE_LEVEL_FLOOR, GROUP, StartError, Until,
     scan_on_idle_cores,
 };
 use platform::{Disk, Entropy};
 use state_machine::{
     ApplyError, CollectionCounts, ImportError, Namespace, Snapshot, SnapshotImport, StateMachine,
-    StorageFault, is_wall_time,
+    is_wall_time,
 };
-use storage_engine::{Callbacks, CheckpointReceiver, Engine, Engines, ReceiveError, TableFormat};
-use write_ahead_log::{WalError, WriteAheadLog};
+use storage_engine::{Callbacks, CheckpointReceiver, Engine, Engines, TableFormat};
+use write_ahead_log::WriteAheadLog;
 
-use super::{BackupError, BackupHead, BackupReader, BackupSummary};
+use super::restore_directory::{RestoreDirectory, require_unused};
+use super::restore_error::RestoreError;
+use super::{BackupHead, BackupReader, BackupSummary};
 use crate::disaster_recovery::engines;
 
 /// The maximum number of verified chunks queued for the thread that writes the SSTables.
 const QUEUED_CHUNKS_MAX: usize = 4;
-/// The directory, below the engine's root, that collects a checkpoint's SSTables as they are
-/// received.
-const RECEIVED_TABLES: &str = "restored-tables";
 
 /// The state that a restore starts from.
 pub enum Base<'a> {
@@ -43,73 +39,21 @@ pub enum Base<'a> {
     File(Box<BackupReader<Box<dyn Read + 'a>>>),
     /// The chunks of a [`storage_engine::Checkpoint`].
     Checkpoint(BackupHead, Fallible<'a, Vec<u8>>),
+    /// The engine that [`RestoreDirectory::resume`] has found.
+    Resumed(BackupHead),
 }
 
-/// The log entries that directly follow a [`Base`], up to the recovery target.
+/// The log entries that follow a [`Base`], up to the recovery target.
 pub struct Replay<'a> {
+    /// The index of the first entry. Entries that the base already has are skipped.
+    pub first: u64,
     /// The entries, in log order.
     pub entries: Fallible<'a, ArchivedEntry>,
-    /// The estimated number of entries.
+    /// The estimated number of entries after the backup.
     pub count: u64,
 }
 
 type Fallible<'a, T> = Box<dyn Iterator<Item = Result<T, RestoreError>> + 'a>;
-
-/// A failed restore.
-#[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// The backup is unreadable or corrupt.
-    #[error("the backup: {0}")]
-    Backup(#[from] BackupError),
-    /// The archive is unreadable or lacks the requested entries.
-    #[error(transparent)]
-    Archive(#[from] ArchiveError),
-    /// The checkpoint is corrupt, or its tables could not be written.
-    #[error(transparent)]
-    Checkpoint(#[from] ReceiveError),
-    /// The source of a [`Base`] or a [`Replay`] has failed.
-    #[error(transparent)]
-    Source(Box<dyn std::error::Error + Send + Sync>),
-    /// The data directory is not empty.
-    #[error(
-        "{path} is not empty (found {found:?}): a restore never overwrites data; use another --data-dir"
-    )]
-    NotEmpty {
-        /// The data directory.
-        path: PathBuf,
-        /// One of its entries.
-        found: String,
-    },
-    /// An earlier restore was killed, or is still running.
-    #[error("{0} holds an unfinished restore; unless that is still running, delete its contents")]
-    Unfinished(PathBuf),
-    /// A restored collection's hash differs from the backup's.
-    #[error(
-        "the hash of {namespace} after the restore differs from the backup: this machine's disk \
-         or memory may be failing"
-    )]
-    OtherContent {
-        /// The collection.
-        namespace: String,
-    },
-    /// This release cannot apply an archived entry.
-    #[error("archived entry {index}: {what}")]
-    Entry {
-        /// Its log index.
-        index: u64,
-        /// The problem.
-        what: String,
-    },
-    /// The directory could not be written.
-    #[error(transparent)]
-    Directory(#[from] StartError),
-    /// The new engine could not be written.
-    #[error(transparent)]
-    Engine(#[from] StorageFault),
-    /// The new WAL could not be written.
-    #[error(transparent)]
-    Log(#[from] WalError),
-}
 
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,6 +77,11 @@ pub struct RestoreSummary {
 /// The progress of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreStep {
+    /// Continuing an interrupted restore.
+    Resuming {
+        /// Bytes of the backup that are not downloaded again.
+        bytes: u64,
+    },
     /// Reading the backup.
     Reading {
         /// Bytes read so far.
@@ -167,7 +116,7 @@ pub fn restore<D: Disk, R: Read>(
     now_ms: i64,
     watch: impl Fn(RestoreStep) + Sync,
 ) -> Result<RestoreSummary, RestoreError> {
-    require_empty_directory(disk, data_dir)?;
+    require_unused(disk, data_dir)?;
     let head = backup.head().clone();
     let (mut replay, mut ends_before_time, mut doubtful_through) = (None, false, None);
     // Nothing is written until the archive is known to hold the requested entries.
@@ -187,12 +136,15 @@ pub fn restore<D: Disk, R: Read>(
         doubtful_through = plan.doubtful_through;
         let indexes = head.index + 1..=plan.last;
         replay = Some(Replay {
+            first: head.index + 1,
             entries: Box::new(indexes.map(move |index| Ok(archive.entry(index)?))),
             count: plan.last - head.index,
         });
     }
     let base = Base::File(Box::new(backup.boxed()));
-    let summary = restore_from(disk, entropy, data_dir, base, replay, now_ms, watch)?;
+    let directory = RestoreDirectory::take(disk, data_dir)?;
+    let summary = restore_from(&directory, entropy, base, replay, now_ms, watch)
+        .inspect_err(|_| directory.discard())?;
     Ok(RestoreSummary {
         ends_before_time,
         doubtful_through,
@@ -200,55 +152,28 @@ pub fn restore<D: Disk, R: Read>(
     })
 }
 
-/// Like [`restore`], but reads the base state and the log entries from any source.
+/// Like [`restore`], but reads the base state and the log entries from any source. After a
+/// failure, the caller decides whether to discard the directory.
 pub fn restore_from<D: Disk>(
-    disk: &D,
+    directory: &RestoreDirectory<'_, D>,
     entropy: &dyn Entropy,
-    data_dir: &Path,
     base: Base<'_>,
     replay: Option<Replay<'_>>,
     now_ms: i64,
     watch: impl Fn(RestoreStep) + Sync,
 ) -> Result<RestoreSummary, RestoreError> {
-    require_empty_directory(disk, data_dir)?;
-    let lock = take_directory(disk, data_dir)?;
     let work = Work {
-        disk,
+        directory,
+        disk: directory.disk,
         entropy,
-        data_dir,
+        data_dir: directory.path,
         now_ms,
     };
-    let outcome = work.run(base, replay, &watch);
-    if outcome.is_err() {
-        work.clean_up();
-    }
-    drop(lock);
-    outcome
+    work.run(base, replay, &watch)
 }
 
-/// Fails unless the directory is absent, or empty apart from system files such as `lost+found`.
-fn require_empty_directory<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
-    let fail = |source| StartError::io("list", data_dir, source);
-    if !disk.exists(data_dir).map_err(fail)? {
-        return Ok(());
-    }
-    let entries = disk.list(data_dir).map_err(fail)?;
-    if entries.iter().any(|entry| entry.name == RESTORING) {
-        return Err(RestoreError::Unfinished(data_dir.to_owned()));
-    }
-    match entries
-        .iter()
-        .find(|entry| !platform::is_system_file(&entry.name))
-    {
-        None => Ok(()),
-        Some(entry) => Err(RestoreError::NotEmpty {
-            path: data_dir.to_owned(),
-            found: entry.name.clone(),
-        }),
-    }
-}
-
-struct Work<'a, D> {
+struct Work<'a, D: Disk> {
+    directory: &'a RestoreDirectory<'a, D>,
     disk: &'a D,
     entropy: &'a dyn Entropy,
     data_dir: &'a Path,
@@ -264,42 +189,44 @@ impl<D: Disk> Work<'_, D> {
     ) -> Result<RestoreSummary, RestoreError> {
         let head = match &base {
             Base::File(backup) => backup.head().clone(),
-            Base::Checkpoint(head, _) => head.clone(),
+            Base::Checkpoint(head, _) | Base::Resumed(head) => head.clone(),
         };
-        let from = format!("cluster={}\nindex={}\n", hex(&head.cluster_id), head.index);
-        small_file::replace(
-            self.disk,
-            self.data_dir,
-            RESTORING,
-            &small_file::seal(&from),
-        )?;
         let root = engine_root(self.data_dir);
-        self.disk
-            .create_dir_all(&root)
-            .map_err(|source| StartError::io("create", &root, source))?;
-        let staged = engine_dirs::stage(self.disk, &root)?;
+        let is_resumed = matches!(base, Base::Resumed(_));
         let summary = match base {
-            Base::File(backup) => Some(import(&staged, *backup, watch)?),
-            Base::Checkpoint(_, chunks) => self.receive(&staged, chunks, watch).map(|()| None)?,
+            Base::File(backup) => {
+                Some(self.install(&head, |staged| import(staged, *backup, watch))?)
+            }
+            Base::Checkpoint(_, chunks) => {
+                self.install(&head, |staged| self.receive(staged, chunks, watch))?;
+                None
+            }
+            Base::Resumed(_) => None,
         };
-        engine_dirs::make_current(self.disk, &root, &staged, LogIndex(head.index))?;
-        let engine = engines().open(&staged, Callbacks::default())?;
+        let engine = engines().open(&engine_dirs::open(self.disk, &root)?, Callbacks::default())?;
         let mut machine = StateMachine::open(engine.clone())?;
-        if (machine.applied().index, machine.applied().term) != (head.index, head.term) {
+        let opened = machine.applied();
+        if !is_resumed && (opened.index, opened.term) != (head.index, head.term) {
             return Err(RestoreError::Backup(ImportError::Position.into()));
         }
         if let Some(summary) = &summary {
             compare(&machine.reader().snapshot(), summary, watch)?;
         }
-        let last_ms = replay.map(|it| replay_into(&mut machine, &*engine, it, watch));
+        self.directory.set_resumable(true)?;
+        self.directory.remove_downloads()?;
+        let last_ms = replay.map(|it| replay_into(&mut machine, &*engine, head.index, it, watch));
         let last_ms = last_ms.transpose()?.flatten();
         let restored = machine.applied();
+        if restored.index > opened.index {
+            machine.before_rotate();
+            engine.flush_all()?;
+        }
+        // The remaining steps are short, and no replay may follow them.
+        self.directory.set_resumable(false)?;
         // A checkpoint contains the old cluster's membership. Only a log entry can change the
         // membership, so apply one more entry that clears it.
         if !restored.membership.is_empty() {
             machine.apply_membership(restored.index + 1, restored.term, &[]);
-        }
-        if machine.applied().index > head.index {
             machine.before_rotate();
             engine.flush_all()?;
         }
@@ -339,7 +266,7 @@ impl<D: Disk> Work<'_, D> {
             feature_floor,
         };
         identity.store(self.disk, self.data_dir)?;
-        self.remove(RESTORING)?;
+        self.directory.complete()?;
         Ok(RestoreSummary {
             cluster_id: identity.cluster_id,
             collections,
@@ -351,6 +278,23 @@ impl<D: Disk> Work<'_, D> {
         })
     }
 
+    /// Makes the directory that `build` creates the only generation of the engine.
+    fn install<T>(
+        &self,
+        head: &BackupHead,
+        build: impl FnOnce(&Path) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        self.directory.reset()?;
+        let root = engine_root(self.data_dir);
+        self.disk
+            .create_dir_all(&root)
+            .map_err(|source| StartError::io("create", &root, source))?;
+        let staged = engine_dirs::stage(self.disk, &root)?;
+        let built = build(&staged)?;
+        engine_dirs::make_current(self.disk, &root, &staged, LogIndex(head.index))?;
+        Ok(built)
+    }
+
     /// Builds the engine from a checkpoint. `CheckpointReceiver` verifies every SSTable.
     fn receive(
         &self,
@@ -358,16 +302,14 @@ impl<D: Disk> Work<'_, D> {
         chunks: Fallible<'_, Vec<u8>>,
         watch: &impl Fn(RestoreStep),
     ) -> Result<(), RestoreError> {
-        let tables = engine_root(self.data_dir).join(RECEIVED_TABLES);
+        let tables = self.directory.received_tables();
         let mut receiver = CheckpointReceiver::open(self.disk.clone(), &tables)?;
         for chunk in chunks {
             receiver.chunk(&chunk?)?;
             let (bytes, documents) = (receiver.bytes(), 0);
             watch(RestoreStep::Reading { bytes, documents });
         }
-        receiver.finish(staged)?;
-        let removed = self.disk.remove_dir_all(&tables);
-        Ok(removed.map_err(|source| StartError::io("remove", &tables, source))?)
+        Ok(receiver.finish(staged)?)
     }
 
     /// Creates the WAL of a member that has applied everything up to `position` and has not voted.
@@ -383,28 +325,6 @@ impl<D: Disk> Work<'_, D> {
         log.set_state(GROUP.0, &encode_hard_state(&state))?;
         log.reset(GROUP.0, start_of(position))?;
         Ok(log.sync()?)
-    }
-
-    fn remove(&self, name: &str) -> Result<(), RestoreError> {
-        let path = self.data_dir.join(name);
-        let fail = |source| StartError::io("remove", &path, source);
-        self.disk.remove_file(&path).map_err(fail)?;
-        Ok(self.disk.sync_dir(self.data_dir).map_err(fail)?)
-    }
-
-    /// Removes the created files, so that the restore can be retried. If that fails, the
-    /// `restoring` marker stays and prevents a server from starting on the directory.
-    fn clean_up(&self) {
-        for directory in [engine_root(self.data_dir), log_dir(self.data_dir)] {
-            if self.disk.remove_dir_all(&directory).is_err()
-                && self.disk.exists(&directory).unwrap_or(true)
-            {
-                return;
-            }
-        }
-        for name in [RESTORING, layout::LOCK] {
-            self.disk.remove_file(&self.data_dir.join(name)).ok();
-        }
     }
 }
 
@@ -491,14 +411,19 @@ fn compare(
 fn replay_into(
     machine: &mut StateMachine,
     engine: &dyn Engine,
+    backup_index: u64,
     replay: Replay<'_>,
     watch: &(impl Fn(RestoreStep) + Sync),
 ) -> Result<Option<i64>, RestoreError> {
-    let first = machine.applied().index + 1;
+    let applied = machine.applied().index;
+    assert!(replay.first <= applied + 1, "the replay leaves no gap");
     let mut last_ms = None;
-    for (archived, index) in replay.entries.zip(first..) {
+    for (archived, index) in replay.entries.zip(replay.first..) {
         let archived = archived?;
         last_ms = Some(archived.time_ms);
+        if index <= applied {
+            continue;
+        }
         let bad = |what: String| RestoreError::Entry { index, what };
         let entry =
             decode_entry(index, &archived.payload).map_err(|error| bad(error.to_string()))?;
@@ -520,7 +445,7 @@ fn replay_into(
             // The flush blocks, which bounds memory use however fast entries are read.
             engine.flush_all()?;
         }
-        let done = index + 1 - first;
+        let done = index - backup_index;
         if done.is_multiple_of(1024) || done == replay.count {
             let of = replay.count.max(done);
             watch(RestoreStep::Replaying { done, of });

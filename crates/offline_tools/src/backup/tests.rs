@@ -288,13 +288,13 @@ fn a_replay_stops_at_a_command_of_an_unknown_kind() {
         payload: [&command_entry[..], &term, &unknown_command].concat(),
     };
     let replay = Some(Replay {
+        first: 2,
         entries: Box::new(std::iter::once(Ok(entry))),
         count: 1,
     });
     let restored = restore_from(
-        &OsDisk,
+        &RestoreDirectory::take(&OsDisk, directory.path()).expect("empty"),
         &OsEntropy,
-        directory.path(),
         base,
         replay,
         0,
@@ -342,6 +342,63 @@ fn a_failed_restore_leaves_nothing_behind() {
     let error = restore_into(&data_dir, cut, None).expect_err("truncated");
     assert!(error.to_string().contains("truncated"), "{error}");
     restore_into(&data_dir, &bytes, None).expect("the directory is free again");
+}
+
+#[test]
+fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else() {
+    let (machine, scratch) = (machine(5), tempfile::tempdir().expect("a directory"));
+    let (bytes, path) = (backup(&machine), scratch.path());
+    let take = || RestoreDirectory::take(&OsDisk, path);
+    let run = |directory: &RestoreDirectory<'_, OsDisk>, base, entries: Vec<_>| {
+        let replay = Replay {
+            first: 5,
+            entries: Box::new(entries.into_iter()),
+            count: 1,
+        };
+        restore_from(directory, &OsEntropy, base, Some(replay), 0, |_| {})
+    };
+    let entry = |id| {
+        let command = insert(id)
+            .encode_for(node::FEATURE_LEVEL)
+            .expect("any level");
+        let payload = [&[1, 1][..], &3_u64.to_le_bytes(), &command].concat();
+        Ok(node::ArchivedEntry {
+            time_ms: 0,
+            own_time: false,
+            payload,
+        })
+    };
+    for source in ["other", "own"] {
+        let mut directory = take().expect("unused");
+        assert_eq!(directory.resume(source.into(), |it| it == source), None);
+        let file = Box::new(BackupReader::open(&bytes[..]).expect("sound").boxed());
+        let outage = Err(RestoreError::Source("outage".into()));
+        run(
+            &directory,
+            Base::File(file),
+            vec![entry(4), entry(5), outage],
+        )
+        .expect_err("an outage");
+        assert!(matches!(take(), Err(RestoreError::Directory(_))), "locked");
+    }
+    std::fs::write(path.join("notes"), "").expect("writable");
+    assert!(matches!(take(), Err(RestoreError::NotEmpty { .. })));
+    std::fs::remove_file(path.join("notes")).expect("still there");
+
+    let mut directory = take().expect("unfinished");
+    assert_eq!(directory.resume("own".into(), |it| it == "own"), Some(5));
+    let restored = run(
+        &directory,
+        Base::Resumed(head(&machine)),
+        vec![entry(4), entry(5)],
+    )
+    .expect("restored");
+    assert_eq!(
+        (restored.index, restored.collections[0].1.documents),
+        (6, 6)
+    );
+    drop(directory);
+    assert!(matches!(take(), Err(RestoreError::NotEmpty { .. })));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use continuous_backup::{Repository, Target, format_time};
+use continuous_backup::{BackupName, Repository, Target, format_time};
 use data_transfer::progress::{TransferProgress, Unit};
 use indicatif::{HumanBytes, HumanCount};
 use node::{Until, hex};
@@ -12,6 +12,8 @@ use offline_tools::{BackupHead, RestoreStep, RestoreSummary};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::super::backup::open;
+use super::super::import_export::warn;
+use super::super::progress_log::ProgressLog;
 use super::super::{CliError, counted, print};
 use super::RestoreArgs;
 
@@ -33,9 +35,9 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
         (None, None) => Until::End,
     };
     let repository = args.repository.open_unless_file(args.from())?;
-    let (head, restored) = match &repository {
+    let (head, restored, later) = match &repository {
         Some(repository) => from_repository(args, repository, data_dir, until)?,
-        None => from_file(args, data_dir, until)?,
+        None => from_file(args, data_dir, until).map(|(head, restored)| (head, restored, None))?,
     };
     let counts = || restored.collections.iter().map(|(_, counts)| counts);
     let documents = HumanCount(counts().map(|it| it.documents).sum());
@@ -48,8 +50,13 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
         head.index,
         format_time(head.taken_ms)
     );
+    let asked_ms = args
+        .new_cluster
+        .to_time
+        .filter(|_| restored.ends_before_time);
+    let shortfall = asked_ms.map(|asked_ms| shortfall(asked_ms, &head, &restored, later));
     let has_wal = repository.is_some() || args.new_cluster.archive_dir.is_some();
-    text.push_str(&conclusion(has_wal, data_dir, &head, &restored));
+    text.push_str(&conclusion(has_wal, data_dir, &head, &restored, shortfall));
     print(&text)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -75,7 +82,8 @@ fn from_file(
     let head = backup.head().clone();
     let archive = archive_dir.map(|directory| (directory, until));
     let progress = TransferProgress::new(length, args.quiet);
-    let (now_ms, watch) = (OsClock::new().wall_ms(), |step| show(&progress, step));
+    let (now_ms, log) = (OsClock::new().wall_ms(), ProgressLog::new(args.quiet));
+    let watch = |step| show(&progress, &log, length.unwrap_or(0), step);
     let restored = offline_tools::restore(
         &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
     );
@@ -83,12 +91,13 @@ fn from_file(
     Ok((head, restored?))
 }
 
+/// Also returns the first backup beyond the end of the WAL.
 fn from_repository(
     args: &RestoreArgs,
     repository: &Repository,
     data_dir: &Path,
     until: Until,
-) -> Result<(BackupHead, RestoreSummary), CliError> {
+) -> Result<(BackupHead, RestoreSummary, Option<BackupName>), CliError> {
     if args.new_cluster.archive_dir.is_some() {
         return Err(usage(
             "--archive-dir applies only to a backup file; a repository has its own WAL",
@@ -107,8 +116,10 @@ fn from_repository(
         plan => plan?,
     };
     let (head, has_fingerprint) = (plan.head(), plan.has_fingerprint());
-    let progress = TransferProgress::new(Some(plan.bytes()), args.quiet);
-    let restored = plan.restore(data_dir, |step| show(&progress, step));
+    let (bytes, later) = (plan.bytes(), plan.backup_after_wal()?);
+    let progress = TransferProgress::new(Some(bytes), args.quiet);
+    let log = ProgressLog::new(args.quiet);
+    let restored = plan.restore(data_dir, |step| show(&progress, &log, bytes, step));
     progress.finish();
     let restored = restored?;
     if restored.replayed > 0 && !has_fingerprint {
@@ -117,23 +128,55 @@ fn from_repository(
              used the repository, the replayed WAL may belong to another history\n",
         )?;
     }
-    Ok((head, restored))
+    Ok((head, restored, later))
 }
 
-fn show(progress: &TransferProgress, step: RestoreStep) {
+fn show(progress: &TransferProgress, log: &ProgressLog, backup_bytes: u64, step: RestoreStep) {
     match step {
-        RestoreStep::Reading {
-            bytes,
-            documents: 0,
-        } => progress.at_least(bytes),
-        RestoreStep::Reading { bytes, documents } => progress.at(bytes, documents),
+        RestoreStep::Resuming { bytes } => {
+            let (kept, total) = (HumanBytes(bytes), HumanBytes(backup_bytes));
+            progress.aside(|| warn(&format!("resuming: {kept} of {total} already downloaded")));
+        }
+        RestoreStep::Reading { bytes, documents } => {
+            match documents {
+                0 => progress.at_least(bytes),
+                _ => progress.at(bytes, documents),
+            }
+            log.at("reading the backup", bytes, backup_bytes);
+        }
         RestoreStep::Comparing { done, of } => {
             progress.in_phase("verifying the restored data", Unit::Bytes, done, of);
+            log.at("verifying the restored data", done, of);
         }
         RestoreStep::Replaying { done, of } => {
             progress.in_phase("archived entries", Unit::Pieces, done, of);
+            log.at("replaying the WAL", done, of);
         }
     }
+}
+
+/// The note for a WAL that ends before the time `asked_ms`. `later` is a backup beyond its end.
+fn shortfall(
+    asked_ms: i64,
+    head: &BackupHead,
+    restored: &RestoreSummary,
+    later: Option<BackupName>,
+) -> String {
+    let reached_ms = restored.last_ms.unwrap_or(0).max(head.taken_ms);
+    let seconds = asked_ms.saturating_sub(reached_ms) as f64 / 1_000.0;
+    let evidence = match later {
+        Some(backup) => format!(
+            "Writes may be missing: the WAL lacks entries {} to {}, which the later backup {backup} contains",
+            restored.index + 1,
+            backup.index
+        ),
+        None => "Nothing later is stored: either the cluster had no more writes, or they were not archived".to_owned(),
+    };
+    format!(
+        "NOTE: restored up to {}, where the WAL ends, {seconds:.1} s before the requested time. \
+         {evidence}\n",
+        format_time(reached_ms)
+    )
 }
 
 fn usage(message: &str) -> CliError {
@@ -154,6 +197,7 @@ fn conclusion(
     data_dir: &Path,
     head: &BackupHead,
     restored: &RestoreSummary,
+    shortfall: Option<String>,
 ) -> String {
     let mut text = String::new();
     if has_wal {
@@ -166,12 +210,7 @@ fn conclusion(
             counted(HumanCount(restored.replayed), "entry", "entries")
         ));
     }
-    if restored.ends_before_time {
-        text.push_str(
-            "NOTE: the archived WAL ends before the requested time; any later writes were not \
-             restored\n",
-        );
-    }
+    text.extend(shortfall);
     if let Some(last) = restored.doubtful_through {
         text.push_str(&format!(
             "NOTE: entries {} to {last} were not restored, although they may precede the requested \

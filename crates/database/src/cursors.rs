@@ -18,7 +18,7 @@ pub(crate) use fairness::interruptibly;
 pub use fairness::{Limiter, Quota, Quotas, admit};
 pub use large_events::{LargeEventGate, LargeEventPermit};
 pub use large_reads::{LargeReads, Lease};
-pub use table::{Cursors, TakenCursor};
+pub use table::{CursorAge, Cursors, TakenCursor};
 pub use tail::{Look, Tail, await_rows};
 
 use std::sync::Arc;
@@ -161,6 +161,8 @@ pub struct OpenCursor {
     remaining: Option<u64>,
     /// Interrupts its query.
     pub control: Arc<Control>,
+    /// The end of the first batch.
+    kept: Option<Instant>,
     /// The time at which the cursor became idle.
     used: Option<Instant>,
     /// Whether it is exempt from the idle timeout.
@@ -203,6 +205,7 @@ impl OpenCursor {
             source,
             pending: None,
             remaining: limit,
+            kept: None,
             used: None,
             control,
             no_timeout: false,

@@ -41,6 +41,8 @@ pub struct Loaded {
     pub subject: Subject,
     /// The earliest expiry in the presented chain, in seconds since 1970.
     pub valid_until_s: u64,
+    /// The expiry of the CA that issued the chain, if that CA is among the trusted ones.
+    pub authority_valid_until_s: Option<u64>,
 }
 
 /// Whether a server connects to other members, which determines how its own certificate is checked.
@@ -185,5 +187,9 @@ fn load(
         to_members: Arc::new(to_members),
         subject: Subject::of(&own).map_err(unreadable)?,
         valid_until_s: ends.map_err(unreadable)?,
+        authority_valid_until_s: presented::authority_valid_until_s(
+            &chain,
+            &authorities.certificates,
+        ),
     })
 }

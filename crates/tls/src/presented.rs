@@ -79,6 +79,21 @@ fn missing_intermediates(
     missing
 }
 
+/// When the trusted CA that issued `chain` expires, in seconds since 1970. If `authorities` has
+/// several certificates of that CA, as after a renewal, the last expiry counts.
+pub(crate) fn authority_valid_until_s(
+    chain: &[CertificateDer<'static>],
+    authorities: &[CertificateDer<'static>],
+) -> Option<u64> {
+    let last = Certificate::from_der(chain.last()?).ok()?;
+    let parsed = authorities
+        .iter()
+        .filter_map(|der| Certificate::from_der(der).ok());
+    let issuers = parsed.filter(|it| has_issued(it, &last));
+    let ends = issuers.map(|it| it.tbs_certificate().validity().not_after);
+    ends.map(|end| end.to_unix_duration().as_secs()).max()
+}
+
 /// Whether `issuer` issued `subject`, judging by name and key identifier. The key identifier
 /// distinguishes the old and the new certificate of a CA that has changed its key.
 fn has_issued(issuer: &Certificate, subject: &Certificate) -> bool {

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use node::{MemoryBudget, Node};
 use parking_lot::Mutex;
@@ -12,13 +13,23 @@ use query_language::resources::MemoryPool;
 use tokio::sync::Semaphore;
 
 use super::budget::CursorBudget;
-use super::{Control, OpenCursor};
+use super::{Control, OpenCursor, Source};
 use crate::limits::CURSOR_TIMEOUT;
 use crate::{Error, ErrorKind, Principal, Runtime};
 
 /// The limit on spooled rows across all cursors. Further rows stay in memory and are charged in
 /// full.
 const SPOOLED_ROWS_MAX: usize = 128;
+
+/// An open cursor, for diagnostics.
+pub struct CursorAge {
+    /// The id that `killCursors` takes.
+    pub id: i64,
+    /// `database.collection`.
+    pub namespace: String,
+    /// The time since its first batch.
+    pub age: Duration,
+}
 
 /// A cursor checked out by a command. It is closed on drop unless it is returned to the table.
 pub struct TakenCursor<'a> {
@@ -144,6 +155,23 @@ impl Cursors {
         self.open.lock().slots.len()
     }
 
+    /// The oldest query cursor that is between two batches. Tailable cursors are left out, because
+    /// they keep no old versions.
+    pub fn oldest_query(&self) -> Option<CursorAge> {
+        let open = self.open.lock();
+        let queries = open.slots.iter().filter_map(|(id, slot)| match slot {
+            Slot::Idle(cursor) if matches!(cursor.source, Source::Rows(_)) => {
+                Some((cursor.kept?, *id, &cursor.namespace))
+            }
+            _ => None,
+        });
+        queries.min().map(|(kept, id, namespace)| CursorAge {
+            id,
+            namespace: namespace.clone(),
+            age: self.runtime.since(kept),
+        })
+    }
+
     /// The bytes in use in the `cursors` part of the memory budget.
     pub fn small_bytes(&self) -> usize {
         self.budget.small_bytes()
@@ -169,6 +197,7 @@ impl Cursors {
         assert!(cursor.charge.is_some(), "an idle cursor is charged");
         let mut open = self.open.lock();
         cursor.used = Some(self.runtime.now());
+        cursor.kept = cursor.used;
         loop {
             let serial = self.issued.fetch_add(1, Ordering::Relaxed);
             // Cursor ids must be positive and not guessable.
@@ -269,7 +298,7 @@ impl Cursors {
     /// Closes the cursors whose idle timeout has expired. Called periodically.
     pub fn close_timed_out(&self) {
         let now = self.runtime.now();
-        let timeout = std::time::Duration::from_millis(self.timeout_ms().try_into().unwrap_or(0));
+        let timeout = Duration::from_millis(self.timeout_ms().try_into().unwrap_or(0));
         let is_expired = |used| now.saturating_duration_since(used) >= timeout;
         let closed = self.close_idle(None, |cursor| {
             !cursor.no_timeout && cursor.used.is_some_and(is_expired)

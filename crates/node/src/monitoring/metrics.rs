@@ -65,6 +65,8 @@ pub struct QueueBytes {
 pub struct LogMetrics {
     /// Syncs of batches, excluding those for segment maintenance.
     pub syncs: u64,
+    /// The time that writing and syncing those batches took, in microseconds.
+    pub sync_micros: u64,
     /// Entries in those batches.
     pub entries: u64,
     /// Bytes written, headers included.
@@ -81,6 +83,7 @@ pub struct LogMetrics {
 #[derive(Debug, Default)]
 pub(crate) struct LogCounters {
     syncs: AtomicU64,
+    sync_micros: AtomicU64,
     entries: AtomicU64,
     written_bytes: AtomicU64,
     batches: [AtomicU64; BATCH_CLASSES],
@@ -96,6 +99,11 @@ impl LogCounters {
         self.entries.fetch_add(entries, Ordering::Relaxed);
     }
 
+    pub fn add_sync_time(&self, took: Duration) {
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.sync_micros.fetch_add(micros, Ordering::Relaxed);
+    }
+
     /// Copies the WAL's own statistics.
     pub fn set(&self, stats: WalStats) {
         self.syncs.store(stats.fsyncs, Ordering::Relaxed);
@@ -109,6 +117,7 @@ impl LogCounters {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         LogMetrics {
             syncs: read(&self.syncs),
+            sync_micros: read(&self.sync_micros),
             entries: read(&self.entries),
             written_bytes: read(&self.written_bytes),
             batches: std::array::from_fn(|class| read(&self.batches[class])),

@@ -232,8 +232,10 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
     fn log_worker(&self, log: WriteAheadLog<D>) -> LogWorker<D> {
         let core = &self.inboxes.core;
         let (disk, root) = (self.disk.clone(), self.engine_root.clone());
+        let clock = self.clock.clone();
         LogWorker {
             log,
+            now: Box::new(move || clock.monotonic()),
             group: GROUP,
             core: core.clone(),
             peers: self.peers.clone(),

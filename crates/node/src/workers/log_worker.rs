@@ -12,6 +12,7 @@
 //! entries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus::{EntryKind, Envelope, GroupId, LogIndex, LogPosition, Persist, PersistPosition};
 use platform::Disk;
@@ -35,6 +36,8 @@ pub(crate) struct LogWorker<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub peers: Arc<dyn Peers>,
     pub gauges: Arc<Gauges>,
+    /// The monotonic clock that times the syncs.
+    pub now: Box<dyn Fn() -> Duration + Send>,
     /// The position of the last `Persist` that was appended.
     pub appended: PersistPosition,
     /// The work that waits for the next sync.
@@ -217,7 +220,12 @@ impl<D: Disk> LogWorker<D> {
 
     /// Syncs, and returns false if the disk is full.
     fn sync(&mut self) -> Result<bool, Fault> {
+        let began = (self.now)();
         let synced = self.log.sync();
+        if synced.is_ok() {
+            let took = (self.now)().saturating_sub(began);
+            self.gauges.log.add_sync_time(took);
+        }
         Ok(self.sync_report.checked(synced)?.is_some())
     }
 

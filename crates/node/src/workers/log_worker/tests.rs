@@ -74,6 +74,7 @@ fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
         core: core.clone(),
         peers: peers.clone(),
         gauges: gauges.clone(),
+        now: Box::new(|| std::time::Duration::ZERO),
         appended: PersistPosition(0),
         pending: PendingSync::default(),
         sync_report: FullDiskReporter::new(StoragePart::Log, &core),

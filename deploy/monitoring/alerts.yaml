@@ -236,3 +236,30 @@ groups:
           summary: "{{ $labels.instance }}: the certificate expires in {{ $value | humanizeDuration }}"
           description: >-
             Replace the certificate file; the member reloads it automatically.
+
+      - alert: CstoreMemberWithoutAuth
+        expr: cstore_auth_enabled == 0 and on (job) max by (job) (cstore_auth_enabled) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} runs without authentication, unlike other members"
+          description: It serves all data to any client that reaches it. Restart it with --auth.
+
+      - alert: CstoreFailedLogins
+        expr: rate(cstore_auth_failures_total[5m]) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: logins keep failing"
+          description: A client has an outdated password, or is guessing. The server log names the user and the address.
+
+      - alert: CstoreSlowSyncs
+        expr: rate(cstore_log_sync_seconds_total[10m]) / rate(cstore_log_syncs_total[10m]) > 0.05
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a WAL sync takes {{ $value | humanizeDuration }} on average"
+          description: Use a faster disk, or give the WAL its own with --log-dir.

@@ -205,3 +205,23 @@ tests:
         eval_time: 5m
         exp_samples:
           - { labels: 'ALERTS{alertname="CstoreSearchIndexFailed", alertstate="firing", index="i", instance="a", job="cstore", severity="warning", state="failed"}', value: 1 }
+
+  - name: one member without authentication, failing logins and a slow disk
+    interval: 1m
+    input_series:
+      - { series: 'cstore_auth_enabled{job="cstore", instance="a"}', values: "0x20" }
+      - { series: 'cstore_auth_enabled{job="cstore", instance="b"}', values: "1x20" }
+      - { series: 'cstore_auth_enabled{job="open", instance="c"}', values: "0x20" }
+      - { series: 'cstore_auth_failures_total{job="cstore", instance="a"}', values: "0+1x20" }
+      - { series: 'cstore_auth_failures_total{job="cstore", instance="b"}', values: "0+12x20" }
+      - { series: 'cstore_log_syncs_total{job="cstore", instance="a"}', values: "0+100x20" }
+      - { series: 'cstore_log_sync_seconds_total{job="cstore", instance="a"}', values: "0+10x20" }
+      - { series: 'cstore_log_syncs_total{job="cstore", instance="b"}', values: "0+100x20" }
+      - { series: 'cstore_log_sync_seconds_total{job="cstore", instance="b"}', values: "0+1x20" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 19m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreMemberWithoutAuth", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreFailedLogins", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreSlowSyncs", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }

@@ -34,6 +34,7 @@ mod admin_http;
 mod client_listeners;
 mod command_entry;
 mod diagnostics;
+mod exposure;
 mod horizon;
 mod limits;
 mod mechanisms;
@@ -49,6 +50,8 @@ use requests::{failure, request};
 
 pub use admin_http::NOT_INITIATED;
 pub use client_listeners::ClientListeners;
+pub use diagnostics::checkup::report as checkup;
+pub use exposure::Exposure;
 pub use horizon::{BadHorizon, Horizon};
 pub use limits::MONGODB_VERSION;
 pub use mechanisms::{Mechanisms, UnknownMechanism};

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
 use crate::client_listeners::ClientListeners;
-use crate::diagnostics::activity;
+use crate::diagnostics::{activity, disk_trend};
 use crate::mongo_wire::replica_set::{invitation, maintenance};
 use crate::mongo_wire::{Server, listener};
 use crate::mongod::announce_when_ready;
@@ -88,6 +88,7 @@ impl RunningServer {
             background.spawn(admin_http::serve(diagnostics.clone(), admins));
         }
         background.spawn(activity::run(diagnostics.clone()));
+        background.spawn(disk_trend::run(diagnostics.clone()));
         background.spawn_blocking(document::collation::prepare);
         let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));

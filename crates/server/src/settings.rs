@@ -1,5 +1,6 @@
 //! The server's startup settings. The caller validates them; the server does not.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -59,6 +60,13 @@ pub struct Settings {
     pub slow_ms: i32,
     /// The interval between passes of the TTL monitor.
     pub ttl_period: Duration,
+    /// The protections that the peer and admin ports lack.
+    pub exposures: Vec<crate::Exposure>,
+    /// The flags that should be equal on all members, with their values. Monitoring users can read
+    /// them, so they must not contain secrets.
+    pub uniform_flags: BTreeMap<String, String>,
+    /// The time after which continuous backup ships a write, if it is enabled.
+    pub backup_wal_interval: Duration,
     /// Present if the process was started as mongod.
     pub mongod: Option<Arc<crate::MongodSettings>>,
 }

@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod check;
 mod dev;
+mod doctor;
 mod health;
 mod import_export;
 mod init;
@@ -68,6 +69,8 @@ enum Command {
     Shell(Box<::shell::Options>),
     /// Show member roles, replication lag and disk usage
     Status(status::StatusArgs),
+    #[command(about = "Find problems in a running cluster, and show their remedies")]
+    Doctor(doctor::DoctorArgs),
     /// Monitor throughput, latency, slow operations and cluster events
     Top(top::TopArgs),
     #[command(about = "Check a node's health, for service managers and containers")]
@@ -215,6 +218,7 @@ pub fn main() -> ExitCode {
         Command::Init(flags) => init::run(flags),
         Command::Dev(args) => dev::run(args),
         Command::Status(args) => status::run(&args),
+        Command::Doctor(args) => doctor::run(&args),
         Command::Top(args) => top::run(&args),
         Command::Health(args) => health::run(&args),
         Command::Member(command) => member::run(&command),

@@ -39,6 +39,7 @@ pub(crate) struct MemberStatus {
     pub round_trip_ms: Option<f64>,
     pub lag_seconds: Option<f64>,
     pub priority: Option<i64>,
+    pub feature_level: i64,
     pub held_feature_level: Option<i64>,
     pub listen: String,
     pub peer_listen: String,
@@ -51,6 +52,8 @@ pub(crate) struct MemberStatus {
     pub snapshot_bytes: Option<i64>,
     /// The snapshots that the member is sending or receiving.
     pub transfers: Vec<TransferStatus>,
+    /// The last archived log index, if the member runs with `--archive-dir`.
+    pub archived_index: Option<i64>,
     /// Why WAL archiving is behind, or which entries the archive lacks.
     pub archive_error: Option<String>,
     /// The state of continuous backup, if the member runs with `--backup-to`.
@@ -114,6 +117,10 @@ impl TransferStatus {
 #[serde(default)]
 pub(crate) struct SpaceStatus {
     pub engine_bytes: i64,
+    pub engine_live_bytes: i64,
+    /// The old versions that are retained only for cursors, snapshot sessions and backups.
+    pub engine_snapshot_bytes: i64,
+    pub damaged_bytes: i64,
     /// The number of copies of the member's data that were quarantined after it diverged.
     pub diverged_copies: i64,
 }
@@ -308,11 +315,6 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
     for view in members.filter_map(|member| member.backup.as_ref()) {
         by_location.entry(&view.location).or_default().push(view);
     }
-    let period = |seconds: u64| match seconds {
-        ..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", seconds / 3_600),
-    };
     let age = |seconds: Option<u64>, is_failing: bool| match seconds {
         None if is_failing => "unknown".to_owned(),
         None => "none yet".to_owned(),
@@ -484,7 +486,17 @@ fn collections(document: &Document) -> String {
     }
 }
 
-fn bytes_text(bytes: i64) -> String {
+/// A number of seconds, rounded down to a convenient unit.
+pub(crate) fn period(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..259_200 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+pub(crate) fn bytes_text(bytes: i64) -> String {
     match bytes {
         ..=0 => "0".to_owned(),
         _ => indicatif::BinaryBytes(bytes.cast_unsigned()).to_string(),

@@ -232,7 +232,13 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     let password = new_password(&mut client, &name, &args.new_password)?;
     let command = rawdoc! { "updateUser": user, "pwd": password.reveal() };
     let changed = client.run(&database, &command);
-    changed.map_err(|error| unknown(error, &name))?;
+    changed.map_err(|error| match error {
+        ClientError::Unauthorized { user: None, .. } => CliError::Failed(format!(
+            "{error}; without a password, the leader must run without --auth (see \
+             docs/troubleshooting.md#reset-a-lost-password)"
+        )),
+        error => unknown(error, &name),
+    })?;
     print(&format!("password changed for {name}\n"))
 }
 

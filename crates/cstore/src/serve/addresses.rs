@@ -100,7 +100,7 @@ fn with_port_offset(
 
 /// Whether the peer port authenticates members. TLS with the system's CAs does not count, because a
 /// certificate from a public CA does not prove membership.
-fn authenticates_members(options: &ServeOptions) -> bool {
+pub(super) fn authenticates_members(options: &ServeOptions) -> bool {
     options.key_file.is_some()
         || (options.tls_mode == TlsMode::Require && !options.tls_use_system_ca)
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod backup;
+mod exposure;
 pub(crate) mod initdb;
 mod journal;
 mod listeners;
@@ -14,6 +15,7 @@ mod security;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod uniform_flags;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};

@@ -64,6 +64,7 @@ pub(super) fn runtime(settings: &Settings) -> Result<tokio::runtime::Runtime, Se
 
 async fn serve(mut settings: Settings) -> Result<(), ServeError> {
     let sockets = listeners::open(&mut settings)?;
+    super::exposure::warn(&settings.server, &settings.log.notices());
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
     log_output::rotate_on_signal(settings.log.clone(), settings.server.audit_log.clone())
         .map_err(ServeError::Signals)?;

@@ -176,6 +176,9 @@ impl Settings {
                 strict_transactions: options.transactions == TransactionLevel::Strict,
                 slow_ms: options.slow_ms,
                 ttl_period: Duration::from_secs(options.ttl_seconds.into()),
+                exposures: super::exposure::of(options, &addresses),
+                uniform_flags: super::uniform_flags::of(options),
+                backup_wal_interval: options.backup_wal_interval.0,
                 mongod: None,
             },
             node: NodeConfig {

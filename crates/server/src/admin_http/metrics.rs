@@ -59,6 +59,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         metric(&mut text, name, help, "counter", Counters::read(value));
     }
     commands(&mut text, counters);
+    authentication(&mut text, diagnostics);
     let view = diagnostics.database.view();
     let indices = diagnostics.node.indices();
     let checksums = diagnostics.node.checksum_status();
@@ -190,6 +191,23 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         search_metrics::render(&mut text, diagnostics);
     }
     text
+}
+
+fn authentication(text: &mut String, diagnostics: &Diagnostics) {
+    metric(
+        text,
+        "cstore_auth_enabled",
+        "1 if this member requires clients to authenticate.",
+        "gauge",
+        u64::from(diagnostics.settings.auth),
+    );
+    metric(
+        text,
+        "cstore_auth_failures_total",
+        "Failed logins.",
+        "counter",
+        diagnostics.failed_logins.total(),
+    );
 }
 
 /// Writes the metrics of the transactions that began on this member.

@@ -12,6 +12,14 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
     let metrics = diagnostics.node.metrics();
     let (log, engine) = (metrics.log, metrics.engine);
     let history = diagnostics.node.change_history();
+    let (name, seconds) = (
+        "cstore_log_sync_seconds_total",
+        log.sync_micros as f64 / 1e6,
+    );
+    let _ = write!(
+        text,
+        "# HELP {name} Time spent writing and syncing the WAL.\n# TYPE {name} counter\n{name} {seconds}\n"
+    );
     for (name, help, kind, value) in [
         ("cstore_log_syncs_total", "WAL syncs.", "counter", log.syncs),
         (

@@ -47,6 +47,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         priority: recorded.priority,
         feature_level: recorded.feature_level,
         held_feature_level: diagnostics.node.held_feature_level(),
+        auth: Some(settings.auth),
         pid: std::process::id(),
         listen: diagnostics.database.view().me.clone(),
         peer_listen: configured

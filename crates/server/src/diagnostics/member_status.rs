@@ -45,6 +45,9 @@ pub(crate) struct MemberStatus {
     /// The value of `--hold-feature-level`, if the member's release supports a higher level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_feature_level: Option<u32>,
+    /// Whether the member runs with `--auth`; absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auth: Option<bool>,
     pub pid: u32,
     /// The address that the member advertises to clients.
     pub listen: String,

@@ -3,8 +3,10 @@
 
 pub(crate) mod activity;
 pub(crate) mod backup_report;
+pub(crate) mod checkup;
 pub(crate) mod cluster_status;
 mod counters;
+pub(crate) mod disk_trend;
 pub(crate) mod elections;
 pub(crate) mod ended_command;
 pub(crate) mod excerpt;
@@ -12,6 +14,7 @@ pub(crate) mod latencies;
 pub(crate) mod layout_warnings;
 pub(crate) mod member_status;
 pub(crate) mod memory_use;
+pub(crate) mod mixed_auth;
 pub(crate) mod operation;
 pub(crate) mod profiler;
 pub(crate) mod slow_log;
@@ -29,6 +32,7 @@ use database::transactions::{Client, SessionTransaction};
 use node::{Node, Notices};
 
 use crate::program_log::ProgramLog;
+use crate::security::failed_logins::FailedLogins;
 use crate::settings::Settings;
 
 pub(crate) use counters::Counters;
@@ -49,6 +53,9 @@ pub(crate) struct Diagnostics {
     pub latencies: latencies::Latencies,
     pub activity: activity::Activity,
     pub elections: elections::Elections,
+    pub failed_logins: Arc<FailedLogins>,
+    mixed_auth: mixed_auth::MixedAuth,
+    disk_trend: disk_trend::DiskTrend,
     pub started: Instant,
     /// Returns the memory, in bytes, that wire protocol messages currently occupy.
     message_bytes: Box<dyn Fn() -> usize + Send + Sync>,
@@ -59,6 +66,7 @@ impl Diagnostics {
         database: Arc<Database>,
         settings: Settings,
         log: Arc<ProgramLog>,
+        failed_logins: Arc<FailedLogins>,
         message_bytes: impl Fn() -> usize + Send + Sync + 'static,
     ) -> Arc<Self> {
         let diagnostics = Arc::new(Diagnostics {
@@ -71,6 +79,9 @@ impl Diagnostics {
             latencies: Default::default(),
             activity: Default::default(),
             elections: Default::default(),
+            failed_logins,
+            mixed_auth: Default::default(),
+            disk_trend: Default::default(),
             started: Instant::now(),
             message_bytes: Box::new(message_bytes),
             database,
@@ -109,7 +120,8 @@ impl Diagnostics {
             transfer::CHANGES => transfer::answer(&self.node, body),
             cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
             activity::ACTIVITY => activity::answer(self, body),
-            _ => Err(format!("unknown request kind {kind}")),
+            checkup::CHECKUP => checkup::answer(self),
+            _ => Err(format!("{} {kind}", checkup::UNKNOWN_REQUEST)),
         }
     }
 

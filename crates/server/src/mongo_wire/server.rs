@@ -64,11 +64,17 @@ impl Server {
         let database = Database::new(node, settings.database(), runtime, notices);
         let budget = Arc::new(Budget::new(settings.memory.message_bytes()));
         let messages = budget.clone();
+        let security = Security::new(database.clone(), &settings);
+        let failed_logins = security.logins.failures.clone();
         Arc::new(Server {
-            security: Security::new(database.clone(), &settings),
-            diagnostics: Diagnostics::new(database.clone(), settings.clone(), log, move || {
-                messages.taken()
-            }),
+            security,
+            diagnostics: Diagnostics::new(
+                database.clone(),
+                settings.clone(),
+                log,
+                failed_logins,
+                move || messages.taken(),
+            ),
             shutdown: watch::Sender::new(false),
             clients: Clients::default(),
             fail_points: settings.enable_test_commands.then(FailPoints::new),

@@ -12,22 +12,12 @@ use platform::{Entropy, OsEntropy};
 
 use super::Subject;
 use super::audit::Event;
+use super::failed_logins::FailedLogins;
 use super::identity::{Login, PendingExchange, Stage};
 use super::users::{EXTERNAL, User, UserName};
 use crate::failure::{Code, Failure};
 use crate::request::check_database;
 use requests::accounts::scram::{self, Exchange, ScramError};
-
-/// The number of failed logins from one address that are answered without a delay.
-const FAILURES_FREE: u32 = 3;
-/// The delay of the first failed login beyond `FAILURES_FREE`. It doubles with each further
-/// failure.
-const PENALTY: Duration = Duration::from_millis(100);
-const PENALTY_MAX: Duration = Duration::from_secs(5);
-/// An address's failure count is reset after this long without a failure.
-const FAILURES_RESET_AFTER: Duration = Duration::from_secs(300);
-/// The number of tracked addresses at which expired ones are purged.
-const ADDRESSES_MAX: usize = 10_000;
 
 /// Unauthenticated connections from one address may use the connection limit divided by this
 /// number, and those from all addresses half of the limit, so that clients without credentials
@@ -49,7 +39,7 @@ pub(crate) struct Logins {
     secret: [u8; 32],
     /// Serializes changes of users and roles.
     pub changing: tokio::sync::Mutex<()>,
-    failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
+    pub failures: Arc<FailedLogins>,
     /// The number of unauthenticated connections from each address.
     strangers: Mutex<HashMap<IpAddr, usize>>,
 }
@@ -61,7 +51,7 @@ impl Logins {
         Logins {
             secret,
             changing: tokio::sync::Mutex::default(),
-            failures: Mutex::default(),
+            failures: Arc::default(),
             strangers: Mutex::default(),
         }
     }
@@ -92,29 +82,6 @@ impl Logins {
                 strangers.remove(&address);
             }
         }
-    }
-
-    /// Counts a failed login from `address`, and returns the delay before its reply.
-    fn penalty(&self, address: IpAddr) -> Duration {
-        let now = Instant::now();
-        let mut failures = self.failures.lock();
-        if failures.len() >= ADDRESSES_MAX {
-            failures.retain(|_, (_, last)| now - *last < FAILURES_RESET_AFTER);
-        }
-        let (count, last) = failures.entry(address).or_insert((0, now));
-        if now - *last >= FAILURES_RESET_AFTER {
-            *count = 0;
-        }
-        (*count, *last) = (count.saturating_add(1), now);
-        let doublings = count.saturating_sub(FAILURES_FREE + 1).min(16);
-        match *count > FAILURES_FREE {
-            true => (PENALTY * (1 << doublings)).min(PENALTY_MAX),
-            false => Duration::ZERO,
-        }
-    }
-
-    fn reset_failures(&self, address: IpAddr) {
-        self.failures.lock().remove(&address);
     }
 }
 
@@ -351,10 +318,6 @@ pub(crate) fn release(subject: Subject<'_>) {
 
 /// Completes a successful authentication.
 pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
-    subject
-        .security
-        .logins
-        .reset_failures(subject.identity.peer.ip());
     let name = login.name.to_string();
     subject.identity.log_in(login);
     release(subject);
@@ -364,14 +327,19 @@ pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
         .note(subject.identity, &Event::login(&name, None));
 }
 
-/// Audits a failed authentication, then delays the reply if the client's address has failed
-/// repeatedly.
+/// Audits and logs a failed authentication, then delays the reply if the client's address has
+/// failed repeatedly.
 pub(crate) async fn fail(subject: Subject<'_>, name: &UserName, why: &str) {
-    subject.security.audit.note(
-        subject.identity,
-        &Event::login(&name.to_string(), Some(why)),
-    );
-    let penalty = subject.security.logins.penalty(subject.identity.peer.ip());
+    let Subject { security, identity } = subject;
+    let (name, now) = (name.to_string(), Instant::now());
+    security
+        .audit
+        .note(identity, &Event::login(&name, Some(why)));
+    let failures = &security.logins.failures;
+    if let Some(notice) = failures.notice(identity.peer, &name, why, now) {
+        security.database.notices().tell(&notice);
+    }
+    let penalty = failures.count(identity.peer.ip(), now);
     if !penalty.is_zero() {
         tokio::time::sleep(penalty).await;
     }
@@ -399,17 +367,5 @@ mod tests {
         );
         logins.release(address(1));
         assert_eq!(served(7), 1);
-    }
-
-    #[test]
-    fn repeated_login_failures_are_delayed_increasingly() {
-        let logins = Logins::new();
-        let address = IpAddr::from(Ipv4Addr::LOCALHOST);
-        let penalties: Vec<Duration> = (0..12).map(|_| logins.penalty(address)).collect();
-        assert!(penalties[..3].iter().all(Duration::is_zero));
-        assert!(penalties[3..].is_sorted() && penalties[3] >= PENALTY);
-        assert_eq!(penalties.last(), Some(&PENALTY_MAX));
-        logins.reset_failures(address);
-        assert!(logins.penalty(address).is_zero());
     }
 }

@@ -12,6 +12,7 @@
 
 pub(crate) mod audit;
 mod authorization;
+pub(crate) mod failed_logins;
 mod identity;
 pub(crate) mod login;
 pub(crate) mod needs;

@@ -42,6 +42,8 @@ pub(super) struct MemberReport {
     /// Milliseconds since the Unix epoch by the responder's clock, like all timestamps in the
     /// report.
     pub now_ms: i64,
+    /// Whether the responder runs with `--auth`; earlier releases omit it.
+    pub auth: Option<bool>,
     pub seconds: Vec<Sample>,
     pub connections: u64,
     pub cursors: u64,
@@ -174,6 +176,7 @@ pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport
         .after(id, question.after);
     let report = MemberReport {
         now_ms: wall_ms(),
+        auth: Some(diagnostics.settings.auth),
         seconds,
         ..MemberReport::default()
     };

@@ -21,7 +21,7 @@ use super::member_report::{
     SearchIndex, SlowCommand,
 };
 use crate::diagnostics::member_status::MemberStatus;
-use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings};
+use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings, mixed_auth};
 use crate::failure::Failure;
 
 /// How long an overview is cached.
@@ -164,6 +164,9 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
         .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT)
         .ok()?;
     let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
+    if let Some(has_auth) = report.auth {
+        mixed_auth::note(diagnostics, id, has_auth);
+    }
     // How far the peer's clock is ahead, rounded to whole seconds so that network latency does not
     // shift the samples.
     let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
@@ -211,7 +214,7 @@ fn merge_reports(
             status,
         }
     });
-    let members = members.collect();
+    let members: Vec<_> = members.collect();
     let slow_ms = reports.values().map(|report| report.slow_ms).min();
     remember(&mut diagnostics.activity.remembered.lock(), &mut reports);
     let mut all = MemberReport::default();
@@ -240,7 +243,11 @@ fn merge_reports(
         term: i64::try_from(status.term.0).unwrap_or(i64::MAX),
         leader: status.leader.map(|leader| leader.0),
         joint: status.membership.outgoing.is_some(),
-        warnings: layout_warnings::of(&status),
+        warnings: [
+            layout_warnings::of(&status),
+            mixed_auth::warnings(members.iter().map(|it| &it.status)),
+        ]
+        .concat(),
         members,
         transactions: all.transactions,
         running: all.running,

@@ -7,7 +7,7 @@ use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Class;
-use crate::diagnostics::{cluster_status, layout_warnings};
+use crate::diagnostics::{cluster_status, layout_warnings, mixed_auth};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
 
@@ -39,7 +39,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         fields.bool("joint", status.membership.outgoing.is_some());
         fields.i64("feature_level", i64::from(status.feature_level));
         fields.open_array("warnings");
-        for warning in layout_warnings::of(&status) {
+        let layout = layout_warnings::of(&status).into_iter();
+        for warning in layout.chain(mixed_auth::warnings(members.iter())) {
             fields.push_string(&warning);
         }
         fields.close();

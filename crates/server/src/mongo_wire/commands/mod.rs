@@ -22,6 +22,7 @@ mod create;
 mod create_indexes;
 mod cstore_activity;
 mod cstore_backup;
+mod cstore_checkup;
 mod cstore_hash;
 mod cstore_member;
 mod cstore_status;
@@ -170,6 +171,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &cstore_backup::BEGIN,
     &cstore_backup::NEXT,
     &cstore_backup::END,
+    &cstore_checkup::COMMAND,
     &cstore_hash::COMMAND,
     &cstore_member::DEMOTE,
     &cstore_member::PROMOTE,

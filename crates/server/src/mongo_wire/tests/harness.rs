@@ -90,6 +90,9 @@ impl TestServer {
             horizons: Vec::new(),
             search_memory_bytes: node::search_memory_default(None),
             ttl_period: Duration::from_secs(60),
+            exposures: Vec::new(),
+            uniform_flags: Default::default(),
+            backup_wal_interval: Duration::from_secs(10),
             mongod: None,
         };
         change(&mut settings);

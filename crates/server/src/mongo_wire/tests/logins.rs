@@ -258,3 +258,33 @@ async fn a_disabled_mechanism_is_not_offered_stored_or_accepted() {
     assert_eq!(code(&client.command(&x509).await), 334);
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_logins_are_logged_and_a_success_does_not_end_their_delay() {
+    let (server, mut root) = start().await;
+    let mut client = server.connect().await;
+    for _ in 0..6 {
+        assert_eq!(code(&client.log_in("root", "outdated").await), 18);
+        assert_eq!(
+            code(&server.connect().await.log_in("root", "secret").await),
+            0
+        );
+    }
+    // A lower bound on a timer holds on any machine.
+    let last_step = client.start_login("root", "outdated").await;
+    let began = std::time::Instant::now();
+    assert_eq!(code(&client.command(&last_step).await), 18);
+    assert!(began.elapsed().as_millis() >= 800);
+
+    let log = succeed(&mut root, &doc! {"getLog": "global", "$db": "admin"}).await;
+    let log = log.to_string();
+    assert_eq!(
+        log.matches("authentication failed from 127.0.0.1:").count(),
+        7,
+        "{log}"
+    );
+    assert!(
+        log.contains("root@admin") && !log.contains("outdated"),
+        "{log}"
+    );
+}

@@ -1,0 +1,44 @@
+//! Warnings about a member without `--auth` in a cluster whose other members have it. Such a member
+//! serves the whole cluster's data to any client. Earlier releases do not report the setting.
+
+use std::collections::BTreeSet;
+
+use node::Part;
+use parking_lot::Mutex;
+
+use super::Diagnostics;
+use super::member_status::MemberStatus;
+
+/// The ids of the peers whose setting differed from this member's in their last report.
+#[derive(Default)]
+pub(super) struct MixedAuth(Mutex<BTreeSet<u64>>);
+
+/// Records a peer's setting, and logs a warning when it begins to differ.
+pub(super) fn note(diagnostics: &Diagnostics, peer: u64, has_auth: bool) {
+    let mut differing = diagnostics.mixed_auth.0.lock();
+    if has_auth == diagnostics.settings.auth {
+        differing.remove(&peer);
+    } else if differing.insert(peer) {
+        let own = diagnostics.node.status().id.0;
+        let (open, protected) = if has_auth { (own, peer) } else { (peer, own) };
+        diagnostics
+            .notices
+            .warn(Part::Access, warning(open, protected));
+    }
+}
+
+/// One warning for each member that lacks the `--auth` of another.
+pub(crate) fn warnings<'a>(members: impl Iterator<Item = &'a MemberStatus> + Clone) -> Vec<String> {
+    let Some(protected) = members.clone().find(|it| it.auth == Some(true)) else {
+        return Vec::new();
+    };
+    let open = members.filter(|it| it.auth == Some(false));
+    open.map(|it| warning(it.id, protected.id)).collect()
+}
+
+fn warning(open: u64, protected: u64) -> String {
+    format!(
+        "member {open} runs without --auth, unlike member {protected}, and serves all data to any \
+         client that reaches it"
+    )
+}

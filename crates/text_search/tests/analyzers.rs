@@ -190,3 +190,36 @@ fn a_query_matches_either_the_parts_of_a_word_or_their_concatenation() {
     );
     assert!(phrase("-").is_empty() && all("-").is_empty());
 }
+
+#[test]
+fn a_long_phrase_matches_any_mix_of_spellings_and_synonyms_are_rejected() {
+    let filter =
+        rawdoc! { "type": "wordDelimiterGraph", "delimiterOptions": { "concatenateWords": true } };
+    let analyzer = rawdoc! { "name": "a", "tokenizer": { "type": "whitespace" }, "tokenFilters": [filter, { "type": "length", "min": 2 }] };
+    let with_synonyms = |name: &str| {
+        let mapping = rawdoc! { "name": "s", "analyzer": name, "source": { "collection": "c" } };
+        rawdoc! { "analyzer": "a", "analyzers": [analyzer.clone()], "mappings": { "dynamic": true }, "synonyms": [mapping] }
+    };
+    let mixed = "abcd ab-cd ab cd ".repeat(4);
+    let texts = [
+        format!("email {} to end", "abcd ".repeat(12)),
+        format!("my mail {mixed} to end"),
+        format!("e-mail {mixed} x end"),
+        format!("email {mixed} end"),
+        format!("email abcd {mixed} to end"),
+        format!("{mixed} to end"),
+    ];
+    let documents = (0..)
+        .zip(texts)
+        .map(|(id, it)| rawdoc! { "_id": id, "t": it });
+    let mut fixture = Fixture::new(&with_synonyms("lucene.standard"), documents);
+    fixture.synonyms.push(("s", std::sync::Arc::default()));
+    let query = format!("e-mail {} x end", "ab-cd ".repeat(12));
+    let phrase = |slop: i32| rawdoc! { "phrase": { "path": "t", "query": &*query, "slop": slop }, "sort": { "_id": 1 }, "scoreDetails": true };
+    assert_eq!(fixture.ids(&phrase(0)), [0, 1, 2]);
+    let message = |search: RawDocumentBuf| fixture.search(&search).err().expect("an error").message;
+    assert!(message(phrase(1)).contains("1024"));
+    let text = rawdoc! { "text": { "path": "t", "query": "wi-fi", "synonyms": "s" } };
+    assert!(message(text).contains("wordDelimiterGraph"));
+    assert!(text_search::Definition::parse(&with_synonyms("a")).is_err());
+}

@@ -81,6 +81,9 @@ fn synonyms(list: &Setting<'_>, analyzers: &Analyzers) -> Result<BTreeMap<String
             collection: source.options(|it| it.required("collection")?.non_empty_string())?,
             analyzer: analyzers.resolve_for_words(&options.required("analyzer")?)?,
         };
+        if mapping.analyzer.concatenates() {
+            return Err(options.error("cannot use an analyzer with wordDelimiterGraph"));
+        }
         let earlier = mappings.insert(name.non_empty_string()?, mapping);
         earlier.map_or(Ok(()), |_| Err(name.error("must be unique")))
     };

@@ -77,6 +77,12 @@ impl<'a> Binder<'a> {
                     };
                     clauses = clauses.max(words.len());
                     if let Some(synonyms) = synonyms {
+                        if concatenates {
+                            let path = &field.scorer.path;
+                            return Err(invalid(format!(
+                                "synonyms cannot apply to '{path}', which is searched with wordDelimiterGraph"
+                            )));
+                        }
                         let choices = synonyms.choices(&words, |work| self.corpus.poll(work))?;
                         let (plan, count) = self.choices(field, choices, mode)?;
                         plans.extend(plan);
@@ -121,8 +127,20 @@ impl<'a> Binder<'a> {
         mode: TextMode,
     ) -> Result<Plan<'a>> {
         let mut bind = |spellings: &Spellings| {
+            let Some(all) = spellings.all() else {
+                let TextMode::Phrase { slop: 0 } = mode else {
+                    return Err(too_many_clauses());
+                };
+                let (words, lasts) = spellings.unzip();
+                let (slots, scorer, _) = self.slots(field, &words)?;
+                return Ok(Plan::SpelledPhrase {
+                    slots,
+                    lasts,
+                    scorer,
+                });
+            };
             let mut plans = Vec::new();
-            for words in spellings.all() {
+            for words in all {
                 plans.extend(match mode {
                     TextMode::Phrase { slop } if is_phrase(&words) => {
                         self.phrase(field, &words, slop)?

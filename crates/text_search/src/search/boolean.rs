@@ -139,7 +139,9 @@ impl Evaluator<'_> {
             Plan::All => self.rows.len(),
             Plan::Term(slot, _) => length(slot),
             Plan::Phrase { slots, .. } => slots.iter().map(length).min().unwrap_or(0),
-            Plan::Span { slots, .. } => slots.iter().map(length).sum(),
+            Plan::Span { slots, .. } | Plan::SpelledPhrase { slots, .. } => {
+                slots.iter().map(length).sum()
+            }
             Plan::Rows(sets) => sets[self.part].counts().map(|it| self.share_of(it)).sum(),
             Plan::Values {
                 columns, ranges, ..

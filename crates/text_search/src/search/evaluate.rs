@@ -92,6 +92,14 @@ impl<'a> Evaluator<'a> {
                 let found = self.phrase(slots, *slop, scorer, within, floor)?;
                 found.iter().map(|it| it.scored(scorer)).collect()
             }
+            Plan::SpelledPhrase {
+                slots,
+                lasts,
+                scorer,
+            } => {
+                let found = self.spelled_phrase(slots, lasts, scorer, within)?;
+                found.iter().map(|it| it.scored(scorer)).collect()
+            }
             Plan::Span {
                 slots,
                 span,

@@ -51,6 +51,18 @@ fn explain_at(
             scorer,
             evaluator.phrase(slots, *slop, scorer, within, 0.0)?.pop(),
         ),
+        Plan::SpelledPhrase {
+            slots,
+            lasts,
+            scorer,
+        } => bm25(
+            score,
+            slots,
+            scorer,
+            evaluator
+                .spelled_phrase(slots, lasts, scorer, within)?
+                .pop(),
+        ),
         Plan::Span {
             slots,
             span,

@@ -19,6 +19,7 @@ mod pruning;
 mod ranking;
 mod row_set;
 mod selection;
+mod spelled_phrase;
 mod spellings;
 mod string_counts;
 mod union;

@@ -122,7 +122,7 @@ impl Evaluator<'_> {
     }
 
     /// The rows that have any of the terms.
-    fn with_any(
+    pub fn with_any(
         &self,
         slots: &[Slot<'_>],
         scorer: &Scorer,
@@ -136,7 +136,7 @@ impl Evaluator<'_> {
         Ok(union.finish(1))
     }
 
-    fn cursors<'s>(&self, slots: &[Slot<'s>]) -> impl Iterator<Item = Option<Cursor<'s>>> {
+    pub fn cursors<'s>(&self, slots: &[Slot<'s>]) -> impl Iterator<Item = Option<Cursor<'s>>> {
         slots
             .iter()
             .map(|it| Some(it.postings[self.part].as_ref()?.cursor()))

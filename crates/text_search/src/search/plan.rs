@@ -33,6 +33,12 @@ pub(super) enum Plan<'a> {
         slop: u32,
         scorer: Scorer,
     },
+    /// A phrase with too many spellings to enumerate.
+    SpelledPhrase {
+        slots: Vec<Slot<'a>>,
+        lasts: Vec<u32>,
+        scorer: Scorer,
+    },
     Span {
         slots: Vec<Slot<'a>>,
         span: &'a Span,

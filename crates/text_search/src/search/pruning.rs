@@ -169,7 +169,9 @@ impl Evaluator<'_> {
                     .map_or(0.0, |it| self.bound_of_term(it, scorer))
                     .into()
             }
-            Plan::Phrase { scorer, .. } | Plan::Span { scorer, .. } => scorer.weight().into(),
+            Plan::Phrase { scorer, .. }
+            | Plan::Span { scorer, .. }
+            | Plan::SpelledPhrase { scorer, .. } => scorer.weight().into(),
             Plan::Join(join) => self.bound_of_join(join)?,
             Plan::Nearest(_) => f32::MAX.into(),
             Plan::Boolean(it) => self.bound_of_sum(&it.must)? + self.bound_of_sum(&it.should)?,

@@ -3,10 +3,8 @@
 
 use std::ops::Range;
 
+use crate::query::CLAUSES_MAX;
 use crate::synonyms::Word;
-
-/// The spellings of a phrase multiply, so their words are limited to this multiple of its own.
-const GROWTH_MAX: usize = 16;
 
 /// Each word, with the position of the last part that it stands for.
 pub(super) struct Spellings(Vec<(Word, u32)>);
@@ -32,9 +30,13 @@ impl Spellings {
         Spellings(spanned.collect())
     }
 
-    /// Each way to read the query as consecutive words. If there are too many, only the query as
-    /// it is, which matches the same text.
-    pub fn all(&self) -> Vec<Vec<Word>> {
+    /// The words, and the last position of each.
+    pub fn unzip(&self) -> (Vec<Word>, Vec<u32>) {
+        self.0.iter().cloned().unzip()
+    }
+
+    /// Each way to read the query as consecutive words; `None` if they have too many words in all.
+    pub fn all(&self) -> Option<Vec<Vec<Word>>> {
         // A partial spelling, its next position, and how many positions its concatenations saved.
         let (mut open, mut complete, mut count) = (vec![(Vec::new(), 0, 0)], Vec::new(), 0);
         while let Some((spelling, next, saved)) = open.pop() {
@@ -45,8 +47,8 @@ impl Spellings {
                 .map(Vec::from_iter)
             else {
                 count += spelling.len();
-                if count > GROWTH_MAX * self.0.len() {
-                    return vec![self.0.iter().map(|it| it.0.clone()).collect()];
+                if count > CLAUSES_MAX {
+                    return None;
                 }
                 complete.push(spelling);
                 continue;
@@ -67,7 +69,7 @@ impl Spellings {
                 open.push((longer, last + 1, saved + last - first));
             }
         }
-        complete
+        Some(complete)
     }
 
     /// Splits the query where no word spans two positions.

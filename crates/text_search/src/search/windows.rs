@@ -67,7 +67,9 @@ impl Size {
         match plan {
             Plan::All => add_list(rows),
             Plan::Term(slot, _) => add_list(count(slot)),
-            Plan::Phrase { slots, .. } | Plan::Span { slots, .. } => {
+            Plan::Phrase { slots, .. }
+            | Plan::Span { slots, .. }
+            | Plan::SpelledPhrase { slots, .. } => {
                 slots.iter().map(count).for_each(add_list);
             }
             Plan::Rows(sets) => sets[part].counts().for_each(add_list),

@@ -173,7 +173,7 @@ impl<D: Disk> Examination<D> {
     /// The path and length of the segment in which the log ends; `None` if there is no segment.
     pub fn last_segment(&self) -> Option<(&Path, usize)> {
         let segment = self.tail.as_ref().or(self.waiting.as_ref())?;
-        Some((&segment.path, segment.bytes.len()))
+        Some((&segment.path, segment.len))
     }
 
     /// The torn batch that opening the log will truncate.
@@ -412,10 +412,13 @@ fn examine<D: Disk>(
     let mut sequences = sequences.to_vec();
     // If the last file is only preallocated, or its first write was torn, the segment before it is
     // the tail.
-    let mut waiting = None;
+    let (mut waiting, mut spare) = (None, Vec::new());
     if let Some(last) = sequences.last() {
-        let segment = Segment::read(&disk, dir, *last)?;
-        if !segment.is_begun() {
+        let mut segment = Segment::read(&disk, dir, *last)?;
+        if segment.is_begun() {
+            spare = segment.bytes;
+        } else {
+            spare = segment.release_if_unused();
             waiting = Some(segment);
             sequences.pop();
         }
@@ -429,7 +432,9 @@ fn examine<D: Disk>(
         {
             replay.damaged(missing(dir, before.sequence + 1, sequence));
         }
-        let buffer = tail.take().map_or_else(Vec::new, |before| before.bytes);
+        let buffer = tail
+            .take()
+            .map_or_else(|| std::mem::take(&mut spare), |before| before.bytes);
         let segment = Segment::read_into(&disk, dir, sequence, buffer)?;
         replay.segment(&segment, previous.as_ref())?;
         previous = Some((segment.path.clone(), replay.offset));

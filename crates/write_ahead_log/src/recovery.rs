@@ -73,13 +73,13 @@ pub(crate) fn settle<D: Disk>(
         },
         tail: found.tail.map(|segment| Tail {
             sequence: segment.sequence,
-            len: segment.bytes.len() as u64,
+            len: segment.len as u64,
             file: segment.file,
             offset: found.offset as u64,
         }),
         prepared: found.waiting.map(|segment| PreparedSegment {
             sequence: segment.sequence,
-            len: segment.bytes.len() as u64,
+            len: segment.len as u64,
             file: segment.file,
         }),
         next_batch: found.next_batch,

@@ -15,12 +15,16 @@ use crate::{Damage, WalError};
 
 /// The number of zeros written at a truncation point.
 pub(crate) const ERASE_BYTES: usize = 4096;
+/// The bytes that are tested for magic numbers without a branch, so that the test is vectorized.
+const STRIDE_BYTES: usize = 64 * BATCH_ALIGNMENT;
 
 /// A segment in memory.
 pub(crate) struct Segment<F: ?Sized> {
     pub sequence: u64,
     pub path: PathBuf,
     pub file: Arc<F>,
+    /// The length of the file, which exceeds that of `bytes` after [`Segment::release_if_unused`].
+    pub len: usize,
     pub bytes: Vec<u8>,
 }
 
@@ -65,7 +69,12 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         mut bytes: Vec<u8>,
     ) -> Result<Self, WalError> {
         let len = file.len().map_err(WalError::io("measure", &path))?;
-        bytes.resize(usize::try_from(len).expect("a segment fits memory"), 0);
+        let len = usize::try_from(len).expect("a segment fits memory");
+        if bytes.capacity() < len {
+            // Fresh pages are zero already.
+            bytes = vec![0; len];
+        }
+        bytes.resize(len, 0);
         let count = file
             .read_at(&mut bytes, 0)
             .map_err(WalError::io("read", &path))?;
@@ -74,6 +83,7 @@ impl<F: DiskFile + ?Sized> Segment<F> {
             sequence,
             path,
             file,
+            len: count,
             bytes,
         })
     }
@@ -117,8 +127,16 @@ impl<F: DiskFile + ?Sized> Segment<F> {
     /// Searches from `offset` for proof that batch `number` was synced: a later batch or a sync
     /// marker. Returns the offset and a description of the proof.
     pub fn proof_of_sync(&self, offset: usize, number: u64) -> Option<(usize, &'static str)> {
-        let mut offsets =
-            (offset.next_multiple_of(BATCH_ALIGNMENT)..self.bytes.len()).step_by(BATCH_ALIGNMENT);
+        let start = offset.next_multiple_of(BATCH_ALIGNMENT);
+        let strides = (start..)
+            .step_by(STRIDE_BYTES)
+            .zip(self.bytes.get(start..)?.chunks(STRIDE_BYTES));
+        let mut offsets = strides
+            .filter(|(_, bytes)| {
+                let (words, _) = bytes.as_chunks::<BATCH_ALIGNMENT>();
+                words.iter().fold(false, |any, it| any | has_magic(it))
+            })
+            .flat_map(|(at, bytes)| (at..at + bytes.len()).step_by(BATCH_ALIGNMENT));
         let seed = self.seed();
         offsets.find_map(|at| {
             let bytes = &self.bytes[at..];
@@ -132,6 +150,15 @@ impl<F: DiskFile + ?Sized> Segment<F> {
                 .is_some_and(|mark| mark.number >= number)
                 .then_some((at, "its sync marker exists"))
         })
+    }
+
+    /// If the segment has no batch or sync marker, keeps only its beginning and returns the buffer.
+    pub fn release_if_unused(&mut self) -> Vec<u8> {
+        if self.len < ERASE_BYTES || self.header().is_some() || self.proof_of_sync(0, 0).is_some() {
+            return Vec::new();
+        }
+        let beginning = self.bytes[..ERASE_BYTES].to_vec();
+        std::mem::replace(&mut self.bytes, beginning)
     }
 
     pub fn damage(&self, offset: usize, detail: String) -> Damage {

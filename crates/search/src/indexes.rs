@@ -32,6 +32,8 @@ pub struct SearchIndexes {
     /// The memory of all builders, and the size at which they are finished.
     pub(crate) analysis_bytes: AtomicU64,
     pub(crate) analysis_bytes_max: AtomicU64,
+    /// The memory of the hits of all cursors.
+    pub(crate) page_bytes: AtomicU64,
     /// A document is analyzed as a whole, for which it may take the memory of the whole member.
     pub(crate) document_bytes_max: usize,
     /// Searches take turns to analyze large documents, and whole collections.
@@ -61,6 +63,7 @@ impl SearchIndexes {
             store: Store::new(directory, memory_bytes_max),
             memory_bytes_max,
             analysis_bytes: AtomicU64::new(0),
+            page_bytes: AtomicU64::new(0),
             analysis_bytes_max: AtomicU64::new(0),
             document_bytes_max: Builder::BYTES_MAX / 4 * 3,
             large_analysis: Mutex::default(),

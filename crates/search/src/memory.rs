@@ -1,7 +1,8 @@
-//! Divides the memory limit. Graphs, backlogs and small segments take what they need; analysis gets
-//! a share of the rest, and the cache what then remains.
+//! Divides the memory limit. Graphs, backlogs, small segments, synonyms and the pages of cursors take
+//! what they need; analysis gets a share of the rest, and the cache what then remains.
 //!
-//! When the graphs do not fit, one is rebuilt without its garbage if that suffices. Otherwise the
+//! One-bit codes make a search read more documents, so `quantization: "binary"` takes effect only once
+//! the indexes no longer all fit in memory. When the graphs do not fit, one is rebuilt without its garbage if that suffices. Otherwise the
 //! largest switches to one-bit codes, and failing that to segments.
 
 use std::sync::Arc;
@@ -18,6 +19,9 @@ const CACHE_SHARE: u64 = 4;
 const ANALYSIS_SHARE: u64 = 3;
 /// More would make a step, and so the life of its snapshot, long.
 const ANALYSIS_BYTES_MAX: u64 = 96 << 20;
+/// The cache follows the growth of pages in this many steps.
+const PAGE_STEPS: u64 = 64;
+const PAGE_STEP_BYTES_MIN: u64 = 256 << 10;
 
 /// The memory of builders, which is released on drop.
 pub(crate) struct Analysis<'a> {
@@ -39,6 +43,35 @@ impl Analysis<'_> {
 impl Drop for Analysis<'_> {
     fn drop(&mut self) {
         self.indexes.analysis_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// The memory of a cursor's hits, which the cache leaves free until this is dropped.
+pub(crate) struct Page {
+    indexes: Arc<SearchIndexes>,
+    bytes: u64,
+}
+
+impl Page {
+    pub fn new(indexes: Arc<SearchIndexes>) -> Page {
+        Page { indexes, bytes: 0 }
+    }
+
+    pub fn resize(&mut self, bytes: usize) {
+        let change = (bytes as u64).wrapping_sub(std::mem::replace(&mut self.bytes, bytes as u64));
+        let before = self.indexes.page_bytes.fetch_add(change, Relaxed);
+        // Most searches are too small to be worth the locks.
+        let step = PAGE_STEP_BYTES_MIN.max(self.indexes.memory_bytes_max / PAGE_STEPS);
+        if before.wrapping_add(change) / step > before / step {
+            self.indexes.divide_memory(0);
+        }
+    }
+}
+
+impl Drop for Page {
+    fn drop(&mut self) {
+        // The indexer's next step returns the memory to the cache.
+        self.resize(0);
     }
 }
 
@@ -68,7 +101,10 @@ impl SearchIndexes {
 
     /// Sets the limits of analysis and the cache, leaving `reserved_bytes` free.
     pub(crate) fn divide_memory(&self, reserved_bytes: u64) {
-        let free = self.free_memory_bytes().saturating_sub(reserved_bytes);
+        let held = self.page_bytes.load(Relaxed) + self.synonyms.memory_bytes();
+        let free = self
+            .free_memory_bytes()
+            .saturating_sub(reserved_bytes + held);
         let free = free.max(self.memory_bytes_max / SPARE_SHARE);
         let analysis = ANALYSIS_BYTES_MAX.min(free / ANALYSIS_SHARE);
         self.analysis_bytes_max.store(analysis, Relaxed);
@@ -94,7 +130,9 @@ impl SearchIndexes {
     /// Reduces one graph if they do not fit. The caller must hold no lock.
     pub(crate) fn enforce_memory_limit(&self) {
         let room = self.room_for_graphs();
-        if room < 0 {
+        if let Some(index) = self.due_for_binary_codes() {
+            self.reduce(&index);
+        } else if room < 0 {
             let indexes = Vec::from_iter(self.registry.lock().indexes().cloned());
             let garbage: u64 = indexes.iter().map(|it| it.garbage_bytes()).sum();
             if garbage > room.unsigned_abs() + self.memory_bytes_max / SPARE_SHARE {
@@ -113,6 +151,23 @@ impl SearchIndexes {
             }
         }
         self.divide_memory(0);
+    }
+
+    /// The largest graph that requests one-bit codes, if the live data of all indexes does not fit.
+    fn due_for_binary_codes(&self) -> Option<Arc<Index>> {
+        let indexes = Vec::from_iter(self.registry.lock().indexes().cloned());
+        let bytes = |it: &Arc<Index>| {
+            let all =
+                it.gauges.contents_bytes.load(Relaxed) + it.gauges.segment_file_bytes.load(Relaxed);
+            all.saturating_sub(it.garbage_bytes())
+        };
+        let limit = self.memory_bytes_max - self.memory_bytes_max / SPARE_SHARE;
+        (indexes.iter().map(bytes).sum::<u64>() > limit).then_some(())?;
+        let requests = |it: &Arc<Index>| match it.contents() {
+            Contents::Graph(graph) => graph.read_recursive().vectors.requests_shrinking(),
+            Contents::Segments(_) => false,
+        };
+        indexes.into_iter().filter(requests).max_by_key(bytes)
     }
 
     fn rebuild(&self, index: &Index) {

@@ -9,9 +9,6 @@ use crate::vectors::{Encoded, Kind, Measure, Probe, Vectors};
 use crate::{DIMENSIONS_MAX, Options, Vector};
 use std::sync::Mutex;
 
-/// The size at which [`Options::is_binary`] takes effect. The vectors so far show where the data lie.
-const BINARY_NODES_MIN: u32 = 1000;
-
 /// An HNSW graph of vectors. The first inserted vector determines their element type.
 ///
 /// The caller must check types and lengths. A vector of another type is treated as the zero vector,
@@ -98,11 +95,7 @@ impl Graph {
             assert!(is_stored, "a new plan has the current form");
             place
         };
-        let node = self.link(place);
-        if self.options.is_binary && self.len() == BINARY_NODES_MIN {
-            self.shrink(&|| false);
-        }
-        node
+        self.link(place)
     }
 
     pub(crate) fn unlinked(options: Options, vectors: Vectors) -> Graph {

@@ -67,8 +67,6 @@ pub struct Options {
     pub max_edges: usize,
     /// HNSW's `efConstruction`: the number of candidates for the edges of a new node.
     pub edge_candidates: usize,
-    /// Whether the graph calls [`Graph::shrink`] by itself, once it has 1,000 nodes.
-    pub is_binary: bool,
 }
 
 /// How many results to request from [`Graph::search`] so that, despite int8 quantization, they

@@ -6,7 +6,7 @@
 //!
 //! | Form | Index |
 //! |---|---|
-//! | `scalar` (the default), `binary` | a graph with that quantization |
+//! | `scalar` (the default), `binary` | a graph with int8 codes, or with one-bit codes from 1,000 vectors on |
 //! | `shrunk` | the graph of the form before, after `Index::shrink` |
 //! | `segments` | four segments in memory |
 //! | `files` | those segments in files beside `BASE`, with a cache of a tenth of their size |
@@ -68,9 +68,12 @@ fn main() -> Result<()> {
             ("scalar" | "binary", _) => {
                 definition = define(name)?;
                 let mut index = Index::new(definition.clone());
-                documents
-                    .iter()
-                    .for_each(|it| index.insert(index.prepare(it)));
+                for (number, document) in (1..).zip(&documents) {
+                    index.insert(index.prepare(document));
+                    if number == 1_000 && index.requests_shrinking() {
+                        index.shrink(&|| false);
+                    }
+                }
                 Form::Graph(index)
             }
             ("shrunk", Some(Form::Graph(mut index))) => {

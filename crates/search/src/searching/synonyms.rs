@@ -122,11 +122,22 @@ impl Search {
             entry,
             CACHE_BYTES_MIN.max(self.indexes.memory_bytes_max / CACHE_SHARE),
         );
+        self.indexes.divide_memory(0);
         Ok(synonyms)
     }
 }
 
 impl SynonymCache {
+    /// The memory of the entries, after those of dropped indexes have been freed.
+    pub fn memory_bytes(&self) -> u64 {
+        let mut entries = self.entries.lock();
+        entries.retain(|it| it.definition.strong_count() > 0);
+        entries
+            .iter()
+            .map(|it| it.synonyms.memory_bytes() as u64)
+            .sum()
+    }
+
     /// Notes `stamp` in the entry that it finds.
     fn find(
         &self,

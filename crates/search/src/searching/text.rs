@@ -15,6 +15,7 @@ use super::snapshot_segments::SnapshotSegments;
 use super::{Search, nearest, no_results};
 use crate::definition::Mapping;
 use crate::documents::{Key, parsed};
+use crate::memory::Page;
 
 /// The number of hits computed initially when there is no `$limit`. The search is repeated for the
 /// following hits only if the client reads further.
@@ -74,6 +75,7 @@ pub(super) fn run(
         found_hits: 0,
         hit_bytes: HIT_BYTES,
         memory,
+        page: Page::new(search.indexes.clone()),
         search,
         query,
         nearest,
@@ -108,6 +110,7 @@ struct Rows {
     /// The estimated peak memory of one hit of the next page.
     hit_bytes: usize,
     memory: MemoryShare,
+    page: Page,
     wants_sequence_tokens: bool,
 }
 
@@ -124,6 +127,7 @@ impl Rows {
         let bytes = Some(slots_bytes + owned_bytes).filter(|it| *it > FREE_PAGE_BYTES_MAX);
         let keys_bytes: usize = hits.iter().map(|it| it.key.len()).sum();
         self.memory.insist(bytes.map_or(0, |it| it + keys_bytes));
+        self.page.resize(slots_bytes + owned_bytes + keys_bytes);
         let key_bytes = last.as_ref().map_or(0, Position::bytes);
         self.hit_bytes = HIT_BYTES + key_bytes + (keys_bytes + 2 * owned_bytes) / hits.len().max(1);
         self.after = last.filter(|_| hits.len() == wanted);

@@ -24,6 +24,13 @@ impl Graph {
         matches!(self.vectors, Vectors::Binary(_))
     }
 
+    /// Whether [`Graph::shrink`] would gain enough.
+    pub fn can_shrink(&self) -> bool {
+        matches!(&self.vectors, Vectors::Scalar(old) if old.kind != Kind::Bits)
+            && self.options.dimensions >= DIMENSIONS_MIN
+            && self.len() >= SAMPLE
+    }
+
     /// Converts int8 codes to one-bit codes, releasing the former as it goes. Returns false and
     /// changes nothing if there is too little to gain, or if `stop` returned true.
     ///
@@ -32,8 +39,7 @@ impl Graph {
         let Vectors::Scalar(old) = &self.vectors else {
             return false;
         };
-        if old.kind == Kind::Bits || self.options.dimensions < DIMENSIONS_MIN || self.len() < SAMPLE
-        {
+        if !self.can_shrink() {
             return false;
         }
         let mut new = Binary::new(old.kind, self.options.similarity, space_of(old));

@@ -71,7 +71,6 @@ fn options(similarity: Similarity, vector: &Vector) -> Options {
         similarity,
         max_edges: 12,
         edge_candidates: 48,
-        is_binary: false,
     }
 }
 

@@ -54,6 +54,8 @@ pub struct VectorField {
     pub graph: vector_index::Options,
     /// `indexingMethod: "flat"`: a query compares all vectors.
     pub is_flat: bool,
+    /// `quantization: "binary"`: this field is the first to get one-bit codes.
+    pub is_binary: bool,
 }
 
 #[derive(Debug)]
@@ -228,9 +230,9 @@ impl VectorField {
             similarity,
             max_edges: max_edges as usize,
             edge_candidates: edge_candidates as usize,
-            is_binary,
         };
         Ok(VectorField {
+            is_binary,
             path,
             graph,
             is_flat,

@@ -210,8 +210,28 @@ impl Index {
     /// Converts int8 codes to one-bit codes in place, for this and all later documents. Numbers and
     /// prepared documents stay valid. Returns whether any graph was converted: those of bit vectors,
     /// or with fewer than 128 dimensions or 256 vectors, are not, nor any once `stop` returns true.
+    /// While fields have [requested it](Index::requests_shrinking), only those are converted.
     pub fn shrink(&mut self, stop: &dyn Fn() -> bool) -> bool {
-        (self.graphs.iter_mut()).fold(false, |any, graph| any | graph.shrink(stop))
+        let takes_all = !self.requests_shrinking();
+        let fields = self
+            .graphs
+            .chunks_mut(ELEMENT_TYPES)
+            .zip(&self.definition.vectors);
+        let graphs = fields
+            .filter(|it| takes_all || it.1.is_binary)
+            .flat_map(|it| it.0);
+        graphs.fold(false, |any, graph| any | graph.shrink(stop))
+    }
+
+    /// Whether a field with `quantization: "binary"` has int8 codes that can be converted.
+    pub fn requests_shrinking(&self) -> bool {
+        let mut fields = self
+            .graphs
+            .chunks(ELEMENT_TYPES)
+            .zip(&self.definition.vectors);
+        fields.any(|(graphs, field)| {
+            field.is_binary && graphs.iter().any(|it| it.nodes().can_shrink())
+        })
     }
 
     /// An estimate of the allocated memory, in time proportional to the number of fields.

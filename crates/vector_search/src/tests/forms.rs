@@ -70,7 +70,9 @@ fn a_binary_vector_of_384_dimensions_takes_215_bytes() {
         (allocated.bytes_max as usize) < before / 25,
         "{allocated:?}"
     );
-    for mut index in [build("binary"), shrunk] {
+    let mut requested = build("binary");
+    assert!(requested.requests_shrinking() && requested.shrink(&|| false));
+    for mut index in [requested, shrunk] {
         assert!(!index.shrink(&|| false));
         let bytes = index.memory_bytes() / COUNT;
         assert!(bytes <= 215, "{bytes}");

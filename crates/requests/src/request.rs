@@ -472,6 +472,12 @@ impl<'a> Request<'a> {
         self.typed(name, values::documents)
     }
 
+    /// The fields of the body.
+    #[inline]
+    pub fn fields(&self) -> impl Iterator<Item = (&'a str, RawBsonRef<'a>)> {
+        self.fields.iter().copied()
+    }
+
     /// Parses a field. As in MongoDB, a type error refers to the field as `command.field`.
     fn typed<T>(
         &self,

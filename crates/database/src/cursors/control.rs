@@ -38,6 +38,7 @@ pub struct Control {
     waited_micros: AtomicU64,
     /// The command that opened the cursor, if profiling was enabled for its database then.
     origin: OnceLock<Box<Document>>,
+    shape: Mutex<Option<(u64, [u64; 4])>>,
 }
 
 impl Control {
@@ -59,6 +60,7 @@ impl Control {
             waits: AtomicBool::new(false),
             waited_micros: AtomicU64::new(0),
             origin: OnceLock::new(),
+            shape: Mutex::new(None),
         })
     }
 
@@ -168,6 +170,16 @@ impl Control {
     /// The command that opened the cursor, if it was recorded.
     pub fn origin(&self) -> Option<&Document> {
         self.origin.get().map(|command| &**command)
+    }
+
+    /// Records the hash of a cursor's query shape, and the work of its batches so far.
+    pub fn remember_shape(&self, hash: u64, work: [u64; 4]) {
+        *self.shape.lock() = Some((hash, work));
+    }
+
+    /// See [`Control::remember_shape`].
+    pub fn shape(&self) -> Option<(u64, [u64; 4])> {
+        *self.shape.lock()
     }
 
     /// The numbers of index keys and documents examined.

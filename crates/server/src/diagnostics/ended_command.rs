@@ -27,6 +27,7 @@ pub(crate) struct EndedCommand<'a> {
     pub reply: &'a [u8],
     /// The size of the large rows that are sent in place of empty ones in `reply`.
     pub omitted_bytes: usize,
+    pub has_open_cursor: bool,
 }
 
 impl EndedCommand<'_> {

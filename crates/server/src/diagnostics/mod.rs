@@ -17,9 +17,11 @@ pub(crate) mod memory_use;
 pub(crate) mod mixed_auth;
 pub(crate) mod operation;
 pub(crate) mod profiler;
+mod query_shapes;
 pub(crate) mod slow_log;
 pub(crate) mod space_report;
 pub(crate) mod work_totals;
+pub(crate) mod workload;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,6 +52,9 @@ pub(crate) struct Diagnostics {
     pub operations: operation::Operations,
     pub slow_log: slow_log::SlowLog,
     pub profiler: profiler::Profiler,
+    pub query_statistics: query_statistics::QueryStatistics,
+    /// Held while index advice is computed, which bounds the memory of its samples.
+    pub advising: tokio::sync::Mutex<()>,
     pub latencies: latencies::Latencies,
     pub activity: activity::Activity,
     pub elections: elections::Elections,
@@ -76,6 +81,8 @@ impl Diagnostics {
             operations: Default::default(),
             slow_log: slow_log::SlowLog::new(settings.slow_ms, log.clone()),
             profiler: Default::default(),
+            query_statistics: Default::default(),
+            advising: Default::default(),
             latencies: Default::default(),
             activity: Default::default(),
             elections: Default::default(),
@@ -117,6 +124,7 @@ impl Diagnostics {
     ) -> Result<Vec<u8>, String> {
         match kind {
             cluster_status::MEMBER_REPORT => cluster_status::answer_member(self),
+            workload::WORKLOAD => Ok(workload::answer(self, body)),
             transfer::CHANGES => transfer::answer(&self.node, body),
             cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
             activity::ACTIVITY => activity::answer(self, body),
@@ -137,11 +145,13 @@ impl Diagnostics {
                     app_name: operation.app_name.lock().clone(),
                 });
         }
+        let hash = query_shapes::note(&self.query_statistics, ended);
+        let shape = &|| self.query_statistics.summary(hash?);
         match self.profiler.rules_of(ended) {
             None => self
                 .slow_log
-                .note(ended, || self.slow_log.is_chosen(elapsed)),
-            Some(rules) => self.profiler.note(ended, &rules, &self.slow_log),
+                .note(ended, shape, || self.slow_log.is_chosen(elapsed)),
+            Some(rules) => self.profiler.note(ended, shape, &rules, &self.slow_log),
         }
         let kind = self.latencies.note(ended.command, ended.request, elapsed);
         self.activity.note(kind, elapsed);

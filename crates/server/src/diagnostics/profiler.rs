@@ -213,7 +213,13 @@ impl Profiler {
     }
 
     /// Profiles and logs a command according to its database's settings.
-    pub(crate) fn note(&self, ended: &EndedCommand<'_>, rules: &Rules, log: &SlowLog) {
+    pub(crate) fn note(
+        &self,
+        ended: &EndedCommand<'_>,
+        shape: &dyn Fn() -> Option<String>,
+        rules: &Rules,
+        log: &SlowLog,
+    ) {
         let mut described = None;
         let is_chosen = match &rules.filter {
             Some(filter) => {
@@ -226,7 +232,7 @@ impl Profiler {
             }
             None => log.is_chosen(ended.elapsed),
         };
-        log.note(ended, || is_chosen);
+        log.note(ended, shape, || is_chosen);
         let is_wanted = match rules.level {
             Level::Off => false,
             Level::Slow => is_chosen,

@@ -112,9 +112,14 @@ impl SlowLog {
     }
 
     /// Logs a command if `is_chosen` returns true, or if the log level is debug.
-    pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
+    pub(crate) fn note(
+        &self,
+        ended: &EndedCommand<'_>,
+        shape: &dyn Fn() -> Option<String>,
+        is_chosen: impl FnOnce() -> bool,
+    ) {
         if self.should_log(Part::Command, is_chosen)
-            && let Some(line) = self.write(|| line(ended))
+            && let Some(line) = self.write(|| line(ended, shape()))
             && !ended.command.class.is_polled()
         {
             self.latest.keep(&line);
@@ -146,7 +151,7 @@ impl SlowLog {
     }
 }
 
-fn line(ended: &EndedCommand<'_>) -> Document {
+fn line(ended: &EndedCommand<'_>, shape: Option<String>) -> Document {
     let operation = ended.operation;
     let mut about = doc! {
         "type": "command",
@@ -156,6 +161,9 @@ fn line(ended: &EndedCommand<'_>) -> Document {
     };
     if let Some(app_name) = &*operation.app_name.lock() {
         about.insert("appName", app_name.as_str());
+    }
+    if let Some(shape) = shape {
+        about.insert("queryShape", shape);
     }
     ended.add_counts(&mut about);
     ended.add_error(&mut about);

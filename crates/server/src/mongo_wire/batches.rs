@@ -273,6 +273,7 @@ pub(crate) async fn next(
     Ok(Answer {
         reservation,
         shared_rows: capacity.shared_rows,
+        has_more: more,
         repeat: (more && invocation.request.exhaust_allowed).then_some(id),
         ..Answer::from(fields)
     })

@@ -275,6 +275,9 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     } else {
         await_write_concern(command, &invocation, context.part, &outcome, injected).await
     };
+    let has_open_cursor = outcome
+        .as_ref()
+        .is_ok_and(|it| it.opened_cursor.is_some() || it.has_more);
     let (reply, failure) = match outcome {
         Ok(mut answer) => {
             context.written = invocation.context.write.last_index();
@@ -290,7 +293,14 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         }
     };
     if !is_denied {
-        record(command, &invocation, began, failure.as_ref(), &reply);
+        record(
+            command,
+            &invocation,
+            began,
+            failure.as_ref(),
+            &reply,
+            has_open_cursor,
+        );
     }
     match cut.close {
         true => closing(server, &context),
@@ -466,6 +476,7 @@ fn record(
     began: Instant,
     failure: Option<&Failure>,
     reply: &Reply,
+    has_open_cursor: bool,
 ) {
     let (server, session) = (invocation.server, invocation.session);
     // Skip handshakes, which may wait on purpose and would look slow. Also skip commands that
@@ -481,6 +492,7 @@ fn record(
             elapsed: began.elapsed().saturating_sub(session.operation.waited()),
             failure,
             reply: &reply.body,
+            has_open_cursor,
             omitted_bytes: reply.shared_rows.added_bytes(),
         });
     }

@@ -89,6 +89,8 @@ pub(crate) struct Answer {
     pub repeat: Option<i64>,
     /// The cursor that this command has left open.
     pub opened_cursor: Option<i64>,
+    /// Whether the cursor of a `getMore` stays open.
+    pub has_more: bool,
     /// Whether a command that usually only reads has written, so that its write concern applies.
     pub wrote: bool,
     /// Whether the connection is closed without a reply.
@@ -104,6 +106,7 @@ impl From<DocumentWriter> for Answer {
             stream: None,
             repeat: None,
             opened_cursor: None,
+            has_more: false,
             wrote: false,
             closes: false,
         }

@@ -139,8 +139,13 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "query_statistics",
+        &["document", "query", "query_language", "state_machine"],
+    ),
+    (
         "server",
         &[
+            "query_statistics",
             "requests",
             "database",
             "wire_protocol",

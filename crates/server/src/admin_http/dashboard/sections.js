@@ -148,6 +148,7 @@ export function slow({ slow: all, now_ms: now }) {
     ['max', (one) => took(one.longest_ms), 'number'],
     ['command', (one) => (one.error_code ? `${one.command}, error ${one.error_code}` : one.command)],
     ['collection', (one) => one.namespace, 'long'],
+    ['shape', (one) => one.shape ?? '', 'long plan'],
     ['plan', (one) => one.plan ?? '', 'long plan'],
     ['keys examined', (one) => known(one.keys_examined), 'number'],
     ['docs examined', (one) => known(one.documents_examined), 'number'],

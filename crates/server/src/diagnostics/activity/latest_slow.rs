@@ -1,5 +1,5 @@
 //! Recent slow commands for the dashboard: their slow log entries without the command bodies, which
-//! contain document values. Commands with the same name, namespace, plan and error code are merged.
+//! contain document values. Commands with the same name, namespace, shape, plan and error code are merged.
 
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ impl LatestSlow {
 }
 
 fn is_alike(one: &SlowCommand, other: &SlowCommand) -> bool {
-    let kind = |it: &SlowCommand| (it.error_code, it.plan.clone());
+    let kind = |it: &SlowCommand| (it.error_code, it.plan.clone(), it.shape.clone());
     one.command == other.command && one.namespace == other.namespace && kind(one) == kind(other)
 }
 
@@ -62,6 +62,7 @@ fn command(line: &Document) -> Option<SlowCommand> {
         took_ms: number("durationMillis")?,
         times: 1,
         longest_ms: number("durationMillis")?,
+        shape: text("queryShape"),
         plan: text("planSummary"),
         keys_examined: number("keysExamined"),
         documents_examined: number("docsExamined"),

@@ -100,6 +100,7 @@ pub(super) struct SlowCommand {
     pub times: i64,
     /// The duration of the slowest command in the group.
     pub longest_ms: i64,
+    pub shape: Option<String>,
     pub plan: Option<String>,
     pub keys_examined: Option<i64>,
     pub documents_examined: Option<i64>,

@@ -25,6 +25,7 @@ mod logins;
 mod monitoring;
 mod operations;
 mod query_memory;
+mod query_shapes;
 mod reference;
 mod restrictions;
 mod search_indexes;

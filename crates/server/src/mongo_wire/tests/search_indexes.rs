@@ -19,20 +19,20 @@ async fn run(client: &mut TestClient, mut command: Document) -> Document {
     client.command(&command).await
 }
 
-async fn succeed(client: &mut TestClient, command: Document) -> Document {
+pub(super) async fn succeed(client: &mut TestClient, command: Document) -> Document {
     let reply = run(client, command).await;
     assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{reply}");
     reply
 }
 
-fn documents(parent: &Document, field: &str) -> Vec<Document> {
+pub(super) fn documents(parent: &Document, field: &str) -> Vec<Document> {
     let values = parent.get_array(field).expect("an array").iter();
     values
         .map(|it| it.as_document().expect("a document").clone())
         .collect()
 }
 
-fn cursor(reply: &Document) -> &Document {
+pub(super) fn cursor(reply: &Document) -> &Document {
     reply.get_document("cursor").expect("a cursor")
 }
 

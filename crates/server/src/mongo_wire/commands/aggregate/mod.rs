@@ -4,6 +4,7 @@ mod cluster_catalog;
 mod index_stats;
 mod local_sessions;
 mod plan_cache_stats;
+mod query_stats;
 mod sources;
 
 use bson::raw::{RawBsonRef, RawDocument};

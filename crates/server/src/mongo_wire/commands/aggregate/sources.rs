@@ -8,7 +8,7 @@ use document::raw::{self, Element};
 use query::{QueryError, Row};
 use query_language::aggregation::{Pipeline, needs_database};
 
-use super::{cluster_catalog, index_stats, local_sessions, plan_cache_stats};
+use super::{cluster_catalog, index_stats, local_sessions, plan_cache_stats, query_stats};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::commands::{collection_stats, current_op, search_indexes};
 use crate::mongo_wire::invocation::Invocation;
@@ -33,6 +33,7 @@ enum Source {
     CurrentOp,
     LocalSessions,
     QuerySettings,
+    QueryStats,
 }
 
 impl Source {
@@ -46,6 +47,7 @@ impl Source {
             "$currentOp" => Source::CurrentOp,
             "$listLocalSessions" => Source::LocalSessions,
             "$querySettings" => Source::QuerySettings,
+            "$queryStats" => Source::QueryStats,
             _ => return None,
         })
     }
@@ -132,6 +134,7 @@ impl<'a> SourcePipeline<'a> {
             Source::ClusterCatalog => cluster_catalog::need(request.database),
             Source::LocalSessions => local_sessions::need(invocation, self.options),
             Source::QuerySettings => Need::cluster(actions!("querySettings")),
+            Source::QueryStats => Need::cluster(actions!("queryStatsRead")),
             // The stage restricts its rows to what the user may see.
             Source::CurrentOp => Need::LOGIN,
         };
@@ -153,6 +156,7 @@ impl<'a> SourcePipeline<'a> {
             Source::CurrentOp => current_op::rows(invocation, options)?,
             Source::LocalSessions => local_sessions::rows(invocation, options)?,
             Source::ClusterCatalog => cluster_catalog::rows(invocation, options).await?,
+            Source::QueryStats => query_stats::rows(invocation, options)?,
             Source::QuerySettings => query_settings(options)?,
             Source::SearchIndexes => search_indexes::rows(invocation, options).await?,
         };

@@ -1,0 +1,423 @@
+//! Index advice. A candidate is advised only if the planner chooses it for an example on a sample of
+//! the collection, and then examines much less. Nothing here changes the database.
+
+mod candidates;
+mod probe;
+mod sample;
+mod superfluous;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bson::{RawArrayBuf, RawBsonRef, RawDocumentBuf, rawdoc};
+use document::Collation;
+use document::path::Path;
+use document::raw::{self, DocumentWriter};
+use query::{AggregateRequest, FindRequest, Hint, Interrupt, QueryError};
+use query_language::Context;
+use state_machine::{CollectionEntry, Layout, Namespace, Snapshot};
+
+use self::candidates::{Conditions, Key, alternatives};
+use self::probe::{Probe, all_of, single};
+use self::sample::{Cost, DOCUMENTS_MAX, Sample, occurs};
+use self::superfluous::is_plain;
+pub use self::superfluous::{covering_index, only_serves_queries};
+use crate::store::{EXAMINED_MIN, Example};
+
+/// The number of reads that one request tries, those of the most expensive shapes first.
+const PROBES_MAX: usize = 64;
+/// An index must divide the work by this, to be worth its cost for writes.
+const GAIN_MIN: f64 = 2.0;
+/// A read that examines less of a random sample gets a sample of its own.
+const SAMPLED_MIN: u64 = 100;
+/// A sample of large documents reads about this much.
+const READ_BYTES: usize = 64 << 20;
+
+/// An index to create.
+#[derive(Debug, Default)]
+pub struct NewIndex {
+    /// Its collection.
+    pub collection: String,
+    /// Its key pattern.
+    pub key: RawDocumentBuf,
+    /// Its collation, unless that is the collection's.
+    pub collation: Option<RawDocumentBuf>,
+    /// The shapes that would use it.
+    pub hashes: Vec<u64>,
+    /// Their executions.
+    pub executions: u64,
+    /// The keys and documents that those examine in all, without and with the advised indexes.
+    pub examined: [f64; 2],
+    /// Their time so far, multiplied by the share of the work that is saved.
+    pub saved_micros: f64,
+}
+
+/// The state that advice is computed on.
+pub struct Advisor<'a> {
+    /// The data and its indexes.
+    pub state: &'a Snapshot,
+    /// The database of the examples.
+    pub database: &'a str,
+    /// The time, memory and spill space for queries.
+    pub context: &'a Context,
+    /// Stops the work.
+    pub interrupt: &'a Interrupt,
+}
+
+/// The measurements of one read.
+struct Trial<'a> {
+    advisor: &'a Advisor<'a>,
+    collection: &'a CollectionEntry,
+    probe: &'a Probe<'a>,
+    context: Context,
+    shared: &'a Sample,
+    own: Option<Sample>,
+}
+
+impl Advisor<'_> {
+    /// The indexes to create on the collections that `is_wanted`, the most useful first.
+    pub fn new_indexes(
+        &self,
+        mut examples: Vec<Example>,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<NewIndex>, QueryError> {
+        examples.sort_by_key(|it| Reverse(it.micros));
+        let stored = |name: &str| {
+            let collection = self.state.collection(&Namespace::new(self.database, name));
+            collection.filter(|it| it.layout != Layout::TimeSeries && is_wanted(name))
+        };
+        let is_open = |probe: &Probe<'_>| {
+            stored(&probe.collection).is_some()
+                && (!probe.joined.is_empty() || !alternatives(probe, &[]).is_empty())
+        };
+        let probes = examples
+            .iter()
+            .flat_map(|it| it.probes(self.state.catalog(), self.database));
+        let mut by_collection = BTreeMap::<_, Vec<_>>::new();
+        for probe in probes.filter(is_open).take(PROBES_MAX) {
+            by_collection
+                .entry(probe.collection.clone())
+                .or_default()
+                .push(probe);
+        }
+        let mut advised = Vec::new();
+        for (name, probes) in by_collection {
+            advised.extend(self.for_collection(stored(&name).expect("it has a probe"), probes)?);
+        }
+        // An interrupted trial looks like an index that does not help.
+        if let Some(reason) = self.interrupt.reason() {
+            return Err(QueryError::Interrupted(reason));
+        }
+        advised.sort_by(|a, b| b.saved_micros.total_cmp(&a.saved_micros));
+        Ok(advised)
+    }
+
+    fn for_collection(
+        &self,
+        collection: &CollectionEntry,
+        mut probes: Vec<Probe<'_>>,
+    ) -> Result<Vec<NewIndex>, QueryError> {
+        let specs = collection
+            .indexes
+            .iter()
+            .flat_map(|it| it.spec.as_bytes().iter().copied());
+        let text = Vec::from_iter(probes.iter().flat_map(Probe::text).chain(specs));
+        let shared = self.random_sample(collection, &text)?;
+        for probe in &mut probes {
+            probe.bind_joined(&shared);
+        }
+        let conditions = Vec::from_iter(probes.iter().map(|it| Conditions::of(&it.filters)));
+        // An index for many fields may also serve the reads with fewer.
+        probes.sort_by_cached_key(|it| {
+            Reverse(alternatives(it, &[]).iter().flatten().map(Vec::len).max())
+        });
+        let (mut specs, mut advised) = (Vec::new(), BTreeMap::<String, NewIndex>::new());
+        for probe in &probes {
+            let Some(context) = self.context_of(probe, collection) else {
+                continue;
+            };
+            let mut trial = Trial {
+                advisor: self,
+                collection,
+                probe,
+                context,
+                shared: &shared,
+                own: None,
+            };
+            let Some(before) = trial
+                .baseline(&text)
+                .filter(|it| it.estimated >= EXAMINED_MIN as f64)
+            else {
+                continue;
+            };
+            let after = trial.improve(&before, &mut specs, &conditions);
+            let is_new = |name: &str| {
+                specs
+                    .iter()
+                    .any(|it| it.get_str("name").is_ok_and(|it| it == name))
+            };
+            let used = Vec::from_iter(
+                after
+                    .indexes
+                    .iter()
+                    .filter(|it| is_gain(&before, &after) && is_new(&it.name)),
+            );
+            for index in &used {
+                let [own, default] = [&index.collation, &collection.collation]
+                    .map(|it| it.as_ref().map(Collation::document));
+                let entry = advised
+                    .entry(index.name.clone())
+                    .or_insert_with(|| NewIndex {
+                        collection: probe.collection.clone(),
+                        key: index.key.clone(),
+                        collation: (own != default).then(|| {
+                            own.map_or_else(|| rawdoc! { "locale": "simple" }, ToOwned::to_owned)
+                        }),
+                        ..NewIndex::default()
+                    });
+                entry.credit(
+                    probe.example,
+                    [before.estimated, after.estimated],
+                    used.len(),
+                );
+            }
+        }
+        Ok(advised.into_values().collect())
+    }
+
+    fn random_sample(
+        &self,
+        collection: &CollectionEntry,
+        text: &[u8],
+    ) -> Result<Sample, QueryError> {
+        let request = AggregateRequest {
+            namespace: collection.namespace.clone(),
+            pipeline: RawArrayBuf::from_iter([
+                rawdoc! { "$sample": { "size": sample_size(collection) as i64 } },
+            ]),
+            hint: None,
+            context: self.context.clone(),
+            interrupt: self.interrupt.clone(),
+        };
+        let mut sample = Sample::of(query::aggregate(self.state, request)?, text)?;
+        let documents = self
+            .state
+            .counts(&collection.namespace)
+            .unwrap_or_default()
+            .documents;
+        sample.scale = documents as f64 / sample.documents.len().max(1) as f64;
+        Ok(sample)
+    }
+
+    fn context_of(&self, probe: &Probe<'_>, collection: &CollectionEntry) -> Option<Context> {
+        let query = probe.example.query();
+        let collation = query
+            .collation
+            .map_or(Ok(collection.collation.clone()), Collation::parse)
+            .ok()?;
+        let context = self.context.clone().with_collation(collation);
+        match query.variables {
+            Some(variables) => context.with_let(variables).ok(),
+            None => Some(context),
+        }
+    }
+}
+
+impl Trial<'_> {
+    /// The cost with the existing indexes.
+    fn baseline(&mut self, text: &[u8]) -> Option<Cost> {
+        let cost = self.cost(&[]);
+        let is_too_coarse = |it: &&Cost| it.sampled < SAMPLED_MIN && self.shared.scale > 1.0;
+        let Some([index]) = cost
+            .as_ref()
+            .filter(is_too_coarse)
+            .map(|it| &it.indexes[..])
+        else {
+            return cost;
+        };
+        // Take the documents that the index finds.
+        let is_indexed = |filter: &&RawDocumentBuf| {
+            let conditions = Conditions::of(std::slice::from_ref(*filter));
+            index
+                .fields
+                .iter()
+                .any(|it| conditions.tests(it.0.as_str()))
+        };
+        let filters = Vec::from_iter(self.probe.filters.iter().filter(is_indexed).cloned());
+        if filters.is_empty()
+            || !self
+                .collection
+                .index(&index.name)
+                .is_some_and(|it| it.is_ready() && is_plain(it))
+        {
+            return cost;
+        }
+        let request = FindRequest {
+            limit: Some(sample_size(self.collection) as u64),
+            hint: Some(Hint::Name(index.name.clone())),
+            context: self.context.clone(),
+            interrupt: self.advisor.interrupt.clone(),
+            ..FindRequest::new(self.collection.namespace.clone(), all_of(&filters))
+        };
+        // The example's own error could quote its values or a document, so it is not reported.
+        self.own = query::find(self.advisor.state, request)
+            .and_then(|rows| Sample::of(rows, text))
+            .ok();
+        self.cost(&[])
+    }
+
+    /// Adds the best alternative to `advised`, if it gains enough. Returns the resulting cost.
+    fn improve(
+        &self,
+        before: &Cost,
+        advised: &mut Vec<RawDocumentBuf>,
+        others: &[Conditions],
+    ) -> Cost {
+        let current = (!advised.is_empty()).then(|| self.cost(advised)).flatten();
+        let (mut best, mut added) = (current.unwrap_or_else(|| before.clone()), Vec::new());
+        for keys in alternatives(self.probe, others) {
+            let specs = Vec::from_iter(
+                keys.iter()
+                    .map(|it| self.spec(it))
+                    .filter(|it| !advised.contains(it) && !self.exists(it)),
+            );
+            if best.estimated >= EXAMINED_MIN as f64
+                && !specs.is_empty()
+                && let Some(cost) = self.cost(&[&advised[..], &specs].concat())
+                && is_gain(&best, &cost)
+            {
+                (best, added) = (cost, specs);
+            }
+        }
+        added.retain(|spec| {
+            best.indexes
+                .iter()
+                .any(|it| spec.get_str("name").is_ok_and(|name| name == it.name))
+        });
+        advised.extend(added);
+        best
+    }
+
+    fn cost(&self, added: &[RawDocumentBuf]) -> Option<Cost> {
+        let text = self.probe.text();
+        // Building the others would only take time.
+        let may_serve = |spec: &&RawDocumentBuf| {
+            let mut fields = spec.get_document("key").into_iter().flat_map(raw::elements);
+            fields.any(|it| {
+                it.name == "_fts"
+                    || it.name == "$**"
+                    || occurs(document::path::split_first(it.name).0, &text)
+            })
+        };
+        let existing = self
+            .collection
+            .indexes
+            .iter()
+            .filter(|it| !it.is_primary_key() && !it.hidden);
+        let specs = Vec::from_iter(
+            existing
+                .map(|it| &it.spec)
+                .chain(added)
+                .filter(may_serve)
+                .map(|it| &**it),
+        );
+        self.own.as_ref().unwrap_or(self.shared).cost(
+            self.probe,
+            &specs,
+            &self.context,
+            self.advisor.interrupt,
+        )
+    }
+
+    fn spec(&self, key: &Key) -> RawDocumentBuf {
+        let mut out = DocumentWriter::new();
+        out.open_document("key");
+        key.iter()
+            .for_each(|(path, direction)| out.i32(path, *direction));
+        out.close();
+        self.context
+            .collation()
+            .inspect(|it| out.document("collation", it.document()));
+        let mut spec = out.finish();
+        spec.append(
+            bson::raw::cstr!("name"),
+            crate::hash_text(xxhash_rust::xxh3::xxh3_64(spec.as_bytes())),
+        );
+        spec
+    }
+
+    fn exists(&self, spec: &RawDocumentBuf) -> bool {
+        self.collection
+            .indexes
+            .iter()
+            .filter(|it| is_plain(it))
+            .any(|index| {
+                ["key", "collation"].iter().all(|it| {
+                    document::order::compare_missing_as_null(
+                        raw::field(spec, it),
+                        raw::field(&index.spec, it),
+                    )
+                    .is_eq()
+                })
+            })
+    }
+}
+
+impl Probe<'_> {
+    /// Bytes in which the name of every field that it reads occurs.
+    fn text(&self) -> Vec<u8> {
+        let consumer = match &self.consumer {
+            probe::Consumer::Any => &[],
+            probe::Consumer::Distinct(key) => key.as_bytes(),
+            probe::Consumer::Group(group) => group.as_bytes(),
+        };
+        let documents = self
+            .filters
+            .iter()
+            .chain(&self.sort)
+            .map(|it| it.as_bytes());
+        Vec::from_iter(
+            documents
+                .chain(self.joined.iter().map(String::as_bytes))
+                .chain([consumer]),
+        )
+        .concat()
+    }
+
+    /// Compares the joined fields with those of a sampled document.
+    fn bind_joined(&mut self, sample: &Sample) {
+        for path in self.joined.iter().map(Path::parse) {
+            let documents = sample.documents.iter().rev();
+            let value = documents
+                .flat_map(|it| path.values(it))
+                .flatten()
+                .find(|it| it.as_null().is_none());
+            let condition = single("$eq", value.unwrap_or(RawBsonRef::Null));
+            self.filters
+                .push(single(path.as_str(), RawBsonRef::Document(&condition)));
+        }
+    }
+}
+
+impl NewIndex {
+    fn credit(&mut self, example: &Example, [before, after]: [f64; 2], indexes: usize) {
+        if !self.hashes.contains(&example.hash) {
+            self.hashes.push(example.hash);
+            self.executions += example.executions;
+            self.examined[0] += before * example.executions as f64;
+            self.examined[1] += after * example.executions as f64;
+            self.saved_micros += example.micros as f64 * (1.0 - after / before) / indexes as f64;
+        }
+    }
+}
+
+fn sample_size(collection: &CollectionEntry) -> usize {
+    (READ_BYTES / collection.average_document_bytes().max(1))
+        .clamp(SAMPLED_MIN as usize, DOCUMENTS_MAX)
+}
+
+fn is_gain(before: &Cost, after: &Cost) -> bool {
+    after.estimated * GAIN_MIN <= before.estimated
+}

@@ -1,0 +1,57 @@
+//! The indexes that a collection could do without.
+
+use document::raw;
+use state_machine::{CollectionEntry, IndexEntry};
+
+use crate::query::whole;
+
+/// Whether only queries need the index: it enforces and expires nothing.
+pub fn only_serves_queries(index: &IndexEntry) -> bool {
+    index.is_ready()
+        && !index.is_id()
+        && !index.unique
+        && index.expire_after_seconds.is_none()
+        && raw::field(&index.spec, "prepareUnique").is_none()
+}
+
+/// An index that serves every query of `index`, and is not redundant itself.
+pub fn covering_index<'c>(
+    collection: &'c CollectionEntry,
+    index: &IndexEntry,
+) -> Option<&'c IndexEntry> {
+    let rank = |it: &IndexEntry| {
+        (
+            it.fields.len(),
+            !only_serves_queries(it),
+            std::cmp::Reverse(it.id),
+        )
+    };
+    let covers = |other: &&IndexEntry| {
+        let pairs = || index.fields.iter().zip(&other.fields);
+        rank(other) > rank(index)
+            && is_plain(other)
+            && other.is_ready()
+            && !other.hidden
+            && !other.is_id()
+            && (index.multikey || !other.multikey)
+            && raw::field(&index.spec, "collation") == raw::field(&other.spec, "collation")
+            && pairs().all(|(a, b)| a.0.as_str() == b.0.as_str())
+            && (pairs().all(|(a, b)| a.1 == b.1) || pairs().all(|(a, b)| a.1 != b.1))
+    };
+    (only_serves_queries(index) && is_plain(index)).then_some(())?;
+    collection
+        .indexes
+        .iter()
+        .map(|it| &**it)
+        .filter(covers)
+        .max_by_key(|it| rank(it))
+}
+
+/// Whether the index has the values of all documents, in order.
+pub(super) fn is_plain(index: &IndexEntry) -> bool {
+    !index.sparse
+        && index.partial.is_none()
+        && index.per_series.is_none()
+        && raw::elements(&index.key)
+            .all(|it| whole(it.value()).is_some() && !it.name.ends_with("$**"))
+}

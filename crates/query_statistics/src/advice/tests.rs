@@ -1,0 +1,131 @@
+//! The advice for typical queries of a shop.
+
+use bson::RawDocument;
+
+use super::*;
+
+fn state(count: i32, specs: &[RawDocumentBuf]) -> Snapshot {
+    let order = |id: i32| {
+        rawdoc! {
+            "_id": id, "customer": id % 101, "status": if id % 50 == 49 { "open" } else { "done" }, "created": id,
+            "total": id * 7 % 1_000, "tags": [id % 97, 200], "items": [{ "sku": id % 89 }], "email": format!("U{id}"),
+        }
+    };
+    let sample = Sample {
+        documents: (0..count).map(order).collect(),
+        scale: 1.0,
+    };
+    let specs = Vec::from_iter(specs.iter().map(|it| &**it));
+    sample
+        .indexed(
+            &Namespace::new("shop", "orders"),
+            &specs,
+            &Interrupt::never(),
+        )
+        .unwrap()
+}
+
+fn advise(state: &Snapshot, queries: &[RawDocumentBuf]) -> Vec<NewIndex> {
+    let examples = (0..).zip(queries.iter().cloned());
+    let examples = examples.map(|(hash, fields)| Example {
+        hash,
+        collection: "orders".into(),
+        fields,
+        executions: 1,
+        micros: 1_000,
+    });
+    let advisor = Advisor {
+        state,
+        database: "shop",
+        context: &Context::at(0, 1),
+        interrupt: &Interrupt::never(),
+    };
+    advisor.new_indexes(examples.collect(), &|_| true).unwrap()
+}
+
+fn keys(advice: &[NewIndex]) -> String {
+    let text = |key: &RawDocument| document::display::document(key).replace([' ', '{', '}'], "");
+    let mut keys = Vec::from_iter(advice.iter().map(|it| text(&it.key)));
+    keys.sort();
+    keys.join(" ")
+}
+
+#[test]
+#[rustfmt::skip]
+fn each_query_gets_the_index_that_serves_it_or_none() {
+    let state = state(600, &[]);
+    let correlated = rawdoc! { "$match": { "$expr": { "$eq": ["$customer", "$$id"] } } };
+    for (query, expected) in [
+        (rawdoc! { "filter": { "customer": 7 }, "sort": { "created": -1 }, "limit": 3 }, "customer:1,created:-1"),
+        (rawdoc! { "filter": { "total": { "$gt": 990 }, "status": "done" } }, "status:1,total:1"),
+        (rawdoc! { "filter": { "total": { "$gt": 990 } }, "sort": { "created": 1 } }, "total:1"),
+        (rawdoc! { "filter": { "total": { "$gt": 0 }, "created": { "$lt": 9 } } }, "created:1"),
+        (rawdoc! { "filter": { "status": "open" } }, "status:1"),
+        (rawdoc! { "filter": { "status": "done" } }, ""),
+        (rawdoc! { "filter": { "email": { "$regex": "^U59" } } }, "email:1"),
+        (rawdoc! { "filter": { "email": { "$regex": "59" } } }, ""),
+        (rawdoc! { "filter": { "$or": [{ "customer": 7 }, { "created": { "$lt": 9 } }] } }, "created:1 customer:1"),
+        (rawdoc! { "filter": { "items": { "$elemMatch": { "sku": 3 } }, "tags": 3 } }, "items.sku:1"),
+        (rawdoc! { "filter": { "$expr": { "$eq": ["$customer", "$$c"] } }, "let": { "c": 7 } }, "customer:1"),
+        (rawdoc! { "filter": { "$expr": { "$divide": [1, "$email"] }, "customer": 7 } }, ""),
+        (rawdoc! { "sort": { "total": -1 }, "limit": 10 }, "total:-1"),
+        (rawdoc! { "key": "status" }, "status:1"),
+        (rawdoc! { "pipeline": [{ "$set": { "customer": 7 } }, { "$match": { "customer": 7 } }] }, ""),
+        (rawdoc! { "pipeline": [{ "$lookup": { "from": "orders", "foreignField": "email" } }] }, "email:1"),
+        (rawdoc! { "pipeline": [{ "$lookup": { "from": "orders", "pipeline": [correlated] } }] }, "customer:1"),
+    ] {
+        assert_eq!(keys(&advise(&state, std::slice::from_ref(&query))), expected, "{}", document::display::document(&query));
+    }
+}
+
+#[test]
+fn queries_share_an_index_unless_their_collations_differ() {
+    let queries = [
+        rawdoc! { "filter": { "email": "U7" } },
+        rawdoc! { "filter": { "status": "done", "email": "U7" } },
+        rawdoc! { "filter": { "email": "u7" }, "collation": { "locale": "en", "strength": 2 } },
+    ];
+    let advice = advise(&state(600, &[]), &queries);
+    assert_eq!(keys(&advice), "email:1 email:1,status:1");
+    assert_eq!(
+        (&advice[0].hashes[..], advice[0].examined[0]),
+        (&[1, 0][..], 1_200.0)
+    );
+    assert!(advice[0].collation.is_none() && advice[1].collation.is_some());
+}
+
+#[test]
+fn an_existing_index_is_extended_only_where_it_wastes_work() {
+    let state = state(15_000, &[rawdoc! { "key": { "customer": 1 }, "name": "c" }]);
+    assert_eq!(
+        keys(&advise(&state, &[rawdoc! { "filter": { "customer": 7 } }])),
+        ""
+    );
+    let query = rawdoc! { "filter": { "$and": [{ "customer": 7 }, { "total": 49 }] } };
+    assert_eq!(keys(&advise(&state, &[query])), "customer:1,total:1");
+}
+
+#[test]
+fn only_a_plain_prefix_of_a_complete_index_is_redundant() {
+    let specs = [
+        rawdoc! { "key": { "customer": -1 }, "name": "prefix" },
+        rawdoc! { "key": { "customer": 1, "total": -1 }, "name": "other order" },
+        rawdoc! { "key": { "customer": 1, "total": 1, "email": 1 }, "name": "long" },
+        rawdoc! { "key": { "customer": -1, "total": -1, "email": -1 }, "name": "reversed" },
+        rawdoc! { "key": { "email": 1 }, "name": "unique", "unique": true },
+        rawdoc! { "key": { "email": 1, "total": 1 }, "name": "longer than unique" },
+        rawdoc! { "key": { "created": 1 }, "name": "complete" },
+        rawdoc! { "key": { "created": 1, "total": 1 }, "name": "sparse", "sparse": true },
+        rawdoc! { "key": { "created": 1, "tags": 1 }, "name": "multikey" },
+    ];
+    let state = state(5, &specs);
+    let collection = state.collection(&Namespace::new("shop", "orders")).unwrap();
+    let redundant = collection
+        .indexes
+        .iter()
+        .filter_map(|it| Some([&*it.name, &*covering_index(collection, it)?.name]));
+    assert_eq!(
+        Vec::from_iter(redundant),
+        [["prefix", "long"], ["reversed", "long"]]
+    );
+}

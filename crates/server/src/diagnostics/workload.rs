@@ -1,0 +1,132 @@
+//! What all members know about the use of one database, for index advice.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::{RawArrayBuf, RawDocument, rawdoc};
+use database::containment::blocking;
+use database::wall_ms;
+use document::raw;
+use query::IndexUsage;
+use query_statistics::Example;
+
+use super::Diagnostics;
+
+/// Identifies the request on the peer transport. Its body is the name of the database.
+pub(super) const WORKLOAD: u8 = 16;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member sends the examples of its most expensive shapes, up to this size.
+const EXAMPLES_BYTES_MAX: usize = 512 << 10;
+
+#[derive(Default)]
+pub(crate) struct Workload {
+    pub examples: BTreeMap<u64, Example>,
+    /// By index id, the time since which each member has not used it.
+    unused: BTreeMap<u32, Vec<i64>>,
+    members: usize,
+    /// The ids of the members that have not answered.
+    pub unreachable: Vec<u64>,
+}
+
+impl Workload {
+    pub async fn gather(diagnostics: &Arc<Diagnostics>, database: &str) -> Workload {
+        let status = diagnostics.node.status();
+        let asked = status.membership.members.keys().map(|id| {
+            let peer =
+                (*id != status.id).then(|| status.member(*id).unwrap_or_default().addresses.peer);
+            let (shared, name) = (diagnostics.clone(), database.as_bytes().to_vec());
+            let ask = move || match peer {
+                Some(peer) => shared
+                    .node
+                    .ask_peer(&peer, WORKLOAD, &name, ANSWER_TIMEOUT)
+                    .ok(),
+                None => Some(answer(&shared, &name)),
+            };
+            (
+                id.0,
+                blocking(&diagnostics.database, "a workload request", ask),
+            )
+        });
+        let (asked, mut workload) = (Vec::from_iter(asked), Workload::default());
+        workload.members = asked.len();
+        for (id, task) in asked {
+            if task
+                .await
+                .ok()
+                .flatten()
+                .and_then(|it| workload.add(&it))
+                .is_none()
+            {
+                workload.unreachable.push(id);
+            }
+        }
+        workload
+    }
+
+    /// The time since which no member has used an index; `None` if one has, or might have.
+    pub fn unused_since_ms(&self, index_id: u32) -> Option<i64> {
+        let times = self
+            .unused
+            .get(&index_id)
+            .filter(|it| it.len() == self.members)?;
+        times.iter().copied().max()
+    }
+
+    fn add(&mut self, answer: &[u8]) -> Option<()> {
+        let answer = RawDocument::from_bytes(answer).ok()?;
+        let rows = |name| {
+            Some(raw::members(answer.get_array(name).ok()?).filter_map(|it| it.as_document()))
+        };
+        for row in rows("examples")? {
+            let number = |name| row.get_i64(name).ok().map(|it| it as u64);
+            let hash = number("hash")?;
+            let example = self.examples.entry(hash).or_insert(Example {
+                hash,
+                collection: row.get_str("collection").ok()?.to_owned(),
+                fields: row.get_document("fields").ok()?.to_owned(),
+                executions: 0,
+                micros: 0,
+            });
+            example.executions += number("executions")?;
+            example.micros += number("micros")?;
+        }
+        for row in rows("unused")? {
+            self.unused
+                .entry(row.get_i32("id").ok()? as u32)
+                .or_default()
+                .push(row.get_i64("since").ok()?);
+        }
+        Some(())
+    }
+}
+
+pub(super) fn answer(diagnostics: &Diagnostics, database: &[u8]) -> Vec<u8> {
+    let database = String::from_utf8_lossy(database);
+    let mut all = diagnostics.query_statistics.examples(&database);
+    all.sort_by_key(|it| std::cmp::Reverse(it.micros));
+    let (mut examples, mut unused) = (RawArrayBuf::new(), RawArrayBuf::new());
+    for it in all {
+        if examples.as_bytes().len() < EXAMPLES_BYTES_MAX {
+            examples.push(rawdoc! {
+                "hash": it.hash as i64, "collection": it.collection, "fields": it.fields,
+                "executions": it.executions as i64, "micros": it.micros as i64,
+            });
+        }
+    }
+    let state = diagnostics.database.local_snapshot();
+    let collections = state
+        .catalog()
+        .collections()
+        .filter(|it| *it.namespace.database == *database);
+    for index in collections
+        .flat_map(|it| &it.indexes)
+        .filter(|it| !it.unique)
+    {
+        let usage = IndexUsage::of(index);
+        if usage.operations() == 0 {
+            unused.push(rawdoc! { "id": index.id as i32, "since": usage.since_ms(wall_ms()) });
+        }
+    }
+    rawdoc! { "examples": examples, "unused": unused }.into_bytes()
+}

@@ -11,7 +11,9 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
+from pymongo import MongoClient
 from writes import Cluster
 
 # Its loader calls a method that PyMongo 4 has removed.
@@ -22,7 +24,7 @@ runpy.run_path("tpcc.py", run_name="__main__")
 """
 
 
-def measure(program: Path, args: argparse.Namespace) -> tuple[int, float]:
+def measure(program: Path, args: argparse.Namespace, is_advised: bool = False) -> tuple[int, float]:
     """New-order transactions per minute, and the CPU seconds of all members for each."""
     with tempfile.TemporaryDirectory(dir=args.work_dir) as directory, ExitStack() as stack:
         cluster = Cluster(stack, program, args.base_port, Path(directory), False)
@@ -43,6 +45,13 @@ def measure(program: Path, args: argparse.Namespace) -> tuple[int, float]:
             # This form only creates the indexes.
             run("--no-load", "--no-execute")
             run("--no-execute", "--clients=2")
+            if is_advised:
+                db = stack.enter_context(MongoClient[Any](hosts)).tpcc
+                for name in db.list_collection_names():
+                    db[name].drop_indexes()
+                run("--no-load", "--clients=1", f"--duration={args.seconds}")
+                for index in db.command("cstoreIndexAdvice")["create"]:
+                    print(index["collection"], db[index["collection"]].create_index(index["key"]))
             before = sum(cluster.cpu_seconds())
             output = run("--no-load", f"--clients={args.clients}", f"--duration={args.seconds}")
             cpu_seconds = sum(cluster.cpu_seconds()) - before
@@ -56,7 +65,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("checkout", type=Path, help="of py-tpcc")
     parser.add_argument("--cstore", type=Path, default=Path("target/release/cstore"))
-    parser.add_argument("--mongod", type=Path, required=True, help="a program named mongod")
+    other = parser.add_mutually_exclusive_group(required=True)
+    other.add_argument("--mongod", type=Path, help="a program named mongod")
+    other.add_argument("--advice", action="store_true", help="compare the advised indexes with py-tpcc's own")
     parser.add_argument("--warehouses", type=int, default=4)
     parser.add_argument("--scale-down", type=int, default=10, help="divides the items and customers of a warehouse")
     parser.add_argument("--clients", type=int, default=4)
@@ -65,11 +76,11 @@ def main() -> None:
     parser.add_argument("--work-dir", type=Path, default=Path("target"), help="should be on the disk to be measured")
     args = parser.parse_args()
     rates = []
-    for program in (args.cstore, args.mongod):
-        rate, cpu_seconds = measure(program, args)
+    for program, is_advised in ((args.cstore, args.advice), (args.mongod or args.cstore, False)):
+        rate, cpu_seconds = measure(program, args, is_advised)
         rates.append(rate)
         print(f"{program.name}: {rate} new orders per minute, {cpu_seconds * 1e3:.1f} ms of server CPU for each", flush=True)
-    print(f"{rates[0] / rates[1]:.2f} times MongoDB's throughput")
+    print(f"{rates[0] / rates[1]:.2f} times the throughput of {'the original indexes' if args.advice else 'MongoDB'}")
 
 
 if __name__ == "__main__":

@@ -75,7 +75,11 @@ fn expand(filter: &mut Bson) {
                     {
                         expand(&mut operand);
                     }
-                    all.push(doc! { &name: { operator: operand } });
+                    all.push(match &*operator {
+                        "$ne" => doc! { &name: { "$not": { "$eq": operand } } },
+                        "$nin" => doc! { &name: { "$not": { "$in": operand } } },
+                        _ => doc! { &name: { operator: operand } },
+                    });
                 }
             }
             _ if value.as_str() == Some("?regex") => {

@@ -25,6 +25,8 @@ enum Role {
     Filters,
     Condition,
     Expression,
+    /// A document of expressions.
+    Fields,
     Projection,
     Sort,
     Pipeline,
@@ -44,7 +46,7 @@ struct Walk {
 
 impl Query<'_> {
     /// Identifies the shape, on every member.
-    pub(crate) fn hash(&self) -> u64 {
+    pub fn hash(&self) -> u64 {
         self.walk(None).hash
     }
 
@@ -129,12 +131,13 @@ impl Walk {
                 self.text(name, text)
             }
             (Name | Projection, Boolean(flag)) => self.scalar(name, flag.into(), value),
+            (Expression, _) | (Projection, Array(_))
+                if !is_computed(value, &mut (4 * TYPED_ELEMENTS)) =>
+            {
+                self.literal(name, value)
+            }
             (Expression | Projection, Array(array)) => {
-                if raw::members(array).take(TYPED_ELEMENTS).any(is_computed) {
-                    self.container(name, value, raw::array_as_document(array), Expression);
-                } else {
-                    self.literal(name, value);
-                }
+                self.container(name, value, raw::array_as_document(array), Expression)
             }
             (Name | Filters | Pipeline, Array(array)) => {
                 self.container(name, value, raw::array_as_document(array), role)
@@ -210,9 +213,8 @@ impl Role {
             (Pipeline, _) => Stage,
             (Facets, _) | (Join, "pipeline") => Pipeline,
             (Stage, "$project") => Projection,
-            (Stage, "$addFields" | "$set" | "$group" | "$replaceRoot" | "$replaceWith") => {
-                Expression
-            }
+            (Stage, "$addFields" | "$set" | "$group") => Fields,
+            (Stage, "$replaceRoot" | "$replaceWith") | (Fields, _) => Expression,
             (Stage, "$unwind" | "$sortByCount" | "$redact") => Expression,
             (Stage, "$lookup" | "$unionWith" | "$graphLookup") => Join,
             (Stage, "$facet") => Facets,
@@ -228,8 +230,18 @@ impl Role {
     }
 }
 
-fn is_computed(value: RawBsonRef<'_>) -> bool {
-    value.as_document().is_some() || value.as_str().is_some_and(|it| it.starts_with('$'))
+/// Whether a path or operator is among the first elements of an expression.
+fn is_computed(value: RawBsonRef<'_>, budget: &mut usize) -> bool {
+    for element in raw::as_container(value).into_iter().flat_map(raw::elements) {
+        if *budget == 0 {
+            break;
+        }
+        *budget -= 1;
+        if element.name.starts_with('$') || is_computed(element.value(), budget) {
+            return true;
+        }
+    }
+    value.as_str().is_some_and(|it| it.starts_with('$'))
 }
 
 fn placeholder(value: RawBsonRef<'_>) -> &'static str {
@@ -277,7 +289,7 @@ mod tests {
             let filter = rawdoc! {
                 "a": text, "b": object.clone(), "c": { "$in": [text, number], "$not": { "$eq": object.clone() } },
                 "$or": [{ "d": { "$elemMatch": { "$gt": text } } }, { "e": { "$ref": text, "$id": number } }],
-                "$expr": { "$eq": ["$f", { "$literal": text }] }, "$text": { "$search": text }, "$comment": text,
+                "$expr": { "$eq": ["$f", { "$literal": text }, object.clone()] }, "$text": { "$search": text }, "$comment": text,
             };
             rawdoc! {
                 "filter": filter.clone(), "limit": number, "let": { "v": text },

@@ -171,6 +171,19 @@ impl QueryStatistics {
         examples
     }
 
+    /// Discards the examples of the databases and collections that no longer exist.
+    pub fn forget_examples(&self, exists: &dyn Fn(&str, &str) -> bool) {
+        for shard in &self.0 {
+            let shard = &mut *shard.lock();
+            for entry in shard.entries.values_mut() {
+                let example = entry
+                    .example
+                    .take_if(|_| !exists(&entry.names[0], &entry.names[1]));
+                shard.bytes -= example.map_or(0, |it| it.0.as_bytes().len());
+            }
+        }
+    }
+
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
         self.0[hash as usize % SHARDS].lock()
     }
@@ -219,6 +232,9 @@ impl Entry {
         let [database, collection, command] = &self.names;
         let mut shape =
             doc! { "cmdNs": { "db": database, "coll": collection }, "command": command };
+        if command == "find" {
+            shape.insert("filter", doc! {});
+        }
         shape.extend(explicit(&self.shape));
         let mut metrics = doc! { "lastExecutionMicros": self.last[0] as i64, "execCount": self.executions as i64 };
         for (at, name) in METRICS.into_iter().enumerate() {

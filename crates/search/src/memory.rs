@@ -131,7 +131,7 @@ impl SearchIndexes {
     pub(crate) fn enforce_memory_limit(&self) {
         let room = self.room_for_graphs();
         if let Some(index) = self.due_for_binary_codes() {
-            self.reduce(&index);
+            self.reduce(&index, false);
         } else if room < 0 {
             let indexes = Vec::from_iter(self.registry.lock().indexes().cloned());
             let garbage: u64 = indexes.iter().map(|it| it.garbage_bytes()).sum();
@@ -147,7 +147,7 @@ impl SearchIndexes {
                 let largest = graphs.max_by_key(|it| it.live_bytes());
                 largest
                     .filter(|it| it.live_bytes() > 0)
-                    .inspect(|it| self.reduce(it));
+                    .inspect(|it| self.reduce(it, true));
             }
         }
         self.divide_memory(0);
@@ -164,7 +164,7 @@ impl SearchIndexes {
         let limit = self.memory_bytes_max - self.memory_bytes_max / SPARE_SHARE;
         (indexes.iter().map(bytes).sum::<u64>() > limit).then_some(())?;
         let requests = |it: &Arc<Index>| match it.contents() {
-            Contents::Graph(graph) => graph.read_recursive().vectors.requests_shrinking(),
+            Contents::Graph(graph) => graph.read().vectors.requests_shrinking(),
             Contents::Segments(_) => false,
         };
         indexes.into_iter().filter(requests).max_by_key(bytes)
@@ -178,7 +178,7 @@ impl SearchIndexes {
         ));
     }
 
-    fn reduce(&self, index: &Index) {
+    fn reduce(&self, index: &Index, may_move_to_disk: bool) {
         let (work, contents) = (&mut *index.work.lock(), index.contents());
         let Contents::Graph(graph) = &contents else {
             return;
@@ -198,7 +198,7 @@ impl SearchIndexes {
                 "{} now uses binary quantization, to fit in --search-memory",
                 self.describe(index)
             ));
-        } else if !self.is_closed() {
+        } else if may_move_to_disk && !self.is_closed() {
             let unscanned = index.gauges.unscanned.load(Relaxed) as f64;
             let growth = 1.0 + unscanned / graph.live().max(1) as f64;
             self.give_up_graph(index, work, (index.memory_bytes() as f64 * growth) as u64);

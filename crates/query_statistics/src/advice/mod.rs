@@ -11,13 +11,14 @@ mod tests;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use bson::{RawArrayBuf, RawBsonRef, RawDocumentBuf, rawdoc};
+use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
 use document::Collation;
+use document::order::compare_missing_as_null;
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use query::{AggregateRequest, FindRequest, Hint, Interrupt, QueryError};
 use query_language::Context;
-use state_machine::{CollectionEntry, Layout, Namespace, Snapshot};
+use state_machine::{CollectionEntry, IndexEntry, Layout, Namespace, Snapshot};
 
 use self::candidates::{Conditions, Key, alternatives};
 use self::probe::{Probe, all_of, single};
@@ -40,6 +41,10 @@ const READ_BYTES: usize = 64 << 20;
 pub struct NewIndex {
     /// Its collection.
     pub collection: String,
+    /// A name that is free, unless the index `is_hidden`.
+    pub name: String,
+    /// Whether it exists, and only has to be made visible.
+    pub is_hidden: bool,
     /// Its key pattern.
     pub key: RawDocumentBuf,
     /// Its collation, unless that is the collection's.
@@ -167,10 +172,18 @@ impl Advisor<'_> {
             for index in &used {
                 let [own, default] = [&index.collation, &collection.collation]
                     .map(|it| it.as_ref().map(Collation::document));
+                let hidden = equivalent(collection, &index.spec);
+                let is_taken = |name: &str| {
+                    collection.index(name).is_some() || advised.values().any(|it| it.name == name)
+                };
+                let name =
+                    hidden.map_or_else(|| free_name(&index.key, is_taken), |it| it.name.clone());
                 let entry = advised
                     .entry(index.name.clone())
                     .or_insert_with(|| NewIndex {
                         collection: probe.collection.clone(),
+                        name,
+                        is_hidden: hidden.is_some(),
                         key: index.key.clone(),
                         collation: (own != default).then(|| {
                             own.map_or_else(|| rawdoc! { "locale": "simple" }, ToOwned::to_owned)
@@ -348,21 +361,32 @@ impl Trial<'_> {
         spec
     }
 
-    fn exists(&self, spec: &RawDocumentBuf) -> bool {
-        self.collection
-            .indexes
-            .iter()
-            .filter(|it| is_plain(it))
-            .any(|index| {
-                ["key", "collation"].iter().all(|it| {
-                    document::order::compare_missing_as_null(
-                        raw::field(spec, it),
-                        raw::field(&index.spec, it),
-                    )
-                    .is_eq()
-                })
-            })
+    fn exists(&self, spec: &RawDocument) -> bool {
+        equivalent(self.collection, spec).is_some_and(|it| !it.hidden)
     }
+}
+
+fn equivalent<'c>(collection: &'c CollectionEntry, spec: &RawDocument) -> Option<&'c IndexEntry> {
+    let agrees = |index: &IndexEntry, name| {
+        compare_missing_as_null(raw::field(spec, name), raw::field(&index.spec, name)).is_eq()
+    };
+    collection
+        .indexes
+        .iter()
+        .map(|it| &**it)
+        .find(|it| is_plain(it) && agrees(it, "key") && agrees(it, "collation"))
+}
+
+/// The default name of an index, with a suffix if that is taken.
+fn free_name(key: &RawDocument, is_taken: impl Fn(&str) -> bool) -> String {
+    let parts = raw::elements(key)
+        .map(|it| format!("{}_{}", it.name, document::display::value(it.value())));
+    let plain = Vec::from_iter(parts).join("_");
+    let mut names =
+        std::iter::once(plain.clone()).chain((2..=u32::MAX).map(|it| format!("{plain}_v{it}")));
+    names
+        .find(|it| !is_taken(it))
+        .expect("a collection has few indexes")
 }
 
 impl Probe<'_> {

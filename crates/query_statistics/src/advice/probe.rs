@@ -52,7 +52,7 @@ impl Example {
             .sort
             .inspect(|it| stages.push(rawdoc! { "$sort": (*it).to_owned() }));
         if query.limit > 0 {
-            stages.push(rawdoc! { "$limit": query.limit.saturating_add(query.skip) as i64 });
+            stages.push(rawdoc! { "$limit": query.limit.saturating_add(query.skip).min(i64::MAX as u64) as i64 });
         }
         let (mut open, mut probes) = (vec![(self.collection.clone(), None, stages)], Vec::new());
         while probes.len() < PROBES_PER_QUERY_MAX

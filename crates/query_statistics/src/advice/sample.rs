@@ -57,6 +57,10 @@ impl Sample {
                     out.copy(&element);
                 }
             }
+            // A few large values must not displace the rest.
+            if out.len() > BYTES_MAX / 64 {
+                continue;
+            }
             bytes += out.len();
             if bytes > BYTES_MAX {
                 break;

@@ -1,7 +1,5 @@
 //! The advice for typical queries of a shop.
 
-use bson::RawDocument;
-
 use super::*;
 
 fn state(count: i32, specs: &[RawDocumentBuf]) -> Snapshot {
@@ -127,5 +125,22 @@ fn only_a_plain_prefix_of_a_complete_index_is_redundant() {
     assert_eq!(
         Vec::from_iter(redundant),
         [["prefix", "long"], ["reversed", "long"]]
+    );
+}
+
+#[test]
+fn advice_names_a_hidden_index_or_a_free_name() {
+    let specs = [
+        rawdoc! { "key": { "email": 1 }, "name": "e", "hidden": true },
+        rawdoc! { "key": { "total": 1 }, "name": "total_1", "partialFilterExpression": { "status": "open" } },
+    ];
+    let queries = [
+        rawdoc! { "filter": { "email": "U7" } },
+        rawdoc! { "filter": { "total": { "$lt": 30 } } },
+    ];
+    let advice = advise(&state(600, &specs), &queries);
+    assert_eq!(
+        Vec::from_iter(advice.iter().map(|it| (&*it.name, it.is_hidden))),
+        [("e", true), ("total_1_v2", false)]
     );
 }

@@ -1,5 +1,7 @@
 //! Adds finished commands to the statistics per query shape.
 
+use std::collections::BTreeMap;
+
 use bson::RawDocument;
 use document::raw;
 use query_statistics::{Batch, Query, QueryStatistics};
@@ -8,37 +10,67 @@ use super::ended_command::EndedCommand;
 use crate::command_entry::Class;
 use crate::request::Request;
 
-/// The number of statements of a write that are searched for the one that represents it.
-const STATEMENTS_MAX: usize = 8;
+/// The number of statements of a write whose shapes are recorded.
+const STATEMENTS_MAX: usize = 16;
 
 /// Returns the hash of the command's shape, if it has one.
 pub(super) fn note(statistics: &QueryStatistics, ended: &EndedCommand<'_>) -> Option<u64> {
-    let query = match ended.command.class {
-        Class::GetMore => None,
-        _ => Some(query_of(ended.command.name, ended.request)?),
+    let (command, request) = (ended.command.name, ended.request);
+    let list = match command {
+        "aggregate" if request.boolean("explain").ok()? => return None,
+        "find" | "getMore" | "aggregate" | "count" | "distinct" | "findAndModify" => None,
+        "update" => Some("updates"),
+        "delete" => Some("deletes"),
+        "bulkWrite" => Some("ops"),
+        _ => return None,
     };
     let control = ended.operation.control();
-    let (keys, documents) = control.as_ref().map_or((0, 0), |it| it.examined());
+    let (keys, examined) = control.as_ref().map_or((0, 0), |it| it.examined());
     // A query that has exceeded its time limit counts, but an invalid one does not.
-    if ended.failure.is_some() && keys + documents == 0 {
+    if ended.failure.is_some() && keys + examined == 0 {
         return None;
     }
     let returned = control.as_ref().map_or(0, |it| it.returned());
-    let work = [ended.elapsed.as_micros() as u64, returned, keys, documents];
+    let work = [ended.elapsed.as_micros() as u64, returned, keys, examined];
     let mut batch = Batch {
         work,
         total: work,
         is_last: !ended.has_open_cursor,
         now_ms: database::wall_ms(),
     };
-    let hash = match query {
-        Some(query) => statistics.begin(&query, &batch, &|| control.as_ref()?.plan()),
-        None => {
-            let (hash, earlier) = control.as_ref()?.shape()?;
-            batch.total = std::array::from_fn(|at| earlier[at] + work[at]);
-            statistics.resume(hash, &batch);
-            hash
+    let plan = &|| control.as_ref()?.plan();
+    let hash = if let Some(list) = list {
+        let mut queries = documents(request, list)
+            .take(STATEMENTS_MAX)
+            .filter_map(|it| statement(command, request, it));
+        let (first, mut others) = (queries.next()?, BTreeMap::new());
+        // The work is known only in total, so the shapes share it.
+        if keys + examined > STATEMENTS_MAX as u64 {
+            others.extend(queries.map(|it| (it.hash(), it)));
+            others.remove(&first.hash());
+            batch.work = work.map(|it| it / (1 + others.len() as u64));
+            batch.total = batch.work;
         }
+        for query in others.values() {
+            statistics.begin(query, &batch, &|| None);
+        }
+        statistics.begin(&first, &batch, plan)
+    } else if ended.command.class == Class::GetMore {
+        let (hash, earlier) = control.as_ref()?.shape()?;
+        batch.total = std::array::from_fn(|at| earlier[at] + work[at]);
+        statistics.resume(hash, &batch);
+        hash
+    } else {
+        statistics.begin(
+            &Query::new(
+                request.database,
+                request.target.as_str()?,
+                command,
+                request.fields(),
+            ),
+            &batch,
+            plan,
+        )
     };
     if !batch.is_last {
         control?.remember_shape(hash, batch.total);
@@ -46,59 +78,28 @@ pub(super) fn note(statistics: &QueryStatistics, ended: &EndedCommand<'_>) -> Op
     Some(hash)
 }
 
-fn query_of<'a>(command: &'static str, request: &Request<'a>) -> Option<Query<'a>> {
-    let (database, collection) = (request.database, request.target.as_str());
-    let fields = |statement| raw::elements(statement).map(|it| (it.name, it.value()));
-    match command {
-        "aggregate" if request.boolean("explain").ok()? => None,
-        "find" | "aggregate" | "count" | "distinct" | "findAndModify" => {
-            Some(Query::new(database, collection?, command, request.fields()))
-        }
-        "update" | "delete" => {
-            let statement = statement(
-                request,
-                if command == "update" {
-                    "updates"
-                } else {
-                    "deletes"
-                },
-                "q",
-            )?;
-            Some(Query::new(
-                database,
-                collection?,
-                command,
-                fields(statement).chain(request.fields().filter(|it| it.0 == "let")),
-            ))
-        }
-        "bulkWrite" => {
-            let statement = statement(request, "ops", "filter")?;
-            let first = raw::elements(statement)
-                .next()
-                .filter(|it| matches!(it.name, "update" | "delete"))?;
-            let number = database::values::count(first.name, first.value()).ok()?;
-            let namespace = documents(request, "nsInfo").nth(number as usize)?;
-            let (database, collection) = namespace.get_str("ns").ok()?.split_once('.')?;
-            Some(Query::new(
-                database,
-                collection,
-                first.name,
-                fields(statement),
-            ))
-        }
-        _ => None,
+fn statement<'a>(
+    command: &'a str,
+    request: &Request<'a>,
+    statement: &'a RawDocument,
+) -> Option<Query<'a>> {
+    let fields = raw::elements(statement).map(|it| (it.name, it.value()));
+    let fields = fields.chain(request.fields().filter(|it| it.0 == "let"));
+    if command != "bulkWrite" {
+        return Some(Query::new(
+            request.database,
+            request.target.as_str()?,
+            command,
+            fields,
+        ));
     }
-}
-
-/// The work of a write is known only in total, so it is attributed to one statement that searches.
-fn statement<'a>(request: &Request<'a>, list: &str, filter: &str) -> Option<&'a RawDocument> {
-    let statements = documents(request, list).take(STATEMENTS_MAX);
-    let filters = statements.filter_map(|it| Some((it, raw::field(it, filter)?.as_document()?)));
-    Some(
-        filters
-            .min_by_key(|it| raw::field(it.1, "_id").is_some())?
-            .0,
-    )
+    let first = raw::elements(statement)
+        .next()
+        .filter(|it| matches!(it.name, "update" | "delete"))?;
+    let number = database::values::count(first.name, first.value()).ok()?;
+    let namespace = documents(request, "nsInfo").nth(number as usize)?;
+    let (database, collection) = namespace.get_str("ns").ok()?.split_once('.')?;
+    Some(Query::new(database, collection, first.name, fields))
 }
 
 fn documents<'a>(

@@ -13,7 +13,7 @@ use query_statistics::Example;
 
 use super::Diagnostics;
 
-/// Identifies the request on the peer transport. Its body is the name of the database.
+/// Identifies the request on the peer transport. Its body is a namespace, whose collection may be empty.
 pub(super) const WORKLOAD: u8 = 16;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member sends the examples of its most expensive shapes, up to this size.
@@ -30,12 +30,19 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub async fn gather(diagnostics: &Arc<Diagnostics>, database: &str) -> Workload {
+    pub async fn gather(
+        diagnostics: &Arc<Diagnostics>,
+        database: &str,
+        collection: Option<&str>,
+    ) -> Workload {
         let status = diagnostics.node.status();
         let asked = status.membership.members.keys().map(|id| {
             let peer =
                 (*id != status.id).then(|| status.member(*id).unwrap_or_default().addresses.peer);
-            let (shared, name) = (diagnostics.clone(), database.as_bytes().to_vec());
+            let (shared, name) = (
+                diagnostics.clone(),
+                format!("{database}.{}", collection.unwrap_or_default()).into_bytes(),
+            );
             let ask = move || match peer {
                 Some(peer) => shared
                     .node
@@ -101,10 +108,11 @@ impl Workload {
     }
 }
 
-pub(super) fn answer(diagnostics: &Diagnostics, database: &[u8]) -> Vec<u8> {
-    let database = String::from_utf8_lossy(database);
-    let mut all = diagnostics.query_statistics.examples(&database);
-    all.sort_by_key(|it| std::cmp::Reverse(it.micros));
+pub(super) fn answer(diagnostics: &Diagnostics, namespace: &[u8]) -> Vec<u8> {
+    let namespace = String::from_utf8_lossy(namespace);
+    let (database, collection) = namespace.split_once('.').unwrap_or_default();
+    let mut all = diagnostics.query_statistics.examples(database);
+    all.sort_by_key(|it| (it.collection != collection, std::cmp::Reverse(it.micros)));
     let (mut examples, mut unused) = (RawArrayBuf::new(), RawArrayBuf::new());
     for it in all {
         if examples.as_bytes().len() < EXAMPLES_BYTES_MAX {
@@ -129,4 +137,15 @@ pub(super) fn answer(diagnostics: &Diagnostics, database: &[u8]) -> Vec<u8> {
         }
     }
     rawdoc! { "examples": examples, "unused": unused }.into_bytes()
+}
+
+/// Keeps no values of a dropped collection.
+pub(super) fn forget_dropped(diagnostics: &Diagnostics) {
+    let state = diagnostics.database.local_snapshot();
+    diagnostics
+        .query_statistics
+        .forget_examples(&|database, collection| {
+            let namespace = state_machine::Namespace::new(database, collection);
+            state.collection(&namespace).is_some() || state.catalog().is_view(&namespace)
+        });
 }

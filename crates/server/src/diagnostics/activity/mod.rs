@@ -92,6 +92,7 @@ pub(crate) async fn run(diagnostics: Arc<Diagnostics>) {
                 .collections
                 .lock()
                 .note(&diagnostics.latencies);
+            super::workload::forget_dropped(&diagnostics);
             let diagnostics = diagnostics.clone();
             tokio::spawn(async move { overview::ask_all(&diagnostics, false).await });
         }

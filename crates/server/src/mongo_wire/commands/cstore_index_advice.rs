@@ -44,7 +44,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // A privilege on a database does not include its system collections.
         let is_wanted = |name: &str| named.map_or(!name.starts_with("system."), |it| it == name);
         let _turn = server.diagnostics.advising.lock().await;
-        let mut workload = Workload::gather(&server.diagnostics, database).await;
+        let mut workload = Workload::gather(&server.diagnostics, database, named).await;
         let state = &read_point::snapshot(invocation).await?;
         let context = &spilling(server, request, context(request)?)?;
         let advisor = Advisor {
@@ -58,12 +58,20 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             .collect();
         batches::long(true, || {
             let mut fields = DocumentWriter::new();
-            write_new(&mut fields, &advisor.new_indexes(examples, &is_wanted)?);
+            let advised = advisor.new_indexes(examples, &is_wanted)?;
+            let (hidden, new): (Vec<_>, Vec<_>) = advised.into_iter().partition(|it| it.is_hidden);
+            write_needed(&mut fields, "create", &new);
+            write_needed(&mut fields, "unhide", &hidden);
             let collections = state.catalog().collections().map(|it| &**it);
             let collections = collections.filter(|it| {
                 *it.namespace.database == *database && is_wanted(&it.namespace.collection)
             });
-            write_superfluous(&mut fields, &Vec::from_iter(collections), &workload);
+            write_superfluous(
+                &mut fields,
+                &Vec::from_iter(collections),
+                &hidden,
+                &workload,
+            );
             fields.open_array("unreachableMembers");
             workload
                 .unreachable
@@ -75,11 +83,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-fn write_new(fields: &mut DocumentWriter, indexes: &[NewIndex]) {
-    fields.open_array("create");
+fn write_needed(fields: &mut DocumentWriter, list: &str, indexes: &[NewIndex]) {
+    fields.open_array(list);
     for index in indexes {
         fields.push_open_document();
         fields.string("collection", &index.collection);
+        fields.string("name", &index.name);
         fields.document("key", &index.key);
         index
             .collation
@@ -107,6 +116,7 @@ fn write_new(fields: &mut DocumentWriter, indexes: &[NewIndex]) {
 fn write_superfluous(
     fields: &mut DocumentWriter,
     collections: &[&CollectionEntry],
+    needed: &[NewIndex],
     workload: &Workload,
 ) {
     let indexes = || {
@@ -135,7 +145,13 @@ fn write_superfluous(
     }
     fields.close();
     fields.open_array("unused");
-    let others = indexes().filter(|it| only_serves_queries(it.1) && !mentioned.contains(&it.1.id));
+    let is_needed = |it: &(&CollectionEntry, &IndexEntry)| {
+        needed
+            .iter()
+            .any(|index| index.name == it.1.name && *index.collection == *it.0.namespace.collection)
+    };
+    let others = indexes()
+        .filter(|it| only_serves_queries(it.1) && !is_needed(it) && !mentioned.contains(&it.1.id));
     for (it, since_ms) in others
         .filter_map(|it| Some((it, workload.unused_since_ms(it.1.id)?)))
         .take(LISTED_MAX)

@@ -30,7 +30,8 @@ const COMMANDS: &str = "\
 <!-- Generated from crates/server/src/mongo_wire/commands: CSTORE_ACCEPT=1 cargo test -p server --lib reference -->
 
 The `cstore` tools use these commands, which MongoDB does not have. Any driver can run them on the `admin` database:
-`db.adminCommand({cstoreStatus: 1})`. [Compatibility](compatibility.md) lists the supported MongoDB commands.
+`db.adminCommand({cstoreStatus: 1})`. `cstoreIndexAdvice` runs on the database to examine.
+[Compatibility](compatibility.md) lists the supported MongoDB commands.
 
 | Command | Fields | Required privileges | Summary |
 |---|---|---|---|
@@ -185,13 +186,14 @@ fn the_reference_of_extension_commands_is_current() {
     let mut page = COMMANDS.to_owned();
     for command in commands::all().filter(|command| command.name.starts_with("cstore")) {
         let (name, help) = (command.name, command.help);
-        let need = match &command.needs {
-            Needs::Cluster(actions) => Need::cluster(*actions),
-            Needs::Several(need) => need(),
+        let privileges = match &command.needs {
+            Needs::Cluster(actions) => privileges(&Need::cluster(*actions)),
+            Needs::Several(need) => privileges(&need()),
+            Needs::Collection(actions) => code_list(actions.names()) + " on what it examines",
             _ => panic!("the reference has no wording for the privileges of {name}"),
         };
         let fields = command.fields.iter().flat_map(|fields| fields.known);
-        let (fields, privileges) = (code_list(fields.copied()), privileges(&need));
+        let fields = code_list(fields.copied());
         page += &format!("| `{name}` | {fields} | {privileges} | {help} |\n");
     }
     check_page("extension_commands.md", &page);

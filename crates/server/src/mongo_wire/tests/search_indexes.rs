@@ -268,3 +268,44 @@ async fn hits_are_charged_and_paged_while_the_query_memory_is_in_use() {
     }
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn binary_quantization_takes_effect_first_once_memory_is_short() {
+    const INT8_BYTES: i64 = 512 * 1_024;
+    let server = TestServer::start_with(|it| it.search_memory_bytes = 1_200_000).await;
+    let client = &mut server.connect().await;
+    let row = |id: i32| doc! { "v": Vec::from_iter((1..=1_024).map(|at| id * at * 31 % 1_009)) };
+    succeed(
+        client,
+        doc! { "insert": "c", "documents": Vec::from_iter((1..=512).map(row)) },
+    )
+    .await;
+    for (name, expected) in [("binary", &[true][..]), ("scalar", &[false, true])] {
+        let field = doc! { "type": "vector", "path": "v", "numDimensions": 1_024, "similarity": "cosine", "quantization": name };
+        let index =
+            doc! { "name": name, "type": "vectorSearch", "definition": { "fields": [field] } };
+        succeed(
+            client,
+            doc! { "createSearchIndexes": "c", "indexes": [index] },
+        )
+        .await;
+        let is_reached = async {
+            loop {
+                let activity = succeed(client, doc! { "cstoreActivity": 1, "$db": "admin" }).await;
+                let mut indexes = documents(&activity, "search_indexes");
+                indexes.sort_by_key(|it| it.get_str("name").ok() != Some("binary"));
+                let has_int8 = indexes
+                    .iter()
+                    .map(|it| it.get_i64("memory_bytes").expect("a size") > INT8_BYTES);
+                if has_int8.eq(expected.iter().copied()) {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(WAIT_TIMEOUT, is_reached)
+            .await
+            .expect(name);
+    }
+    server.stop().await;
+}

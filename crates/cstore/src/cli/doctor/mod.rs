@@ -5,6 +5,7 @@
 
 mod checks;
 mod findings;
+mod index_advice;
 mod report;
 mod survey;
 #[cfg(test)]
@@ -34,7 +35,7 @@ pub(crate) struct DoctorArgs {
         long,
         value_name = "CHECK,...",
         value_delimiter = ',',
-        value_parser = PossibleValuesParser::new(checks::ALL.iter().map(|check| check.name))
+        value_parser = PossibleValuesParser::new(checks::ALL.iter().map(|check| check.name).chain([index_advice::NAME]))
     )]
     skip: Vec<String>,
     /// Print nothing if all checks pass
@@ -46,12 +47,19 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(crate) fn run(args: &DoctorArgs) -> Result<ExitCode, CliError> {
+    let mut access = None;
     let survey = args
         .cluster
         .access()
-        .and_then(|access| Survey::take(&access));
-    let report = Report::of(survey.as_ref(), &args.skip);
+        .and_then(|it| Survey::take(access.insert(it)));
+    let mut report = Report::of(survey.as_ref(), &args.skip);
     if !args.quiet || report.verdict != Verdict::Healthy {
+        if let (Ok(survey), Some(access)) = (&survey, &access)
+            && survey.has_leader
+            && !args.skip.iter().any(|it| it == index_advice::NAME)
+        {
+            report.advice = index_advice::gather(access);
+        }
         super::print(&if args.json {
             report.json()
         } else {

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::checks;
 use super::findings::{Findings, Severity, members_text};
+use super::index_advice::{self, Advice};
 use super::survey::Survey;
 use crate::cli::{CliError, counted};
 
@@ -24,6 +25,7 @@ pub(super) struct Report {
     /// The checks that saw every member and found nothing.
     pub passed: Vec<&'static str>,
     skipped: Vec<&'static str>,
+    pub advice: Vec<Advice>,
 }
 
 impl Report {
@@ -55,6 +57,7 @@ impl Report {
             findings,
             passed,
             skipped,
+            advice: Vec::new(),
         }
     }
 
@@ -76,6 +79,15 @@ impl Report {
             let (check, subject) = (problem.check, subject(&problem.members));
             let (message, remedy) = (&problem.message, &problem.remedy);
             text += &format!("{severity} [{check}] {subject}{message}\n  remedy: {remedy}\n\n");
+        }
+        for Advice {
+            message, remedy, ..
+        } in &self.advice
+        {
+            text += &format!(
+                "ADVICE [{}] {message}\n  remedy: {remedy}\n\n",
+                index_advice::NAME
+            );
         }
         for gap in &self.findings.not_checked {
             let (subject, checks) = (subject(gap.member.as_slice()), gap.checks.join(", "));

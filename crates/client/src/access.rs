@@ -9,7 +9,7 @@ use tls::{ClientOptions, ClientTls, TlsError};
 
 use super::address::Login;
 use super::log_in::{Credentials, Learned};
-use super::{ClientError, Connection, ConnectionString, Encryption, Password};
+use super::{ClientError, Connection, ConnectionString, Encryption, Password, ReadOptions};
 
 /// Connection settings for a cluster. Clones share the cached SCRAM mechanism and keys.
 #[derive(Clone)]
@@ -20,6 +20,10 @@ pub struct Access {
     pub replica_set: Option<String>,
     /// The timeout for finding a primary, and for retrying commands.
     pub patience: Duration,
+    /// Receives an occasional line while a command is being retried.
+    pub on_outage: fn(&str),
+    /// The options that choose a member to read from.
+    pub reads: ReadOptions,
     credentials: Option<Arc<Credentials>>,
     tls: Option<ClientTls>,
 }
@@ -55,6 +59,8 @@ impl Access {
             hosts: uri.hosts.clone(),
             replica_set: uri.replica_set.clone(),
             patience,
+            on_outage: |_| {},
+            reads: uri.reads.clone(),
             credentials: credentials.map(Arc::new),
             tls,
         })

@@ -12,6 +12,7 @@ use tls::ClientOptions;
 use wire_protocol::scram::Mechanism as ScramMechanism;
 
 use super::password::Password;
+use super::read_preference::ReadOptions;
 
 const PORT_DEFAULT: u16 = 27017;
 /// The default authentication database.
@@ -38,6 +39,8 @@ pub struct ConnectionString {
     pub login: Option<Login>,
     /// The TLS options, if TLS is enabled.
     pub tls: Option<ClientOptions>,
+    /// The options that choose a member to read from.
+    pub reads: ReadOptions,
 }
 
 /// The user and authentication method of a connection string.
@@ -135,6 +138,7 @@ impl std::str::FromStr for ConnectionString {
             replica_set: options.replica_set,
             login,
             tls,
+            reads: options.reads,
         })
     }
 }
@@ -175,6 +179,7 @@ struct Options {
     mechanism: Option<Mechanism>,
     tls: Option<bool>,
     files: ClientOptions,
+    reads: ReadOptions,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -190,6 +195,9 @@ impl Options {
         for option in text.split('&') {
             let (name, value) = option.split_once('=').unwrap_or((option, ""));
             let key = name.to_ascii_lowercase();
+            options
+                .reads
+                .take(&key, decoded(value).unwrap_or_else(|| value.to_owned()));
             let is_used = options.take(&key, value)?;
             let previous = values.insert(key, decoded(value));
             if is_used && previous.is_some_and(|previous| previous != decoded(value)) {

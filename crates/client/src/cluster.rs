@@ -1,11 +1,11 @@
 //! A cluster client: discovers the primary with `hello`, and again after a failover.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 
-use super::{Access, ClientError, Connection};
+use super::{Access, Backoff, ClientError, Connection, ReadMode, ReadPreference};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The default reply timeout. It is long enough for slow commands, such as hashing or dropping a
@@ -13,8 +13,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The reply timeout of `hello`. The command is fast, so a member that takes longer is skipped.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two rounds of primary discovery.
-const ROUND_PAUSE: Duration = Duration::from_millis(25);
 
 /// The error code `InterruptedDueToReplStateChange`: the primary lost its leadership while it was
 /// replicating the command, so the outcome is unknown.
@@ -94,32 +92,109 @@ impl Client {
 
     /// A connection to the first member that reports being a secondary, if any.
     pub fn secondary(&self) -> Result<Option<Connection>, ClientError> {
-        let mut waiting: VecDeque<String> = self.known.iter().cloned().collect();
-        let mut known = self.known.clone();
+        let preference = ReadPreference::new(ReadMode::Secondary);
+        match self.survey(&preference, None, &mut self.known.clone(), true) {
+            Err(error) if !error.is_refusal() => Ok(None),
+            decided => decided,
+        }
+    }
+
+    /// A new connection to a member that suits `preference`, or to the seed of a direct connection.
+    /// Waits until there is one. Among equals, the member `avoided` comes last.
+    pub fn select(
+        &mut self,
+        preference: &ReadPreference,
+        avoided: Option<&str>,
+    ) -> Result<Connection, ClientError> {
+        let is_direct = self.access.reads.is_direct && self.seeds.len() == 1;
+        let any = ReadPreference::new(ReadMode::Nearest);
+        let wanted = if is_direct { &any } else { preference };
+        if wanted.mode == ReadMode::Primary {
+            return self.find_primary();
+        }
+        let mut backoff = Backoff::begin(&self.access);
+        let mut probe_tls = true;
+        loop {
+            let mut known = self.known.clone();
+            let found = self.survey(wanted, avoided, &mut known, !is_direct);
+            self.known = known;
+            let last = match found {
+                Ok(Some(connection)) => return Ok(connection),
+                Ok(None) => "no reachable member is eligible".to_owned(),
+                Err(error) if error.is_retryable() => error.to_string(),
+                Err(error) => return Err(error),
+            };
+            if std::mem::take(&mut probe_tls)
+                && let Some(error) = self.tls_mismatch()
+            {
+                return Err(error);
+            }
+            if !backoff.pause(&last) {
+                return Err(ClientError::NoMember {
+                    preference: preference.to_string(),
+                    hosts: Vec::from_iter(self.known.clone()).join(", "),
+                    seconds: self.access.patience.as_secs(),
+                    last,
+                });
+            }
+        }
+    }
+
+    /// A client with its own connection and session, which knows the same members.
+    pub fn sibling(&self) -> Client {
+        Client {
+            known: self.known.clone(),
+            ..Client::new(&self.access)
+        }
+    }
+
+    /// Asks each member once, and logs in to the best one. Fails if none has answered. With
+    /// `discovers`, the members that they list are added to `known` and asked too.
+    fn survey(
+        &self,
+        preference: &ReadPreference,
+        avoided: Option<&str>,
+        known: &mut BTreeSet<String>,
+        discovers: bool,
+    ) -> Result<Option<Connection>, ClientError> {
+        let enter = |mut connection: Connection| {
+            connection.set_reply_timeout(self.reply_timeout)?;
+            connection.log_in(&self.access).map(|()| Some(connection))
+        };
+        let mut waiting: VecDeque<String> = known.iter().cloned().collect();
+        let (mut answered, mut errors) = (Vec::new(), Vec::new());
         while let Some(host) = waiting.pop_front() {
             let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
-            let asked = connected.and_then(|mut connection| {
-                let hello = self.access.hello(&mut connection)?;
-                connection.set_reply_timeout(self.reply_timeout)?;
-                Ok((connection, hello))
-            });
-            let Ok((mut connection, hello)) = asked else {
+            let asked = connected.and_then(|mut it| Ok((self.access.hello(&mut it)?, it)));
+            let Ok((hello, connection)) = asked.map_err(|error| errors.push(error)) else {
                 continue;
             };
-            if hello.get_bool("secondary").unwrap_or(false) {
-                match connection.log_in(&self.access) {
-                    Ok(()) => return Ok(Some(connection)),
-                    Err(error) if error.is_refusal() => return Err(error),
-                    Err(_) => continue,
-                }
-            }
-            for other in listed_members(&hello) {
+            for other in listed_members(&hello).filter(|_| discovers) {
                 if known.insert(other.to_owned()) {
                     waiting.push_back(other.to_owned());
                 }
             }
+            if avoided == Some(&host) || !preference.is_ideal(&hello) {
+                answered.push((hello, connection));
+                continue;
+            }
+            match enter(connection) {
+                Err(error) if !error.is_refusal() => errors.push(error),
+                decided => return decided,
+            }
         }
-        Ok(None)
+        if answered.is_empty() {
+            // One member that may come back is reason enough to wait.
+            return errors
+                .into_iter()
+                .max_by_key(ClientError::is_retryable)
+                .map_or(Ok(None), Err);
+        }
+        answered.sort_by_key(|(_, connection)| avoided == Some(connection.address()));
+        let hellos: Vec<&RawDocument> = answered.iter().map(|(hello, _)| &**hello).collect();
+        preference
+            .choose(&hellos)
+            .map_or(Ok(None), |best| enter(answered.swap_remove(best).1))
     }
 
     /// Runs a command on the primary, with retries during a failover. For reads and idempotent
@@ -191,17 +266,20 @@ impl Client {
         sequence: Option<(&str, &[RawDocumentBuf])>,
         mut on_retry: impl FnMut(ClientError),
     ) -> Result<RawDocumentBuf, ClientError> {
-        let deadline = Instant::now() + self.access.patience;
+        let mut outage = None;
         loop {
             let outcome = self
                 .primary()?
                 .run_batch(database, command.to_owned(), sequence);
             match outcome {
-                Err(error) if error.is_retryable() && Instant::now() < deadline => {
-                    on_retry(error);
+                Err(error) if error.is_retryable() => {
                     self.primary = None;
-                    // Back off briefly after an overload or an election.
-                    std::thread::sleep(ROUND_PAUSE);
+                    // The limit starts at the first failure, so that a long command is retried too.
+                    let backoff = outage.get_or_insert_with(|| Backoff::begin(&self.access));
+                    if !backoff.pause(&error) {
+                        return Err(error);
+                    }
+                    on_retry(error);
                 }
                 decided => return decided,
             }
@@ -222,7 +300,7 @@ impl Client {
 
     /// A new connection to the primary. Waits for an election.
     pub fn find_primary(&mut self) -> Result<Connection, ClientError> {
-        let deadline = Instant::now() + self.access.patience;
+        let mut backoff = Backoff::begin(&self.access);
         let mut last = "no host was contacted".to_owned();
         // Probe for a TLS mismatch only once, and only if no member has responded.
         let mut probe_tls = true;
@@ -254,7 +332,7 @@ impl Client {
             {
                 return Err(error);
             }
-            if Instant::now() >= deadline {
+            if !backoff.pause(&last) {
                 let hosts = self.known.iter().cloned().collect::<Vec<_>>().join(", ");
                 return Err(ClientError::NoPrimary {
                     hosts,
@@ -262,7 +340,6 @@ impl Client {
                     last,
                 });
             }
-            std::thread::sleep(ROUND_PAUSE);
         }
     }
 

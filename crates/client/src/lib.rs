@@ -12,12 +12,14 @@
 
 mod access;
 mod address;
+mod backoff;
 mod cluster;
 mod connection;
 mod log_in;
 pub mod message;
 pub mod nonblocking;
 mod password;
+mod read_preference;
 mod role_advice;
 mod socket;
 mod stream;
@@ -27,10 +29,12 @@ mod tests;
 
 pub use access::Access;
 pub use address::{ConnectionString, ConnectionStringError, Login};
+pub use backoff::Backoff;
 pub use cluster::Client;
 pub use connection::Connection;
 pub use log_in::Credentials;
 pub use password::Password;
+pub use read_preference::{ReadMode, ReadOptions, ReadPreference};
 pub use socket::connect_timeout;
 pub use stream::Encryption;
 
@@ -89,6 +93,14 @@ pub enum ClientError {
         found: String,
         expected: String,
     },
+    /// No member that suits a read preference was found in time.
+    #[error("no member for {preference} found among {hosts} within {seconds} s ({last})")]
+    NoMember {
+        preference: String,
+        hosts: String,
+        seconds: u64,
+        last: String,
+    },
     /// No writable primary was found in time.
     #[error(
         "no primary found among {hosts} within {seconds} s (last error: {last}); check that \
@@ -113,6 +125,7 @@ impl ClientError {
             | ClientError::LogIn { .. }
             | ClientError::Unauthorized { .. }
             | ClientError::OtherReplicaSet { .. }
+            | ClientError::NoMember { .. }
             | ClientError::NoPrimary { .. } => false,
         }
     }

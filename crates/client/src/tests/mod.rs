@@ -247,3 +247,47 @@ fn a_secondary_of_another_replica_set_serves_only_diagnostics() {
         assert_eq!(access.enter(&address, limit, limit).is_ok(), is_used);
     }
 }
+
+#[test]
+fn reads_go_to_the_member_that_the_connection_string_prefers() {
+    let member = |role: &str, zone: &str, seconds: i64, hosts: &[&str]| {
+        let written = bson::DateTime::from_millis(seconds * 1000);
+        let hello = bson::doc! {
+            role: true, "tags": { "zone": zone, "disk": "ssd" }, "passives": hosts,
+            "lastWrite": { "lastWriteDate": written }, "ok": 1.0,
+        };
+        serve(move |_| RawDocumentBuf::try_from(&hello).ok())
+    };
+    let stale = member("secondary", "b", 0, &[]);
+    let fresh = member("secondary", "c", 99, &[]);
+    let primary = member("isWritablePrimary", "a", 100, &[&stale, &fresh]);
+    for (options, avoided, expected) in [
+        ("secondary", None, Some(&stale)),
+        ("secondary", Some(&*stale), Some(&fresh)),
+        ("secondary&TAGS=zone:b", Some(&*stale), Some(&stale)),
+        ("secondary&maxStalenessSeconds=90", None, Some(&fresh)),
+        ("secondary&TAGS=disk:ssd,zone:c", None, Some(&fresh)),
+        (
+            "secondary&TAGS=zone:x&TAGS=zone:c&TAGS=",
+            None,
+            Some(&fresh),
+        ),
+        ("secondary&TAGS=zone:a", None, None),
+        ("secondary&directConnection=true", None, Some(&primary)),
+        ("secondaryPreferred&TAGS=zone:x", None, Some(&primary)),
+        ("primaryPreferred&TAGS=zone:c", None, Some(&primary)),
+        ("nearest&TAGS=zone:a", None, Some(&primary)),
+    ] {
+        let options = options.replace("TAGS", "readPreferenceTags");
+        let uri = format!("mongodb://{primary}/?readPreference={options}");
+        let access = access(&uri, Duration::ZERO);
+        let preference = access
+            .reads
+            .resolve(None, ReadMode::Primary)
+            .expect("valid");
+        match Client::new(&access).select(&preference, avoided) {
+            Ok(found) => assert_eq!(Some(&found.address().to_owned()), expected, "{options}"),
+            Err(error) => assert!(expected.is_none() && error.to_string().contains(&options)),
+        }
+    }
+}

@@ -9,8 +9,11 @@
 pub mod dump;
 mod dump_format;
 pub mod export;
+mod flag_values;
 mod formula;
 pub mod import;
+mod member;
+mod partial;
 pub mod progress;
 mod remote;
 pub mod restore;
@@ -51,6 +54,9 @@ pub enum TransferError {
     /// Writing the output failed, for example because a pipe was closed.
     #[error("cannot write the output: {0}")]
     Output(#[source] std::io::Error),
+    /// The output so far cannot be continued.
+    #[error("reading was interrupted and cannot be resumed: {0}")]
+    Interrupted(String),
     /// Any other failure, as a complete message.
     #[error("{0}")]
     Failed(String),

@@ -1,12 +1,13 @@
 //! Progress bars for long operations, with position, rate and remaining time. They are drawn only
-//! on a terminal.
+//! on a terminal; elsewhere, [`TransferProgress::logged`] prints occasional lines.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
+const LOG_EVERY: Duration = Duration::from_secs(10);
 
 /// The unit of a progress bar.
 #[derive(Clone, Copy)]
@@ -42,6 +43,30 @@ impl TransferProgress {
         });
         bar.enable_steady_tick(REDRAW_EVERY);
         TransferProgress(bar)
+    }
+
+    /// Unless `quiet`, prints a line every ten seconds if the bar cannot be drawn, as under cron.
+    pub fn logged(self, quiet: bool) -> Self {
+        if quiet || !self.is_hidden() {
+            return self;
+        }
+        let bar = self.0.downgrade();
+        std::thread::spawn(move || {
+            loop {
+                std::thread::sleep(LOG_EVERY);
+                let Some(bar) = bar.upgrade().filter(|it| !it.is_finished()) else {
+                    return;
+                };
+                let total = bar.length().unwrap_or(0);
+                let done = match bar.position().saturating_mul(100).checked_div(total) {
+                    Some(percent) => format!("{}%", percent.min(100)),
+                    None => HumanCount(bar.position()).to_string(),
+                };
+                let (what, seconds) = (bar.message(), bar.elapsed().as_secs());
+                writeln!(io::stderr(), "cstore: {what}: {done} after {seconds} s").ok();
+            }
+        });
+        self
     }
 
     /// A bar that is never drawn.

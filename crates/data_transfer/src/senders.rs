@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use bson::{RawDocument, RawDocumentBuf};
-use client::{Access, Client, integer};
+use client::{Client, integer};
 use parking_lot::{Condvar, Mutex};
 
 use crate::TransferError;
@@ -19,6 +19,8 @@ use crate::TransferError;
 /// Queued batches per connection. The reader blocks when the queue is full.
 const WAITING_PER_CONNECTION: usize = 2;
 const FAILURES_KEPT: usize = 5;
+/// `DocumentValidationFailure` and `DuplicateKey`.
+const CONSTRAINT_CODES: [i64; 2] = [121, 11000];
 
 /// The results of the writes that were sent.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub(super) struct Totals {
     /// Documents inserted, matched or deleted.
     pub written: u64,
     pub failed: u64,
+    /// How many of the failures are duplicates or violate the validator.
+    pub violations: u64,
     /// The server's messages for the first few rejected documents.
     pub failures: Vec<String>,
 }
@@ -118,12 +122,13 @@ pub(super) struct Senders {
 
 impl Senders {
     /// Starts `count` threads. One reuses the client `first`, and the others open their own.
-    pub fn start(access: &Access, first: Client, count: usize) -> Senders {
+    pub fn start(first: Client, count: usize) -> Senders {
         let (queue, waiting) = sync_channel(WAITING_PER_CONNECTION * count);
         let waiting = Arc::new(Mutex::new(waiting));
         let failure = Arc::new(Mutex::new(None));
-        let clients = std::iter::once(first).chain((1..count).map(|_| Client::new(access)));
-        let threads = clients
+        let others: Vec<_> = (1..count).map(|_| first.sibling()).collect();
+        let threads = std::iter::once(first)
+            .chain(others)
             .map(|client| {
                 let (waiting, failure) = (Arc::clone(&waiting), Arc::clone(&failure));
                 std::thread::spawn(move || {
@@ -155,7 +160,9 @@ impl Senders {
         queue.send(Batch::new(to, statements)).map_err(|_| {
             // The last connection may have failed while this call waited for the queue.
             let cause = self.failure.lock().take();
-            cause.unwrap_or_else(|| TransferError::Failed("all connections have failed".to_owned()))
+            cause.unwrap_or_else(|| {
+                TransferError::Failed("stopped at a rejected document".to_owned())
+            })
         })
     }
 
@@ -208,6 +215,8 @@ pub(super) fn totals_of_reply(reply: &RawDocument) -> Totals {
             .filter_map(|error| error.as_document())
         {
             totals.failed += 1;
+            let code = integer(error, "code").unwrap_or(0);
+            totals.violations += u64::from(CONSTRAINT_CODES.contains(&code));
             if totals.failures.len() < FAILURES_KEPT {
                 let message = error.get_str("errmsg").unwrap_or("no message");
                 totals.failures.push(message.to_owned());
@@ -221,6 +230,7 @@ impl Totals {
     fn add(&mut self, other: Totals) {
         self.written += other.written;
         self.failed += other.failed;
+        self.violations += other.violations;
         let more = FAILURES_KEPT.saturating_sub(self.failures.len());
         self.failures.extend(other.failures.into_iter().take(more));
     }

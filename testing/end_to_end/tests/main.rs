@@ -49,5 +49,6 @@ mod serial_replay;
 mod shell;
 mod small_memory;
 mod space;
+mod transfer_trouble;
 mod users;
 mod verified_writes;

@@ -3,10 +3,10 @@
 //! explicit error.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
-use client::Access;
+use client::{Access, Client, ClientError, Login, ReadMode, ReadPreference};
 use data_transfer::TransferError;
 
-use super::{CliError, ClusterArgs, counted};
+use super::{CliError, ClusterArgs, counted, password, print};
 
 const DATABASE_DEFAULT: &str = "test";
 
@@ -17,6 +17,9 @@ pub(crate) struct ConnectionArgs {
     cluster: ClusterArgs,
     #[command(flatten)]
     named: NamedArgs,
+    /// Look for the user in this database first, as MongoDB's tools do with --db
+    #[arg(long, hide = true)]
+    try_auth_source: Option<String>,
 }
 
 /// The cluster and the database to use.
@@ -79,8 +82,39 @@ impl ConnectionArgs {
 
     /// Loads certificates and the password.
     pub fn access(&self) -> Result<Access, TransferError> {
-        let access = self.cluster().and_then(|cluster| cluster.access());
+        let access = self.choose_access();
         access.map_err(|error| TransferError::Failed(error.to_string()))
+    }
+
+    fn choose_access(&self) -> Result<Access, CliError> {
+        let access_of = |cluster: &ClusterArgs| {
+            let mut access = cluster.access()?;
+            access.on_outage = warn;
+            Ok::<_, CliError>(access)
+        };
+        let mut cluster = self.cluster()?;
+        let (Some(first), Some(Login::Password { user, password, .. })) =
+            (&self.try_auth_source, &mut cluster.uri.login)
+        else {
+            return access_of(&cluster);
+        };
+        if password.is_none() {
+            // A pipe or a prompt can be read only once.
+            *password = Some(password::of_login(
+                user,
+                cluster.password_file.take().as_deref(),
+            )?);
+        }
+        let fallback = access_of(&cluster)?;
+        if let Some(Login::Password { source, .. }) = &mut cluster.uri.login {
+            source.clone_from(first);
+        }
+        let access = access_of(&cluster)?;
+        match Client::new(&access).select(&ReadPreference::new(ReadMode::Nearest), None) {
+            Ok(_) => Ok(access),
+            Err(ClientError::LogIn { .. }) => Ok(fallback),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// The database that the connection string names.
@@ -162,11 +196,32 @@ pub(super) fn warn(text: &str) {
     crate::stderr::line(format_args!("cstore: {text}"));
 }
 
-/// The error for documents that the server rejected.
-pub(super) fn rejected(count: u64, first_errors: &[String]) -> CliError {
+/// Prints a summary. MongoDB's tools reserve standard output for data, and obey `--quiet`.
+pub(super) fn summarize(text: &str, is_mongo_tool: bool, quiet: bool) -> Result<(), CliError> {
+    if !is_mongo_tool {
+        return print(&format!("{text}\n"));
+    }
+    if !quiet {
+        crate::stderr::line(text);
+    }
+    Ok(())
+}
+
+/// Reports the documents that the server rejected, as a warning if they `are_tolerated`.
+pub(super) fn rejected(
+    count: u64,
+    first_errors: &[String],
+    are_tolerated: bool,
+) -> Result<(), CliError> {
     let shown = first_errors.join("\n  ");
     let documents = counted(count, "document was", "documents were");
-    CliError::Failed(format!("{documents} rejected; first errors:\n  {shown}"))
+    let text = format!("{documents} rejected; first errors:\n  {shown}");
+    match count {
+        0 => {}
+        _ if are_tolerated => warn(&text),
+        _ => return Err(CliError::Failed(text)),
+    }
+    Ok(())
 }
 
 const PASSWORD: &str = "the password would be visible in the process list; enter it at the \
@@ -193,21 +248,9 @@ const FOREIGN: &[(&str, Option<char>, &str)] = &[
 ];
 
 const OWN_IDS: &str = "restored collections always get new UUIDs";
-const NO_OLD_INDEXES: &str = "indexes are always built in the current format";
 
 /// Unsupported mongorestore flags, with the reason.
-const REFUSED: &[(&str, &str)] = &[
-    ("preserveUUID", OWN_IDS),
-    (
-        "oplogFile",
-        "the oplog is read from oplog.bson in the dump directory",
-    ),
-    ("oplogLimit", "the oplog can only be replayed in full"),
-    ("keepIndexVersion", NO_OLD_INDEXES),
-    ("convertLegacyIndexes", NO_OLD_INDEXES),
-    ("fixDottedHashIndex", NO_OLD_INDEXES),
-    ("writeConcern", "writes are always durable on a majority"),
-];
+const REFUSED: &[(&str, &str)] = &[("preserveUUID", OWN_IDS)];
 
 /// Declares the unsupported flags as hidden arguments, and fails parsing if one is given. With
 /// `RESTORE`, mongorestore's unsupported flags are included.

@@ -203,7 +203,8 @@ pub fn main() -> ExitCode {
     if !matches!(
         command_line.command,
         Command::Export(_) | Command::Bench(_) | Command::Man(_)
-    ) {
+    ) && !matches!(&command_line.command, Command::Dump(args) if args.options.mongo_tool)
+    {
         // Restrict new files to their owner: data directories, backups, archives and dumps hold
         // password hashes. A umask also covers the files that libraries create.
         rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
@@ -247,6 +248,21 @@ pub fn main() -> ExitCode {
 /// Whether `cstore` has a subcommand of this name.
 pub(crate) fn is_subcommand(name: &str) -> bool {
     name == "help" || Command::has_subcommand(name)
+}
+
+/// The flags of a subcommand, which must exist.
+pub(crate) fn definition(subcommand: &str) -> clap::Command {
+    let all = <CommandLine as clap::CommandFactory>::command();
+    all.find_subcommand(subcommand).expect("it exists").clone()
+}
+
+/// The message for `arguments` if they are invalid, without credentials.
+pub(crate) fn usage_error(arguments: std::process::CommandArgs<'_>) -> Option<String> {
+    let words = std::iter::once("cstore".as_ref()).chain(arguments);
+    let error = CommandLine::try_parse_from(words)
+        .err()
+        .filter(clap::Error::use_stderr)?;
+    Some(uri_parser::redact_credentials(&error.to_string()))
 }
 
 /// Writes a report to stdout. A closed pipe is ignored, so that the subcommand finishes its work and

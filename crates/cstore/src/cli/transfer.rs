@@ -7,7 +7,7 @@ use std::time::Instant;
 use data_transfer::{TransferError, dump, export, import};
 use indicatif::{HumanBytes, HumanCount};
 
-use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, warn};
+use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, summarize, warn};
 use super::{CliError, counted, print};
 
 /// The flags of `import` or `export`.
@@ -34,7 +34,7 @@ pub(crate) struct DumpArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
-    options: dump::DumpOptions,
+    pub options: dump::DumpOptions,
     #[command(flatten)]
     _foreign: ForeignFlags,
 }
@@ -45,12 +45,14 @@ pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitC
     let (documents, outcome, seconds) = (done.documents, &done.outcome, done.seconds);
     let rate = documents as f64 / seconds.max(1e-9);
     let documents = counted(documents, "document", "documents");
-    print(&format!(
-        "{documents} {outcome} in {seconds:.1} s ({rate:.0}/s)\n"
-    ))?;
-    if done.rejected > 0 {
-        return Err(rejected(done.rejected, &done.errors));
-    }
+    let text = format!("{documents} {outcome} in {seconds:.1} s ({rate:.0}/s)");
+    let is_mongo_tool = args.options.mongo_tool;
+    summarize(&text, is_mongo_tool, args.options.quiet)?;
+    rejected(
+        done.rejected,
+        &done.errors,
+        is_mongo_tool && done.is_tolerable,
+    )?;
     done.interruption
         .map_or(Ok(ExitCode::SUCCESS), |error| Err(error.into()))
 }
@@ -91,7 +93,10 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
         done.address,
         started.elapsed().as_secs_f64()
     );
-    match (args.options.quiet, done.used_stdout) {
+    match (
+        args.options.quiet,
+        done.used_stdout || args.options.mongo_tool,
+    ) {
         (true, _) => {}
         (false, true) => crate::stderr::line(text.trim_end()),
         (false, false) => print(&text)?,

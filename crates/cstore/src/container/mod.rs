@@ -111,11 +111,13 @@ pub(crate) fn enter() -> Option<ExitCode> {
     let error = if let Some((image, arguments)) = after_entry_point(&words) {
         prepare(image, arguments).map_or_else(|error| error, |launch| exec(image, launch))
     } else if let Some(subcommand) = tools::subcommand(words.first()?) {
-        let run = |mut command: Command| {
-            tools::translate(&words[1..], command.arg(subcommand));
-            EntryError::Exec(command.exec())
-        };
-        this_program().map_or_else(|error| error, run)
+        match this_program() {
+            Ok(mut command) => match tools::prepare(subcommand, &words[1..], &mut command) {
+                Some(code) => return Some(code),
+                None => EntryError::Exec(command.exec()),
+            },
+            Err(error) => error,
+        }
     } else {
         EntryError::Exec(wrapper::without_root_user(&words)?.exec())
     };

@@ -26,7 +26,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod translate;
-mod yaml;
+pub(crate) mod yaml;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Write};

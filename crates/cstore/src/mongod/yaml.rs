@@ -14,7 +14,7 @@ const COPIED_BYTES_MAX: usize = 16 << 20;
 
 /// A scalar, or a list of scalars, and the keys that lead to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Leaf {
+pub(crate) struct Leaf {
     /// The dotted path of keys; empty if the document is not a mapping.
     pub key: String,
     /// The scalars' text. A key without a value has one empty string.
@@ -22,7 +22,7 @@ pub(super) struct Leaf {
 }
 
 /// The leaves in document order, or an error message with the line number.
-pub(super) fn leaves(text: &str) -> Result<Vec<Leaf>, String> {
+pub(crate) fn leaves(text: &str) -> Result<Vec<Leaf>, String> {
     let mut reader = Reader {
         parser: Parser::new_from_str(text),
         line: 1,

@@ -3,10 +3,10 @@
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{ClientError, integer};
 
-use super::member::Member;
 use super::options::DumpOptions;
 use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION, database_fault};
+use crate::member::Member;
 use crate::search_indexes::{NO_SEARCH_CODES, list_command, models};
 
 const ADMIN: &str = "admin";
@@ -103,7 +103,13 @@ fn add_search_indexes(
                     ))
                 })?;
             }
-            Err(TransferError::Client(error @ ClientError::Command { code, .. })) => {
+            Err(TransferError::Client(
+                error @ ClientError::Command {
+                    code,
+                    retryable: false,
+                    ..
+                },
+            )) => {
                 if NO_SEARCH_CODES.contains(&code) {
                     break;
                 }

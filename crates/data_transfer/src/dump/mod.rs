@@ -3,38 +3,32 @@
 //!
 //! All documents are read from one snapshot on one member; a cursor that stays open pins that
 //! snapshot. The catalog is read before and after the snapshot is taken, and this is repeated until
-//! both reads agree.
+//! both reads agree. After an interruption, any member that still has the snapshot can continue.
 
 mod catalog;
-mod member;
 mod options;
 mod output;
+mod staging;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bson::raw::cstr;
-use bson::{Timestamp, rawdoc};
-use client::Access;
+use bson::{RawDocumentBuf, Timestamp, rawdoc};
+use client::ReadMode;
 
 use crate::dump_format::{OF_DATABASE, ROLES, USERS, VERSION};
+use crate::member::{Member, documents};
 use crate::progress::TransferProgress;
 use crate::{Connect, TransferError};
 use catalog::{Collection, Source};
-use member::Member;
 pub use options::DumpOptions;
 use output::{Origin, Output};
 
 /// The limit on attempts to take a snapshot while the catalog keeps changing.
 const ATTEMPTS_MAX: usize = 20;
 
-/// The snapshot that is dumped.
-struct Moment {
-    /// The snapshot's cluster time; `None` if there is no collection to read.
-    time: Option<Timestamp>,
-}
-
 /// The result of a dump.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Dumped {
     /// Collections and views written.
     pub collections: usize,
@@ -44,7 +38,7 @@ pub struct Dumped {
     pub bytes: u64,
     /// The address of the member that was read.
     pub address: String,
-    /// Whether the dump went to standard output.
+    /// Whether the dump went to standard output or another pipe.
     pub used_stdout: bool,
 }
 
@@ -54,60 +48,68 @@ pub fn run(
     connect: Connect<'_>,
     warn: &dyn Fn(&str),
 ) -> Result<Dumped, TransferError> {
-    let access = connect()?;
-    let address = Member::choose(&access, args.read_preference)?;
-    let mut member = Member::enter(&access, &address)?;
-    let (collections, moment) = consistent_snapshot(&mut member, args, warn)?;
-    if let Some(only) = &args.collection
-        && collections.is_empty()
-    {
+    let preference = args.read_preference.as_ref();
+    let member = Member::choose(&connect()?, preference, ReadMode::SecondaryPreferred)?;
+    member.with_restarts(warn, |member, is_stream| {
+        attempt(member, args, is_stream, warn)
+    })
+}
+
+fn attempt(
+    member: &mut Member,
+    args: &DumpOptions,
+    is_stream: &mut bool,
+    warn: &dyn Fn(&str),
+) -> Result<Dumped, TransferError> {
+    let about = member.with_retries(|it| it.run("admin", rawdoc! { "buildInfo": 1 }))?;
+    let (collections, time) = member.with_retries(|it| consistent_snapshot(it, args, warn))?;
+    let address = member.address().to_owned();
+    if collections.is_empty() && args.mongo_tool {
+        warn("no collection matches the selection");
+        if args.archive.is_none() && !args.oplog {
+            return Ok(Dumped {
+                address,
+                ..Dumped::default()
+            });
+        }
+    } else if let Some(only) = args.collection.as_ref().filter(|_| collections.is_empty()) {
         return Err(TransferError::Failed(format!(
             "collection {only} does not exist in the database"
         )));
     }
-    let about = member.run("admin", rawdoc! { "buildInfo": 1 })?;
     let origin = Origin {
         server_version: about.get_str("version").unwrap_or_default().to_owned(),
     };
     let output = Output::create(args, &collections, &origin)?;
-    let dump = Dump::new(
-        &access,
-        &address,
-        &mut member,
-        &collections,
-        moment.time,
-        output,
-        args.quiet,
-    );
-    let copied = dump.copy(usize::from(args.parallel_collections));
+    *is_stream = output.is_stream();
+    let dump = Dump::new(member, &collections, time, output, args.quiet);
+    let copied = dump.copy(member, usize::from(args.parallel_collections));
     dump.progress.finish();
     copied?;
     let (bytes, documents) = (dump.bytes.into_inner(), dump.documents.into_inner());
-    let is_file = matches!(dump.output, Output::Folder(_))
-        || args.archive.as_deref().is_some_and(|path| path != "-");
     dump.output.finish()?;
     Ok(Dumped {
         collections: collections.len(),
         documents,
         bytes,
         address,
-        used_stdout: !is_file,
+        used_stdout: *is_stream,
     })
 }
 
-/// Returns the selected collections, and a snapshot whose catalog matches them.
+/// Returns the selected collections, and the time of a snapshot whose catalog matches them.
 fn consistent_snapshot(
     member: &mut Member,
     args: &DumpOptions,
     warn: &dyn Fn(&str),
-) -> Result<(Vec<Collection>, Moment), TransferError> {
+) -> Result<(Vec<Collection>, Option<Timestamp>), TransferError> {
     let (mut before, _) = catalog::read(member, args)?;
     for _ in 0..ATTEMPTS_MAX {
-        let moment = pin_snapshot(member, &before)?;
+        let time = pin_snapshot(member, &before, None)?;
         let (after, warnings) = catalog::read(member, args)?;
         if before == after {
             warnings.iter().for_each(|warning| warn(warning));
-            return Ok((after, moment));
+            return Ok((after, time));
         }
         before = after;
     }
@@ -118,27 +120,31 @@ fn consistent_snapshot(
     ))
 }
 
-/// Pins the current snapshot by opening a cursor on it, which stays open until `member` is dropped.
-fn pin_snapshot(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
+/// Pins the snapshot at `time`, or the current one, with a cursor that stays open until `member` is
+/// dropped. Returns its time; `None` if there is no collection to read.
+fn pin_snapshot(
+    member: &mut Member,
+    collections: &[Collection],
+    time: Option<Timestamp>,
+) -> Result<Option<Timestamp>, TransferError> {
     let Some(source) = collections.iter().find_map(|it| it.source.as_ref()) else {
-        return Ok(Moment { time: None });
+        return Ok(None);
     };
-    let command = rawdoc! {
-        "find": &*source.collection,
-        "batchSize": 0,
-        "noCursorTimeout": true,
-        "readConcern": { "level": "snapshot" },
-    };
-    let (_, first) = member.open(&source.database, command)?;
-    Ok(Moment {
-        time: first.at_cluster_time(),
-    })
+    let mut command = find(source, time);
+    command.append(cstr!("batchSize"), 0);
+    Ok(member.open(&source.database, command)?.time)
+}
+
+fn find(source: &Source, time: Option<Timestamp>) -> RawDocumentBuf {
+    let mut concern = rawdoc! { "level": "snapshot" };
+    if let Some(time) = time {
+        concern.append(cstr!("atClusterTime"), time);
+    }
+    rawdoc! { "find": &*source.collection, "noCursorTimeout": true, "readConcern": concern }
 }
 
 /// A dump in progress.
 struct Dump<'a> {
-    access: &'a Access,
-    address: &'a str,
     collections: &'a [Collection],
     /// Indexes into `collections`. The largest collections come first, because they take longest.
     order: Vec<usize>,
@@ -151,8 +157,6 @@ struct Dump<'a> {
 
 impl<'a> Dump<'a> {
     fn new(
-        access: &'a Access,
-        address: &'a str,
         member: &mut Member,
         collections: &'a [Collection],
         time: Option<Timestamp>,
@@ -170,20 +174,18 @@ impl<'a> Dump<'a> {
         let mut order: Vec<usize> = (0..collections.len()).collect();
         order.sort_by_key(|place| std::cmp::Reverse(sizes[*place]));
         Dump {
-            access,
-            address,
             collections,
             order,
             time,
             output,
-            progress: TransferProgress::new(Some(sizes.iter().sum()), quiet),
+            progress: TransferProgress::new(Some(sizes.iter().sum()), quiet).logged(quiet),
             bytes: AtomicU64::new(0),
             documents: AtomicU64::new(0),
         }
     }
 
     /// Copies all collections, up to `jobs` of them in parallel.
-    fn copy(&self, jobs: usize) -> Result<(), TransferError> {
+    fn copy(&self, origin: &mut Member, jobs: usize) -> Result<(), TransferError> {
         // Users, roles and the auth schema version are written first, because mongorestore looks
         // for them only at the start of an archive.
         let (first, rest): (Vec<usize>, Vec<usize>) = self.order.iter().partition(|place| {
@@ -191,12 +193,11 @@ impl<'a> Dump<'a> {
             [USERS, ROLES, VERSION].contains(&name.strip_prefix(OF_DATABASE).unwrap_or(name))
         });
         for place in first {
-            self.copy_one(&mut Member::enter(self.access, self.address)?, place)?;
+            self.copy_one(origin, place)?;
         }
         let next = AtomicUsize::new(0);
         let has_failed = AtomicBool::new(false);
-        let work = || {
-            let mut member = Member::enter(self.access, self.address)?;
+        let work = |mut member: Member| {
             while !has_failed.load(Ordering::Relaxed)
                 && let Some(place) = rest.get(next.fetch_add(1, Ordering::Relaxed))
             {
@@ -204,14 +205,15 @@ impl<'a> Dump<'a> {
             }
             Ok(())
         };
-        let work = || {
-            let done: Result<(), TransferError> = work();
+        let work = &|member| {
+            let done: Result<(), TransferError> = work(member);
             has_failed.fetch_or(done.is_err(), Ordering::Relaxed);
             done
         };
         std::thread::scope(|scope| {
             let jobs = jobs.min(self.collections.len().max(1));
-            let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+            let members = (0..jobs).map(|_| origin.sibling());
+            let threads: Vec<_> = members.map(|it| scope.spawn(move || work(it))).collect();
             let mut outcome = Ok(());
             for thread in threads {
                 let done = thread.join();
@@ -251,33 +253,26 @@ impl<'a> Dump<'a> {
         place: usize,
         source: &Source,
     ) -> Result<(), TransferError> {
-        let mut concern = rawdoc! { "level": "snapshot" };
-        if let Some(time) = self.time {
-            concern.append(cstr!("atClusterTime"), time);
-        }
-        let mut command = rawdoc! {
-            "find": &*source.collection,
-            "noCursorTimeout": true,
-            "readConcern": concern,
-        };
+        let mut command = find(source, self.time);
         if let Some(filter) = &source.filter {
             command.append(cstr!("filter"), filter.clone());
         }
-        let (mut cursor, first) = member.open(&source.database, command)?;
-        let mut bytes = Vec::new();
-        let mut batch = Some(first);
-        while let Some(found) = batch {
-            bytes.clear();
-            let count = found.each(|document| bytes.extend_from_slice(document.as_bytes()))?;
-            if count > 0 {
-                self.output.documents(place, &bytes)?;
+        // Another member must keep the snapshot for the remaining collections.
+        let pin = |it: &mut Member| pin_snapshot(it, self.collections, self.time).map(drop);
+        let mut is_retry = false;
+        let results = member.with_retries(|member| {
+            if std::mem::replace(&mut is_retry, true) {
+                pin(member)?;
             }
-            let length = bytes.len() as u64;
+            member.open(&source.database, command.clone())
+        })?;
+        member.drain(results, pin, |batch| {
+            self.output.documents(place, batch)?;
+            let (length, count) = (batch.len() as u64, documents(batch).count() as u64);
             let total = self.bytes.fetch_add(length, Ordering::Relaxed) + length;
             let documents = self.documents.fetch_add(count, Ordering::Relaxed) + count;
             self.progress.at(total, documents);
-            batch = member.more(&mut cursor)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bson::RawDocumentBuf;
 
 use crate::TransferError;
-use crate::export::{ReadPreference, object};
+use crate::export::object;
 
 /// The flags of `dump`.
 #[derive(clap::Args, Debug)]
@@ -26,6 +26,9 @@ pub struct DumpOptions {
         conflicts_with = "archive"
     )]
     pub(crate) out: PathBuf,
+    /// Replace the dumped collections in an existing directory, and keep its other files
+    #[arg(long)]
+    pub(crate) overwrite: bool,
     /// Write a single archive file, or to standard output if no file is given
     #[arg(
         long,
@@ -77,15 +80,10 @@ pub struct DumpOptions {
         conflicts_with = "collection"
     )]
     pub(crate) dump_db_users_and_roles: bool,
-    /// Read preference
-    #[arg(
-        long,
-        alias = "readPreference",
-        value_name = "WHICH",
-        default_value = "secondaryPreferred",
-        ignore_case = true
-    )]
-    pub(crate) read_preference: ReadPreference,
+    /// Read preference: a mode, or {mode: "secondary", tagSets: [{zone: "a"}]} [default: that of
+    /// the connection string, or secondaryPreferred]
+    #[arg(long, alias = "readPreference", value_name = "WHICH", value_parser = crate::flag_values::read_preference)]
+    pub(crate) read_preference: Option<client::ReadPreference>,
     /// Number of collections to dump in parallel
     #[arg(
         long,
@@ -99,12 +97,24 @@ pub struct DumpOptions {
     /// Add an empty oplog for mongorestore --oplogReplay; the dump is consistent without it
     #[arg(long, conflicts_with = "db")]
     pub(crate) oplog: bool,
-    /// Do not show a progress bar
+    /// No effect: a dump without a query always scans the collection
+    #[arg(long, alias = "forceTableScan", hide = true, conflicts_with = "query")]
+    force_table_scan: bool,
+    /// Set when this program runs under the name mongodump, whose conventions then apply
+    #[arg(long, hide = true)]
+    pub mongo_tool: bool,
+    /// Do not show progress
     #[arg(long)]
     pub quiet: bool,
 }
 
 impl DumpOptions {
+    /// The permissions that output may have. A dump can hold password hashes, but scripts for
+    /// mongodump expect that another user can read it if the umask allows that.
+    pub(crate) fn mode_limit(&self) -> u32 {
+        if self.mongo_tool { 0o777 } else { 0o700 }
+    }
+
     /// The selected database; `None` for all.
     pub(crate) fn database(&self) -> Result<Option<String>, TransferError> {
         let database = self.db.clone();

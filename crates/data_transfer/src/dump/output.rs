@@ -9,13 +9,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use parking_lot::Mutex;
 use serde_json::json;
-use tempfile::TempDir;
 
 use super::catalog::Collection;
 use super::options::DumpOptions;
+use super::staging::Staging;
 use crate::TransferError;
 use crate::dump_format::{
-    ArchiveEntry, ArchiveWriter, DOCUMENTS, METADATA, OPLOG, PRELUDE, escaped,
+    ArchiveEntry, ArchiveWriter, DOCUMENTS, METADATA, OPLOG, PRELUDE, archive_path, escaped,
 };
 use crate::export;
 
@@ -24,7 +24,7 @@ const LEVEL: Compression = Compression::new(3);
 
 /// The destination of a dump. Several collections can be written to it concurrently.
 pub(super) enum Output {
-    Folder(Folder),
+    Folder(Box<Folder>),
     Archive(Box<Archive>),
     Standard,
 }
@@ -56,7 +56,18 @@ impl Output {
                     collections.len()
                 ))),
             },
-            None => Folder::create(args, collections, origin).map(Output::Folder),
+            None => {
+                Folder::create(args, collections, origin).map(|it| Output::Folder(Box::new(it)))
+            }
+        }
+    }
+
+    /// Whether what is written cannot be taken back.
+    pub fn is_stream(&self) -> bool {
+        match self {
+            Output::Folder(_) => false,
+            Output::Archive(archive) => archive.out.lock().is_stream(),
+            Output::Standard => true,
         }
     }
 
@@ -100,10 +111,12 @@ fn gzipped(bytes: &[u8]) -> io::Result<Vec<u8>> {
     packer.finish()
 }
 
-/// An output directory, which has a temporary name until it is complete.
+/// An output directory.
 pub(super) struct Folder {
-    temporary: TempDir,
-    path: PathBuf,
+    staging: Staging,
+    /// The database directory, name and contents of the files that belong to no collection. They
+    /// are written last, because mongorestore would take a leftover of them for a database.
+    last_files: Vec<(String, String, String)>,
     gzip: bool,
     /// The path of each collection's `.bson` file. A file is reopened for every batch, because
     /// keeping all of them open could exceed the open-files limit.
@@ -116,25 +129,10 @@ impl Folder {
         collections: &[Collection],
         origin: &Origin,
     ) -> Result<Folder, TransferError> {
-        let path = args.out.clone();
-        if fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) || path.is_file() {
-            return Err(TransferError::Failed(format!(
-                "{} already exists; remove it or choose another name with --out",
-                path.display()
-            )));
-        }
-        let parent = match path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
-            _ => PathBuf::from("."),
-        };
-        fs::create_dir_all(&parent).map_err(|error| named(&parent, &error))?;
-        let temporary = tempfile::Builder::new()
-            .prefix(".dump-")
-            .tempdir_in(&parent)
-            .map_err(|error| named(&parent, &error))?;
+        let may_overwrite = args.overwrite || args.mongo_tool;
         let mut folder = Folder {
-            temporary,
-            path,
+            staging: Staging::begin(&args.out, may_overwrite, args.mode_limit())?,
+            last_files: Vec::new(),
             gzip: args.gzip,
             files: Vec::new(),
         };
@@ -144,69 +142,50 @@ impl Folder {
         let prelude = json!({
             "ServerVersion": origin.server_version, "ToolVersion": TOOL_VERSION,
         });
-        let within = match args.database()? {
-            Some(database) => PathBuf::from(database),
-            None => PathBuf::new(),
-        };
         if !collections.is_empty() {
-            folder.whole(&within.join(PRELUDE), prelude.to_string().as_bytes())?;
+            let within = args.database()?.unwrap_or_default();
+            folder
+                .last_files
+                .push((within, folder.name(PRELUDE, ""), prelude.to_string()));
         }
         if args.oplog {
             // As with mongodump, the oplog file has no `.gz` suffix even if it is compressed.
-            let path = folder.temporary.path().join(format!("{OPLOG}{DOCUMENTS}"));
-            folder.write(&path, &[])?;
+            folder
+                .last_files
+                .push((String::new(), format!("{OPLOG}{DOCUMENTS}"), String::new()));
         }
         Ok(folder)
     }
 
     fn add(&mut self, collection: &Collection) -> Result<(), TransferError> {
-        let database = PathBuf::from(&collection.database);
-        let directory = self.temporary.path().join(&database);
-        fs::create_dir_all(&directory).map_err(|error| named(&directory, &error))?;
+        let database = &collection.database;
         let name = match collection.metadata {
             Some(_) => escaped(&collection.name),
             // mongorestore expects names such as `$admin.system.users` unescaped.
             None => collection.name.clone(),
         };
         if let Some(metadata) = &collection.metadata {
-            let file = database.join(format!("{name}{METADATA}"));
-            // On a case-insensitive file system, the default on macOS, `Users` and `users` would
-            // overwrite each other's files.
-            if self.file(&file).exists() {
-                return Err(TransferError::Failed(format!(
-                    "{}.{} has the same file name as another collection, because this file \
-                     system ignores case; use --archive",
-                    collection.database, collection.name
-                )));
-            }
-            self.whole(&file, metadata.to_json().as_bytes())?;
+            self.write(database, self.name(&name, METADATA), &metadata.to_json())?;
         }
-        let path = self.file(&database.join(format!("{name}{DOCUMENTS}")));
-        if collection.source.is_some() {
-            File::create(&path).map_err(|error| named(&path, &error))?;
-        }
+        let path = match collection.source {
+            Some(_) => self.staging.create(database, self.name(&name, DOCUMENTS))?,
+            None => PathBuf::new(),
+        };
         self.files.push(path);
         Ok(())
     }
 
-    fn file(&self, name: &Path) -> PathBuf {
-        let mut path = self.temporary.path().join(name).into_os_string();
-        if self.gzip {
-            path.push(".gz");
-        }
-        PathBuf::from(path)
+    fn name(&self, stem: &str, suffix: &str) -> String {
+        format!("{stem}{suffix}{}", if self.gzip { ".gz" } else { "" })
     }
 
-    fn whole(&self, name: &Path, text: &[u8]) -> Result<(), TransferError> {
-        self.write(&self.file(name), text)
-    }
-
-    fn write(&self, path: &Path, text: &[u8]) -> Result<(), TransferError> {
+    fn write(&mut self, database: &str, name: String, text: &str) -> Result<(), TransferError> {
+        let path = self.staging.create(database, name)?;
         let written = match self.gzip {
-            true => gzipped(text).and_then(|text| fs::write(path, text)),
-            false => fs::write(path, text),
+            true => gzipped(text.as_bytes()).and_then(|text| fs::write(&path, text)),
+            false => fs::write(&path, text),
         };
-        written.map_err(|error| named(path, &error))
+        written.map_err(|error| named(&path, &error))
     }
 
     fn documents(&self, place: usize, documents: &[u8]) -> Result<(), TransferError> {
@@ -234,34 +213,12 @@ impl Folder {
         sync().map_err(|error| named(path, &error))
     }
 
-    fn finish(self) -> Result<(), TransferError> {
-        let path = self.path;
-        let mut written = self.temporary;
-        let failed = |error: io::Error| named(&path, &error);
-        sync_tree(written.path()).map_err(failed)?;
-        // The target may exist as an empty directory.
-        fs::remove_dir(&path).ok();
-        fs::rename(written.path(), &path).map_err(failed)?;
-        written.disable_cleanup(true);
-        let parent = path
-            .parent()
-            .filter(|parent| !parent.as_os_str().is_empty());
-        let parent = parent.unwrap_or(Path::new("."));
-        File::open(parent)
-            .and_then(|directory| directory.sync_all())
-            .map_err(failed)
-    }
-}
-
-/// Recursively syncs files and directories. Otherwise a crash could lose a file, and the dump would
-/// still look complete.
-fn sync_tree(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        for entry in fs::read_dir(path)? {
-            sync_tree(&entry?.path())?;
+    fn finish(mut self) -> Result<(), TransferError> {
+        for (database, name, text) in std::mem::take(&mut self.last_files) {
+            self.write(&database, name, &text)?;
         }
+        self.staging.commit()
     }
-    File::open(path)?.sync_all()
 }
 
 /// An archive that is written block by block.
@@ -289,9 +246,13 @@ impl Archive {
         let jobs = usize::from(args.parallel_collections);
         let writer = ArchiveWriter::new(entries);
         let head = writer.head(&origin.server_version, TOOL_VERSION, jobs);
+        let path = archive_path(path, args.gzip);
         let archive = Archive {
             writer: Mutex::new(writer),
-            out: Mutex::new(export::Output::create_private(path)?),
+            out: Mutex::new(export::Output::with_mode_limit(
+                Some(&path),
+                args.mode_limit(),
+            )?),
             gzip: args.gzip,
         };
         archive.put(&head)?;

@@ -3,6 +3,7 @@
 //! truncated and gets a hash suffix; its metadata file has the full name.
 
 use std::borrow::Cow;
+use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,6 +21,18 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 const NAME_BYTES_MAX: usize = 238;
 /// The length to which a longer name is truncated, before `%24` and a 27-character hash are added.
 const CUT_BYTES: usize = 208;
+
+/// The file that `--archive=PATH` means. In a directory, it has a fixed name.
+pub(crate) fn archive_path(path: &Path, is_compressed: bool) -> PathBuf {
+    if path == Path::new("-") || !path.is_dir() {
+        return path.to_owned();
+    }
+    path.join(if is_compressed {
+        "archive.gz"
+    } else {
+        "archive"
+    })
+}
 
 /// The file name for a collection, without an extension.
 pub(crate) fn escaped(collection: &str) -> String {

@@ -24,7 +24,7 @@ pub(super) use archive::{ArchiveEntry, ArchiveItem, ArchiveReader, ArchiveWriter
 pub(super) use collection_names::Renaming;
 pub use collection_names::{Pattern, Selection};
 pub(super) use documents::{Damage, Documents};
-pub(super) use file_names::{database_fault, escaped, unescaped};
+pub(super) use file_names::{archive_path, database_fault, escaped, unescaped};
 pub(super) use metadata::Metadata;
 
 /// The magic number of gzip files.

@@ -3,7 +3,6 @@
 //! The documents are read in batches from one snapshot. The output file gets its final name only
 //! when it is complete and synced, so a failed export leaves an existing file unchanged.
 
-mod cursor;
 mod format;
 mod options;
 mod output;
@@ -14,20 +13,22 @@ mod parquet;
 mod tests;
 
 use std::io::{self, BufWriter, IsTerminal};
+use std::os::unix::fs::DirBuilderExt;
 
 use bson::raw::cstr;
 use bson::{Document, RawDocument, RawDocumentBuf, doc, rawdoc};
+use client::{ReadMode, integer};
 
+use crate::flag_values::shell_object;
 use crate::import::Json;
+use crate::member::{Member, Results, documents};
 use crate::progress::{TransferProgress, Unit};
 use crate::remote::Remote;
 use crate::{Connect, TransferError};
-use cursor::Source;
 use format::Writer;
 pub use options::ExportOptions;
 use options::Format;
-pub(crate) use options::ReadPreference;
-pub(crate) use output::Output;
+pub(crate) use output::{Output, copy_access};
 
 /// Exports from `database` and returns the number of documents. `warn` receives notices.
 pub fn run(
@@ -40,10 +41,17 @@ pub fn run(
     check_format(args, &fields, warn)?;
     let find = find(args, &fields)?;
     let remote = Remote::of(args.out.as_deref(), args.s3_credentials_file.as_deref())?;
-    let mut source = Source::open(&connect()?, args.read_preference)?;
+    let mut member = Member::choose(
+        &connect()?,
+        args.read_preference.as_ref(),
+        ReadMode::Primary,
+    )?;
     if args.assert_exists {
         let filter = rawdoc! { "listCollections": 1, "filter": { "name": &*args.collection }, "nameOnly": true };
-        if source.find(database, filter)?.is_empty() {
+        if member
+            .with_retries(|it| it.all(database, filter.clone()))?
+            .is_empty()
+        {
             let place = format!("{database}.{}", args.collection);
             return Err(TransferError::Failed(format!(
                 "collection {place} does not exist"
@@ -53,27 +61,61 @@ pub fn run(
     let is_filtered = find.get("filter").ok().flatten().is_some();
     let total = match (is_filtered, args.limit) {
         (_, Some(limit)) => Some(u64::from(limit)),
-        (false, None) => source.count(database, &args.collection),
+        (false, None) => {
+            // A view has no count.
+            let stats = member.run(database, rawdoc! { "collStats": &*args.collection });
+            stats
+                .ok()
+                .and_then(|it| u64::try_from(integer(&it, "count")?).ok())
+        }
         (true, None) => None,
     };
-    let first_batch = source.find(database, find)?;
-    let mut output = match remote {
-        Some(remote) => Output::Object(BufWriter::new(remote.upload()?)),
-        None => Output::create(args.out.as_deref())?,
-    };
+    if let Some(path) = args
+        .out
+        .as_ref()
+        .filter(|_| args.mongo_tool && remote.is_none())
+    {
+        let mut builder = std::fs::DirBuilder::new();
+        let created = builder
+            .recursive(true)
+            .mode(0o750)
+            .create(crate::partial::parent(path));
+        created.map_err(|error| TransferError::file(path, error))?;
+    }
+    let (count, notices) = member.with_restarts(warn, |member, is_stream| {
+        let results = member.with_retries(|it| it.open(database, find.clone()))?;
+        let output = match &remote {
+            Some(remote) => Output::Object(BufWriter::new(remote.upload()?)),
+            None => Output::create(args.out.as_deref())?,
+        };
+        *is_stream = output.is_stream();
+        write(member, results, total, args, fields.clone(), output)
+    })?;
+    notices.iter().for_each(|notice| warn(notice));
+    Ok(count)
+}
+
+/// Writes the results, of which there are about `total`. Returns their number, and notices.
+fn write(
+    member: &mut Member,
+    results: Results,
+    total: Option<u64>,
+    args: &ExportOptions,
+    fields: Vec<String>,
+    mut output: Output,
+) -> Result<(u64, Vec<String>), TransferError> {
     let is_terminal = output.is_standard() && io::stdout().is_terminal();
     if is_terminal && args.format == Format::Parquet {
         let reason = "Parquet is a binary format; use --out FILE or redirect standard output";
         return Err(TransferError::Failed(reason.to_owned()));
     }
     // Hide the progress bar if the documents go to the terminal, where the two would mix.
-    let progress = TransferProgress::of(Unit::Pieces, total, args.quiet || is_terminal);
+    let quiet = args.quiet || is_terminal;
+    let progress = TransferProgress::of(Unit::Pieces, total, quiet).logged(quiet);
     progress.say("documents");
     let documents = Documents {
-        source,
-        first_batch,
-        database,
-        collection: &args.collection,
+        member,
+        results,
         progress: &progress,
     };
     let written = match args.format {
@@ -82,20 +124,13 @@ pub fn run(
         _ => write_text(documents, Writer::new(args, fields), &mut output),
     };
     progress.finish();
-    let (count, notices) = written?;
-    output.finish()?;
-    for notice in notices {
-        warn(&notice);
-    }
-    Ok(count)
+    written.and_then(|written| output.finish().map(|()| written))
 }
 
 /// The results of the query.
 struct Documents<'a> {
-    source: Source,
-    first_batch: Vec<RawDocumentBuf>,
-    database: &'a str,
-    collection: &'a str,
+    member: &'a mut Member,
+    results: Results,
     progress: &'a TransferProgress,
 }
 
@@ -103,18 +138,19 @@ impl Documents<'_> {
     /// Passes each document and its 1-based position to `take`, and returns the number of
     /// documents.
     fn for_each(
-        mut self,
+        self,
         mut take: impl FnMut(&RawDocument, u64) -> Result<(), TransferError>,
     ) -> Result<u64, TransferError> {
-        let (mut batch, mut count) = (self.first_batch, 0);
-        while !batch.is_empty() {
-            for document in &batch {
+        let mut count = 0;
+        let take_all = |batch: &[u8]| {
+            for document in documents(batch) {
                 count += 1;
                 take(document, count)?;
             }
             self.progress.at_least(count);
-            batch = self.source.more(self.database, self.collection)?;
-        }
+            Ok(())
+        };
+        self.member.drain(self.results, |_| Ok(()), take_all)?;
         Ok(count)
     }
 }
@@ -183,7 +219,8 @@ fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, Trans
         command.append(cstr!("filter"), query);
     }
     if let Some(sort) = &args.sort {
-        command.append(cstr!("sort"), object(sort, "--sort")?);
+        let sort = shell_object(sort).map_err(|it| TransferError::Failed(format!("--sort: {it}")));
+        command.append(cstr!("sort"), raw(&sort?, "--sort")?);
     }
     if !fields.is_empty() {
         command.append(

@@ -82,19 +82,17 @@ pub struct ExportOptions {
     /// Force a collection scan instead of using an index
     #[arg(long, alias = "forceTableScan", hide = true)]
     pub(crate) force_table_scan: bool,
-    /// Read preference
-    #[arg(
-        long,
-        alias = "readPreference",
-        value_name = "WHICH",
-        default_value = "primary",
-        ignore_case = true
-    )]
-    pub(crate) read_preference: ReadPreference,
+    /// Read preference: a mode, or {mode: "secondary", tagSets: [{zone: "a"}]} [default: that of
+    /// the connection string, or primary]
+    #[arg(long, alias = "readPreference", value_name = "WHICH", value_parser = crate::flag_values::read_preference)]
+    pub(crate) read_preference: Option<client::ReadPreference>,
     /// Fail if the collection does not exist
     #[arg(long, alias = "assertExists")]
     pub(crate) assert_exists: bool,
-    /// Do not print the number of exported documents
+    /// Set when this program runs under the name mongoexport, whose conventions then apply
+    #[arg(long, hide = true)]
+    pub mongo_tool: bool,
+    /// Do not print progress or the number of exported documents
     #[arg(long)]
     pub quiet: bool,
 }
@@ -126,18 +124,6 @@ pub(crate) enum JsonFormat {
     Canonical,
     /// Readable numbers and dates; small 64-bit integers are re-imported as 32-bit
     Relaxed,
-}
-
-/// The read preference.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum ReadPreference {
-    Primary,
-    #[value(alias = "primaryPreferred")]
-    PrimaryPreferred,
-    Secondary,
-    #[value(alias = "secondaryPreferred")]
-    SecondaryPreferred,
-    Nearest,
 }
 
 impl ExportOptions {

@@ -1,5 +1,6 @@
 //! The output file or object, which appears only when it is complete. Until then, a file has a
-//! temporary name in the same directory.
+//! temporary name in the same directory. A file that cannot be renamed over, such as a bind mount,
+//! is overwritten from the complete temporary file.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, BufWriter, Stdout, Write};
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use object_storage::Upload;
 use tempfile::NamedTempFile;
 
-use crate::TransferError;
+use crate::{TransferError, partial};
 
 /// The destination of an export.
 pub(crate) enum Output {
@@ -27,13 +28,8 @@ impl Output {
         Output::with_mode_limit(path, 0o777)
     }
 
-    /// Like [`Output::create`], but grants nothing to the group and to others, for a file that may
-    /// hold password hashes.
-    pub fn create_private(path: &Path) -> Result<Output, TransferError> {
-        Output::with_mode_limit(Some(path), 0o700)
-    }
-
-    fn with_mode_limit(path: Option<&Path>, limit: u32) -> Result<Output, TransferError> {
+    /// Like [`Output::create`], but grants no permission outside `limit`.
+    pub fn with_mode_limit(path: Option<&Path>, limit: u32) -> Result<Output, TransferError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             return Ok(Output::Standard(BufWriter::new(io::stdout())));
         };
@@ -45,18 +41,18 @@ impl Output {
             let file = File::options().write(true).open(&target).map_err(failed)?;
             return Ok(Output::Special(BufWriter::new(file)));
         }
-        let directory = match target.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
         // A replacement starts private, because a later `chmod` does not affect a reader that has
         // already opened it. A new file gets the default mode, subject to the umask.
         let mode = if existing.is_some() { 0o600 } else { 0o666 };
-        let file = tempfile::Builder::new()
-            .prefix(".export-")
-            .permissions(Permissions::from_mode(mode & limit))
-            .tempfile_in(directory)
-            .map_err(failed)?;
+        let file = match partial::claim(partial::parent(&target), mode & limit) {
+            Err(error)
+                if forbids_rename(&error) && File::options().write(true).open(&target).is_ok() =>
+            {
+                let file = partial::claim(&std::env::temp_dir(), 0o600).map_err(failed)?;
+                return Ok(Output::File(BufWriter::new(file), target));
+            }
+            claimed => claimed.map_err(failed)?,
+        };
         if let Some(existing) = existing {
             copy_access(&existing, file.as_file(), limit);
         }
@@ -65,6 +61,11 @@ impl Output {
 
     pub fn is_standard(&self) -> bool {
         matches!(self, Output::Standard(_))
+    }
+
+    /// Whether what is written cannot be taken back.
+    pub fn is_stream(&self) -> bool {
+        matches!(self, Output::Standard(_) | Output::Special(_))
     }
 
     /// Flushes the output. A file is synced and renamed to its final name.
@@ -84,15 +85,44 @@ impl Output {
         file.as_file()
             .sync_all()
             .map_err(|error| TransferError::file(&path, error))?;
-        file.persist(&path)
-            .map_err(|error| TransferError::file(&path, error.error))?;
-        Ok(())
+        match file.persist(&path) {
+            Ok(_) => Ok(()),
+            Err(failure) if forbids_rename(&failure.error) => overwrite(&path, failure.file),
+            Err(failure) => Err(TransferError::file(&path, failure.error)),
+        }
     }
+}
+
+fn forbids_rename(error: &io::Error) -> bool {
+    use io::ErrorKind::{CrossesDevices, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    [
+        CrossesDevices,
+        PermissionDenied,
+        ReadOnlyFilesystem,
+        ResourceBusy,
+    ]
+    .contains(&error.kind())
+}
+
+/// Copies `complete` into `path`, and keeps it if that fails halfway.
+fn overwrite(path: &Path, mut complete: NamedTempFile) -> Result<(), TransferError> {
+    let mut target = File::create(path).map_err(|error| TransferError::file(path, error))?;
+    let copied = complete
+        .reopen()
+        .and_then(|mut it| io::copy(&mut it, &mut target));
+    copied.and_then(|_| target.sync_all()).map_err(|error| {
+        complete.disable_cleanup(true);
+        let kept = complete.path().display();
+        TransferError::file(
+            path,
+            format!("{error}; move the complete output from {kept}"),
+        )
+    })
 }
 
 /// Copies the owner, group and mode as far as the user and the file system allow. After a failure,
 /// the file is less accessible than the one that it replaces, never more.
-fn copy_access(from: &Metadata, to: &File, mut limit: u32) {
+pub(crate) fn copy_access(from: &Metadata, to: &File, mut limit: u32) {
     if fchown(to, None, Some(from.gid())).is_err() {
         // The group's permissions would apply to another group, so keep only those of everyone.
         limit &= 0o707 | (from.mode() << 3);

@@ -285,6 +285,9 @@ fn a_replaced_file_keeps_its_mode_but_an_archive_is_always_private() {
     for mode in [0o600, 0o400, 0o640, 0o666] {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).expect("our file");
         assert_eq!(mode_after(Output::create(Some(&path))), mode);
-        assert_eq!(mode_after(Output::create_private(&path)), mode & 0o700);
+        assert_eq!(
+            mode_after(Output::with_mode_limit(Some(&path), 0o700)),
+            mode & 0o700
+        );
     }
 }

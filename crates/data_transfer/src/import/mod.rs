@@ -52,7 +52,7 @@ pub(crate) use extended_json::Json;
 use input::Input;
 pub use options::ImportOptions;
 use options::{Format, ParseGrace};
-use shell_syntax::ShellSyntax;
+pub(crate) use shell_syntax::ShellSyntax;
 use statements::{Statement, Statements};
 
 /// A batch is sent when it reaches this size or `--batch-size` documents. The server accepts up to
@@ -79,7 +79,7 @@ impl From<io::Error> for SourceError {
 }
 
 /// The result of an import that started writing.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Imported {
     /// Documents inserted, updated or deleted.
     pub documents: u64,
@@ -89,6 +89,8 @@ pub struct Imported {
     pub seconds: f64,
     /// Documents that the server rejected.
     pub rejected: u64,
+    /// Whether MongoDB's tool would succeed despite the rejected documents.
+    pub is_tolerable: bool,
     /// The errors of the first rejected documents.
     pub errors: Vec<String>,
     /// The error that kept the rest of the input from being sent.
@@ -106,7 +108,20 @@ pub fn run(
     let access = connect()?;
     let statements = Statements::new(args)?;
     let input = Input::open(args)?;
-    let progress = TransferProgress::new(Some(2 * input.length), args.quiet);
+    let outcome = format!("{} {database}.{collection}", statements.done());
+    let mut client = Client::new(&access);
+    // Scripts reimport the exports of empty collections too, which is safe if nothing is lost.
+    if args.mongo_tool && args.drop && input.length == 0 {
+        let counted = client.run(database, &rawdoc! { "count": &*collection, "limit": 1 })?;
+        if client::integer(&counted, "n") == Some(0) {
+            drop_collection(&mut client, database, &collection)?;
+            return Ok(Imported {
+                outcome,
+                ..Imported::default()
+            });
+        }
+    }
+    let progress = TransferProgress::new(Some(2 * input.length), args.quiet).logged(args.quiet);
     progress.say("checking");
     let checked = File::new(args, &input, &progress).and_then(|mut file| {
         let warnings = file.read(&mut |document| check(&document))?;
@@ -118,7 +133,6 @@ pub fn run(
     }
     progress.say("sending");
     let started = Instant::now();
-    let mut client = Client::new(&access);
     client.primary()?;
     if args.drop {
         drop_collection(&mut client, database, &collection)?;
@@ -127,7 +141,7 @@ pub fn run(
         true => 1,
         false => usize::from(args.connections),
     };
-    let senders = Senders::start(&access, client, connections);
+    let senders = Senders::start(client, connections);
     let destination = Destination::new(
         database,
         statements.command(&collection),
@@ -152,9 +166,10 @@ pub fn run(
     let totals = destination.totals();
     Ok(Imported {
         documents: totals.written,
-        outcome: format!("{} {database}.{collection}", statements.done()),
+        outcome,
         seconds,
         rejected: totals.failed,
+        is_tolerable: !statements.ordered && totals.violations == totals.failed,
         errors: totals.failures,
         interruption: named(sent, args.file()).and(flushed).err(),
     })

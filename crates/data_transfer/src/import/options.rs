@@ -117,7 +117,16 @@ pub struct ImportOptions {
     /// Number of parallel connections; with more than one, documents are not inserted in input order
     #[arg(long, short = 'j', alias = "numInsertionWorkers", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) connections: u8,
-    /// Do not show a progress bar
+    /// Write concern for the documents; Collection Store always waits for at least a majority
+    #[arg(long, alias = "writeConcern", value_name = "CONCERN", value_parser = crate::flag_values::write_concern)]
+    pub(crate) write_concern: Option<bson::RawDocumentBuf>,
+    /// No effect: one thread parses the input
+    #[arg(long = "numDecodingWorkers", hide = true)]
+    decoding_workers: Option<u32>,
+    /// Set when this program runs under the name mongoimport, whose conventions then apply
+    #[arg(long, hide = true)]
+    pub mongo_tool: bool,
+    /// Do not show progress
     #[arg(long, short)]
     pub quiet: bool,
 }

@@ -35,7 +35,7 @@ const DEPTH_MAX: usize = 256;
 const OUTPUT_BYTES: usize = 8 << 10;
 
 /// A reader of the translated text.
-pub(super) struct ShellSyntax<R> {
+pub(crate) struct ShellSyntax<R> {
     input: R,
     at: Position,
     output: Vec<u8>,

@@ -17,6 +17,7 @@ pub(super) struct Statements {
     /// Whether the first rejected document stops the import.
     pub ordered: bool,
     bypass_validation: bool,
+    write_concern: Option<RawDocumentBuf>,
 }
 
 /// The statement for one document.
@@ -47,6 +48,7 @@ impl Statements {
             },
             ordered: args.stop_on_error || args.maintain_insertion_order,
             bypass_validation: args.bypass_document_validation,
+            write_concern: args.write_concern.clone(),
         })
     }
 
@@ -76,6 +78,9 @@ impl Statements {
         command.append(cstr!("ordered"), self.ordered);
         if self.bypass_validation && self.mode != Mode::Delete {
             command.append(cstr!("bypassDocumentValidation"), true);
+        }
+        if let Some(concern) = &self.write_concern {
+            command.append(cstr!("writeConcern"), concern.clone());
         }
         (command, sequence)
     }

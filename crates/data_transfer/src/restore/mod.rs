@@ -7,9 +7,11 @@
 //! server rejects are counted, and the others are written.
 
 mod access;
+mod content;
 mod deferred_accounts;
 mod deferred_indexes;
 mod diff;
+mod legacy_indexes;
 mod oplog;
 mod options;
 mod plan;
@@ -24,7 +26,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bson::raw::cstr;
 use bson::{RawArrayBuf, RawDocumentBuf, doc, rawdoc};
-use client::{Access, Client, ClientError};
+use client::{Client, ClientError};
 use state_machine::Namespace;
 
 use crate::progress::{TransferProgress, Unit};
@@ -32,16 +34,16 @@ use crate::senders::{Destination, Senders};
 use crate::supported::raw;
 use crate::{Connect, TransferError};
 pub use access::add_accounts;
+use content::Content;
 use deferred_accounts::DeferredAccounts;
 use deferred_indexes::DeferredIndexes;
 pub use options::RestoreOptions;
 use plan::{Plan, Target};
-use source::{Content, Source};
+use source::Source;
 use time_series::TimeSeries;
 
-/// A batch is sent when it reaches either bound.
+/// A batch is sent when it reaches this size or `--batch-size` documents.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-const BATCH_DOCUMENTS_MAX: usize = 5_000;
 const NAMESPACE_EXISTS: i32 = 48;
 const FAILURES_SHOWN: usize = 5;
 
@@ -53,14 +55,23 @@ pub fn run(
     connect: Connect<'_>,
     warn: &dyn Fn(&str),
 ) -> Result<Restored, TransferError> {
-    let into = (dump.db.as_deref(), dump.collection.as_deref());
-    let mut source = Source::open(from, into)?;
+    let mut source = Source::open(from, dump)?;
+    if let Some(file) = &dump.oplog_file {
+        source.set_oplog(file)?;
+    }
+    for file in &source.ambiguous {
+        let file = file.display();
+        warn(&format!(
+            "skipped {file}, which exists with and without .gz; --gzip decides which is read"
+        ));
+    }
     let mut plan = Plan::new(&source.entries, dump)?;
     if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
-        return Err(TransferError::file(
-            from,
-            "no collection in the dump matches the selection",
-        ));
+        let error = TransferError::file(from, "no collection in the dump matches the selection");
+        if !dump.mongo_tool {
+            return Err(error);
+        }
+        warn(&error.to_string());
     }
     if dump.oplog_replay && plan.oplog.is_none() {
         return Err(TransferError::file(
@@ -69,11 +80,11 @@ pub fn run(
              consistent without one",
         ));
     }
-    let total = match source.is_stream() {
-        true => None,
-        false => Some(2 * source.bytes),
+    let (unit, total) = match source.is_stream() {
+        true => (Unit::Pieces, None),
+        false => (Unit::Bytes, Some(2 * source.bytes)),
     };
-    let progress = TransferProgress::new(total, quiet);
+    let progress = TransferProgress::of(unit, total, quiet).logged(quiet);
     let restored = restore(dump, connect, &mut source, &mut plan, &progress, warn);
     progress.finish();
     for what in &plan.left_out {
@@ -96,6 +107,8 @@ pub struct Restored {
     pub entries: u64,
     /// Documents that were rejected.
     pub refused: u64,
+    /// Whether MongoDB's tool would succeed despite the rejected documents.
+    pub is_tolerable: bool,
     /// The errors of the first rejected documents.
     pub failures: Vec<String>,
     /// One error for each index that could not be built.
@@ -129,6 +142,7 @@ impl Restored {
     fn add(&mut self, name: impl Display, destination: &Destination) {
         let totals = destination.totals();
         self.documents += totals.written;
+        self.is_tolerable &= totals.violations == totals.failed;
         self.reject(name, totals.failed, totals.failures);
     }
 
@@ -163,6 +177,7 @@ fn restore(
     let is_wanted = |place: usize| places[place].is_some() || oplog == Some(place);
     let mut restored = Restored {
         collections: plan.targets.len(),
+        is_tolerable: !dump.stops(),
         ..Restored::default()
     };
     progress.say("checking");
@@ -193,7 +208,7 @@ fn restore(
         access::remove(&mut client)?;
         cleanup.0 = Some(&access);
     }
-    make_collections(&access, plan, dump)?;
+    make_collections(&mut client, plan, dump)?;
     progress.say("restoring");
     source.parallel_files = dump.senders();
     let destinations: Vec<_> = plan
@@ -201,8 +216,8 @@ fn restore(
         .iter()
         .map(|it| destination(&it.namespace(), &it.options, dump))
         .collect();
-    let senders = Senders::start(&access, Client::new(&access), dump.senders());
-    let mut batches = Batches::new(&senders, &destinations);
+    let senders = Senders::start(client.sibling(), dump.senders());
+    let mut batches = Batches::new(&senders, &destinations, dump);
     let mut entries = tempfile::tempfile().map_err(TransferError::Output)?;
     let mut series = TimeSeries::new()?;
     // For each target whose buckets wait for the oplog, its number in `series`.
@@ -229,6 +244,7 @@ fn restore(
             None => batches.push(target, document),
         },
         (Some(target), None) => batches.flush(target),
+        (None, Some(entry)) if is_beyond_limit(&entry, dump) => Ok(()),
         (None, Some(entry)) => entries
             .write_all(entry.as_bytes())
             .map_err(TransferError::Output),
@@ -239,7 +255,6 @@ fn restore(
         None => source.read(&is_wanted, progress, &mut take),
     };
     senders.finish()?;
-    sent?;
     let mut filled = Vec::new();
     for (target, destination) in plan.targets.iter().zip(&destinations) {
         if destination.totals().written > 0 {
@@ -247,6 +262,11 @@ fn restore(
         }
         restored.add(target.name(), destination);
     }
+    if dump.stops() && restored.refused > 0 {
+        // The sender has exited on purpose, so its closed queue is not the error to report.
+        return Ok(restored);
+    }
+    sent?;
     let of_database = match dump.restore_db_users_and_roles {
         true => dump.db.as_deref().unwrap_or_default(),
         false => "",
@@ -277,7 +297,7 @@ fn restore(
             .for_each(|what| warn(&format!("could not restore {what}")));
         restored.is_incomplete = !replayed.missing.is_empty() && !dump.skip_unsupported;
         progress.say("restoring time series");
-        fill_time_series(&access, series, dump, &mut restored, &warn)?;
+        fill_time_series(&client, series, dump, &mut restored, &warn)?;
     }
     if !dump.no_index_restore && indexes.iter().next().is_some() {
         restored
@@ -294,7 +314,7 @@ fn restore(
 /// Inserts the measurements that the oplog has left. A bucket that cannot be restored counts as one
 /// rejected document, unless `--skip-unsupported` allows leaving it out.
 fn fill_time_series(
-    access: &Access,
+    client: &Client,
     series: TimeSeries,
     dump: &RestoreOptions,
     restored: &mut Restored,
@@ -305,8 +325,8 @@ fn fill_time_series(
         .iter()
         .map(|it| destination(it, &doc! {}, dump))
         .collect();
-    let senders = Senders::start(access, Client::new(access), dump.senders());
-    let mut batches = Batches::new(&senders, &destinations);
+    let senders = Senders::start(client.sibling(), dump.senders());
+    let mut batches = Batches::new(&senders, &destinations, dump);
     let mut current = None;
     let sent = series.unpack(|number, unpacked| {
         // Keep one pending batch, however many series there are.
@@ -321,7 +341,10 @@ fn fill_time_series(
             Err(why) if dump.skip_unsupported => {
                 warn(&format!("skipped a bucket of {name}: {why}"))
             }
-            Err(why) => restored.reject(name, 1, [why]),
+            Err(why) => {
+                restored.is_tolerable = false;
+                restored.reject(name, 1, [why]);
+            }
         }
         Ok(())
     });
@@ -330,7 +353,16 @@ fn fill_time_series(
     for (name, destination) in names.iter().zip(&destinations) {
         restored.add(name, destination);
     }
-    sent
+    if dump.stops() && restored.refused > 0 {
+        Ok(())
+    } else {
+        sent
+    }
+}
+
+fn is_beyond_limit(entry: &RawDocumentBuf, dump: &RestoreOptions) -> bool {
+    dump.oplog_limit
+        .is_some_and(|limit| entry.get_timestamp("ts").is_ok_and(|time| time >= limit))
 }
 
 /// Whether an index is built after the documents are restored. An index with `prepareUnique` is
@@ -392,7 +424,7 @@ fn create_search_indexes(client: &mut Client, plan: &Plan) -> Result<Vec<String>
 
 /// Creates all collections with their indexes, several at a time, and then the views.
 fn make_collections(
-    access: &Access,
+    client: &mut Client,
     plan: &Plan,
     dump: &RestoreOptions,
 ) -> Result<(), TransferError> {
@@ -404,8 +436,7 @@ fn make_collections(
     // Views may depend on collections and on each other; the server checks them for cycles.
     let (views, collections): (Vec<_>, Vec<_>) = targets.partition(|it| it.is_view);
     let next = AtomicUsize::new(0);
-    let work = || {
-        let mut client = Client::new(access);
+    let work = &|mut client: Client| {
         while let Some(target) = collections.get(next.fetch_add(1, Ordering::Relaxed)) {
             make(&mut client, target, dump)?;
         }
@@ -413,16 +444,16 @@ fn make_collections(
     };
     std::thread::scope(|scope| {
         let jobs = usize::from(dump.connections).min(collections.len());
-        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
+        let clients = (0..jobs).map(|_| client.sibling());
+        let threads: Vec<_> = clients.map(|it| scope.spawn(move || work(it))).collect();
         threads.into_iter().try_for_each(|thread| {
             let broke = |_| Err(TransferError::Failed("a worker thread panicked".to_owned()));
             thread.join().unwrap_or_else(broke)
         })
     })?;
-    let mut client = Client::new(access);
     views
         .into_iter()
-        .try_for_each(|view| make(&mut client, view, dump))
+        .try_for_each(|view| make(client, view, dump))
 }
 
 fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(), TransferError> {
@@ -435,11 +466,11 @@ fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(
     create.extend(target.options.clone());
     match client.run(&target.database, &raw(&create)?) {
         Ok(_) => {}
-        // An existing collection is appended to, but an existing view is an error.
+        // An existing collection is appended to, but only mongorestore keeps a different view.
         Err(ClientError::Command {
             code: NAMESPACE_EXISTS,
             ..
-        }) if !target.is_view => {}
+        }) if !target.is_view || dump.mongo_tool => {}
         Err(error) => return Err(failed(error)),
     }
     let mut indexes = RawArrayBuf::new();
@@ -468,6 +499,9 @@ fn destination(
     if dump.bypass_document_validation {
         command.append(cstr!("bypassDocumentValidation"), true);
     }
+    if let Some(concern) = &dump.write_concern {
+        command.append(cstr!("writeConcern"), concern.clone());
+    }
     // Parallel batches reorder documents. That is harmless in a clustered collection, which is
     // stored in `_id` order.
     let in_flight_max = if options.get_document("clusteredIndex").is_ok() {
@@ -487,13 +521,19 @@ struct Batches<'a> {
     senders: &'a Senders,
     destinations: &'a [Arc<Destination>],
     waiting: Vec<(Vec<RawDocumentBuf>, usize)>,
+    documents_max: usize,
 }
 
 impl<'a> Batches<'a> {
-    fn new(senders: &'a Senders, destinations: &'a [Arc<Destination>]) -> Self {
+    fn new(
+        senders: &'a Senders,
+        destinations: &'a [Arc<Destination>],
+        dump: &RestoreOptions,
+    ) -> Self {
         Batches {
             senders,
             destinations,
+            documents_max: dump.batch_size as usize,
             waiting: destinations.iter().map(|_| Default::default()).collect(),
         }
     }
@@ -502,7 +542,7 @@ impl<'a> Batches<'a> {
         let (documents, bytes) = &mut self.waiting[target];
         *bytes += document.as_bytes().len();
         documents.push(document);
-        match documents.len() >= BATCH_DOCUMENTS_MAX || *bytes >= BATCH_BYTES_MAX {
+        match documents.len() >= self.documents_max || *bytes >= BATCH_BYTES_MAX {
             true => self.flush(target),
             false => Ok(()),
         }

@@ -1,7 +1,11 @@
 //! The flags that select and control a restore. The aliases are mongorestore's names.
 
+use std::path::{Path, PathBuf};
+
+use bson::Timestamp;
+
 use crate::TransferError;
-use crate::dump_format::{Pattern, Renaming, Selection};
+use crate::dump_format::{Pattern, Renaming, Selection, archive_path};
 
 /// The flags of `restore` that apply to a dump.
 #[derive(clap::Args, Debug)]
@@ -18,6 +22,20 @@ pub struct RestoreOptions {
     /// Exclude namespaces that match this pattern
     #[arg(long, alias = "nsExclude", value_name = "DB.COLL")]
     ns_exclude: Vec<Pattern>,
+    /// Exclude this collection in every database
+    #[arg(
+        long = "excludeCollection",
+        hide = true,
+        conflicts_with = "oplog_replay"
+    )]
+    excluded_collections: Vec<String>,
+    /// Exclude collections whose names start with this prefix
+    #[arg(
+        long = "excludeCollectionsWithPrefix",
+        hide = true,
+        conflicts_with = "oplog_replay"
+    )]
+    excluded_prefixes: Vec<String>,
     /// Rename namespaces that match this pattern; * and $name$ capture text for --ns-to
     #[arg(long, alias = "nsFrom", value_name = "DB.COLL", requires = "ns_to")]
     ns_from: Vec<Pattern>,
@@ -38,6 +56,17 @@ pub struct RestoreOptions {
         conflicts_with_all = ["db", "collection", "ns_include", "ns_exclude", "ns_from"]
     )]
     pub(crate) oplog_replay: bool,
+    /// Replay this file instead of the dump's oplog
+    #[arg(
+        long,
+        alias = "oplogFile",
+        value_name = "FILE",
+        requires = "oplog_replay"
+    )]
+    pub(crate) oplog_file: Option<PathBuf>,
+    /// Replay only the oplog entries before this timestamp
+    #[arg(long, alias = "oplogLimit", value_name = "SECONDS[:ORDINAL]", requires = "oplog_replay", value_parser = timestamp)]
+    pub(crate) oplog_limit: Option<Timestamp>,
     /// Skip and report unsupported collection options, indexes and views. A collection that cannot
     /// be created is skipped entirely, with all its documents
     #[arg(long)]
@@ -45,6 +74,15 @@ pub struct RestoreOptions {
     /// Do not restore indexes
     #[arg(long, alias = "noIndexRestore")]
     pub(crate) no_index_restore: bool,
+    /// Remove unknown index options, and replace key values such as true or 0 with 1
+    #[arg(long, alias = "convertLegacyIndexes")]
+    pub(crate) convert_legacy_indexes: bool,
+    /// Restore hashed indexes on dotted paths as ascending ones
+    #[arg(long = "fixDottedHashIndex", hide = true)]
+    pub(crate) fix_dotted_hash_index: bool,
+    /// No effect: there is only one index version
+    #[arg(long = "keepIndexVersion", hide = true)]
+    keep_index_version: bool,
     /// Do not restore collection options
     #[arg(long, alias = "noOptionsRestore")]
     pub(crate) no_options_restore: bool,
@@ -80,15 +118,53 @@ pub struct RestoreOptions {
         value_parser = clap::value_parser!(u8).range(1..=64)
     )]
     pub(crate) connections_per_collection: u8,
-    /// No effect: compression is detected automatically
+    /// Maximum number of documents per batch
+    #[arg(long, alias = "batchSize", value_name = "N", default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) batch_size: u32,
+    /// Write concern for the documents; Collection Store always waits for at least a majority
+    #[arg(long, alias = "writeConcern", value_name = "CONCERN", value_parser = crate::flag_values::write_concern)]
+    pub(crate) write_concern: Option<bson::RawDocumentBuf>,
+    /// Set when this program runs under the name mongorestore, whose conventions then apply
     #[arg(long, hide = true)]
-    gzip: bool,
+    pub mongo_tool: bool,
+    /// Prefer the compressed file if a collection has both; compression is detected automatically
+    #[arg(long)]
+    pub(crate) gzip: bool,
     /// No effect: documents are always validated
     #[arg(long, hide = true)]
     objcheck: bool,
 }
 
+fn timestamp(text: &str) -> Result<Timestamp, std::num::ParseIntError> {
+    let (seconds, ordinal) = text.split_once(':').unwrap_or((text, ""));
+    Ok(Timestamp {
+        time: seconds.parse()?,
+        increment: if ordinal.is_empty() {
+            0
+        } else {
+            ordinal.parse()?
+        },
+    })
+}
+
 impl RestoreOptions {
+    /// The file that `--archive=PATH` means, if `path` is a directory that has an archive.
+    pub fn archive_in(&self, path: &Path) -> Option<PathBuf> {
+        let candidates = [self.gzip, !self.gzip].map(|gzip| archive_path(path, gzip));
+        candidates.into_iter().find(|it| it.is_file())
+    }
+
+    /// Whether the flags exclude a collection by name.
+    pub(crate) fn excludes(&self, collection: &str) -> bool {
+        self.excluded_collections
+            .iter()
+            .any(|name| name == collection)
+            || self
+                .excluded_prefixes
+                .iter()
+                .any(|prefix| collection.starts_with(prefix))
+    }
+
     /// Whether the first rejected document stops the restore.
     pub(crate) fn stops(&self) -> bool {
         self.stop_on_error || self.maintain_insertion_order

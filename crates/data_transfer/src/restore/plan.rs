@@ -7,6 +7,7 @@ use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::catalog::validate_namespace;
 
+use super::legacy_indexes::converted;
 use super::options::RestoreOptions;
 use super::source::Entry;
 use crate::TransferError;
@@ -97,7 +98,10 @@ impl Plan {
             let is_meant = |given: &Option<String>, found: &str| {
                 given.as_ref().is_none_or(|given| given == found)
             };
-            if !is_meant(&args.db, &entry.database) || !selection.has(&name) {
+            if !is_meant(&args.db, &entry.database)
+                || !selection.has(&name)
+                || args.excludes(&entry.collection)
+            {
                 continue;
             }
             if let Some(target) = access_target(entry, place, args) {
@@ -224,8 +228,9 @@ fn describe(
     } else {
         (&metadata.indexes[..], &metadata.search_indexes[..])
     };
+    let indexes: Vec<_> = indexes.iter().map(|it| converted(it, args)).collect();
     let namespace = target.namespace();
-    let supported = Supported::part_of(&namespace, options, indexes, search_indexes, unsupported)?;
+    let supported = Supported::part_of(&namespace, options, &indexes, search_indexes, unsupported)?;
     (target.options, target.indexes) = (supported.options, supported.indexes);
     target.search_indexes = supported.search_indexes;
     Ok(())

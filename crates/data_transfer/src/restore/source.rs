@@ -9,11 +9,14 @@ use bson::RawDocumentBuf;
 use flate2::bufread::MultiGzDecoder;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
+use super::content::{Content, kind_of};
+use super::options::RestoreOptions;
 use crate::TransferError;
 use crate::dump_format::{
-    ArchiveItem, ArchiveReader, DOCUMENTS, Damage, Documents, GZIP_MAGIC, MAGIC, METADATA,
-    Metadata, OF_DATABASE, OPLOG, unescaped,
+    ArchiveItem, ArchiveReader, DOCUMENTS, Damage, Documents, GZIP_MAGIC, METADATA, Metadata,
+    OF_DATABASE, OPLOG, unescaped,
 };
+use crate::partial::{self, MIXED_MARKER};
 use crate::progress::{CountingReader, TransferProgress};
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -21,7 +24,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 const TURN_BYTES: usize = 64 << 10;
 /// Bytes needed to detect the format.
 const DETECTION_BYTES: usize = 512;
-const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
+const UNFINISHED: &str = "the dump was killed or is still running";
 
 /// One collection or view of a dump.
 #[derive(Clone, Debug, Default)]
@@ -88,6 +91,8 @@ pub(super) struct Source {
     pub bytes: u64,
     /// How many files of a dump directory are read in an interleaved fashion; at least 1.
     pub parallel_files: usize,
+    /// Files that are ignored because they exist both compressed and uncompressed.
+    pub ambiguous: Vec<PathBuf>,
 }
 
 enum Kind {
@@ -95,6 +100,8 @@ enum Kind {
     Archive,
     /// An archive from a pipe. Its header has been read, and the rest can be read only once.
     Stream(Box<ArchiveReader<Box<dyn Read>>>),
+    /// The documents of one collection from a pipe.
+    Documents(Documents<Box<dyn Read>>),
 }
 
 /// A callback that receives an entry's index with each of the entry's documents, and with `None`
@@ -103,32 +110,54 @@ pub(super) type Take<'a> =
     &'a mut dyn FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError>;
 
 impl Source {
-    /// Opens a dump. `into` names the target database and collection for a single-database
+    fn new(path: &Path, entries: Vec<Entry>, kind: Kind) -> Source {
+        Source {
+            path: path.to_owned(),
+            entries,
+            kind,
+            bytes: 0,
+            parallel_files: 1,
+            ambiguous: Vec::new(),
+        }
+    }
+
+    /// Opens a dump. The flags name the target database and collection for a single-database
     /// directory or a single-collection file.
-    pub fn open(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
+    pub fn open(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
+        if path
+            .iter()
+            .any(|it| it.to_string_lossy().starts_with(partial::PREFIX))
+        {
+            return Err(named(path, UNFINISHED.to_owned()));
+        }
         if path == Path::new("-") {
-            return stream(path);
+            return stream(path, args);
         }
         let metadata = fs::metadata(path).map_err(|error| named(path, error.to_string()))?;
         if metadata.is_dir() {
-            return folder(path, into);
+            return folder(path, args);
         }
         if !metadata.is_file() {
-            return stream(path);
+            return stream(path, args);
         }
         let mut source = match kind(path)? {
             Content::Archive => {
                 let archive = ArchiveReader::new(reader(path, &TransferProgress::hidden())?)
                     .map_err(|damage| named(path, damage.to_string()))?;
-                Source {
-                    path: path.to_owned(),
-                    entries: entries_of(&archive).map_err(|reason| named(path, reason))?,
-                    kind: Kind::Archive,
-                    bytes: 0,
-                    parallel_files: 1,
-                }
+                let entries = entries_of(&archive).map_err(|reason| named(path, reason))?;
+                Source::new(path, entries, Kind::Archive)
             }
-            Content::Documents => one_file(path, into)?,
+            Content::Documents => one_file(path, args)?,
+            // Metadata shows that this is an empty collection, not the output of a failed command.
+            Content::Empty => one_file(path, args)
+                .ok()
+                .filter(|it| it.entries[0].metadata.is_some())
+                .ok_or_else(|| {
+                    TransferError::file(
+                        path,
+                        "the file is empty; to restore an empty collection, specify its directory",
+                    )
+                })?,
             Content::Backup => {
                 return Err(named(
                     path,
@@ -143,9 +172,29 @@ impl Source {
         Ok(source)
     }
 
+    /// Makes `file` the oplog of a dump directory.
+    pub fn set_oplog(&mut self, file: &Path) -> Result<(), TransferError> {
+        let metadata = fs::metadata(file).map_err(|error| named(file, error.to_string()))?;
+        if !matches!(self.kind, Kind::Folder) || !metadata.is_file() {
+            return Err(TransferError::file(
+                file,
+                "--oplog-file requires a regular file and a dump directory",
+            ));
+        }
+        self.bytes += metadata.len();
+        self.entries.retain(|it| !it.is_oplog());
+        self.entries.push(Entry {
+            collection: OPLOG.to_owned(),
+            file: Some(file.to_owned()),
+            has_documents: true,
+            ..Entry::default()
+        });
+        Ok(())
+    }
+
     /// Whether the dump can be read only once.
     pub fn is_stream(&self) -> bool {
-        matches!(self.kind, Kind::Stream(_))
+        matches!(self.kind, Kind::Stream(_) | Kind::Documents(_))
     }
 
     /// Passes every document of the wanted entries to `take`, with buckets unpacked.
@@ -182,10 +231,40 @@ impl Source {
                     .map_err(|damage| named(&self.path, damage.to_string()))?;
                 read_archive(&mut archive, &self.path, &self.entries, is_wanted, take)
             }
-            Kind::Stream(archive) => {
-                read_archive(archive, &self.path, &self.entries, is_wanted, take)
+            Kind::Stream(archive) => read_archive(
+                archive,
+                &self.path,
+                &self.entries,
+                is_wanted,
+                &mut counted(progress, take),
+            ),
+            Kind::Documents(documents) => {
+                let mut take = counted(progress, take);
+                let damaged = |damage: Damage| named(&self.path, damage.to_string());
+                while let Some(document) = documents.next().map_err(damaged)? {
+                    if is_wanted(0) {
+                        take(0, Some(document))?;
+                    }
+                }
+                take(0, None)
             }
         }
+    }
+}
+
+/// Adds the number of documents that `take` receives to the progress.
+fn counted(
+    progress: &TransferProgress,
+    take: Take<'_>,
+) -> impl FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError> {
+    const STEP: u64 = 100;
+    let mut count = 0_u64;
+    move |place, document| {
+        count += 1;
+        if count.is_multiple_of(STEP) {
+            progress.add(STEP);
+        }
+        take(place, document)
     }
 }
 
@@ -281,8 +360,8 @@ fn decompressed(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
 }
 
 /// Opens standard input or a pipe. The input must be an archive, the only format that has all
-/// metadata in a leading header.
-fn stream(path: &Path) -> Result<Source, TransferError> {
+/// metadata in a leading header, unless the flags name a collection for its documents.
+fn stream(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
     let input: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
         false => Box::new(File::open(path).map_err(|error| named(path, error.to_string()))?),
@@ -291,17 +370,33 @@ fn stream(path: &Path) -> Result<Source, TransferError> {
         true => Path::new("standard input"),
         false => path,
     };
-    let archive = decompressed(input)
-        .map_err(Damage::from)
-        .and_then(ArchiveReader::new)
-        .map_err(|damage| named(name, damage.to_string()))?;
-    Ok(Source {
-        path: name.to_owned(),
-        entries: entries_of(&archive).map_err(|reason| named(name, reason))?,
-        kind: Kind::Stream(Box::new(archive)),
-        bytes: 0,
-        parallel_files: 1,
-    })
+    let failed = |error: io::Error| named(name, error.to_string());
+    let (mut input, mut start) = (decompressed(input).map_err(failed)?, Vec::new());
+    input
+        .by_ref()
+        .take(5)
+        .read_to_end(&mut start)
+        .map_err(failed)?;
+    let content = kind_of(&start);
+    let input: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(input));
+    if let (Content::Documents, Some(database), Some(collection)) =
+        (content, args.db.clone(), args.collection.clone())
+    {
+        let entry = Entry {
+            database,
+            collection,
+            has_documents: true,
+            ..Entry::default()
+        };
+        return Ok(Source::new(
+            name,
+            vec![entry],
+            Kind::Documents(Documents::new(input)),
+        ));
+    }
+    let archive = ArchiveReader::new(input).map_err(|damage| named(name, damage.to_string()))?;
+    let entries = entries_of(&archive).map_err(|reason| named(name, reason))?;
+    Ok(Source::new(name, entries, Kind::Stream(Box::new(archive))))
 }
 
 fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String> {
@@ -332,14 +427,8 @@ fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String>
 }
 
 /// Opens a dump directory, or the directory of one database.
-fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
-    let mut source = Source {
-        path: path.to_owned(),
-        entries: Vec::new(),
-        kind: Kind::Folder,
-        bytes: 0,
-        parallel_files: 1,
-    };
+fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
+    let mut source = Source::new(path, Vec::new(), Kind::Folder);
     let listed = listed(path)?;
     let has = |name: &str| listed.iter().any(|(found, _)| found == name);
     if has("WiredTiger") {
@@ -359,25 +448,23 @@ fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, Tra
         let own = absolute
             .file_name()
             .map(|name| name.to_string_lossy().into_owned());
-        let database = into.0.map(str::to_owned).or(own).unwrap_or_default();
-        add_database(&mut source, path, &database)?;
+        let database = args.db.clone().or(own).unwrap_or_default();
+        add_database(&mut source, path, &database, args.gzip)?;
         return Ok(source);
     }
     for (name, is_folder) in &listed {
-        if *is_folder {
-            add_database(&mut source, &path.join(name), name)?;
+        // Only root can read this directory of a volume.
+        let is_reserved = name == "lost+found" && fs::read_dir(path.join(name)).is_err();
+        if *is_folder && !is_reserved && !name.starts_with(partial::PREFIX) {
+            add_database(&mut source, &path.join(name), name, args.gzip)?;
         } else if is_oplog(name) {
-            let file = path.join(name);
-            source.bytes += fs::metadata(&file).map_or(0, |metadata| metadata.len());
-            source.entries.push(Entry {
-                collection: OPLOG.to_owned(),
-                file: Some(file),
-                has_documents: true,
-                ..Entry::default()
-            });
+            source.set_oplog(&path.join(name))?;
         }
     }
-    match source.entries.is_empty() {
+    if source.entries.is_empty() && listed.iter().any(|it| it.0.starts_with(partial::PREFIX)) {
+        return Err(named(path, UNFINISHED.to_owned()));
+    }
+    match source.entries.is_empty() && !args.mongo_tool && args.oplog_file.is_none() {
         false => Ok(source),
         true => Err(named(
             path,
@@ -395,6 +482,13 @@ fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
         let is_folder = entry.path().is_dir();
         names.push((entry.file_name().to_string_lossy().into_owned(), is_folder));
     }
+    if names.iter().any(|(name, _)| name == MIXED_MARKER) {
+        let reason = format!(
+            "a dump was interrupted while it replaced these files, so some may be missing or from \
+             an earlier dump; dump again, or delete {MIXED_MARKER} to restore them anyway"
+        );
+        return Err(named(path, reason));
+    }
     // macOS stores the attributes of `c.bson` in `._c.bson`. Skipping such files is safe, because
     // no collection name starts with a dot.
     names.retain(|(name, _)| !name.starts_with("._"));
@@ -411,7 +505,12 @@ fn is_of_collection(name: &str) -> bool {
     name.ends_with(DOCUMENTS) || name.ends_with(METADATA)
 }
 
-fn add_database(source: &mut Source, path: &Path, database: &str) -> Result<(), TransferError> {
+fn add_database(
+    source: &mut Source,
+    path: &Path,
+    database: &str,
+    prefers_gzip: bool,
+) -> Result<(), TransferError> {
     let mut found: BTreeMap<String, Entry> = BTreeMap::new();
     for (name, is_folder) in listed(path)? {
         let plain = without_gz(&name);
@@ -424,6 +523,11 @@ fn add_database(source: &mut Source, path: &Path, database: &str) -> Result<(), 
             },
         };
         if is_folder {
+            continue;
+        }
+        let preferred = format!("{plain}{}", if prefers_gzip { ".gz" } else { "" });
+        if name != preferred && path.join(preferred).exists() {
+            source.ambiguous.push(file);
             continue;
         }
         let entry = found.entry(stem.to_owned()).or_insert_with(|| Entry {
@@ -468,10 +572,7 @@ fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError>
 }
 
 /// Opens a single `.bson` file, and the metadata file next to it if there is one.
-fn one_file(
-    path: &Path,
-    (database, collection): (Option<&str>, Option<&str>),
-) -> Result<Source, TransferError> {
+fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
     let file_name = path
         .file_name()
         .map(|name| name.to_string_lossy().into_owned());
@@ -480,7 +581,8 @@ fn one_file(
     let stem = stem.strip_suffix(DOCUMENTS).unwrap_or(stem);
     let series = stem.strip_prefix(BUCKETS_PREFIX);
     let stem = series.unwrap_or(stem);
-    let Some(database) = database else {
+    let directory = path.parent().and_then(|it| it.file_name()?.to_str());
+    let Some(database) = args.db.as_deref().or(directory.filter(|_| args.mongo_tool)) else {
         let reason = "the file contains a single collection; specify the target database with --db";
         return Err(named(path, reason.to_owned()));
     };
@@ -496,28 +598,14 @@ fn one_file(
         let reason = format!("the buckets of a time series need {stem}{METADATA} beside them");
         return Err(named(path, reason));
     }
-    Ok(Source {
-        path: path.to_owned(),
-        entries: vec![Entry {
-            database: database.to_owned(),
-            collection: collection.map_or(own, str::to_owned),
-            metadata,
-            file: Some(path.to_owned()),
-            has_documents: true,
-        }],
-        kind: Kind::Folder,
-        bytes: 0,
-        parallel_files: 1,
-    })
-}
-
-/// The detected format of a file.
-pub(super) enum Content {
-    Archive,
-    Documents,
-    Backup,
-    /// Any other format, with an error message that advises the user.
-    Other(String),
+    let entry = Entry {
+        database: database.to_owned(),
+        collection: args.collection.clone().unwrap_or(own),
+        metadata,
+        file: Some(path.to_owned()),
+        has_documents: true,
+    };
+    Ok(Source::new(path, vec![entry], Kind::Folder))
 }
 
 /// Detects the format of a file from its first bytes.
@@ -530,71 +618,9 @@ pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
     Ok(kind_of(&start))
 }
 
-fn kind_of(start: &[u8]) -> Content {
-    let other = |what: &str| Content::Other(what.to_owned());
-    let length = start
-        .first_chunk::<4>()
-        .map(|length| u32::from_le_bytes(*length));
-    match length {
-        _ if start.starts_with(BACKUP_MAGIC) => Content::Backup,
-        Some(MAGIC) => Content::Archive,
-        // A BSON document: a plausible length, followed by an element type or the terminator.
-        Some(5..=0x0100_4000)
-            if start
-                .get(4)
-                .is_some_and(|kind| *kind <= 0x13 || *kind == 0x7f || *kind == 0xff) =>
-        {
-            Content::Documents
-        }
-        None if start.is_empty() => {
-            other("the file is empty; to restore an empty collection, specify its directory")
-        }
-        _ if start.trim_ascii_start().starts_with(b"{")
-            || start.trim_ascii_start().starts_with(b"[") =>
-        {
-            other("this is a JSON file; use cstore import")
-        }
-        _ if start.starts_with(b"PK\x03\x04") => other("this is a ZIP file; extract it first"),
-        _ if start.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]) => {
-            other("the file is compressed with zstd; decompress it first")
-        }
-        _ if start.get(257..262) == Some(b"ustar") => other("this is a tar file; extract it first"),
-        _ => other(
-            "not a dump: expected an archive or BSON file written by cstore dump or mongodump",
-        ),
-    }
-}
-
 fn named(path: &Path, reason: String) -> TransferError {
     TransferError::File {
         path: path.display().to_string(),
         reason,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_file_format_is_detected_from_the_contents() {
-        let word = |start: &[u8]| match kind_of(start) {
-            Content::Archive => "archive".to_owned(),
-            Content::Documents => "documents".to_owned(),
-            Content::Backup => "backup".to_owned(),
-            Content::Other(what) => what,
-        };
-        for (start, expected) in [
-            (&[0x6d, 0xe2, 0x99, 0x81, 9, 9][..], "archive"),
-            (&[5, 0, 0, 0, 0], "documents"),
-            (&[22, 0, 0, 0, 7, b'_'], "documents"),
-            (b"CSTOREBK and so on", "backup"),
-            (b" {\"a\": 1}", "JSON"),
-            (b"PK\x03\x04....", "ZIP"),
-            (b"", "empty"),
-            (b"a,b,c\n1,2,3", "not a dump"),
-        ] {
-            assert!(word(start).contains(expected), "{expected}");
-        }
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct RestoreArgs {
         hide = true,
         conflicts_with_all = ["from", "path"]
     )]
-    archive: Option<PathBuf>,
+    pub archive: Option<PathBuf>,
     #[command(flatten)]
     pub new_cluster: NewClusterArgs,
     #[command(flatten)]

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use indicatif::HumanCount;
 
-use super::import_export::{rejected, warn};
-use super::{CliError, counted, print};
+use super::import_export::{rejected, summarize, warn};
+use super::{CliError, counted};
 pub(crate) use arguments::RestoreArgs;
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
@@ -25,7 +25,12 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
         .reject("without --data-dir this restores a dump")?;
     let started = Instant::now();
     let connect = || args.connection.access();
-    let done = data_transfer::restore::run(args.from(), &args.dump, args.quiet, &connect, &warn)?;
+    let archive = args
+        .archive
+        .as_ref()
+        .and_then(|it| args.dump.archive_in(it));
+    let from = archive.as_deref().unwrap_or(args.from());
+    let done = data_transfer::restore::run(from, &args.dump, args.quiet, &connect, &warn)?;
     let seconds = started.elapsed().as_secs_f64();
     let collections = counted(done.collections, "collection", "collections");
     let documents = counted(HumanCount(done.documents), "document", "documents");
@@ -40,11 +45,17 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
         let entries = counted(HumanCount(done.entries), "oplog entry", "oplog entries");
         text += &format!(", {entries} applied");
     }
-    print(&format!("{text}\n"))?;
+    summarize(&text, args.dump.mongo_tool, args.quiet)?;
     done.refused_indexes.iter().for_each(|why| warn(why));
-    match done.refused {
-        0 if done.refused_indexes.is_empty() && !done.is_incomplete => Ok(ExitCode::SUCCESS),
-        0 => Ok(ExitCode::FAILURE),
-        refused => Err(rejected(refused, &done.failures)),
-    }
+    rejected(
+        done.refused,
+        &done.failures,
+        args.dump.mongo_tool && done.is_tolerable,
+    )?;
+    let is_complete = done.refused_indexes.is_empty() && !done.is_incomplete;
+    Ok(if is_complete {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }

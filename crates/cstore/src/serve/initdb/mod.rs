@@ -106,12 +106,14 @@ impl Initialization {
     /// Runs the initialization. Returns `Break` if a signal interrupted it; the process must then
     /// exit.
     pub(crate) fn run(mut self, options: &ServeOptions) -> Result<ControlFlow<()>, InitdbError> {
-        let progress = Progress::of(
-            options
-                .data_dir
-                .as_deref()
-                .ok_or(SettingsError::NoDataDir)?,
-        );
+        let data_dir = options
+            .data_dir
+            .as_deref()
+            .ok_or(SettingsError::NoDataDir)?;
+        let progress = Progress::of(data_dir);
+        self.scripts
+            .iter_mut()
+            .for_each(|it| it.set_data_dir(data_dir));
         let has_work = self.root.is_some() || !self.scripts.is_empty();
         if has_work || !self.remarks.is_empty() {
             let settings = self.temporary_settings(options)?;

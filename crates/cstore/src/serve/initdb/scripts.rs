@@ -20,18 +20,7 @@ pub(super) const ADDRESS: &str = "127.0.0.1:27017";
 /// The environment variable that names the initial `db` of JavaScript files.
 const DATABASE: &str = "MONGO_INITDB_DATABASE";
 const MONGOSH_FLAGS: &str = "--host 127.0.0.1 --port 27017 --quiet";
-/// A Bash function of the `mongo` image's entry point, which prints its argument as a JavaScript
-/// string. Scripts call it in a command substitution, where its absence would not stop them.
-const JS_ESCAPE: &str = r#"_js_escape() {
-    local LC_ALL=C escaped=$1 slash=\\ code character
-    escaped=${escaped//"$slash"/"$slash$slash"}
-    escaped=${escaped//\"/"$slash"\"}
-    for code in 0{1..9} 0{a..f} 1{0..9} 1{a..f}; do
-        printf -v character "\x$code"
-        escaped=${escaped//"$character"/"${slash}u00$code"}
-    done
-    printf '"%s"\n' "$escaped"
-}"#;
+const FUNCTIONS: &str = include_str!("functions.sh");
 
 /// One script and the command that runs it.
 pub(super) struct Script {
@@ -101,6 +90,11 @@ pub(super) fn find(
 }
 
 impl Script {
+    /// Sets the directory that `_dbPath` prints.
+    pub fn set_data_dir(&mut self, path: &Path) {
+        self.command.env("dbPath", path);
+    }
+
     /// Runs the script. Dropping the future terminates the script and its children.
     pub async fn run(
         &mut self,
@@ -110,6 +104,10 @@ impl Script {
         let path = self.path.clone();
         notices.say(Part::Control, format!("running {}", path.display()));
         if let Some(root) = root {
+            // `file_env` rejects a variable that is set in both forms.
+            for name in credentials::VARIABLES {
+                self.command.env_remove(name);
+            }
             self.command.env(credentials::USERNAME, &root.name);
             self.command
                 .env(credentials::PASSWORD, root.password.reveal());
@@ -157,10 +155,10 @@ fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
         Some("sh") => {
             if let Some(bash) = on_path("bash") {
                 command = bash;
-                // Scripts written for the `mongo` image use these variables of its entry point.
-                let variables = format!("mongo=(mongosh {MONGOSH_FLAGS}) rootAuthDatabase=admin");
                 command.args(["-e", "-o", "pipefail", "-c"]);
-                command.arg(format!(r#"{JS_ESCAPE}; {variables}; . "$0""#));
+                command.arg(format!(
+                    r#"{FUNCTIONS}mongo=(mongosh {MONGOSH_FLAGS}); . "$0""#
+                ));
             } else {
                 command = on_path("sh").ok_or_else(|| ScriptError::NoShell(path.to_owned()))?;
                 command.arg("-e");
@@ -205,6 +203,50 @@ fn unreadable(path: &Path) -> impl FnOnce(io::Error) -> ScriptError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shell_script_has_the_functions_of_the_entry_point() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let script = directory.path().join("user.sh");
+        std::fs::write(directory.path().join("secret"), "p w\n").expect("writable");
+        for (text, expected) in [
+            (
+                "A_FILE=secret; file_env A; file_env A; printenv A",
+                Some("p w"),
+            ),
+            (
+                "set -u; A=a; file_env A x; file_env B b; echo $A$B",
+                Some("ab"),
+            ),
+            ("A=a A_FILE=secret; file_env A", None),
+            ("A_FILE=missing; file_env A", None),
+            ("echo $(_parse_config)", None),
+            ("_mongod_hack_get_arg_val --a --ab 1 --a 2", Some("2")),
+            ("_mongod_hack_get_arg_val --a --a=b=c", Some("b=c")),
+            (
+                "_mongod_hack_ensure_arg --a --ab; echo ${mongodHackedArgs[@]}",
+                Some("--ab --a"),
+            ),
+            (
+                "_mongod_hack_ensure_no_arg --a --a b; echo ${mongodHackedArgs[@]}",
+                Some("b"),
+            ),
+            (
+                "_mongod_hack_ensure_arg_val --a 1 --a 2 b --a=3; echo ${mongodHackedArgs[@]}",
+                Some("b --a 1"),
+            ),
+        ] {
+            std::fs::write(&script, text).expect("writable");
+            let mut command = command_for(&script).expect("bash").expect("a script");
+            let output = command.current_dir(&directory).output().expect("it runs");
+            let printed = String::from_utf8_lossy(&output.stdout);
+            assert_eq!(
+                output.status.success().then(|| printed.trim()),
+                expected,
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn a_shell_script_can_quote_any_text_with_js_escape() {

@@ -153,6 +153,7 @@ fn mongoimport_flag_names_are_accepted() {
 fn write_errors_are_counted_and_their_messages_kept() {
     let reply = rawdoc! { "n": 3, "writeErrors": [{ "index": 1, "code": 11000, "errmsg": "E11000 duplicate" }], "ok": 1.0 };
     let expected = crate::senders::Totals {
+        violations: 1,
         written: 3,
         failed: 1,
         failures: vec!["E11000 duplicate".to_owned()],

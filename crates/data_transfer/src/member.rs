@@ -1,0 +1,365 @@
+//! The connection from which a dump or an export reads, which moves to another member if necessary.
+//!
+//! A query that is interrupted runs again. The part of its results that was already delivered is
+//! read and compared by checksum, so the output is always the result of one execution. If that part
+//! differs, the error is [`TransferError::Interrupted`], and only starting over can help.
+
+use std::time::Duration;
+
+use bson::raw::cstr;
+use bson::{RawDocument, RawDocumentBuf, Timestamp, rawdoc};
+use client::{Access, Backoff, Client, ClientError, Connection, ReadMode, ReadPreference, integer};
+use flate2::Crc;
+
+use crate::TransferError;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A member that returns no batch within this time is treated as unreachable.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often a transfer starts over before it fails.
+const RESTARTS_MAX: usize = 5;
+const CURSOR_NOT_FOUND: i32 = 43;
+const SNAPSHOT_TOO_OLD: i32 = 239;
+
+/// A connection to a member. Dropping it kills its open cursors, because they may have no timeout
+/// and would keep the member from reclaiming old MVCC versions.
+pub(crate) struct Member {
+    access: Access,
+    client: Client,
+    preference: ReadPreference,
+    address: String,
+    connection: Option<Connection>,
+    /// The trouble since the last progress.
+    outage: Option<Backoff>,
+    open_cursors: Vec<Cursor>,
+}
+
+/// An open or exhausted cursor.
+#[derive(Clone, PartialEq)]
+struct Cursor {
+    address: String,
+    id: i64,
+    database: String,
+    collection: String,
+}
+
+/// A query and its current batch.
+pub(crate) struct Results {
+    command: RawDocumentBuf,
+    cursor: Cursor,
+    /// Concatenated documents.
+    batch: Vec<u8>,
+    /// The cluster time of a snapshot read.
+    pub time: Option<Timestamp>,
+}
+
+impl Member {
+    /// Connects to a member that suits the flag, or else the connection string, or else `default`.
+    pub fn choose(
+        access: &Access,
+        flag: Option<&ReadPreference>,
+        default: ReadMode,
+    ) -> Result<Member, TransferError> {
+        let preference = access
+            .reads
+            .resolve(flag, default)
+            .map_err(TransferError::Failed)?;
+        let mut client = Client::new(access).with_reply_timeout(REPLY_TIMEOUT);
+        let connection = client.select(&preference, None)?;
+        Ok(Member {
+            access: access.clone(),
+            client,
+            preference,
+            address: connection.address().to_owned(),
+            connection: Some(connection),
+            outage: None,
+            open_cursors: Vec::new(),
+        })
+    }
+
+    /// Another connection to the same member, which is opened on first use.
+    pub fn sibling(&self) -> Member {
+        Member {
+            access: self.access.clone(),
+            client: self.client.sibling(),
+            preference: self.preference.clone(),
+            address: self.address.clone(),
+            connection: None,
+            outage: None,
+            open_cursors: Vec::new(),
+        }
+    }
+
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Runs a command once.
+    pub fn run(
+        &mut self,
+        database: &str,
+        mut command: RawDocumentBuf,
+    ) -> Result<RawDocumentBuf, TransferError> {
+        if self.preference.mode != ReadMode::Primary || self.access.reads.is_direct {
+            command.append(
+                cstr!("$readPreference"),
+                rawdoc! { "mode": "secondaryPreferred" },
+            );
+        }
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self
+                .access
+                .enter(&self.address, CONNECT_TIMEOUT, REPLY_TIMEOUT)?,
+        };
+        let reply = connection.run(database, command);
+        if !matches!(reply, Err(ClientError::Network { .. })) {
+            self.connection = Some(connection);
+        }
+        Ok(reply?)
+    }
+
+    /// Runs a command that opens a cursor, once.
+    pub fn open(
+        &mut self,
+        database: &str,
+        command: RawDocumentBuf,
+    ) -> Result<Results, TransferError> {
+        let reply = self.run(database, command.clone())?;
+        let missing = |_| TransferError::Reply(self.address.clone(), "cursor");
+        let described = reply.get_document("cursor").map_err(missing)?;
+        let namespace = described.get_str("ns").map_err(missing)?;
+        let mut results = Results {
+            command,
+            cursor: Cursor {
+                address: self.address.clone(),
+                id: 0,
+                database: database.to_owned(),
+                collection: namespace.split_once('.').unwrap_or_default().1.to_owned(),
+            },
+            batch: Vec::new(),
+            time: described.get_timestamp("atClusterTime").ok(),
+        };
+        self.receive(&mut results, &reply, "firstBatch")?;
+        Ok(results)
+    }
+
+    /// Runs a command once, and reads its cursor to the end.
+    pub fn all(
+        &mut self,
+        database: &str,
+        command: RawDocumentBuf,
+    ) -> Result<Vec<RawDocumentBuf>, TransferError> {
+        let mut results = self.open(database, command)?;
+        let mut found = Vec::new();
+        loop {
+            found.extend(documents(&results.batch).map(RawDocument::to_owned));
+            if results.cursor.id == 0 {
+                return Ok(found);
+            }
+            self.more(&mut results)?;
+        }
+    }
+
+    /// Repeats `work` until it is not interrupted, or the outage has lasted too long.
+    pub fn with_retries<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Member) -> Result<T, TransferError>,
+    ) -> Result<T, TransferError> {
+        let was_healthy = self.outage.is_none();
+        loop {
+            match work(self) {
+                Ok(done) => {
+                    // Reopening an interrupted query is no progress yet.
+                    self.outage.take_if(|_| was_healthy);
+                    return Ok(done);
+                }
+                Err(error) => self.recover(error)?,
+            }
+        }
+    }
+
+    /// Passes all results to `take`, as batches for [`documents`], and resumes after interruptions.
+    /// `reopening` runs on the new connection first.
+    pub fn drain(
+        &mut self,
+        mut results: Results,
+        mut reopening: impl FnMut(&mut Member) -> Result<(), TransferError>,
+        mut take: impl FnMut(&[u8]) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        let changed = || TransferError::Interrupted("the results have changed since".to_owned());
+        let (mut delivered_bytes, mut delivered_sum) = (0, Crc::new().sum());
+        let (mut read_bytes, mut checksum) = (0, Crc::new());
+        loop {
+            let repeated_bytes = results.batch.len().min(delivered_bytes - read_bytes);
+            let (repeated, new) = results.batch.split_at(repeated_bytes);
+            checksum.update(repeated);
+            read_bytes += results.batch.len();
+            if read_bytes >= delivered_bytes && checksum.sum() != delivered_sum {
+                return Err(changed());
+            }
+            if !new.is_empty() {
+                checksum.update(new);
+                (delivered_bytes, delivered_sum) = (read_bytes, checksum.sum());
+                self.outage = None;
+                take(new)?;
+            }
+            if results.cursor.id == 0 {
+                self.outage = None;
+                return (read_bytes == delivered_bytes)
+                    .then_some(())
+                    .ok_or_else(changed);
+            }
+            if let Err(error) = self.more(&mut results) {
+                self.recover(error)?;
+                results = self.with_retries(|member| {
+                    reopening(member)?;
+                    member.open(&results.cursor.database, results.command.clone())
+                })?;
+                (read_bytes, checksum) = (0, Crc::new());
+            }
+        }
+    }
+
+    /// Waits and reconnects if that may cure `error`, and otherwise returns it.
+    fn recover(&mut self, error: TransferError) -> Result<(), TransferError> {
+        let TransferError::Client(cause) = &error else {
+            return Err(error);
+        };
+        match cause {
+            ClientError::Command {
+                code: SNAPSHOT_TOO_OLD,
+                ..
+            } => {
+                return Err(TransferError::Interrupted(cause.to_string()));
+            }
+            ClientError::Command {
+                code: CURSOR_NOT_FOUND,
+                ..
+            } => {}
+            _ if cause.is_retryable() => {}
+            _ => return Err(error),
+        }
+        let is_first_failure = self.outage.is_none();
+        if !self
+            .outage
+            .get_or_insert_with(|| Backoff::begin(&self.access))
+            .pause(cause)
+        {
+            return Err(error);
+        }
+        // The same member gets a second chance, because it holds the snapshot.
+        let connection = match is_first_failure.then(|| self.reconnect()) {
+            Some(Ok(connection)) => connection,
+            _ => self.client.select(&self.preference, Some(&self.address))?,
+        };
+        self.address = connection.address().to_owned();
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// A new connection to the same member, if that answers promptly.
+    fn reconnect(&self) -> Result<Connection, ClientError> {
+        let mut connection = self
+            .access
+            .enter(&self.address, CONNECT_TIMEOUT, CONNECT_TIMEOUT)?;
+        connection.hello()?;
+        connection.set_reply_timeout(REPLY_TIMEOUT)?;
+        Ok(connection)
+    }
+
+    fn more(&mut self, results: &mut Results) -> Result<(), TransferError> {
+        let cursor = &results.cursor;
+        let command = rawdoc! { "getMore": cursor.id, "collection": &*cursor.collection };
+        let reply = self.run(&cursor.database, command)?;
+        self.receive(results, &reply, "nextBatch")
+    }
+
+    fn receive(
+        &mut self,
+        results: &mut Results,
+        reply: &RawDocument,
+        field: &'static str,
+    ) -> Result<(), TransferError> {
+        let missing = || TransferError::Reply(self.address.clone(), field);
+        let described = reply.get_document("cursor").map_err(|_| missing())?;
+        self.open_cursors.retain(|open| *open != results.cursor);
+        results.cursor.id = integer(described, "id").unwrap_or(0);
+        if results.cursor.id != 0 {
+            self.open_cursors.push(results.cursor.clone());
+        }
+        results.batch.clear();
+        for value in described.get_array(field).map_err(|_| missing())? {
+            let document = value
+                .ok()
+                .and_then(|it| it.as_document())
+                .ok_or_else(missing)?;
+            results.batch.extend_from_slice(document.as_bytes());
+        }
+        Ok(())
+    }
+
+    /// Kills the open cursors on every member that can be reached.
+    fn close_cursors(&mut self) {
+        while let Some(cursor) = self.open_cursors.pop() {
+            let command = rawdoc! { "killCursors": &*cursor.collection, "cursors": [cursor.id] };
+            let kill = |on: &mut Connection| on.run(&cursor.database, command.clone());
+            let current = self
+                .connection
+                .as_mut()
+                .filter(|it| it.address() == cursor.address);
+            // An idle connection may have been cut without our noticing.
+            if current.is_some_and(|it| {
+                it.set_reply_timeout(CONNECT_TIMEOUT)
+                    .and_then(|()| kill(it))
+                    .is_ok()
+            }) {
+                continue;
+            }
+            self.connection = self
+                .access
+                .enter(&cursor.address, CONNECT_TIMEOUT, CONNECT_TIMEOUT)
+                .ok();
+            if self.connection.as_mut().is_none_or(|it| kill(it).is_err()) {
+                self.open_cursors.retain(|it| it.address != cursor.address);
+            }
+        }
+        self.connection = None;
+    }
+
+    /// Runs a transfer, and starts it over if it cannot be resumed. The transfer sets its second
+    /// argument if its output cannot be taken back.
+    pub fn with_restarts<T>(
+        mut self,
+        warn: &dyn Fn(&str),
+        mut transfer: impl FnMut(&mut Member, &mut bool) -> Result<T, TransferError>,
+    ) -> Result<T, TransferError> {
+        let mut is_stream = false;
+        for _ in 0..RESTARTS_MAX {
+            match transfer(&mut self, &mut is_stream) {
+                Err(error @ TransferError::Interrupted(_)) if !is_stream => {
+                    warn(&format!("starting over: {error}"));
+                    self.close_cursors();
+                    self.outage = None;
+                }
+                decided => return decided,
+            }
+        }
+        transfer(&mut self, &mut is_stream)
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.close_cursors();
+    }
+}
+
+/// The documents of a batch.
+pub(crate) fn documents(mut batch: &[u8]) -> impl Iterator<Item = &RawDocument> {
+    std::iter::from_fn(move || {
+        let (document, rest) = batch.split_at(u32::from_le_bytes(*batch.first_chunk()?) as usize);
+        batch = rest;
+        Some(RawDocument::from_bytes(document).expect("a batch consists of whole documents"))
+    })
+}

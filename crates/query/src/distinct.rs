@@ -19,7 +19,7 @@ use crate::find::{PlannedFind, parse_find, with_default_collation};
 use crate::find_entry::find;
 use crate::interrupt::Interrupt;
 use crate::plan::bounds::{self, KeyRange};
-use crate::plan::{Access, IndexScan};
+use crate::plan::{Access, IndexScan, index_kind};
 use crate::planner::candidate;
 use crate::request::{DistinctRequest, FindRequest};
 use crate::row::Row;
@@ -129,13 +129,14 @@ impl DistinctScan {
     pub(crate) fn of(planned: &PlannedFind, path: &Path) -> Option<DistinctScan> {
         let position_in = |index: &IndexEntry| {
             let has_values = !index.is_id()
-                && index.kind.is_ordered()
                 && !path.has_positions()
                 && index.collation == planned.find.collation;
             // Entries per series lack the time field.
             let has_time = index.per_series.as_ref().is_some_and(|it| it.has_time);
             let stored_fields = index.fields.len() - usize::from(has_time);
-            position_of(index, path).filter(|it| has_values && *it < stored_fields)
+            position_of(index, path).filter(|it| {
+                has_values && *it < stored_fields && index_kind::has_values(index, *it)
+            })
         };
         let begins_with_path = |index: &IndexEntry| position_in(index) == Some(0);
         let plan = planned.plan.on_indexes();
@@ -244,8 +245,10 @@ impl SkippingScan<'_> {
         let position = position_of(&scan.index, path).expect("the index was chosen for the path");
         let direction = scan.index.fields[position].1;
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        let has_plain_values =
-            !scan.index.may_hold_arrays(path.as_str()) && scan.index.collation.is_none();
+        // A wildcard index does not distinguish a symbol from a string.
+        let has_plain_values = scan.index.kind.is_ordered()
+            && !scan.index.may_hold_arrays(path.as_str())
+            && scan.index.collation.is_none();
         let (mut passed_over, mut buffer) = (0, Vec::new());
         for entry in self.state.range(Bound::Included(from), end) {
             let (key, value) = entry?;

@@ -18,7 +18,7 @@ use crate::cursor::FindRows;
 use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::plan::bounds::{self, KeyRange};
-use crate::plan::{Access, IndexScan};
+use crate::plan::{Access, IndexScan, index_kind};
 use crate::planner::candidate;
 use crate::planner::index_filters::IndexFilters;
 use crate::request::ScanDirection;
@@ -66,10 +66,10 @@ impl GroupScan {
         }
         let collection = planned.collection.as_ref()?;
         let is_suitable = |index: &IndexEntry| {
-            index.kind.is_ordered()
+            (index.kind.is_ordered() || index_kind::proves_path(index))
                 && !index.is_id()
                 // Otherwise a document could be fetched for each of its entries.
-                && (!index.multikey || planned.plan.covers_filter && !group.separates_missing)
+                && (!has_several_entries(index) || planned.plan.covers_filter && !group.separates_missing)
                 && index.collation == find.collation
                 && !index.fields.iter().any(|(path, _)| path.has_positions())
         };
@@ -118,7 +118,7 @@ impl GroupScan {
         let are_last = group.ends.iter().map(|end| is_last(&scan, run_fields, end));
         let are_last: Vec<bool> = are_last.collect::<Option<_>>()?;
         // A document takes the place of its first entry, so a run's last entry may not be its last document.
-        if scan.index.multikey
+        if has_several_entries(&scan.index)
             && (are_last.contains(&true) || depends_on_arrays(&scan, run_fields, group))
         {
             return None;
@@ -166,6 +166,13 @@ impl GroupScan {
             counts: ScanCounts::default(),
         }
     }
+}
+
+/// Whether a document may have several entries. In a wildcard form, arrays at other paths add none.
+fn has_several_entries(index: &IndexEntry) -> bool {
+    index.multikey
+        && (index.kind.is_ordered()
+            || (0..index.fields.len()).any(|it| index_kind::is_multikey(index, it)))
 }
 
 /// Whether the entries of one document may differ in their run, or in a field that the `$group` reads

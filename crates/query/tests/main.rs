@@ -16,6 +16,7 @@ mod hinted_writes;
 mod id_collation;
 mod index_usage;
 mod intersection_model;
+mod key_conditions;
 mod long_keys;
 mod many_values;
 mod map_state;

@@ -187,3 +187,35 @@ fn a_sparse_index_of_a_shared_condition_is_scanned_once() {
     let filter = doc! { "n": { "$lt": 100 }, "$or": [{ "k": 1 }, { "c": 2 }, { "rare": 1 }] };
     assert_eq!(work(&database, &filter, &[]), [27, 100, 100]);
 }
+
+#[test]
+fn redundant_branches_are_not_read() {
+    let database = with_keys([doc! { "k": 1 }, doc! { "n": 1 }]);
+    let implied = doc! { "k": 3, "$or": [{ "c": 7 }, { "k": { "$gt": 1 } }] };
+    assert_eq!(
+        work(&database, &implied, &[doc! { "$count": "n" }]),
+        [1, 250, 0]
+    );
+    let not_implied = doc! { "k": 3, "$or": [{ "c": 7 }, { "k": 3, "c": 11 }, { "k": 2 }] };
+    assert_eq!(work(&database, &not_implied, &[])[0], 20);
+    let contained = doc! { "$or": [{ "k": 3 }, { "n": 0 }, { "k": 3, "c": 7 }] };
+    assert_eq!(work(&database, &contained, &[]), [251, 251, 251]);
+    let half = |rest: i32| doc! { "n": { "$lt": 10, "$mod": [2, rest] } };
+    assert_eq!(
+        work(
+            &database,
+            &doc! { "$or": [half(0), half(1), { "k": 9 }] },
+            &[]
+        ),
+        [10, 20, 10]
+    );
+}
+
+#[test]
+fn a_branch_prefers_a_short_sparse_index_to_the_order_of_a_page() {
+    let database =
+        with_indexes(&["n", "c", "in.x"].map(|it| doc! { "key": { it: 1 }, "sparse": true }));
+    let filter = doc! { "n": { "$gte": 0 }, "$or": [{ "in.x": { "$ne": null } }, { "c": 7 }] };
+    let page = [doc! { "$sort": { "n": -1 } }, doc! { "$limit": 20 }];
+    assert_eq!(work(&database, &filter, &page), [15, 15, 15]);
+}

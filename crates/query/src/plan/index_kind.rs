@@ -158,6 +158,15 @@ pub(crate) fn proves_path(index: &IndexEntry) -> bool {
             && !path.rsplit_once('.').is_some_and(|(parent, _)| index.may_hold_arrays(parent)))
 }
 
+/// Whether the keys at `field` are the documents' values at that field's path. In a wildcard form,
+/// only the wildcard path counts.
+pub(crate) fn has_values(index: &IndexEntry, field: usize) -> bool {
+    match index.kind {
+        IndexKind::WildcardPath { position, .. } => field == position + 1 && proves_path(index),
+        _ => index.kind.is_ordered(),
+    }
+}
+
 /// Converts value intervals to intervals of the values that the index stores.
 pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     match &index.kind {

@@ -33,7 +33,14 @@ pub(crate) fn index_order(
     let mut exploded_fields = 0;
     let mut next = 0;
     for wanted in sort.fields() {
-        let fixed_field = (0..fixed).find(|&position| {
+        // A field after a range can have a single value too.
+        let later = (next.max(points) + 1..index.fields.len()).filter(|&position| {
+            fixed > 0
+                && index.kind.is_ordered()
+                && index.per_series.is_none()
+                && bounds::is_single_point(&scan.bounds[position])
+        });
+        let fixed_field = (0..fixed).chain(later).find(|&position| {
             index.fields[position].0.as_str() == wanted.path
                 && !index_kind::is_multikey(index, position)
         });

@@ -4,13 +4,16 @@
 use std::ops::Bound;
 
 use document::DocumentError;
-use document::key_encoding::{self, Direction};
-use query_language::filter::{Interval, KeyPattern};
+use document::key_encoding::{self, Direction, ValueType};
+use query_language::filter::{Interval, KeyPattern, Modulo};
 use state_machine::catalog::IndexEntry;
 use state_machine::keyspace::PREFIX_BYTES;
 
 use super::bounds;
 use crate::request::ScanDirection;
+
+/// The longest key of a number that a double holds exactly: a tag and eight bytes.
+const DOUBLE_KEY_BYTES: usize = 9;
 
 /// A range of encoded values, in key order.
 type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
@@ -22,6 +25,8 @@ pub(crate) struct KeyCheck {
     fields: Vec<(Direction, Option<Vec<Range>>)>,
     /// Regular expressions, each with the position of its field.
     patterns: Vec<(usize, KeyPattern)>,
+    /// A `$mod` with the position of its field.
+    modulo: Option<(usize, Modulo)>,
 }
 
 impl KeyCheck {
@@ -46,16 +51,48 @@ impl KeyCheck {
                 })
                 .collect(),
             patterns: Vec::new(),
+            modulo: None,
         })
     }
 
     /// Adds a regular expression to test on the field at `position`. The field's bounds must
     /// contain only strings and the regular expression value itself.
     pub fn add_pattern(&mut self, index: &IndexEntry, position: usize, pattern: KeyPattern) {
+        self.extend_to(index, position);
+        self.patterns.push((position, pattern));
+    }
+
+    /// Sets the `$mod` of [`KeyCheck::may_have_remainder`].
+    pub fn set_modulo(&mut self, index: &IndexEntry, position: usize, modulo: Modulo) {
+        self.extend_to(index, position);
+        self.modulo = Some((position, modulo));
+    }
+
+    fn extend_to(&mut self, index: &IndexEntry, position: usize) {
         let missing = index.fields[..=position].iter().skip(self.fields.len());
         self.fields
             .extend(missing.map(|(_, direction)| (*direction, None)));
-        self.patterns.push((position, pattern));
+    }
+
+    /// Whether every key within the scan's bounds passes.
+    pub fn has_only_bounds(&self) -> bool {
+        self.patterns.is_empty() && self.modulo.is_none()
+    }
+
+    /// False if the encoded fields of an entry fail the `$mod`. Only numbers that equal a double are
+    /// tested, so the filter has to test the other entries again.
+    pub fn may_have_remainder(&self, key: &[u8]) -> bool {
+        let Some((position, modulo)) = self.modulo else {
+            return true;
+        };
+        let directions = self.fields.iter().map(|(direction, _)| *direction);
+        let (direction, mut buffer) = (self.fields[position].0, Vec::new());
+        field_at(key, directions, position)
+            .filter(|field| field.len() <= DOUBLE_KEY_BYTES)
+            .and_then(|field| {
+                key_encoding::decode(field, direction, Some(ValueType::Usual), &mut buffer)?
+            })
+            .is_none_or(|number| modulo.holds_for(number))
     }
 
     /// Whether the encoded fields of an entry are within the bounds and match the regular

@@ -132,6 +132,8 @@ pub(crate) struct IndexScan {
     pub has_key_limits: bool,
     /// The plan relies on the order of the entries.
     pub gives_order: bool,
+    /// The plan relies on `check` even for the truncated keys of a multikey index.
+    pub checks_long_keys: bool,
     pub direction: ScanDirection,
     /// The number of leading fields that the ranges constrain.
     pub seeking_fields: usize,

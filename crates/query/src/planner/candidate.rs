@@ -22,6 +22,9 @@ use crate::request::ScanDirection;
 
 /// Maximum scans into which `$in` lists are exploded for a merge sort.
 const EXPLODED_SCANS_MAX: usize = 200;
+/// Maximum key ranges of a multikey scan that checks truncated keys itself. Each range may generate
+/// all keys of a document again.
+const LONG_KEY_RANGES_MAX: usize = 32;
 
 /// A possible scan of one index, with the properties by which it is ranked.
 #[derive(Clone)]
@@ -151,11 +154,19 @@ impl Candidate {
             scan.direction = order.direction;
         }
         scan.gives_order = order.is_some() && exploded.is_none();
+        if index.kind.is_ordered() && collection.time_series().is_none() {
+            scan.checks_long_keys =
+                bounds.is_exact && scan.check.is_some() && scan.ranges.len() <= LONG_KEY_RANGES_MAX;
+        }
+        if !bounds.is_exact && collection.time_series().is_none() {
+            add_modulo(&mut scan, conjunction);
+        }
         // Whether the scan checks truncated keys exactly. A multikey scan otherwise relies on the
-        // filter to recheck their documents, unless it recomputes the full keys for its order.
+        // filter to recheck their documents, unless it recomputes the full keys.
         let decides_long_keys = || {
             scan.has_whole_keys()
                 || scan.gives_order
+                || scan.checks_long_keys
                 || scan.check.is_none() && !scan.ranges.iter().any(KeyRange::has_long_end)
         };
         // A field that is constant in all entries does not narrow the search.
@@ -357,6 +368,7 @@ pub(crate) fn index_scan(
         collection_id: collection.id,
         has_key_limits: false,
         gives_order: false,
+        checks_long_keys: false,
         index: Arc::clone(index),
         check: KeyCheck::new(&fields, seeking_fields),
         bounds,
@@ -379,6 +391,29 @@ fn checked_scan(
         check.add_pattern(index, *position, pattern.clone());
     }
     scan
+}
+
+/// Lets `scan` test a `$mod` on the keys of a field without arrays.
+fn add_modulo(scan: &mut IndexScan, conjunction: &Conjunction<'_>) {
+    let index = &scan.index;
+    let found = conjunction.bounds.iter().find_map(|bounds| {
+        let modulo = bounds.modulo?;
+        let position = index
+            .fields
+            .iter()
+            .position(|it| it.0.as_str() == bounds.path)?;
+        let is_testable = index_kind::has_values(index, position)
+            && !index.is_id()
+            && !index.may_hold_arrays(&bounds.path)
+            && !index.fields[position].0.has_positions()
+            && !bounds::are_points(&scan.bounds[position]);
+        is_testable.then_some((position, modulo))
+    });
+    if let Some((position, modulo)) = found {
+        scan.check
+            .get_or_insert_default()
+            .set_modulo(index, position, modulo);
+    }
 }
 
 /// The direction in which `scan` provides `sort`, regardless of its bounds; `None` if it cannot.

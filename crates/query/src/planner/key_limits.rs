@@ -111,6 +111,7 @@ impl KeyLimits<'_> {
             collection_id: collection.id,
             has_key_limits: true,
             gives_order: false,
+            checks_long_keys: false,
             index: std::sync::Arc::clone(index),
             bounds: index.fields.iter().map(|_| bounds::everything()).collect(),
             ranges: vec![KeyRange::Span(from, to)],

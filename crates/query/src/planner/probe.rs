@@ -21,6 +21,24 @@ pub(crate) fn prefer_shortest(
     state: &dyn ReadableState,
     candidates: &mut [Candidate],
 ) -> Result<Option<u64>, QueryError> {
+    prefer_shortest_of(state, candidates, is_probed)
+}
+
+/// Like [`prefer_shortest`], but also probes sparse indexes without bounds, which are often short.
+pub(super) fn prefer_shortest_or_sparse(
+    state: &dyn ReadableState,
+    candidates: &mut [Candidate],
+) -> Result<Option<u64>, QueryError> {
+    prefer_shortest_of(state, candidates, |it| {
+        is_probed(it) || it.scan.index.sparse && !it.is_dominated
+    })
+}
+
+fn prefer_shortest_of(
+    state: &dyn ReadableState,
+    candidates: &mut [Candidate],
+    is_probed: fn(&Candidate) -> bool,
+) -> Result<Option<u64>, QueryError> {
     let mut shortest: Option<(u64, usize)> = None;
     for (position, candidate) in candidates.iter().enumerate().take(PROBED_CANDIDATES_MAX) {
         if !is_probed(candidate) {

@@ -9,7 +9,7 @@ use state_machine::catalog::CollectionEntry;
 
 use super::candidate::{Candidate, mark_dominated};
 use super::requirements::Requirements;
-use super::union_plan::plan_of;
+use super::union_plan::{plan_of, without_contained_branches};
 use super::{probe, trial_runs};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
@@ -53,9 +53,9 @@ pub(super) fn plans(
         };
         for plan in planner.plans(disjuncts)? {
             if planner.has_member_branch || has_exclusion(&plan) || repeats_one_scan(&plan) {
-                unions.wide.push(plan);
+                unions.wide.push(without_contained_branches(plan));
             } else {
-                unions.narrow.push(plan);
+                unions.narrow.push(without_contained_branches(plan));
             }
         }
     }
@@ -236,7 +236,7 @@ impl<'a> UnionPlanner<'a> {
     /// Moves the best scan for a branch to the front.
     fn prefer_cheapest(&mut self, candidates: &mut [Candidate]) -> Result<(), QueryError> {
         let (state, collection, wanted) = (self.state, self.collection, self.wanted);
-        if probe::prefer_shortest(state, candidates)?.is_some() {
+        if probe::prefer_shortest_or_sparse(state, candidates)?.is_some() {
             return Ok(());
         }
         if self.may_stop_early

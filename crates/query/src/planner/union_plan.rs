@@ -6,7 +6,11 @@ use state_machine::catalog::Layout;
 use super::candidate::Candidate;
 use super::requirements::Requirements;
 use crate::plan::covering::Covering;
-use crate::plan::{Access, Plan, UnionScan};
+use crate::plan::key_check::KeyCheck;
+use crate::plan::{Access, IndexScan, Plan, UnionScan, bounds};
+
+/// The maximum number of branches that are compared pairwise.
+const COMPARED_BRANCHES_MAX: usize = 16;
 
 /// The union of `candidates`. With `merge`, each must provide the requested order.
 pub(super) fn plan_of(
@@ -62,6 +66,36 @@ pub(super) fn plan_of(
         access: Access::Union(union),
         rejected: Vec::new(),
     }
+}
+
+/// Removes each branch of a concatenation whose entries an earlier branch has all read. It could
+/// return no row, so the rows and their order stay the same.
+pub(super) fn without_contained_branches(mut plan: Plan) -> Plan {
+    if let Access::Union(union) = &mut plan.access
+        && !union.merge
+    {
+        for at in (1..union.branches.len().min(COMPARED_BRANCHES_MAX)).rev() {
+            if union.branches[..at]
+                .iter()
+                .any(|it| contains(it, &union.branches[at]))
+            {
+                union.branches.remove(at);
+                union.are_exact.remove(at);
+                if !union.coverings.is_empty() {
+                    union.coverings.remove(at);
+                }
+            }
+        }
+    }
+    plan
+}
+
+fn contains(wide: &IndexScan, narrow: &IndexScan) -> bool {
+    let mut fields = wide.bounds.iter().zip(&narrow.bounds);
+    wide.index.id == narrow.index.id
+        && wide.index.kind.is_ordered()
+        && wide.check.as_ref().is_none_or(KeyCheck::has_only_bounds)
+        && fields.all(|(wide, narrow)| bounds::intersect(narrow, wide) == *narrow)
 }
 
 fn covering_of(

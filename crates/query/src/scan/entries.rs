@@ -77,7 +77,10 @@ impl Entries {
     pub fn new(scan: IndexScan, sort_resources: Option<&QueryResources>) -> Entries {
         let has_whole_keys = scan.has_whole_keys();
         // For a multikey index, the filter rechecks documents whose long keys are inconclusive.
-        let is_rechecked = scan.index.multikey && !scan.has_key_limits && !scan.gives_order;
+        let is_rechecked = scan.index.multikey
+            && !scan.has_key_limits
+            && !scan.gives_order
+            && !scan.checks_long_keys;
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
             of_series: SeriesEntries::of(&scan).map(Box::new),
@@ -239,7 +242,7 @@ impl Entries {
         };
         if check.passes(keyspace::id_part(key))? {
             self.gap = Gap::default();
-            return Ok(true);
+            return Ok(check.may_have_remainder(keyspace::id_part(key)));
         }
         if let Some((from, to)) = self.gap.rest_after(key, check, &self.span, self.direction) {
             let is_left = to.as_ref().is_none_or(|to| from < *to);

@@ -22,7 +22,8 @@ pub struct FilterBounds<'a> {
     pub paths: Vec<PathBounds<'a>>,
     /// The paths that must be present, because of `$exists` or `$ne: null`.
     pub present: Vec<Presence<'a>>,
-    /// Whether every condition has bounds. If they are also exact, index keys alone decide a match.
+    /// Whether every condition has bounds or follows from those that do. If they are also exact,
+    /// index keys alone decide a match.
     pub is_complete: bool,
     /// Whether there is a disjunction that `paths` does not express.
     pub has_disjunction: bool,
@@ -39,6 +40,9 @@ pub struct Presence<'a> {
 
 /// A longer `$nor` gets no bounds, because intersecting them would cost more than many queries.
 const NEGATED_BRANCHES_MAX: usize = 32;
+/// The maximum number of branches, conditions and intervals that are compared to prove a disjunction
+/// redundant.
+const COMPARED_MAX: usize = 8;
 
 impl<'a> FilterBounds<'a> {
     pub(super) fn of(
@@ -51,22 +55,50 @@ impl<'a> FilterBounds<'a> {
             is_complete: true,
             has_disjunction: false,
         };
+        let mut disjunctions = Vec::new();
         for node in conjuncts {
             match node {
                 Node::Test(path, predicate) => all.add_test(node, path, predicate.as_ref()),
                 Node::Not(negated) => all.add_negation(negated),
-                Node::Or(branches) => {
-                    let merged = on_one_path(branches);
-                    all.has_disjunction |= !holds_for_arrays(merged.as_ref());
-                    all.add(merged);
-                }
+                Node::Or(branches) => match on_one_path(branches) {
+                    Some(merged) => {
+                        all.has_disjunction |= !holds_for_arrays(Some(&merged));
+                        all.paths.push(merged);
+                    }
+                    None => disjunctions.push(branches),
+                },
                 Node::Expression(expression) => {
                     expression_bounds::add(expression, collation, &mut all);
                 }
                 _ => all.is_complete = false,
             }
         }
+        // A disjunction is redundant if the other conditions imply one of its branches.
+        let is_redundant =
+            |branches: &[Node]| branches.iter().take(COMPARED_MAX).any(|it| all.implies(it));
+        if !disjunctions.into_iter().all(|it| is_redundant(it)) {
+            (all.is_complete, all.has_disjunction) = (false, true);
+        }
         all
+    }
+
+    /// Whether the conditions behind `paths` provably imply `branch`, with or without arrays.
+    fn implies(&self, branch: &Node) -> bool {
+        let is_exact = |it: &PathBounds<'_>| matches!(it.on_arrays, OnArrays::Exact);
+        let mut conjuncts = Vec::new();
+        branch.collect_conjuncts(&mut conjuncts);
+        conjuncts.into_iter().all(|node| {
+            self.paths.iter().take(COMPARED_MAX).any(|known| {
+                matches!(node, Node::Test(path, _) if path.as_str() == known.path)
+                    && is_exact(known)
+                    && known.intervals.len() <= COMPARED_MAX
+                    && node.bounds().is_some_and(|wide| {
+                        is_exact(&wide)
+                            && wide.collated == known.collated
+                            && intervals::lie_in(&known.intervals, &wide.intervals)
+                    })
+            })
+        })
     }
 
     /// Adds the bounds of one branch of the [`member_disjunctions`] on the array at `path`.
@@ -98,6 +130,7 @@ impl<'a> FilterBounds<'a> {
         let mut bounds = node.bounds();
         if let Some(bounds) = bounds.as_mut().filter(|bounds| !bounds.exact) {
             bounds.pattern = predicate.key_pattern();
+            bounds.modulo = predicate.modulo();
         }
         self.add(bounds);
     }

@@ -47,7 +47,7 @@ pub use disjunction::Disjunct;
 pub use node::{GeoCondition, Predicate};
 use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
-pub use path_bounds::{KeyPattern, OnArrays, PathBounds};
+pub use path_bounds::{KeyPattern, Modulo, OnArrays, PathBounds};
 use place::Place;
 pub use rank::Rank;
 pub use read_fields::may_read_any;

@@ -11,7 +11,7 @@ use geometry::{Region, Relation};
 
 use super::branches::Branches;
 use super::equality_set::EqualitySet;
-use super::path_bounds::{KeyPattern, OnArrays, PathBounds};
+use super::path_bounds::{KeyPattern, Modulo, OnArrays, PathBounds};
 use super::rank::Rank;
 use super::text_condition::TextCondition;
 use crate::batch::Accepted;
@@ -53,6 +53,11 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
 
     /// The pattern, if this is a plain regular expression test.
     fn key_pattern(&self) -> Option<KeyPattern> {
+        None
+    }
+
+    /// The operands, if this is `$mod`.
+    fn modulo(&self) -> Option<Modulo> {
         None
     }
 

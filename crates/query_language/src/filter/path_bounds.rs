@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bson::raw::RawBsonRef;
 use document::DocumentError;
+use document::order::Number;
 use document::path::Path;
 
 use crate::failure;
@@ -28,6 +29,8 @@ pub struct PathBounds<'a> {
     /// A regular expression that gives an exact result when it is tested on the index keys within
     /// inexact intervals.
     pub pattern: Option<KeyPattern>,
+    /// Set if the conjunct is `$mod`, which can rule out index keys within the intervals.
+    pub modulo: Option<Modulo>,
     /// Whether other bounds of the same conjunct are at least as tight, so that a scan need not
     /// enforce these.
     pub is_redundant: bool,
@@ -54,6 +57,13 @@ pub enum OnArrays<'a> {
 #[derive(Debug, Clone)]
 pub struct KeyPattern(Arc<Pattern>);
 
+/// The operands of `$mod`.
+#[derive(Debug, Clone, Copy)]
+pub struct Modulo {
+    pub(super) divisor: i64,
+    pub(super) remainder: i64,
+}
+
 impl<'a> PathBounds<'a> {
     pub(super) fn new(
         path: impl Into<Cow<'a, str>>,
@@ -67,6 +77,7 @@ impl<'a> PathBounds<'a> {
             collated: false,
             on_arrays,
             pattern: None,
+            modulo: None,
             is_redundant: false,
             is_inferred: false,
         }
@@ -81,5 +92,14 @@ impl KeyPattern {
     /// Whether `value` matches. Fails if the regular expression exceeds its step limit.
     pub fn matches(&self, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
         failure::checked(|| Ok(self.0.matches(value)))
+    }
+}
+
+impl Modulo {
+    /// Whether `value` is a number with the remainder.
+    pub fn holds_for(self, value: RawBsonRef<'_>) -> bool {
+        Number::of(value)
+            .and_then(|number| number.truncate_to_i64())
+            .is_some_and(|dividend| dividend.wrapping_rem(self.divisor) == self.remainder)
     }
 }

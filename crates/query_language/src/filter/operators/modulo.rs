@@ -6,15 +6,10 @@ use document::error::DocumentError;
 use document::order::Number;
 
 use crate::filter::node::{Node, Predicate};
+use crate::filter::path_bounds::Modulo;
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
-
-#[derive(Debug)]
-struct Modulo {
-    divisor: i64,
-    remainder: i64,
-}
 
 pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     let malformed = |why: &str| DocumentError::bad_value(format!("malformed mod, {why}"));
@@ -54,9 +49,10 @@ impl Predicate for Modulo {
     }
 
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
-        value
-            .and_then(Number::of)
-            .and_then(|number| number.truncate_to_i64())
-            .is_some_and(|dividend| dividend.wrapping_rem(self.divisor) == self.remainder)
+        value.is_some_and(|it| self.holds_for(it))
+    }
+
+    fn modulo(&self) -> Option<Modulo> {
+        Some(*self)
     }
 }

@@ -1,4 +1,4 @@
-# The names are those of Bitnami's MongoDB chart, unless marked "ours". Any other value is an error. See docs/install.md#helm.
+# The names are those of Bitnami's MongoDB chart, unless marked "ours". Any other value is an error. See docs/kubernetes.md.
 
 fullnameOverride: ""
 clusterDomain: cluster.local
@@ -21,6 +21,11 @@ replicaSetName: rs0
 bootstrap: true
 # Options of `cstore serve`, such as --slow-ms=50.
 extraFlags: []
+# Listens on IPv6 as well as IPv4. Required if the cluster's first IP family is IPv6.
+enableIPv6: false
+# New pods run no server and are never ready, so that `kubectl exec` can restore or recover their volumes.
+diagnosticMode:
+  enabled: false
 
 # Users are created once, with the cluster. Empty passwords and keys are generated.
 auth:
@@ -55,6 +60,19 @@ persistence:
   size: 20Gi
   annotations: {}
 
+# Ours. The members back up continuously (docs/backup.md); there is no CronJob.
+backup:
+  # s3://BUCKET/PREFIX, or a subdirectory of a volume in extraVolumeMounts that all members share.
+  to: ""
+  # A Secret whose key s3.credentials has the access keys, region and endpoint. Without it, the AWS_* variables apply.
+  credentialsSecret: ""
+  # A Secret whose key backup.key encrypts the backups.
+  keySecret: ""
+  # Periods such as 30s or 7d. Empty ones have the server's defaults.
+  interval: ""
+  retention: ""  # or "off", in quotes
+  walInterval: ""
+
 # The members serve the metrics themselves, under their own names (docs/monitoring.md); there is no exporter.
 metrics:
   # Adds the Service NAME-metrics.
@@ -82,6 +100,25 @@ tolerations: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
+terminationGracePeriodSeconds: 120
+
+# For the members' pods. These can contain templates. The data volume is named datadir.
+extraEnvVars: []
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
+topologySpreadConstraints: []  # across zones, where possible
+
+# The members never call the Kubernetes API, so unlike Bitnami's chart, this one creates no account by default.
+serviceAccount:
+  create: false
+  name: ""  # the StatefulSet's name with `create`, and otherwise the namespace's default
+  annotations: {}
+  automountServiceAccountToken: false
+automountServiceAccountToken: false
 
 podSecurityContext:
   enabled: true

@@ -34,6 +34,7 @@ metadata:
     app.kubernetes.io/name: cstore
 spec:
   maxUnavailable: 1
+  # Without `unhealthyPodEvictionPolicy: AlwaysAllow`, because a member that is not ready can still be part of the quorum.
   selector:
     matchLabels:
       app.kubernetes.io/name: cstore
@@ -98,6 +99,7 @@ spec:
           args:
             - serve
             - --data-dir=/var/lib/cstore/data
+            # In an IPv6 cluster, replace 0.0.0.0 with [::].
             - --listen=0.0.0.0:27017
             - --peer-listen=0.0.0.0:17017
             - --admin-listen=0.0.0.0:28017

@@ -2,37 +2,95 @@
 # Replaces the pods of a StatefulSet that do not have its current template, without losing the quorum.
 # Usage: [STATEFULSET=cstore] sh roll.sh [KUBECTL_OPTION...], for example --namespace=db
 #
-# Pods are evicted, never deleted, so the API server refuses for as long as the disruption budget forbids it. The script
-# can be interrupted and run again.
+# Pods are evicted, so the API server refuses for as long as the disruption budget forbids it. With two pods down it refuses
+# every eviction, so a pod that the quorum cannot depend on is then deleted. The script fails if an updated pod cannot start.
+# It can be interrupted and run again.
 set -eu
 name=${STATEFULSET:-cstore}
+pause_seconds=5
+stall_seconds=60
 
 # Without the budget, every eviction would succeed at once.
 # shellcheck disable=SC2016 # The variables are the template's.
 selector=$(kubectl "$@" get poddisruptionbudget "$name" -o \
     'go-template={{range $label, $value := .spec.selector.matchLabels}}{{$label}}={{$value}},{{end}}')
 
+# One line for each pod that is not terminating: its name, its revision, its server's state (ready, unready or down), and a word
+# RESTARTS:REASON for each container that is neither ready nor running.
+# shellcheck disable=SC2016
+columns='{{define "stopped"}}{{range .}}{{if not (or .ready .state.running)}} {{.restartCount}}:
+    {{- range .state}}{{.reason}}{{end}}{{end}}{{end}}{{end}}
+{{- range .items}}{{if not .metadata.deletionTimestamp}}
+    {{- $server := "down"}}
+    {{- range .status.containerStatuses}}{{if and (eq .name "cstore") .started}}{{$server = "unready"}}{{end}}{{end}}
+    {{- range .status.conditions}}{{if and (eq .type "Ready") (eq .status "True")}}{{$server = "ready"}}{{end}}{{end}}
+    {{- with .metadata.annotations}}{{if index . "cstore/diagnostic-mode"}}{{$server = "down"}}{{end}}{{end}}
+    {{- .metadata.name}} {{index .metadata.labels "controller-revision-hash"}} {{$server}}
+    {{- template "stopped" .status.initContainerStatuses}}{{template "stopped" .status.containerStatuses}}
+{{end}}{{end}}'
+
+# A server that is not ready can still vote, and an election can make all of them unready for a moment. It is not needed once
+# the cluster has stayed without any ready member, or with a ready majority.
+is_dispensable() {
+    case $server in
+        down) true ;;
+        unready) [ "$unchanged_seconds" -ge "$stall_seconds" ] && [ $((ready == 0 || 2 * ready > replicas)) = 1 ] ;;
+        *) false ;;
+    esac
+}
+
+replace() {
+    if reply=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
+        kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1); then
+        echo "evicted $pod"
+    else
+        case $reply in
+            *TooManyRequests*) ! is_dispensable || kubectl "$@" delete pod "$pod" --wait=false --ignore-not-found ;;
+            *NotFound* | *Conflict*) ;;
+            *) echo "cannot evict $pod: $reply" >&2 && exit 1 ;;
+        esac
+    fi
+}
+
+previous='' unchanged_seconds=0
 while :; do
     state=$(kubectl "$@" get statefulset "$name" -o \
         'jsonpath={.metadata.namespace},{.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}')
     IFS=, read -r namespace generation observed revision replicas updated ready <<END
 $state
 END
+    updated=${updated:-0} ready=${ready:-0}
     # Until the controller has seen the latest template, the revision is the previous one.
     if [ "$observed" = "$generation" ]; then
-        if [ "${updated:-0}" = "$replicas" ] && [ "${ready:-0}" = "$replicas" ]; then
+        if [ "$updated" = "$replicas" ] && [ "$ready" = "$replicas" ]; then
             echo "all $replicas members are ready at revision $revision"
             exit
         fi
-        outdated=$(kubectl "$@" get pods -o 'jsonpath={.items[*].metadata.name}' \
-            -l "${selector}controller-revision-hash!=$revision")
-        for pod in $outdated; do
-            if printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
-                kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - >/dev/null; then
-                echo "evicted $pod"
+        if [ "$state" = "$previous" ]; then
+            unchanged_seconds=$((unchanged_seconds + pause_seconds))
+        else
+            previous=$state unchanged_seconds=0
+            echo "waiting: $updated of $replicas members updated, $ready ready"
+        fi
+        pods=$(kubectl "$@" get pods -l "${selector%,}" -o "go-template=$columns")
+        failure=
+        while read -r pod pod_revision server stopped; do
+            if [ "$pod_revision" = "$revision" ]; then
+                for container in $stopped; do
+                    case $container in
+                        *:ImagePullBackOff | *:ErrImageNeverPull | *:InvalidImageName | *:CreateContainerConfigError) ;;
+                        # A new member exits if it finds no leader for a minute, and can succeed at its next start.
+                        [01]:*) continue ;;
+                    esac
+                    failure="$pod does not start (${container#*:}); see \`kubectl logs $pod\` and \`kubectl describe pod $pod\`"
+                done
+            elif [ -n "$pod" ] && { [ "$server" != ready ] || [ "$ready" -ge "$replicas" ]; }; then
+                replace "$@"
             fi
-        done
-        echo "waiting: ${updated:-0} of $replicas members updated, ${ready:-0} ready"
+        done <<END
+$pods
+END
+        [ -z "$failure" ] || { echo "$failure" >&2 && exit 1; }
     fi
-    sleep 5
+    sleep "$pause_seconds"
 done

@@ -2,6 +2,7 @@
 {{- define "cstore.checks" -}}
 {{- $auth := .Values.auth -}}
 {{- $tls := .Values.tls -}}
+{{- $backup := .Values.backup | default dict -}}
 
 {{- if ne (len $auth.usernames) (len $auth.databases) -}}
   {{- fail "auth.usernames and auth.databases must have the same length" -}}
@@ -21,6 +22,12 @@
   {{- fail "set either tls.existingSecret or tls.certificateSecret" -}}
 {{- else if and .Values.metrics.serviceMonitor.enabled (not .Values.metrics.enabled) -}}
   {{- fail "metrics.serviceMonitor.enabled needs metrics.enabled" -}}
+{{- else if and (not $backup.to) (or $backup.interval $backup.retention $backup.walInterval) -}}
+  {{- fail "backup.interval, backup.retention and backup.walInterval need backup.to" -}}
+{{- else if and (.Values.serviceAccount).annotations (not (.Values.serviceAccount).create) -}}
+  {{- fail "serviceAccount.annotations needs serviceAccount.create" -}}
+{{- else if and (.Values.diagnosticMode).enabled (not .Values.persistence.enabled) -}}
+  {{- fail "diagnosticMode.enabled needs persistence.enabled, because it replaces the pods" -}}
 {{- end -}}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "cstore.name" .) -}}
@@ -28,10 +35,21 @@
   {{- $modes := list (dig "annotations" "cstore/tls-mode" "" .metadata) (include "cstore.tlsMode" $) -}}
   {{- if and $fixed (ne $fixed (include "cstore.fixedValues" $)) -}}
     {{- fail (printf "these values cannot change after the installation: %s; manage users with `cstore user`" $fixed) -}}
-  {{- else if lt (int $.Values.replicaCount) (int .spec.replicas) -}}
-    {{- fail "lowering replicaCount can lose the quorum; first run `cstore member remove` for the last pods, then `kubectl scale`" -}}
   {{- else if and (has "disabled" $modes) (has "require" $modes) (gt (int $.Values.replicaCount) 1) -}}
     {{- fail "members without TLS cannot reach members that require it; first roll out tls.enabled with tls.mode=allowTLS" -}}
+  {{- end -}}
+
+  {{- /* A removed member exits with code 0 at every start. */ -}}
+  {{- range untilStep (int $.Values.replicaCount) (int .spec.replicas) 1 -}}
+    {{- $pod := printf "%s-%d" (include "cstore.name" $) . -}}
+    {{- $isRemoved := false -}}
+    {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list -}}
+      {{- $exit := .state.terminated | default (.lastState).terminated -}}
+      {{- if and (eq .name "cstore") (not .ready) (eq (toString ($exit).reason) "Completed") }}{{ $isRemoved = true }}{{ end -}}
+    {{- end -}}
+    {{- if not $isRemoved -}}
+      {{- fail (printf "lowering replicaCount can lose the quorum; first run `cstore member remove` for %s; see docs/kubernetes.md#scale" $pod) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

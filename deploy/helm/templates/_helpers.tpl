@@ -52,9 +52,25 @@ app.kubernetes.io/component: member
 {{- pick .Values "replicaSetName" "clusterDomain" | merge (dict "auth" $auth) | toJson -}}
 {{- end -}}
 
+{{/*
+`helm upgrade --reuse-values` keeps the defaults of the installed chart, so any value that its first version lacked can be missing.
+Parentheses, as below, make that an empty value instead of an error.
+*/}}
+{{- define "cstore.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default (ternary "" (include "cstore.name" .) (not (.Values.serviceAccount).create)) }}
+{{- end -}}
+
+{{/* The items of a list in the values, with their templates expanded. Takes (list ROOT LIST). */}}
+{{- define "cstore.items" -}}
+{{ with last . }}{{ tpl (toYaml .) (first $) }}{{ end }}
+{{- end -}}
+
 {{/* The fields that all pods share. */}}
 {{- define "cstore.pod" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
+{{- with include "cstore.serviceAccount" . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 {{- if .Values.podSecurityContext.enabled }}
 securityContext: {{ omit .Values.podSecurityContext "enabled" | toJson }}

@@ -7,11 +7,13 @@ its own, so it may do that only while the ConfigMap NAME-bootstrap says "pending
 3. Replace the ConfigMap with an empty one, which Helm then deletes.
 4. Create the users in auth.usernames. The first member has created the root user.
 
-If the installation fails before step 3, the ConfigMap remains, and the next installation or upgrade continues.
+If the installation fails before step 3, the ConfigMap remains, and the next installation or upgrade continues. An
+installation in diagnostic mode creates no cluster: it leaves the volumes empty for a restore.
 */ -}}
 {{- $name := include "cstore.name" . -}}
-{{- $isPending := (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-bootstrap")).data -}}
-{{- $isNew := and .Values.bootstrap .Release.IsInstall (not (include "cstore.hasVolumes" .)) -}}
+{{- $isServing := not (.Values.diagnosticMode).enabled -}}
+{{- $isPending := and $isServing (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-bootstrap")).data -}}
+{{- $isNew := and $isServing .Values.bootstrap .Release.IsInstall (not (include "cstore.hasVolumes" .)) -}}
 
 {{- /* Takes (list ROOT SUFFIX WEIGHT). */ -}}
 {{- define "cstore.afterMembers" -}}

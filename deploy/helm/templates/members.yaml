@@ -1,6 +1,9 @@
 {{- /* The members, as in deploy/kubernetes/2-members.yaml, which explains the policies and probes. */ -}}
 {{- $name := include "cstore.name" . -}}
 {{- $isReplicated := gt (int .Values.replicaCount) 1 -}}
+{{- $isDiagnostic := (.Values.diagnosticMode).enabled -}}
+{{- $anyAddress := ternary "0.0.0.0" "[::]" (not .Values.enableIPv6) -}}
+{{- $backup := .Values.backup | default dict -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,10 +47,12 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "cstore.memberLabels" . | fromYaml) .Values.podLabels | toJson }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      {{- $annotations := dict "kubectl.kubernetes.io/default-container" "cstore" }}
+      {{- if $isDiagnostic }}{{ $_ := set $annotations "cstore/diagnostic-mode" "true" }}{{ end }}
+      annotations: {{ merge $annotations (.Values.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "cstore.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 120
+      terminationGracePeriodSeconds: {{ if $isDiagnostic }}1{{ else }}{{ .Values.terminationGracePeriodSeconds | default 120 }}{{ end }}
       {{- $selector := dict "matchLabels" (include "cstore.memberLabels" . | fromYaml) }}
       {{- $otherNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector | toJson }}
       {{- if .Values.affinity }}
@@ -62,12 +67,20 @@ spec:
           {{- end }}
       {{- end }}
       topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- include "cstore.items" (list $ .) | nindent 8 }}
+        {{- else }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {{ toJson $selector }}
-      {{- if $isReplicated }}
+        {{- end }}
+      {{- $canBootstrap := and $isReplicated (not $isDiagnostic) }}
+      {{- if or $canBootstrap .Values.initContainers }}
       initContainers:
+        {{- include "cstore.items" (list . .Values.initContainers) | nindent 8 }}
+      {{- end }}
+      {{- if $canBootstrap }}
         # Only the first pod may initialize its volume, and only while bootstrap.yaml allows it. The image has no shell for a
         # condition, so the path decides: every other case initializes a scratch directory, which nothing reads.
         - name: bootstrap
@@ -88,16 +101,21 @@ spec:
       containers:
         - name: cstore
           {{- include "cstore.container" . | nindent 10 }}
+          {{- if $isDiagnostic }}
+          # The image has no `sleep`. The readiness probe stays and fails, so the disruption budget counts this member as down.
+          args: [shell, --nodb, --eval, "print('diagnostic mode: the server is not running'); for (;;) sleep(3600000)"]
+          {{- else }}
           args:
             - serve
             - --data-dir=/var/lib/cstore/data
-            - --listen=0.0.0.0:27017
-            - --peer-listen=0.0.0.0:17017
-            - --admin-listen=0.0.0.0:28017
+            - --listen={{ $anyAddress }}:27017
+            - --peer-listen={{ $anyAddress }}:17017
+            - --admin-listen={{ $anyAddress }}:28017
             - --advertise=$(POD_NAME).{{ include "cstore.domain" . }}:27017
             - --replica-set={{ .Values.replicaSetName }}
             {{- if $isReplicated }}
-            - --join={{ include "cstore.addresses" (list . 3 17017) }}
+            # All members, because any of them can be the only survivor.
+            - --join={{ include "cstore.addresses" (list . .Values.replicaCount 17017) }}
             {{- end }}
             - {{ ternary "--auth" "--insecure" .Values.auth.enabled }}
             - --key-file=/etc/cstore/cluster.key
@@ -110,9 +128,23 @@ spec:
             {{- if eq (include "cstore.tlsMode" .) "require" }}
             - --admin-require-tls
             {{- end }}
+            {{- if $backup.to }}
+            {{- range $key, $value := omit $backup "credentialsSecret" "keySecret" }}
+            {{- if $value }}
+            - {{ printf "--backup-%s=%s" (kebabcase $key) $value | quote }}
+            {{- end }}
+            {{- end }}
+            {{- if $backup.credentialsSecret }}
+            - --s3-credentials-file=/etc/cstore/s3.credentials
+            {{- end }}
+            {{- if $backup.keySecret }}
+            - --backup-key-file=/etc/cstore/backup.key
+            {{- end }}
+            {{- end }}
             {{- range .Values.extraFlags }}
             - {{ quote . }}
             {{- end }}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -121,10 +153,24 @@ spec:
             - {name: MONGO_INITDB_ROOT_USERNAME, value: {{ quote .Values.auth.rootUser }}}
             - {name: MONGO_INITDB_ROOT_PASSWORD_FILE, value: /etc/cstore/root.password}
             {{- end }}
+            {{- if $isDiagnostic }}
+            - {name: TMPDIR, value: /scratch}
+            {{- end }}
+            {{- include "cstore.items" (list . .Values.extraEnvVars) | nindent 12 }}
+          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+          envFrom:
+            {{- with .Values.extraEnvVarsCM }}
+            - configMapRef: {name: {{ tpl . $ | quote }}}
+            {{- end }}
+            {{- with .Values.extraEnvVarsSecret }}
+            - secretRef: {name: {{ tpl . $ | quote }}}
+            {{- end }}
+          {{- end }}
           ports:
             - {name: mongodb, containerPort: 27017}
             - {name: members, containerPort: 17017}
             - {name: admin, containerPort: 28017}
+          {{- if not $isDiagnostic }}
           startupProbe:
             httpGet: {path: /health/live, port: admin}
             periodSeconds: 2
@@ -134,6 +180,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          {{- end }}
           readinessProbe:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 5
@@ -142,7 +189,14 @@ spec:
           volumeMounts:
             - {name: datadir, mountPath: /var/lib/cstore}
             - {name: secrets, mountPath: /etc/cstore, readOnly: true}
+            {{- if $isDiagnostic }}
+            # `cstore check` and `cstore recover` need a temporary directory. /tmp is left to extraVolumeMounts.
+            - {name: scratch, mountPath: /scratch}
+            {{- end }}
+            {{- include "cstore.items" (list . .Values.extraVolumeMounts) | nindent 12 }}
+        {{- include "cstore.items" (list . .Values.sidecars) | nindent 8 }}
       volumes:
+        {{- include "cstore.items" (list . .Values.extraVolumes) | nindent 8 }}
         - {name: scratch, emptyDir: {}}
         {{- if not .Values.persistence.enabled }}
         - {name: datadir, emptyDir: {}}
@@ -168,6 +222,16 @@ spec:
                   items:
                     - {key: tls-combined.pem, path: member.pem}
                     - {key: ca.crt, path: ca.pem}
+              {{- end }}
+              {{- with $backup.credentialsSecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items: [{key: s3.credentials, path: s3.credentials}]
+              {{- end }}
+              {{- with $backup.keySecret }}
+              - secret:
+                  name: {{ quote . }}
+                  items: [{key: backup.key, path: backup.key}]
               {{- end }}
   {{- with .Values.persistence }}
   {{- if .enabled }}

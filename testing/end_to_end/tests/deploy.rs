@@ -79,45 +79,81 @@ fn only_evictions_within_the_disruption_budget_stop_kubernetes_members() {
     assert_eq!(set["podManagementPolicy"].as_str(), Some("Parallel"));
     assert_eq!(set["updateStrategy"]["type"].as_str(), Some("OnDelete"));
     assert_eq!(budget["maxUnavailable"].as_i64(), Some(1));
+    assert!(budget["unhealthyPodEvictionPolicy"].is_badvalue());
     assert_eq!(budget["selector"], set["selector"]);
 }
 
-/// A stand-in for `kubectl` and `sleep`: pod 0 is down, an eviction follows the budget, and an
-/// evicted pod becomes ready during the next pause. Each state is a file named after the pod.
+/// A stand-in for `kubectl` and `sleep`. The servers of the pods `$DOWN` are in the state `$SERVER`,
+/// an eviction follows the budget, and a replaced pod becomes ready during the next pause. Each
+/// state is a file named after the pod.
 const KUBERNETES: &str = r#"
-mkdir old down && touch old/cstore-0 old/cstore-1 old/cstore-2 down/cstore-0
+mkdir old down && touch old/0 old/1 old/2 && (cd down && touch ${DOWN:-0})
+pauses=0
 others() { echo $((3 - $(ls "$1" | wc -l))); }
 kubectl() {
     case "$1 $2" in
     "get poddisruptionbudget") ;;
     "get statefulset") echo "db,2,2,new,3,$(others old),$(others down)" ;;
-    "get pods") ls -r old ;;
+    "get pods")
+        for pod in 2 1 0; do
+            [ -e "down/$pod" ] && server=${SERVER:-down} || server=ready
+            [ -e "old/$pod" ] && echo "$pod old $server" || echo "$pod new $server ${STOPPED:-}"
+        done ;;
     "create --raw")
         pod=${3#/api/v1/namespaces/db/pods/} && pod=${pod%/eviction}
         grep -q "\"name\": \"$pod\"" && [ -z "$(ls down | grep -v "$pod")" ] &&
-            rm "old/$pod" && touch "down/$pod" ;;
+            rm "old/$pod" && touch "down/$pod" || { echo "${REFUSAL:-TooManyRequests}"; false; } ;;
+    "delete pod") rm "old/$3" && echo "deleted $3 after $pauses pauses" ;;
     *) exit 9 ;;
     esac
 }
 sleep() {
     for pod in $(ls down); do [ -e "old/$pod" ] || rm "down/$pod"; done
-    [ $((pauses = ${pauses:-0} + 1)) -lt 9 ] || exit 9
+    [ $((pauses += 1)) -lt 15 ] || { echo stuck; exit 9; }
 }
 "#;
+const DONE: &str = "all 3 members are ready at revision new";
 
-#[test]
-fn a_rollout_replaces_the_pod_that_is_down_before_any_other() {
+/// Runs `roll.sh` after the shell assignments `variables`. Returns its output without the progress.
+fn roll(variables: &str) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let script = KUBERNETES.to_owned() + &read("deploy/kubernetes/roll.sh");
+    let roll = read("deploy/kubernetes/roll.sh");
+    let script = format!("exec 2>&1; {variables}{KUBERNETES}{roll}");
     let mut shell = Command::new("sh");
     let output = shell.args(["-c", &script]).current_dir(&directory).output();
     let output = output.expect("sh runs");
-    assert!(output.status.success(), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stdout);
-    let evicted = printed.lines().filter_map(|it| it.strip_prefix("evicted "));
-    assert_eq!(
-        evicted.collect::<Vec<_>>(),
-        ["cstore-0", "cstore-2", "cstore-1"]
-    );
-    assert!(printed.ends_with("all 3 members are ready at revision new\n"));
+    assert_eq!(output.status.success(), printed.contains(DONE), "{printed}");
+    let lines = printed.lines().filter(|it| !it.starts_with("waiting"));
+    lines.map(str::to_owned).collect()
+}
+
+#[test]
+fn a_rollout_replaces_the_pod_that_is_down_before_any_other() {
+    let printed = roll("STOPPED='1:Error 0:PodInitializing'");
+    assert_eq!(printed, ["evicted 0", "evicted 2", "evicted 1", DONE]);
+}
+
+#[test]
+fn a_rollout_deletes_only_pods_that_the_quorum_cannot_depend_on() {
+    let deleted = |pod, pauses| format!("deleted {pod} after {pauses} pauses");
+    let crashed = roll("DOWN='0 1'");
+    assert_eq!(crashed, [&deleted(1, 0), &deleted(0, 0), "evicted 2", DONE]);
+    let leaderless = roll("DOWN='0 1 2' SERVER=unready");
+    assert_eq!(leaderless[..3], [2, 1, 0].map(|pod| deleted(pod, 12)));
+    // The ready member has a quorum, so one of the others votes.
+    assert_eq!(roll("DOWN='0 1' SERVER=unready"), ["stuck"]);
+}
+
+#[test]
+fn a_rollout_that_cannot_finish_fails_with_the_reason() {
+    for (variables, reason) in [
+        ("STOPPED=10:Error", "0 does not start (Error)"),
+        ("STOPPED=0:ImagePullBackOff", "(ImagePullBackOff)"),
+        ("REFUSAL=Forbidden", "cannot evict 1: Forbidden"),
+    ] {
+        let printed = roll(variables);
+        let last = printed.last().expect("an error");
+        assert!(last.contains(reason), "{printed:?}");
+    }
 }

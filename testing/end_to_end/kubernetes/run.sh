@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# Runs the Helm chart, the manifests and the commands of docs/kubernetes.md on three Kubernetes nodes, inside sandbox.py. Needs
+# root, cgroup v1, `minio` on PATH, and Debian's containerd, containernetworking-plugins, podman, netavark, runc, debootstrap and
+# iproute2. Installs its other tools under the target directory, and pulls no image. CSTORE defaults to the release build.
+# Usage: CSTORE_PREVIOUS=PROGRAM PREVIOUS_RELEASE=COMMIT bash run.sh [--jobs N] [SCENARIO...]
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(cd "$here/../../.." && pwd)
+target=${CARGO_TARGET_DIR:-$root/target}
+export KUBERNETES_FILES=$target/kubernetes
+tools=$KUBERNETES_FILES/tools
+python=$KUBERNETES_FILES/venv/bin/python
+
+[ -x "$tools/bin/kubelet" ] ||
+    micromamba create --yes --quiet --prefix "$tools" --channel conda-forge \
+        kubernetes-helm=4 kubernetes-{server,node,client}=1.34 etcd=3 coredns=1 >/dev/null
+[ -x "$python" ] || python3 -m venv "$KUBERNETES_FILES/venv"
+"$python" -m pip install --quiet --disable-pip-version-check 'pymongo==4.*'
+
+# shellcheck source=testing/end_to_end/podman/images.sh
+. "$here/../podman/images.sh"
+images=("docker.io/library/$IMAGE" "registry.example/$IMAGE" registry.example/cstore:previous localhost/pause:1)
+build --tag "${images[0]}" --tag "${images[1]}"
+cp "${CSTORE_PREVIOUS:?}" "$work/context/cstore"
+build --tag "${images[2]}"
+# Holds the namespaces of each pod.
+printf 'FROM localhost/distroless\nCOPY sleep /\nENTRYPOINT ["/sleep", "infinity"]\n' |
+    podman build --quiet --layers --pull-never --tag "${images[3]}" --file - "$work/debian/usr/bin"
+podman save --quiet --multi-image-archive "${images[@]}" >"$KUBERNETES_FILES/images.tar"
+podman image prune --force >/dev/null
+git -C "$root" archive --prefix=cstore/ --output="$KUBERNETES_FILES/previous-chart.tgz" "${PREVIOUS_RELEASE:?}:deploy/helm"
+
+PATH=$tools/bin:$PATH exec "$python" -B "$here/main.py" "$@"

@@ -52,7 +52,7 @@ impl Remote {
     /// Copies the object to a temporary file, and returns that and its size. The inner error is a
     /// failure to write the file.
     pub fn download(&self, quiet: bool) -> Result<io::Result<(File, u64)>, TransferError> {
-        let progress = TransferProgress::new(Some(0), quiet);
+        let progress = TransferProgress::new(Some(0), quiet).logged(quiet);
         progress.say("downloading");
         let report = |done, total| progress.at_of(done, total);
         let copied = object_storage::download(&*self.store, &self.key, report);

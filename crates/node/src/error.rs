@@ -81,7 +81,7 @@ pub enum StartError {
     },
     /// A restore into the directory was interrupted.
     #[error(
-        "{path} contains an incomplete restore: delete the directory and run `cstore restore` again"
+        "{path} contains an incomplete restore: run the same `cstore restore` again to complete it"
     )]
     NotRestored {
         /// The data directory.

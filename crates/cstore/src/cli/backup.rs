@@ -13,14 +13,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bson::raw::RawBsonRef;
-use bson::{RawDocument, rawdoc};
-use client::{Access, Client, ClientError, Connection, integer};
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use client::{Access, Client, ClientError, integer};
 use continuous_backup::{Repository, format_time};
 use data_transfer::progress::TransferProgress;
 use indicatif::{HumanBytes, HumanCount};
 use node::{hex, unhex};
 use offline_tools::{BackupHead, BackupReader, BackupSummary, BackupWriter};
 
+use super::keepalive::with_keepalive;
 use super::repository::{self, RepositoryArgs};
 use super::status::MemberStatus;
 use super::{CliError, ClusterArgs, counted, status};
@@ -237,7 +238,13 @@ fn take<W: Write>(
     let written = open(&head, digest.map(|it| it.bytes)).and_then(|output| {
         let writer = BackupWriter::new(output, &head).map_err(failed)?;
         let expected = integer(&begun, "bytes").and_then(|bytes| u64::try_from(bytes).ok());
-        copy(args, &mut connection, id, writer, expected)
+        let mut fetch = || connection.run("admin", rawdoc! { "cstoreBackupNext": id });
+        match destination {
+            Destination::File => copy(args, &member, &mut fetch, writer, expected),
+            Destination::Repository => {
+                with_keepalive(fetch, |fetch| copy(args, &member, fetch, writer, expected))
+            }
+        }
     });
     if matches!(written, Err(CliError::Failed(_))) {
         // Best effort: the member expires an abandoned backup, and the first error is the one to
@@ -258,19 +265,19 @@ fn failed(error: offline_tools::BackupError) -> CliError {
     CliError::Failed(format!("backup: {error}"))
 }
 
-/// Fetches the chunks of the backup `id` from the member and passes them to `writer`.
+/// Fetches the chunks of a backup from the member and passes them to `writer`.
 fn copy<W: Write>(
     args: &BackupArgs,
-    connection: &mut Connection,
-    id: i64,
+    member: &str,
+    mut fetch: impl FnMut() -> Result<RawDocumentBuf, ClientError>,
     mut writer: BackupWriter<W>,
     expected_bytes: Option<u64>,
 ) -> Result<(W, BackupSummary), CliError> {
-    let progress = TransferProgress::new(expected_bytes, args.quiet);
+    let progress = TransferProgress::new(expected_bytes, args.quiet).logged(args.quiet);
     let mut pace = Pace::new(args.mib_per_second.saturating_mul(1 << 20));
     while !writer.is_whole() {
-        let reply = connection.run("admin", rawdoc! { "cstoreBackupNext": id })?;
-        let malformed = || CliError::Reply(connection.address().to_owned(), "chunks");
+        let reply = fetch()?;
+        let malformed = || CliError::Reply(member.to_owned(), "chunks");
         for chunk in reply.get_array("chunks").map_err(|_| malformed())? {
             let Ok(RawBsonRef::Binary(chunk)) = chunk else {
                 return Err(malformed());
@@ -392,7 +399,7 @@ pub(super) fn open(file: &Path) -> Result<(Source, Option<u64>), CliError> {
 fn verify(file: &Path, quiet: bool) -> Result<(), CliError> {
     let (reader, length) = open(file)?;
     let head = reader.head().clone();
-    let progress = TransferProgress::new(length, quiet);
+    let progress = TransferProgress::new(length, quiet).logged(quiet);
     let verified = reader.verify(|reader| progress.at(reader.offset(), reader.total().documents));
     progress.finish();
     let summary = verified.map_err(|error| file_error(file, error.to_string()))?;

@@ -10,7 +10,6 @@ use node::{hex, unhex};
 use object_storage::{Location, Options, Retries};
 
 use super::import_export::warn;
-use super::progress_log::ProgressLog;
 use super::{CliError, counted, print, table};
 use crate::serve::{Period, Retention};
 
@@ -195,12 +194,9 @@ pub(super) fn verify(
 ) -> Result<(), CliError> {
     let mut problems = Vec::new();
     for inventory in repository.inventory(args.cluster_id)? {
-        let progress = TransferProgress::new(Some(0), quiet);
-        let log = ProgressLog::new(quiet);
-        let verified = inventory.verify(|done, total| {
-            progress.at_of(done, total);
-            log.at("verifying", done, total);
-        });
+        let progress = TransferProgress::new(Some(0), quiet).logged(quiet);
+        progress.say("verifying");
+        let verified = inventory.verify(|done, total| progress.at_of(done, total));
         progress.finish();
         let verified = verified?;
         let mut text = heading(&inventory, args, &mut problems);

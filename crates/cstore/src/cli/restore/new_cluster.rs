@@ -13,7 +13,6 @@ use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::super::backup::open;
 use super::super::import_export::warn;
-use super::super::progress_log::ProgressLog;
 use super::super::{CliError, counted, print};
 use super::RestoreArgs;
 
@@ -81,9 +80,8 @@ fn from_file(
     let (backup, length) = open(args.from())?;
     let head = backup.head().clone();
     let archive = archive_dir.map(|directory| (directory, until));
-    let progress = TransferProgress::new(length, args.quiet);
-    let (now_ms, log) = (OsClock::new().wall_ms(), ProgressLog::new(args.quiet));
-    let watch = |step| show(&progress, &log, length.unwrap_or(0), step);
+    let progress = TransferProgress::new(length, args.quiet).logged(args.quiet);
+    let (now_ms, watch) = (OsClock::new().wall_ms(), |step| show(&progress, step));
     let restored = offline_tools::restore(
         &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
     );
@@ -116,10 +114,10 @@ fn from_repository(
         plan => plan?,
     };
     let (head, has_fingerprint) = (plan.head(), plan.has_fingerprint());
-    let (bytes, later) = (plan.bytes(), plan.backup_after_wal()?);
-    let progress = TransferProgress::new(Some(bytes), args.quiet);
-    let log = ProgressLog::new(args.quiet);
-    let restored = plan.restore(data_dir, |step| show(&progress, &log, bytes, step));
+    let later = plan.backup_after_wal()?;
+    let progress = TransferProgress::new(Some(plan.bytes()), args.quiet).logged(args.quiet);
+    progress.say("downloading");
+    let restored = plan.restore(data_dir, |step| show(&progress, step));
     progress.finish();
     let restored = restored?;
     if restored.replayed > 0 && !has_fingerprint {
@@ -131,26 +129,22 @@ fn from_repository(
     Ok((head, restored, later))
 }
 
-fn show(progress: &TransferProgress, log: &ProgressLog, backup_bytes: u64, step: RestoreStep) {
+fn show(progress: &TransferProgress, step: RestoreStep) {
     match step {
         RestoreStep::Resuming { bytes } => {
-            let (kept, total) = (HumanBytes(bytes), HumanBytes(backup_bytes));
-            progress.aside(|| warn(&format!("resuming: {kept} of {total} already downloaded")));
+            let kept = HumanBytes(bytes);
+            progress.aside(|| warn(&format!("resuming: {kept} already downloaded")));
         }
-        RestoreStep::Reading { bytes, documents } => {
-            match documents {
-                0 => progress.at_least(bytes),
-                _ => progress.at(bytes, documents),
-            }
-            log.at("reading the backup", bytes, backup_bytes);
-        }
+        RestoreStep::Reading {
+            bytes,
+            documents: 0,
+        } => progress.at_least(bytes),
+        RestoreStep::Reading { bytes, documents } => progress.at(bytes, documents),
         RestoreStep::Comparing { done, of } => {
             progress.in_phase("verifying the restored data", Unit::Bytes, done, of);
-            log.at("verifying the restored data", done, of);
         }
         RestoreStep::Replaying { done, of } => {
             progress.in_phase("archived entries", Unit::Pieces, done, of);
-            log.at("replaying the WAL", done, of);
         }
     }
 }

@@ -8,7 +8,7 @@ export default [
     rules: { 'no-unused-vars': ['error', { args: 'none' }] },
   },
   {
-    files: ['crates/server/**'],
+    files: ['crates/server/**', 'crates/console/**'],
     languageOptions: { globals: globals.browser },
   },
   {

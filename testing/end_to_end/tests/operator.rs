@@ -55,7 +55,7 @@ impl Drop for Dev {
 #[test]
 fn dev_prints_a_working_uri_and_the_member_ids_of_status() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let offsets = [0, 1, 2, 1_000, 1_001, 1_002, 10_000, 10_001, 10_002];
+    let offsets = [0, 1, 2, 1_000, 1_001, 1_002, 2_000, 10_000, 10_001, 10_002];
     let base = loopback_ports::reserve_with_offsets(&offsets).to_string();
     // The second run reuses the data directory.
     for (name, encoded) in [("rs0", "rs0"), ("a&b", "a%26b")] {

@@ -4,6 +4,7 @@
 mod backup;
 mod bench;
 mod check;
+mod console;
 mod dev;
 mod doctor;
 mod health;
@@ -65,6 +66,8 @@ enum Command {
     Init(init::InitFlags),
     /// Run a local development cluster, one process per node
     Dev(dev::DevArgs),
+    /// Browse and edit data, and find slow queries, in a web browser
+    Console(Box<console::ConsoleArgs>),
     #[command(about = "Run JavaScript against a server, as with mongosh")]
     Shell(Box<::shell::Options>),
     /// Show member roles, replication lag and disk usage
@@ -162,6 +165,8 @@ pub(crate) enum CliError {
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(transparent)]
+    Console(#[from] ::console::StartError),
+    #[error(transparent)]
     Tls(#[from] tls::TlsError),
     #[error(transparent)]
     Transfer(#[from] TransferError),
@@ -218,6 +223,7 @@ pub fn main() -> ExitCode {
         Command::Shell(_) => unreachable!("`shell::enter` has run it"),
         Command::Init(flags) => init::run(flags),
         Command::Dev(args) => dev::run(args),
+        Command::Console(args) => console::run(*args),
         Command::Status(args) => status::run(&args),
         Command::Doctor(args) => doctor::run(&args),
         Command::Top(args) => top::run(&args),

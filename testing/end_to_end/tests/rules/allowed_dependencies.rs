@@ -182,6 +182,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("load_generator", &["client"]),
+    ("console", &["client", "document", "platform", "tls"]),
     ("shell", &["client", "platform", "tls"]),
     (
         "cstore",
@@ -193,6 +194,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "migration",
             "load_generator",
             "shell",
+            "console",
             "splitmix",
             "server",
             "node",

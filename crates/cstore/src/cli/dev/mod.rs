@@ -20,6 +20,7 @@ use processes::{Death, Node, Plan};
 
 const PEER_PORT_OFFSET: u16 = 10_000;
 const ADMIN_PORT_OFFSET: u16 = 1_000;
+const CONSOLE_PORT_OFFSET: u16 = 2_000;
 /// Interval for polling the child processes; Ctrl-C interrupts the wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,7 +90,10 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
 /// Returns only on error.
 async fn monitor_nodes(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
     let replica_set = wait_until_ready(nodes, args.auth).await?;
-    super::print(&describe(nodes, &replica_set, args.auth))?;
+    let uri = connection_string(nodes, &replica_set);
+    let console = super::console::start_for_dev(&uri, args.base_port + CONSOLE_PORT_OFFSET);
+    let console = console.unwrap_or_else(|error| format!("not started: {error}"));
+    super::print(&describe(nodes, &uri, &console, args.auth))?;
     loop {
         for node in nodes.iter_mut() {
             match node.has_died()? {
@@ -225,10 +229,13 @@ fn count_voters(primary: &str) -> Result<usize, CliError> {
         .count())
 }
 
-fn describe(nodes: &[Node], replica_set: &str, auth: bool) -> String {
+fn connection_string(nodes: &[Node], replica_set: &str) -> String {
     let hosts: Vec<String> = nodes.iter().map(|node| node.plan.client()).collect();
     let replica_set = utf8_percent_encode(replica_set, URI_RESERVED);
-    let connection_string = format!("mongodb://{}/?replicaSet={replica_set}", hosts.join(","));
+    format!("mongodb://{}/?replicaSet={replica_set}", hosts.join(","))
+}
+
+fn describe(nodes: &[Node], connection_string: &str, console: &str, auth: bool) -> String {
     let mut text = format!("{connection_string}\n\n");
     for node in nodes {
         text.push_str(&format!(
@@ -239,6 +246,7 @@ fn describe(nodes: &[Node], replica_set: &str, auth: bool) -> String {
             node.plan.directory.display()
         ));
     }
+    text.push_str(&format!("\nconsole  {console}\n"));
     if auth {
         text.push_str("\nauthentication is enabled; create the first user with cstore user add\n");
     }

@@ -1,0 +1,65 @@
+// Calls the console's operations. BSON values travel as text, which pages never convert.
+
+/** @typedef {{database: string, collection: string}} Namespace */
+/** @typedef {Namespace & {filter?: string, sort?: string, projection?: string, stages?: string[]}} Query */
+
+export const UNAUTHENTICATED = 401;
+export const CONFLICT = 409;
+export const UNAVAILABLE = 503;
+
+export const session = {
+  token: localStorage.getItem('session'),
+  user: /** @type {string | null} */ (null),
+  readOnly: false,
+  /** Resolves once the user has logged in again. */
+  renew: /** @type {(() => Promise<void>) | null} */ (null),
+};
+
+export class ApiError extends Error {
+  /** @param {number} status @param {{message: string, input?: string, offset?: number}} details */
+  constructor(status, { message, input, offset }) {
+    super(message);
+    this.status = status;
+    /** The name of the field with a syntax error. */
+    this.input = input;
+    this.offset = offset;
+  }
+}
+
+/** @param {unknown} error @param {number} status */
+export const hasStatus = (error, status) => error instanceof ApiError && error.status === status;
+
+/** @param {string | null} token */
+export function setToken(token) {
+  session.token = token;
+  if (token) localStorage.setItem('session', token);
+  else localStorage.removeItem('session');
+}
+
+/** @param {string} name @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
+export async function call(name, body = {}, signal) {
+  const headers = { 'content-type': 'application/json', ...(session.token && { 'x-console-session': session.token }) };
+  const response = await fetch(`api/${name}`, { method: 'POST', headers, body: JSON.stringify(body), signal }).catch(() => {
+    signal?.throwIfAborted();
+    throw new ApiError(UNAVAILABLE, { message: 'no reply from the console; check that it is running' });
+  });
+  if (response.ok) return response.json();
+  if (response.status === UNAUTHENTICATED && session.renew) {
+    await session.renew();
+    return call(name, body, signal);
+  }
+  throw new ApiError(response.status, await response.json().catch(() => ({ message: `HTTP status ${response.status}` })));
+}
+
+/** @param {number} milliseconds */
+export const pause = (milliseconds) => new Promise((resolve) => setTimeout(resolve, milliseconds));
+
+/** Returns a function that aborts its previous signal and makes a new one. @param {AbortSignal} parent */
+export function superseding(parent) {
+  let current = new AbortController();
+  return () => {
+    current.abort();
+    current = new AbortController();
+    return AbortSignal.any([parent, current.signal]);
+  };
+}

@@ -1,0 +1,74 @@
+// Users, and roles with their privileges.
+import { call, session } from './api.js';
+import { ask, confirmFirst, show } from './dialogs.js';
+import { actions, badge, button, changeButton, code, element, empty, form, heading, input, labelled, region, subheading, table, textArea } from './dom.js';
+import { go, href } from './route.js';
+
+/** @typedef {{role: string, db: string}} RoleName */
+/** @typedef {{user: string, db: string, roles: RoleName[], mechanisms?: string[]}} User */
+/** @typedef {RoleName & {isBuiltin: boolean, roles: RoleName[], inheritedPrivileges: {resource: string, actions: string[]}[]}} Role */
+
+/** @param {import('./route.js').Route} route */
+export function usersPage({ parameters, signal }) {
+  const database = parameters.source ?? session.user?.match(/@([^@$]+)$/)?.[1] ?? 'admin';
+  const users = region(async () => {
+    /** @type {User[]} */
+    const list = await call('users', { database }, signal);
+    if (!list.length) return empty('No users.');
+    return table(['User', 'Database', 'Roles', ''], list.map((user) => [
+      element('b', {}, user.user),
+      user.db,
+      user.roles.map(roleBadge),
+      actions(changeButton('Edit', () => editUser(user), 'plain'), changeButton('Delete', () => deleteUser(user), 'plain danger')),
+    ]));
+  });
+  const roles = region(async () => {
+    /** @type {Role[]} */
+    const list = await call('roles', { database }, signal);
+    const custom = list.filter((it) => !it.isBuiltin).map((it) => [roleButton(it), it.roles.map(roleBadge)]);
+    return [
+      custom.length ? table(['Role', 'Inherits'], custom) : empty(`No custom roles in ${database}.`),
+      subheading('Built-in roles'),
+      element('div', 'card bar advice', list.filter((it) => it.isBuiltin).map(roleButton)),
+    ];
+  });
+  const source = input('source', database);
+  return [
+    heading('Users and roles', actions(changeButton('New user', () => editUser({ user: '', db: database, roles: [] }), 'primary'))),
+    form('query narrow', () => go(href('users', { source: source.value })), labelled('Database', source), element('button', {}, 'Show')),
+    subheading(database === 'admin' ? 'Users of all databases' : 'Users'), users,
+    subheading('Custom roles'), roles,
+  ];
+}
+
+/** @param {RoleName} name */
+const roleBadge = ({ role, db }) => badge(`${role}@${db}`);
+
+/** @param {Role} role */
+function roleButton({ role, db, inheritedPrivileges }) {
+  const privileges = () => table(['Resource', 'Actions'], inheritedPrivileges.map((it) => [code(it.resource), it.actions.join(', ')]));
+  return button(role, () => show(`Privileges of ${role}@${db}`, privileges()), 'plain');
+}
+
+/** @param {User} user A new user has no name. */
+async function editUser({ user, db, roles: granted }) {
+  const [name, database] = [input('name', user), input('database', db)];
+  const password = element('input', { type: 'password', autocomplete: 'new-password', placeholder: user && 'unchanged' });
+  const lines = granted.map((it) => `  { role: ${JSON.stringify(it.role)}, db: ${JSON.stringify(it.db)} },\n`);
+  const before = `[\n${lines.join('') || '  // { role: "read", db: "shop" },\n'}]`;
+  const roles = textArea('roles', before);
+  const submit = () => call(user ? 'updateUser' : 'createUser', {
+    database: database.value,
+    name: name.value,
+    password: password.value,
+    // Setting roles needs more privileges than setting a password.
+    roles: user && roles.value === before ? '' : roles.value,
+  });
+  const fields = [!user && labelled('Name', name), !user && labelled('Database', database), labelled('Password', password), labelled('Roles', roles)];
+  if (await ask({ title: user ? `Edit ${user}@${db}` : 'New user', verb: 'Save', submit }, fields)) go();
+}
+
+/** @param {User} user */
+async function deleteUser({ user: name, db: database }) {
+  if (await confirmFirst('Delete user', `${name}@${database} will lose all access.`, () => call('dropUser', { database, name }), name)) go();
+}

@@ -1,0 +1,268 @@
+//! Inserts, edits and deletes documents.
+//!
+//! An edit or delete names the version that the page showed. One transaction reads the document,
+//! compares its version and writes, so any concurrent change is reported, even of a number's type.
+//! Where the server has no transactions, as in a capped collection, the write's filter repeats the
+//! document that was just read.
+
+use bson::raw::cstr;
+use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, rawdoc};
+use document::raw::{self, DocumentWriter};
+use serde_json::{Value, json};
+
+use super::request::{Reply, Request, parse_value};
+use crate::error::Error;
+use crate::link::{Batch, joined};
+use crate::{literal, tree};
+
+/// `IllegalOperation` and `OperationNotSupportedInTransaction`.
+const NO_TRANSACTION_CODES: [i32; 2] = [20, 263];
+const ATTEMPTS_MAX: i64 = 4;
+/// A browser's text area becomes unusable with more text.
+const EDITOR_BYTES_MAX: usize = 2 << 20;
+
+/// The text of a stored document or of one of its values, for the editor.
+pub(super) fn source(request: &mut Request<'_>) -> Reply {
+    let document = fetch(request, &rawdoc! {})?;
+    let (path, version) = (&request.arguments.path, tree::version(&document));
+    // In another version, the path may lead to another field.
+    if !path.is_empty() && version != request.arguments.version {
+        return Err(Error::Changed);
+    }
+    let text = Some(literal::indented(tree::value_at(&document, path)?));
+    Ok(json!({ "text": text.filter(|it| it.len() <= EDITOR_BYTES_MAX), "version": version }))
+}
+
+/// Inserts a document, or an array of documents atomically.
+pub(super) fn insert(request: &mut Request<'_>) -> Reply {
+    let parsed = parse_value("text", &request.arguments.text)?;
+    let documents = match parsed.value() {
+        RawBsonRef::Array(array) => array.to_owned(),
+        RawBsonRef::Document(document) => RawArrayBuf::from_iter([document.to_owned()]),
+        _ => {
+            return Err(Error::invalid(
+                "expected a document or an array of documents",
+            ));
+        }
+    };
+    let count = raw::members(&documents).count();
+    let command = rawdoc! { "insert": request.collection, "documents": documents };
+    if count > 1 {
+        return transact(request, &|request, transaction| {
+            request.run(&joined(&command, &starting(transaction)))?;
+            Ok(count.into())
+        });
+    }
+    match request.link.write(request.database, &command) {
+        Err(error) if lacks_transactions(&error) => {
+            request.link.run_unretried(request.database, &command)?
+        }
+        outcome => outcome?,
+    };
+    Ok(count.into())
+}
+
+/// Replaces the value at a path, and returns the new tree.
+pub(super) fn update(request: &mut Request<'_>) -> Reply {
+    let parsed = parse_value("text", &request.arguments.text)?;
+    write_if_unchanged(request, Some(parsed.value()))
+}
+
+pub(super) fn delete(request: &mut Request<'_>) -> Reply {
+    write_if_unchanged(request, None)
+}
+
+/// `document` with `value` at `path`. All other elements keep their bytes.
+pub(super) fn edited(
+    document: &RawDocument,
+    path: &[usize],
+    value: RawBsonRef<'_>,
+) -> Result<RawDocumentBuf, Error> {
+    tree::value_at(document, path)?;
+    let result = if path.is_empty() {
+        value
+            .as_document()
+            .ok_or_else(|| Error::invalid("expected a document"))?
+            .to_owned()
+    } else {
+        let mut writer = DocumentWriter::new();
+        splice(document, path, value, &mut writer);
+        writer.finish()
+    };
+    let id = |document| raw::elements(document).next().map(|it| it.bytes);
+    if id(document) != id(&result) {
+        return Err(Error::invalid(
+            "_id cannot be changed, and must stay the first field",
+        ));
+    }
+    Ok(result)
+}
+
+fn splice(
+    container: &RawDocument,
+    path: &[usize],
+    value: RawBsonRef<'_>,
+    out: &mut DocumentWriter,
+) {
+    for (position, element) in raw::elements(container).enumerate() {
+        if position != path[0] {
+            out.copy(&element);
+        } else if path.len() == 1 {
+            out.append(element.name, value);
+        } else {
+            let begun = out.begin(element.kind(), element.name);
+            splice(
+                raw::as_container(element.value()).expect("the path was checked"),
+                &path[1..],
+                value,
+                out,
+            );
+            out.end(begun);
+        }
+    }
+}
+
+/// Writes `value` at the request's path, or deletes the document if there is no value.
+fn write_if_unchanged(request: &mut Request<'_>, value: Option<RawBsonRef<'_>>) -> Reply {
+    match transact(request, &|request, transaction| {
+        compare_and_write(request, value, Some(transaction))
+    }) {
+        Err(error) if lacks_transactions(&error) => compare_and_write(request, value, None),
+        reply => reply,
+    }
+}
+
+fn compare_and_write(
+    request: &mut Request<'_>,
+    value: Option<RawBsonRef<'_>>,
+    transaction: Option<&RawDocument>,
+) -> Reply {
+    let current = fetch(request, &transaction.map(starting).unwrap_or_default())?;
+    if tree::version(&current) != request.arguments.version {
+        return Err(Error::Changed);
+    }
+    let new = value
+        .map(|value| edited(&current, &request.arguments.path, value))
+        .transpose()?;
+    let mut filter = id_filter(request)?;
+    if let Some(transaction) = transaction {
+        let command = write_command(request.collection, rawdoc! { "q": filter }, new.as_deref());
+        request.run(&joined(&command, transaction))?;
+        if let Some(new) = &new
+            && fetch(request, transaction)? != *new
+        {
+            return Err(Error::invalid(
+                "the server would not store this document exactly; nothing was written",
+            ));
+        }
+    } else {
+        filter.append(
+            cstr!("$expr"),
+            rawdoc! { "$eq": ["$$ROOT", { "$literal": current }] },
+        );
+        let statement = rawdoc! { "q": filter, "collation": { "locale": "simple" } };
+        let command = write_command(request.collection, statement, new.as_deref());
+        if client::integer(
+            &request.link.run_unretried(request.database, &command)?,
+            "n",
+        ) != Some(1)
+        {
+            return Err(Error::Changed);
+        }
+    }
+    Ok(new.map_or(Value::Null, |new| request.session.large_documents.show(new)))
+}
+
+fn write_command(
+    collection: &str,
+    mut statement: RawDocumentBuf,
+    new: Option<&RawDocument>,
+) -> RawDocumentBuf {
+    let Some(new) = new else {
+        statement.append(cstr!("limit"), 1);
+        return rawdoc! { "delete": collection, "deletes": [statement] };
+    };
+    // A plain replacement cannot have fields that look like operators.
+    if raw::elements(new).any(|it| it.name.starts_with('$')) {
+        let stage = rawdoc! { "$replaceWith": { "$literal": new.to_owned() } };
+        statement.append(cstr!("u"), RawArrayBuf::from_iter([stage]));
+    } else {
+        statement.append(cstr!("u"), new);
+    }
+    let mut command = rawdoc! { "update": collection, "updates": [statement] };
+    let empty = RawBsonRef::Timestamp(Timestamp {
+        time: 0,
+        increment: 0,
+    });
+    if raw::elements(new).any(|it| it.value() == empty) {
+        command.append(cstr!("bypassEmptyTsReplacement"), true);
+    }
+    command
+}
+
+/// Runs `body` in a transaction, again after a conflict or failover. `body` receives the fields that
+/// its commands must carry.
+fn transact(
+    request: &mut Request<'_>,
+    body: &dyn Fn(&mut Request<'_>, &RawDocument) -> Reply,
+) -> Reply {
+    let session = rawdoc! { "id": bson::Binary::from(bson::Uuid::new()) };
+    let mut attempt = 0_i64;
+    loop {
+        attempt += 1;
+        let transaction =
+            rawdoc! { "lsid": session.clone(), "txnNumber": attempt, "autocommit": false };
+        let outcome = match body(request, &transaction) {
+            Ok(reply) => request
+                .link
+                .run(
+                    "admin",
+                    &joined(&rawdoc! { "commitTransaction": 1 }, &transaction),
+                )
+                .map(|_| reply),
+            // Without a primary, an abort would only repeat the wait.
+            Err(error) if error.status().is_server_error() => return Err(error),
+            Err(error) => {
+                let _ = request.link.run(
+                    "admin",
+                    &joined(&rawdoc! { "abortTransaction": 1 }, &transaction),
+                );
+                Err(error)
+            }
+        };
+        // A network error is not retried here, because the commit may have succeeded.
+        let is_aborted = matches!(
+            outcome,
+            Err(Error::Client(client::ClientError::Command {
+                transient: true,
+                ..
+            }))
+        );
+        if !is_aborted || attempt == ATTEMPTS_MAX {
+            return outcome;
+        }
+    }
+}
+
+fn starting(transaction: &RawDocument) -> RawDocumentBuf {
+    joined(transaction, &rawdoc! { "startTransaction": true })
+}
+
+fn lacks_transactions(error: &Error) -> bool {
+    error
+        .code()
+        .is_some_and(|code| NO_TRANSACTION_CODES.contains(&code))
+}
+
+fn id_filter(request: &Request<'_>) -> Result<RawDocumentBuf, Error> {
+    let id = parse_value("id", &request.arguments.id)?;
+    Ok(rawdoc! { "_id": { "$eq": raw::owned(id.value()) } })
+}
+
+fn fetch(request: &mut Request<'_>, options: &RawDocument) -> Result<RawDocumentBuf, Error> {
+    let find = rawdoc! { "find": request.collection, "filter": id_filter(request)?, "limit": 1, "singleBatch": true };
+    Batch::from_reply(&request.run(&joined(&find, options))?)?
+        .documents
+        .pop()
+        .ok_or(Error::Deleted)
+}

@@ -1,0 +1,284 @@
+//! One user's connections to the primary, and cursors on them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use client::{Access, Client, ClientError, Connection};
+use document::raw;
+use parking_lot::Mutex;
+
+use crate::error::Error;
+
+/// Further connections are closed after use.
+const IDLE_CLIENTS_MAX: usize = 4;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const MEMBER_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size limit of a result that is held in memory.
+pub(crate) const RESULT_BYTES_MAX: usize = 64 << 20;
+
+/// The members that the primary listed last. All sessions share them.
+pub(crate) type Members = Arc<Mutex<Vec<String>>>;
+
+pub(crate) struct Pool {
+    access: Access,
+    members: Members,
+    idle: Mutex<Vec<Client>>,
+}
+
+/// The connection of one request. It connects on first use.
+pub(crate) struct Link<'p> {
+    pool: &'p Pool,
+    client: Option<Client>,
+}
+
+/// Documents from a cursor.
+#[derive(Default)]
+pub(crate) struct Batch {
+    pub documents: Vec<RawDocumentBuf>,
+    /// The cursor's id and namespace, unless it is exhausted.
+    pub cursor: Option<(i64, String)>,
+    pub resume_token: Option<RawDocumentBuf>,
+}
+
+impl Pool {
+    pub fn new(access: Access, members: Members) -> Pool {
+        Pool {
+            access,
+            members,
+            idle: Mutex::default(),
+        }
+    }
+
+    pub fn link(&self) -> Link<'_> {
+        Link {
+            pool: self,
+            client: None,
+        }
+    }
+
+    pub fn user(&self) -> Option<String> {
+        self.access.credentials().map(|it| it.name())
+    }
+
+    pub fn members(&self) -> Vec<String> {
+        self.members.lock().clone()
+    }
+
+    /// Connects to a member. An address that the primary has not listed is refused.
+    pub fn member(&self, address: &str) -> Result<Connection, Error> {
+        if !self.members.lock().iter().any(|it| it == address) {
+            return Err(Error::Invalid(format!(
+                "{address} is not a member of this cluster"
+            )));
+        }
+        Ok(self
+            .access
+            .enter(address, CONNECT_TIMEOUT, MEMBER_REPLY_TIMEOUT)?)
+    }
+
+    /// A client outside the pool.
+    pub fn new_client(&self) -> Client {
+        let mut access = self.access.clone();
+        // The members' own addresses may be wrong behind a tunnel, so they serve as seeds only while
+        // the given ones are down.
+        let is_up = |host: &String| {
+            self.access
+                .connect(host, CONNECT_TIMEOUT, CONNECT_TIMEOUT)
+                .is_ok()
+        };
+        if !access.hosts.iter().any(is_up) {
+            access.hosts.extend(self.members());
+        }
+        Client::new(&access)
+    }
+}
+
+impl Link<'_> {
+    /// Runs a read or an idempotent command, with retries during a failover.
+    pub fn run(&mut self, database: &str, command: &RawDocument) -> Result<RawDocumentBuf, Error> {
+        self.with_client(&|client| client.run(database, command))
+    }
+
+    /// Runs a command that must not be repeated.
+    pub fn run_unretried(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+    ) -> Result<RawDocumentBuf, Error> {
+        // A pooled connection may lead to a former primary.
+        let mut connection = self.pool.new_client().find_primary()?;
+        connection.set_reply_timeout(Duration::MAX)?;
+        check_write(connection.run(database, command.to_owned())?)
+    }
+
+    /// Runs a retryable write.
+    pub fn write(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+    ) -> Result<RawDocumentBuf, Error> {
+        self.with_client(&|client| client.write(database, command, None))
+    }
+
+    /// Returns the `hello` reply of the current primary, and records its members.
+    pub fn hello(&mut self) -> Result<RawDocumentBuf, Error> {
+        let command = rawdoc! { "hello": 1 };
+        let mut hello = self.run("admin", &command)?;
+        if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
+            self.client = None;
+            self.pool.idle.lock().clear();
+            hello = self.run("admin", &command)?;
+        }
+        let lists = ["hosts", "passives"]
+            .into_iter()
+            .flat_map(|it| hello.get_array(it));
+        let members = lists.flat_map(raw::members).filter_map(|it| it.as_str());
+        *self.pool.members.lock() = members.map(str::to_owned).collect();
+        Ok(hello)
+    }
+
+    /// Reads a command's cursor until it ends or exceeds `bytes_max`, and closes it.
+    pub fn read(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        bytes_max: usize,
+    ) -> Result<Batch, Error> {
+        let mut all = Batch::from_reply(&self.run(database, command)?)?;
+        let mut bytes = all.bytes();
+        while all.cursor.is_some() && bytes < bytes_max {
+            let next = self.next(&all, &rawdoc! {})?;
+            bytes += next.bytes();
+            all.documents.extend(next.documents);
+            all.cursor = next.cursor;
+        }
+        self.close(&all);
+        Ok(all)
+    }
+
+    /// Reads a complete result.
+    pub fn read_all(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+    ) -> Result<Vec<RawDocumentBuf>, Error> {
+        let all = self.read(database, command, RESULT_BYTES_MAX)?;
+        if all.cursor.is_some() {
+            return Err(Error::Invalid(format!(
+                "the result exceeds {} MiB; narrow the query, or use cstore export",
+                RESULT_BYTES_MAX >> 20
+            )));
+        }
+        Ok(all.documents)
+    }
+
+    /// The batch after `last`. It is not retried, because a retry could skip a batch.
+    pub fn next(&mut self, last: &Batch, options: &RawDocument) -> Result<Batch, Error> {
+        let Some((id, database, collection)) = last.open_cursor() else {
+            return Ok(Batch::default());
+        };
+        let command = joined(
+            &rawdoc! { "getMore": id, "collection": collection },
+            options,
+        );
+        Batch::from_reply(&self.with_client(&|it| it.primary()?.run(database, command.clone()))?)
+    }
+
+    pub fn close(&mut self, last: &Batch) {
+        if let Some((id, database, collection)) = last.open_cursor() {
+            let command = rawdoc! { "killCursors": collection, "cursors": [id] };
+            // After a failure, the server expires the cursor.
+            let _ = self.with_client(&|it| it.primary()?.run(database, command.clone()));
+        }
+    }
+
+    fn with_client(
+        &mut self,
+        send: &dyn Fn(&mut Client) -> Result<RawDocumentBuf, ClientError>,
+    ) -> Result<RawDocumentBuf, Error> {
+        let client = self.client.take().or_else(|| self.pool.idle.lock().pop());
+        let mut client = client.unwrap_or_else(|| self.pool.new_client());
+        let outcome = send(&mut client);
+        // After any other error, a reply may still be on its way, or the login may have ended.
+        if matches!(
+            outcome,
+            Ok(_)
+                | Err(ClientError::Command {
+                    retryable: false,
+                    ..
+                })
+        ) {
+            self.client = Some(client);
+        }
+        check_write(outcome?)
+    }
+}
+
+impl Drop for Link<'_> {
+    fn drop(&mut self) {
+        let mut idle = self.pool.idle.lock();
+        if idle.len() < IDLE_CLIENTS_MAX {
+            idle.extend(self.client.take());
+        }
+    }
+}
+
+impl Batch {
+    pub fn from_reply(reply: &RawDocument) -> Result<Batch, Error> {
+        let cursor = reply.get_document("cursor")?;
+        let batch = cursor
+            .get_array("firstBatch")
+            .or_else(|_| cursor.get_array("nextBatch"))?;
+        let documents = raw::members(batch).filter_map(|it| it.as_document());
+        let (id, namespace) = (cursor.get_i64("id")?, cursor.get_str("ns")?);
+        Ok(Batch {
+            documents: documents.map(ToOwned::to_owned).collect(),
+            cursor: (id != 0).then(|| (id, namespace.to_owned())),
+            resume_token: cursor
+                .get_document("postBatchResumeToken")
+                .ok()
+                .map(ToOwned::to_owned),
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        self.documents.iter().map(|it| it.as_bytes().len()).sum()
+    }
+
+    fn open_cursor(&self) -> Option<(i64, &str, &str)> {
+        let (id, namespace) = self.cursor.as_ref()?;
+        let (database, collection) = namespace.split_once('.')?;
+        Some((*id, database, collection))
+    }
+}
+
+/// The fields of `first`, followed by those of `second`.
+pub(crate) fn joined(first: &RawDocument, second: &RawDocument) -> RawDocumentBuf {
+    let mut writer = raw::DocumentWriter::new();
+    for element in raw::elements(first).chain(raw::elements(second)) {
+        writer.copy(&element);
+    }
+    writer.finish()
+}
+
+/// Turns a reply's first write error into an error.
+fn check_write(reply: RawDocumentBuf) -> Result<RawDocumentBuf, Error> {
+    let Ok(error) = reply
+        .get_array("writeErrors")
+        .and_then(|it| it.get_document(0))
+    else {
+        return Ok(reply);
+    };
+    let mut message = error.get_str("errmsg")?.to_owned();
+    if let Some(details) = raw::field(error, "errInfo") {
+        message = format!("{message}: {}", crate::literal::line(details));
+    }
+    Err(Error::Client(ClientError::Command {
+        address: String::new(),
+        code: error.get_i32("code")?,
+        message,
+        retryable: false,
+        transient: false,
+    }))
+}

@@ -98,24 +98,27 @@ pub(crate) fn intersect(left: &[Interval], right: &[Interval]) -> Vec<Interval> 
     let (mut lefts, mut rights) = (left.iter().peekable(), right.iter().peekable());
     let mut common = Vec::new();
     while let (Some(l), Some(r)) = (lefts.peek(), rights.peek()) {
-        let both = Interval {
-            lower: later_lower(&l.lower, &r.lower).clone(),
-            upper: earlier_upper(&l.upper, &r.upper).clone(),
-        };
+        let (lower, upper) = (
+            later_lower(&l.lower, &r.lower),
+            earlier_upper(&l.upper, &r.upper),
+        );
         if compare_uppers(&l.upper, &r.upper).is_le() {
             lefts.next();
         } else {
             rights.next();
         }
-        if !is_unsatisfiable(&both) {
-            common.push(both);
+        if !is_unsatisfiable(lower, upper) {
+            common.push(Interval {
+                lower: lower.clone(),
+                upper: upper.clone(),
+            });
         }
     }
     common
 }
 
-fn is_unsatisfiable(interval: &Interval) -> bool {
-    match (&interval.lower, &interval.upper) {
+fn is_unsatisfiable(lower: &Bound<RawBson>, upper: &Bound<RawBson>) -> bool {
+    match (lower, upper) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(lower), Bound::Included(upper)) => {
             order::compare(lower.as_raw_bson_ref(), upper.as_raw_bson_ref()).is_gt()

@@ -22,9 +22,6 @@ use crate::request::ScanDirection;
 
 /// Maximum scans into which `$in` lists are exploded for a merge sort.
 const EXPLODED_SCANS_MAX: usize = 200;
-/// Maximum key ranges of a multikey scan that checks truncated keys itself. Each range may generate
-/// all keys of a document again.
-const LONG_KEY_RANGES_MAX: usize = 32;
 
 /// A possible scan of one index, with the properties by which it is ranked.
 #[derive(Clone)]
@@ -155,8 +152,10 @@ impl Candidate {
         }
         scan.gives_order = order.is_some() && exploded.is_none();
         if index.kind.is_ordered() && collection.time_series().is_none() {
-            scan.checks_long_keys =
-                bounds.is_exact && scan.check.is_some() && scan.ranges.len() <= LONG_KEY_RANGES_MAX;
+            // Each range would generate all keys of a document with long keys again.
+            scan.checks_long_keys = bounds.is_exact
+                && scan.check.is_some()
+                && (scan.ranges.len() == 1 || !collection.has_long_keys);
         }
         if !bounds.is_exact && collection.time_series().is_none() {
             add_modulo(&mut scan, conjunction);
@@ -407,7 +406,12 @@ fn add_modulo(scan: &mut IndexScan, conjunction: &Conjunction<'_>) {
             && !index.may_hold_arrays(&bounds.path)
             && !index.fields[position].0.has_positions()
             && !bounds::are_points(&scan.bounds[position]);
-        is_testable.then_some((position, modulo))
+        // A scan with a key check fetches on one thread, so it has to rule out most documents.
+        let is_selective = (-64..64)
+            .filter(|it| modulo.holds_for(bson::RawBsonRef::Int32(*it)))
+            .count()
+            < 16;
+        (is_testable && is_selective).then_some((position, modulo))
     });
     if let Some((position, modulo)) = found {
         scan.check

@@ -50,9 +50,13 @@ pub(super) fn plans(
             may_stop_early: wanted.rows_max.is_some(),
             has_skipped_trials: false,
             has_member_branch: false,
+            short_indexes: Vec::new(),
         };
         for plan in planner.plans(disjuncts)? {
-            if planner.has_member_branch || has_exclusion(&plan) || repeats_one_scan(&plan) {
+            if planner.has_member_branch
+                || has_exclusion(&plan, &planner.short_indexes)
+                || repeats_one_scan(&plan)
+            {
                 unions.wide.push(without_contained_branches(plan));
             } else {
                 unions.narrow.push(without_contained_branches(plan));
@@ -64,14 +68,14 @@ pub(super) fn plans(
 
 /// Whether a branch of the union only excludes some values, as for `$ne`, and so may read most of
 /// its index.
-fn has_exclusion(plan: &Plan) -> bool {
+fn has_exclusion(plan: &Plan, short_indexes: &[u32]) -> bool {
     let Access::Union(union) = &plan.access else {
         return false;
     };
     let mut ordered = union
         .branches
         .iter()
-        .filter(|it| it.index.kind.is_ordered());
+        .filter(|it| it.index.kind.is_ordered() && !short_indexes.contains(&it.index.id));
     ordered.any(|scan| !bounds::is_selective(&scan.bounds[0]))
 }
 
@@ -101,6 +105,8 @@ struct UnionPlanner<'a> {
     has_skipped_trials: bool,
     /// Whether an `$or` inside `$elemMatch` has been split.
     has_member_branch: bool,
+    /// The ids of the sparse indexes whose wide scans have ended within a probe.
+    short_indexes: Vec<u32>,
 }
 
 impl<'a> UnionPlanner<'a> {
@@ -237,6 +243,10 @@ impl<'a> UnionPlanner<'a> {
     fn prefer_cheapest(&mut self, candidates: &mut [Candidate]) -> Result<(), QueryError> {
         let (state, collection, wanted) = (self.state, self.collection, self.wanted);
         if probe::prefer_shortest_or_sparse(state, candidates)?.is_some() {
+            let scan = &candidates[0].scan;
+            if scan.index.sparse && !bounds::is_selective(&scan.bounds[0]) {
+                self.short_indexes.push(scan.index.id);
+            }
             return Ok(());
         }
         if self.may_stop_early

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
 use crate::client_listeners::ClientListeners;
-use crate::diagnostics::{activity, disk_trend};
+use crate::diagnostics::activity;
+use crate::diagnostics::checkup::disk_trend;
 use crate::mongo_wire::replica_set::{invitation, maintenance};
 use crate::mongo_wire::{Server, listener};
 use crate::mongod::announce_when_ready;

@@ -6,7 +6,6 @@ pub(crate) mod backup_report;
 pub(crate) mod checkup;
 pub(crate) mod cluster_status;
 mod counters;
-pub(crate) mod disk_trend;
 pub(crate) mod elections;
 pub(crate) mod ended_command;
 pub(crate) mod excerpt;
@@ -60,7 +59,7 @@ pub(crate) struct Diagnostics {
     pub elections: elections::Elections,
     pub failed_logins: Arc<FailedLogins>,
     mixed_auth: mixed_auth::MixedAuth,
-    disk_trend: disk_trend::DiskTrend,
+    disk_trend: checkup::disk_trend::DiskTrend,
     pub started: Instant,
     /// Returns the memory, in bytes, that wire protocol messages currently occupy.
     message_bytes: Box<dyn Fn() -> usize + Send + Sync>,

@@ -35,11 +35,12 @@ fn healthy() -> Survey {
     }
 }
 
-fn disk(free_bytes: u64, growth_bytes_per_hour: Option<i64>) -> Option<Disk> {
+/// A disk of 100 GiB.
+fn disk(free_gib: u64, growth_gib_per_hour: Option<i64>) -> Option<Disk> {
     Some(Disk {
-        bytes: 100,
-        free_bytes,
-        growth_bytes_per_hour,
+        bytes: 100 << 30,
+        free_bytes: free_gib << 30,
+        growth_bytes_per_hour: growth_gib_per_hour.map(|gib| gib << 30),
     })
 }
 

@@ -14,6 +14,7 @@ mod history;
 mod latest_slow;
 mod member_report;
 mod overview;
+mod peer_errors;
 mod timings;
 
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ pub(crate) struct Activity {
     commands: AtomicU64,
     history: Mutex<History>,
     collections: Mutex<Collections>,
+    peer_errors: peer_errors::PeerErrors,
     /// Each peer's clock offset in seconds; positive if it is ahead.
     clocks: Mutex<BTreeMap<u64, i64>>,
     /// The slow commands and events that each member last reported, which are shown while that

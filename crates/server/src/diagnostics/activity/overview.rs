@@ -161,8 +161,13 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
     let question = bson::serialize_to_vec(&question).ok()?;
     let answer = diagnostics
         .node
-        .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT)
-        .ok()?;
+        .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT);
+    let error = answer.as_ref().err().map(String::as_str);
+    if let Some(error) = diagnostics.activity.peer_errors.note(id, error) {
+        let sentence = format!("requests to member {id} fail: {error}");
+        diagnostics.notices.warn(node::Part::Network, sentence);
+    }
+    let answer = answer.ok()?;
     let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
     if let Some(has_auth) = report.auth {
         mixed_auth::note(diagnostics, id, has_auth);

@@ -1,5 +1,6 @@
 //! Collects each member's facts for `cstore doctor` over the peer port.
 
+pub(crate) mod disk_trend;
 pub mod report;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use database::wall_ms;
 use node::{NodeId, hex};
 
 use self::report::{Cursor, Facts, MemberReport, Report};
-use super::{Diagnostics, disk_trend, layout_warnings};
+use super::{Diagnostics, layout_warnings};
 use crate::mechanisms::X509;
 
 /// Identifies a request for a member's facts on the peer transport.

@@ -11,6 +11,8 @@ use crate::cli::status::{bytes_text, period};
 const SYNC_MS_MAX: u64 = 50;
 /// Fewer syncs are averaged as if there were this many, so that one outlier is no finding.
 const SYNCS_MIN: u64 = 10;
+/// Twice a member's reserve. Below it, the member gives up old versions and WAL.
+const FREE_BYTES_MIN: u64 = 256 << 20;
 const HELD_BYTES_MIN: i64 = 16 << 20;
 /// A younger cursor is unlikely to be what holds the space: a backup holds it too.
 const CURSOR_AGE_S_MIN: u64 = 30;
@@ -50,7 +52,7 @@ pub(super) fn disk(survey: &Survey, findings: &mut Findings) {
     }
 }
 
-/// Describes a disk that meets the condition of the alert `CstoreDiskNearlyFull`.
+/// Describes a disk that nears its reserve, or meets the condition of the alert `CstoreDiskNearlyFull`.
 fn filling(disk: Disk) -> Option<String> {
     let percent = (100 * u128::from(disk.free_bytes)).checked_div(disk.bytes.into())?;
     let state = format!(
@@ -63,6 +65,7 @@ fn filling(disk: Disk) -> Option<String> {
             let left = period((hours * 3_600.0) as u64);
             Some(format!("{state}, and will be full in about {left}"))
         }
+        _ if percent < 50 && disk.free_bytes < FREE_BYTES_MIN => Some(state),
         _ => (percent < 10).then_some(state),
     }
 }

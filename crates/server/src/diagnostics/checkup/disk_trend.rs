@@ -10,8 +10,8 @@ use std::time::Duration;
 use database::containment::blocking;
 use parking_lot::Mutex;
 
-use super::Diagnostics;
-use super::checkup::report::Disk;
+use super::report::Disk;
+use crate::diagnostics::Diagnostics;
 
 const SAMPLE_PERIOD: Duration = Duration::from_secs(60);
 const SAMPLES_MAX: usize = 6 * 60;
@@ -21,7 +21,7 @@ const SYNC_SAMPLES: usize = 10;
 
 /// The samples, oldest first.
 #[derive(Default)]
-pub(super) struct DiskTrend(Mutex<VecDeque<Sample>>);
+pub(crate) struct DiskTrend(Mutex<VecDeque<Sample>>);
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sample {

@@ -17,7 +17,7 @@ pub struct Query<'a> {
     pub(crate) key: Option<&'a str>,
     pub(crate) collation: Option<&'a RawDocument>,
     pub(crate) variables: Option<&'a RawDocument>,
-    pub(crate) is_hinted: bool,
+    pub(crate) hint: Option<RawBsonRef<'a>>,
     /// 0 for none.
     pub(crate) limit: u64,
     pub(crate) skip: u64,
@@ -50,7 +50,10 @@ impl<'a> Query<'a> {
                 "key" => query.key = value.as_str(),
                 "collation" => query.collation = document(),
                 "let" => query.variables = document(),
-                "hint" => query.is_hinted = document().is_some() || value.as_str().is_some(),
+                "hint" => {
+                    query.hint =
+                        Some(value).filter(|_| document().is_some() || value.as_str().is_some())
+                }
                 "limit" => query.limit = count(value),
                 "skip" => query.skip = count(value),
                 "multi" if value.as_bool() == Some(true) => query.limit = 0,

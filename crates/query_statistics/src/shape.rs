@@ -76,6 +76,7 @@ impl Query<'_> {
             ("projection", self.projection, Role::Projection),
             ("sort", self.sort, Role::Sort),
         ];
+        self.hint.inspect(|it| walk.value("hint", *it, Role::Name));
         self.key.inspect(|it| walk.text("key", it));
         for (name, document, role) in documents {
             document.inspect(|it| walk.value(name, RawBsonRef::Document(it), role));
@@ -88,9 +89,7 @@ impl Query<'_> {
         {
             walk.text(name, "?number");
         }
-        if self.is_hinted {
-            walk.scalar("hinted", 1, RawBsonRef::Boolean(true));
-        }
+
         walk
     }
 }

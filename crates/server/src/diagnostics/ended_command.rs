@@ -101,7 +101,7 @@ impl EndedCommand<'_> {
         excerpt::whole_or_excerpt(request, self.command.has_secrets)
     }
 
-    fn reply(&self) -> Option<&RawDocument> {
+    pub(super) fn reply(&self) -> Option<&RawDocument> {
         RawDocument::from_bytes(self.reply).ok()
     }
 

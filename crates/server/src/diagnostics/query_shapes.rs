@@ -27,7 +27,12 @@ pub(super) fn note(statistics: &QueryStatistics, ended: &EndedCommand<'_>) -> Op
     let control = ended.operation.control();
     let (keys, examined) = control.as_ref().map_or((0, 0), |it| it.examined());
     // A query that has exceeded its time limit counts, but an invalid one does not.
-    if ended.failure.is_some() && keys + examined == 0 {
+    let has_write_error = || {
+        ended
+            .reply()
+            .is_some_and(|it| raw::field(it, "writeErrors").is_some())
+    };
+    if keys + examined == 0 && (ended.failure.is_some() || list.is_some() && has_write_error()) {
         return None;
     }
     let returned = control.as_ref().map_or(0, |it| it.returned());

@@ -1,10 +1,10 @@
 //! What all members know about the use of one database, for index advice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bson::{RawArrayBuf, RawDocument, rawdoc};
+use bson::{RawArrayBuf, RawBsonRef, RawDocument, rawdoc};
 use database::containment::blocking;
 use database::wall_ms;
 use document::raw;
@@ -24,6 +24,8 @@ pub(crate) struct Workload {
     pub examples: BTreeMap<u64, Example>,
     /// By index id, the time since which each member has not used it.
     unused: BTreeMap<u32, Vec<i64>>,
+    /// The ids of the indexes that a hint has named.
+    pub hinted: BTreeSet<u32>,
     members: usize,
     /// The ids of the members that have not answered.
     pub unreachable: Vec<u64>,
@@ -98,6 +100,9 @@ impl Workload {
             example.executions += number("executions")?;
             example.micros += number("micros")?;
         }
+        for row in rows("hinted")? {
+            self.hinted.insert(row.get_i32("id").ok()? as u32);
+        }
         for row in rows("unused")? {
             self.unused
                 .entry(row.get_i32("id").ok()? as u32)
@@ -136,7 +141,27 @@ pub(super) fn answer(diagnostics: &Diagnostics, namespace: &[u8]) -> Vec<u8> {
             unused.push(rawdoc! { "id": index.id as i32, "since": usage.since_ms(wall_ms()) });
         }
     }
-    rawdoc! { "examples": examples, "unused": unused }.into_bytes()
+    let mut hinted = RawArrayBuf::new();
+    for (name, hint) in diagnostics.query_statistics.hints(database) {
+        let (namespace, hint) = (
+            state_machine::Namespace::new(database, &name),
+            hint.as_raw_bson_ref(),
+        );
+        let viewed = state.catalog().resolve_view(&namespace).ok().flatten();
+        let namespace = viewed.map_or(namespace, |it| it.0);
+        for index in state
+            .collection(&namespace)
+            .into_iter()
+            .flat_map(|it| &it.indexes)
+        {
+            if hint.as_str() == Some(&*index.name)
+                || document::order::compare(hint, RawBsonRef::Document(&index.key)).is_eq()
+            {
+                hinted.push(rawdoc! { "id": index.id as i32 });
+            }
+        }
+    }
+    rawdoc! { "examples": examples, "unused": unused, "hinted": hinted }.into_bytes()
 }
 
 /// Keeps no values of a dropped collection.

@@ -40,15 +40,22 @@ fn ask(access: &Access, advice: &mut Vec<Advice>) -> Result<(), ClientError> {
         .find_primary()?;
     let databases = connection.run("admin", rawdoc! { "listDatabases": 1, "nameOnly": true })?;
     let names = rows(&databases, "databases").flat_map(|it| it.get_str("name"));
+    let mut outcome = Ok(());
     for database in names.filter(|it| !matches!(*it, "admin" | "config" | "local")) {
-        let reply = connection.run(database, rawdoc! { "cstoreIndexAdvice": 1 })?;
+        let reply = match connection.run(database, rawdoc! { "cstoreIndexAdvice": 1 }) {
+            Err(error @ (ClientError::Command { .. } | ClientError::Unauthorized { .. })) => {
+                outcome = Err(error);
+                continue;
+            }
+            reply => reply?,
+        };
         for code in ["create", "unhide", "redundant", "unused"] {
             advice.extend(
                 rows(&reply, code).filter_map(|it| describe(code, database, it, DateTime::now())),
             );
         }
     }
-    Ok(())
+    outcome
 }
 
 fn rows<'r>(reply: &'r RawDocument, list: &str) -> impl Iterator<Item = &'r RawDocument> + use<'r> {

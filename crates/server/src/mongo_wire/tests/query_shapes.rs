@@ -87,5 +87,16 @@ async fn a_slow_shape_is_counted_over_its_cursor_and_advised_until_it_has_its_in
         Vec::from_iter(unused.iter().flat_map(|it| it.get_str("name"))),
         ["b"]
     );
+
+    succeed(
+        client,
+        doc! { "createIndexes": "c", "indexes": [{ "key": { "a": 1, "b": 1 }, "name": "ab" }] },
+    )
+    .await;
+    for (hint, redundant) in [("ab", 1), ("a", 0)] {
+        succeed(client, doc! { "count": "c", "hint": hint }).await;
+        let advice = succeed(client, doc! { "cstoreIndexAdvice": "c" }).await;
+        assert_eq!(documents(&advice, "redundant").len(), redundant, "{advice}");
+    }
     server.stop().await;
 }

@@ -102,7 +102,10 @@ function shapeCells({ latest: { key, summary, planSummary, metrics }, runs, micr
   const { db: database, coll: collection = '' } = key.queryShape.cmdNs;
   const plan = planSummary && badge(planSummary, planSummary.includes('COLLSCAN') ? 'warn' : 'good');
   return [
-    [element('div', {}, link(href('indexes', { database, collection }), `${database}.${collection}`), ' ', plan, hint), code(shortened(summary, 600))],
+    [
+      element('div', {}, link(href('indexes', { database, collection }), `${database}.${collection}`), ' ', plan, hint),
+      element('code', {}, element('b', {}, key.queryShape.command), ' ', shortened(summary, 600)),
+    ],
     count(runs),
     duration(micros),
     duration(micros / runs),

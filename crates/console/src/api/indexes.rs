@@ -21,7 +21,6 @@ const AS_TEXT: &[&str] = &[
     "wildcardProjection",
     "latestDefinition",
 ];
-const BUILD_FAILOVERS_MAX: usize = 3;
 
 pub(super) fn list(request: &mut Request<'_>) -> Reply {
     Ok(report::list(
@@ -52,20 +51,11 @@ pub(super) fn create(request: &mut Request<'_>) -> Reply {
     }
     let index = joined(&rawdoc! { "key": key }, &options);
     let command = rawdoc! { "createIndexes": request.collection, "indexes": [index] };
-    let mut failovers = 0;
-    loop {
-        // A build can outlast the client's own retry period. The new primary continues it.
-        let mut client = request
-            .session
-            .pool
-            .new_client()
-            .with_reply_timeout(Duration::MAX);
-        match client.run(request.database, &command) {
-            Ok(_) => return Ok(Value::Null),
-            Err(error) if error.is_retryable() && failovers < BUILD_FAILOVERS_MAX => failovers += 1,
-            Err(error) => return Err(error.into()),
-        }
-    }
+    let client = request.session.pool.new_client();
+    client
+        .with_reply_timeout(Duration::MAX)
+        .run(request.database, &command)?;
+    Ok(Value::Null)
 }
 
 pub(super) fn unhide(request: &mut Request<'_>) -> Reply {

@@ -19,6 +19,9 @@ use super::probe::{Consumer, Probe};
 
 pub(super) const DOCUMENTS_MAX: usize = 4_000;
 const BYTES_MAX: usize = 2 << 20;
+/// Documents over this size have a limit of their own.
+const LARGE_BYTES: usize = 32 << 10;
+const LARGE_BYTES_MAX: usize = 4 << 20;
 const DOCUMENTS_PER_ENTRY: usize = 500;
 
 pub(super) struct Sample {
@@ -45,7 +48,7 @@ struct Observer {
 impl Sample {
     /// Keeps the top-level fields whose names occur in `text`.
     pub fn of(rows: FindCursor, text: &[u8]) -> Result<Sample, QueryError> {
-        let (mut documents, mut bytes) = (Vec::new(), 0);
+        let (mut documents, mut bytes, mut large_bytes) = (Vec::new(), 0, 0);
         let mut verdicts = std::collections::BTreeMap::from([("_id".to_owned(), true)]);
         for row in rows {
             let (row, mut out) = (row?, DocumentWriter::new());
@@ -58,7 +61,11 @@ impl Sample {
                 }
             }
             // A few large values must not displace the rest.
-            if out.len() > BYTES_MAX / 64 {
+            if out.len() > LARGE_BYTES {
+                large_bytes += out.len();
+                if large_bytes <= LARGE_BYTES_MAX {
+                    documents.push(out.finish());
+                }
                 continue;
             }
             bytes += out.len();

@@ -135,7 +135,7 @@ fn write_superfluous(
     let mut mentioned = std::collections::BTreeSet::new();
     fields.open_array("redundant");
     for (it, other) in indexes()
-        .filter(|it| !workload.hinted.contains(&it.1.id))
+        .filter(|it| workload.unreachable.is_empty() && !workload.hinted.contains(&it.1.id))
         .filter_map(|it| Some((it, covering_index(it.0, it.1)?)))
         .take(LISTED_MAX)
     {

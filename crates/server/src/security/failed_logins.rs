@@ -3,7 +3,7 @@
 //! Only time ends an address's delay. A successful login does not, because any account at that
 //! address would then lift the delay for guesses at all the others.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ const ADDRESSES_MAX: usize = 10_000;
 /// With the next limit, this keeps clients without credentials from filling the log's disk.
 const LINES_PER_SECOND_MAX: u32 = 20;
 const NAME_BYTES_MAX: usize = 256;
+const MISDIRECTED_MAX: usize = 64;
 
 /// The failed logins of one member.
 #[derive(Default)]
@@ -31,6 +32,8 @@ pub(crate) struct FailedLogins {
     total: AtomicU64,
     /// Each address's recent failures, and the time of the last.
     recent: Mutex<HashMap<IpAddr, (u32, Instant)>>,
+    /// The latest failures whose user does not exist in the database that they named.
+    misdirected: Mutex<VecDeque<(IpAddr, String)>>,
     lines: Mutex<Lines>,
 }
 
@@ -62,6 +65,28 @@ impl FailedLogins {
         match *count > FAILURES_FREE {
             true => (PENALTY * (1 << doublings)).min(PENALTY_MAX),
             false => Duration::ZERO,
+        }
+    }
+
+    /// Notes a failure that cannot have been a guess at a password, because there is no such user.
+    pub(super) fn note_misdirected(&self, address: IpAddr, user: &str) {
+        let mut latest = self.misdirected.lock();
+        latest.truncate(MISDIRECTED_MAX - 1);
+        latest.push_front((
+            address,
+            user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned(),
+        ));
+    }
+
+    /// Cancels such a failure once the same name has logged in, for tools that try several databases.
+    pub(super) fn forgive_misdirected(&self, address: IpAddr, user: &str) {
+        let mut latest = self.misdirected.lock();
+        if let Some(at) = latest.iter().position(|it| it.0 == address && it.1 == user) {
+            latest.remove(at);
+            self.recent
+                .lock()
+                .entry(address)
+                .and_modify(|it| it.0 = it.0.saturating_sub(1));
         }
     }
 
@@ -121,6 +146,21 @@ mod tests {
                 .is_zero()
         );
         assert_eq!(failures.total(), 13);
+    }
+
+    #[test]
+    fn only_a_login_at_the_wrong_database_is_forgiven() {
+        let (failures, now) = (FailedLogins::default(), Instant::now());
+        let attempt = |is_misdirected: bool| {
+            if is_misdirected {
+                failures.note_misdirected(CLIENT.ip(), "root");
+            }
+            let delay = failures.count(CLIENT.ip(), now);
+            failures.forgive_misdirected(CLIENT.ip(), "root");
+            delay.is_zero()
+        };
+        assert_eq!([true; 9].map(attempt), [true; 9]);
+        assert_eq!([false; 4].map(attempt), [true, true, true, false]);
     }
 
     #[test]

@@ -253,6 +253,13 @@ pub(crate) async fn sasl_continue(
     let name = UserName::new(&exchange.user, &pending.database);
     // Look the user up again: it may have been dropped or given another password since `saslStart`.
     let user = name.find(&subject.security.database.local_snapshot())?;
+    if user.is_none() {
+        subject
+            .security
+            .logins
+            .failures
+            .note_misdirected(subject.identity.peer.ip(), &name.user);
+    }
     let user = user.filter(|user| exchange.uses_one_of(&user.credentials));
     let (answer, user) = match (exchange.finish(payload), user) {
         (Ok(answer), Some(user)) => (answer, user),
@@ -319,6 +326,11 @@ pub(crate) fn release(subject: Subject<'_>) {
 /// Completes a successful authentication.
 pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
     let name = login.name.to_string();
+    subject
+        .security
+        .logins
+        .failures
+        .forgive_misdirected(subject.identity.peer.ip(), &login.name.user);
     subject.identity.log_in(login);
     release(subject);
     subject

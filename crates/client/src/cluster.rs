@@ -266,7 +266,10 @@ impl Client {
         sequence: Option<(&str, &[RawDocumentBuf])>,
         mut on_retry: impl FnMut(ClientError),
     ) -> Result<RawDocumentBuf, ClientError> {
-        let mut outage = None;
+        // The server recognizes a repeated retryable write, so its limit starts at the first failure.
+        // Any other command may still be running after a reply timeout, and must not start again.
+        let is_recognized = command.get_i64("txnNumber").is_ok();
+        let mut outage = (!is_recognized).then(|| Backoff::begin(&self.access));
         loop {
             let outcome = self
                 .primary()?
@@ -274,7 +277,6 @@ impl Client {
             match outcome {
                 Err(error) if error.is_retryable() => {
                     self.primary = None;
-                    // The limit starts at the first failure, so that a long command is retried too.
                     let backoff = outage.get_or_insert_with(|| Backoff::begin(&self.access));
                     if !backoff.pause(&error) {
                         return Err(error);

@@ -64,10 +64,14 @@ impl Member {
             .reads
             .resolve(flag, default)
             .map_err(TransferError::Failed)?;
-        let mut client = Client::new(access).with_reply_timeout(REPLY_TIMEOUT);
+        let mut access = access.clone();
+        // An explicit request for the primary outweighs a direct connection; a default does not.
+        let explicit = access.reads.resolve(flag, ReadMode::Nearest);
+        access.reads.is_direct &= !explicit.is_ok_and(|it| it.mode == ReadMode::Primary);
+        let mut client = Client::new(&access).with_reply_timeout(REPLY_TIMEOUT);
         let connection = client.select(&preference, None)?;
         Ok(Member {
-            access: access.clone(),
+            access,
             client,
             preference,
             address: connection.address().to_owned(),

@@ -1,6 +1,7 @@
 //! Dumps, exports and restores that are interrupted, repeated or partly rejected.
 
 use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Output, Stdio};
@@ -42,6 +43,12 @@ fn run(cluster: &Cluster, directory: &Path, line: &str, code: i32) -> String {
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{line}: {errors}");
     errors
+}
+
+fn hosts(cluster: &Cluster) -> Vec<String> {
+    let uri = cluster.uri();
+    let hosts = uri.split('/').nth(2).expect("it has hosts");
+    hosts.split(',').map(str::to_owned).collect()
 }
 
 async fn fail_get_more(client: &Client, times: i32, mut data: Document) {
@@ -121,6 +128,7 @@ async fn only_a_complete_dump_replaces_the_previous_one() {
     assert_eq!(cursors.get_i64("total").ok(), Some(0));
 
     std::fs::write(shop.join(".cstore-incomplete"), "").expect("writable");
+    run("mongodump -d shop -c c", 0);
     assert!(run("mongorestore --drop", 1).contains("interrupted"));
     run("mongodump -d shop", 0);
     // All documents are duplicates now.
@@ -173,4 +181,104 @@ async fn a_piped_dump_continues_its_snapshot_on_another_member() {
         String::from_utf8_lossy(&output.stderr)
     );
     assert!(output.stdout == expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_neither_drops_nor_skips_data_unasked() {
+    let (cluster, client) = filled(1).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let run = |line: &str, code| run(&cluster, scratch.path(), line, code);
+    let people = client.database("shop").collection::<Document>("people");
+    let count = async || people.count_documents(doc! {}).await.expect("counted");
+    people.insert_one(doc! {}).await.expect("inserted");
+    run("mongodump --oplog", 0);
+    run("mongodump --archive=a", 0);
+    people.insert_one(doc! {}).await.expect("inserted");
+    run(
+        "mongorestore --drop --archive=a -d shop --nsInclude shop.c",
+        0,
+    );
+    for flag in ["--archive=", "--dir=", "--db=", "--collection=", ""] {
+        assert!(run(&format!("mongorestore --drop {flag}"), 1).contains("must not be empty"));
+    }
+    for flag in ["tlsInsecure=false", "ssl=", "dryRun=", "upsert=false"] {
+        assert!(run(&format!("mongorestore --drop --{flag}"), 1).contains("takes no value"));
+    }
+    assert_eq!(count().await, 2);
+
+    let host = &hosts(&cluster)[0];
+    for rest in [
+        "admin --archive=a",
+        "admin dump/shop",
+        "other dump",
+        "other --oplogReplay",
+        "other dump/shop --nsInclude shop.*",
+    ] {
+        people.drop().await.expect("dropped");
+        run(&format!("mongorestore --uri mongodb://{host}/{rest}"), 0);
+        assert_eq!(count().await, 1, "{rest}");
+    }
+
+    let unique = r#"{"indexes": [{"key": {"a": 1}, "name": "a", "unique": true}]}"#;
+    std::fs::write(scratch.path().join("dump/shop/c.metadata.json"), unique).expect("writable");
+    for line in ["mongorestore -d copy dump/shop", "mongorestore --drop"] {
+        assert!(run(line, 1).contains("299 documents were rejected"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dump_is_private_and_removes_the_files_that_it_supersedes() {
+    let (cluster, client) = filled(1).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let files_after = |line| {
+        run(&cluster, scratch.path(), line, 0);
+        let entries = scratch
+            .path()
+            .join("dump/shop")
+            .read_dir()
+            .expect("it exists");
+        let mut names = Vec::new();
+        for entry in entries.flatten() {
+            assert_eq!(entry.metadata().expect("it exists").mode() & 0o077, 0);
+            names.push(entry.file_name());
+        }
+        names.sort();
+        names
+    };
+    files_after("mongodump -d shop");
+    assert_eq!(
+        files_after("mongodump -d shop --gzip"),
+        ["c.bson.gz", "c.metadata.json.gz", "prelude.json.gz"]
+    );
+    for command in [
+        doc! { "drop": "c" },
+        doc! { "create": "c", "viewOn": "d", "pipeline": [] },
+    ] {
+        client
+            .database("shop")
+            .run_command(command)
+            .await
+            .expect("accepted");
+    }
+    assert_eq!(
+        files_after("mongodump -d shop"),
+        ["c.metadata.json", "prelude.json"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_for_the_primary_outweighs_a_single_host() {
+    let (cluster, _client) = filled(3).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let (hosts, leader) = (hosts(&cluster), cluster.leader().await);
+    let (leader, follower) = (&hosts[leader], &hosts[(leader + 1) % 3]);
+    for (rest, expected) in [
+        ("", follower),
+        (" --readPreference primary", leader),
+        ("?readPreference=primary", leader),
+    ] {
+        let line = format!("mongodump --uri mongodb://{follower}/shop{rest}");
+        let said = run(&cluster, scratch.path(), &line, 0);
+        assert!(said.contains(&format!("from {expected} ")), "{said}");
+    }
 }

@@ -90,7 +90,7 @@ def observe(mongod: Path, tools: Path, commands: list[str]) -> list[list[tuple[D
         variables = {"PATH": f"{tools}:{os.environ['PATH']}", "URI": "mongodb://127.0.0.1:27017", "NIGHT": str(night)}
         shell = ["bash", "-e", "-o", "pipefail", "-c", command]
         return subprocess.run(
-            shell, cwd=directory, env=variables, input=b"", capture_output=True, timeout=120, start_new_session=True, umask=0o022
+            shell, cwd=directory, env=variables, input=b"", capture_output=True, timeout=120, start_new_session=True, umask=0o077
         )
 
     results: list[list[tuple[Document, str]]] = []

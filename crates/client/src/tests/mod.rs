@@ -291,3 +291,29 @@ fn reads_go_to_the_member_that_the_connection_string_prefers() {
         }
     }
 }
+
+#[test]
+fn only_a_retryable_write_is_repeated_after_a_reply_timeout() {
+    for is_write in [false, true] {
+        let (_release, held) = std::sync::mpsc::channel::<()>();
+        let held = parking_lot::Mutex::new(Some(held));
+        let address = serve(move |command| {
+            if command.get_i32("hello").is_err() {
+                // The first attempt is not answered until the test ends.
+                let first = held.lock().take();
+                if let Some(first) = first {
+                    first.recv().ok();
+                }
+            }
+            Some(rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 })
+        });
+        let mut client = client_with(&address, Duration::from_millis(500))
+            .with_reply_timeout(Duration::from_secs(1));
+        let outcome = if is_write {
+            client.write("d", &rawdoc! { "insert": "c" }, None)
+        } else {
+            client.run("d", &rawdoc! { "drop": "c" })
+        };
+        assert_eq!(outcome.is_ok(), is_write);
+    }
+}

@@ -208,8 +208,7 @@ pub fn main() -> ExitCode {
     if !matches!(
         command_line.command,
         Command::Export(_) | Command::Bench(_) | Command::Man(_)
-    ) && !matches!(&command_line.command, Command::Dump(args) if args.options.mongo_tool)
-    {
+    ) {
         // Restrict new files to their owner: data directories, backups, archives and dumps hold
         // password hashes. A umask also covers the files that libraries create.
         rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);

@@ -34,7 +34,7 @@ pub(crate) struct DumpArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
-    pub options: dump::DumpOptions,
+    options: dump::DumpOptions,
     #[command(flatten)]
     _foreign: ForeignFlags,
 }

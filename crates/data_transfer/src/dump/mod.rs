@@ -26,6 +26,8 @@ use output::{Origin, Output};
 
 /// The limit on attempts to take a snapshot while the catalog keeps changing.
 const ATTEMPTS_MAX: usize = 20;
+/// The permissions that a dump may have, since it can hold password hashes.
+const MODE_LIMIT: u32 = 0o700;
 
 /// The result of a dump.
 #[derive(Debug, Default)]

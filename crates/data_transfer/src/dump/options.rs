@@ -109,10 +109,12 @@ pub struct DumpOptions {
 }
 
 impl DumpOptions {
-    /// The permissions that output may have. A dump can hold password hashes, but scripts for
-    /// mongodump expect that another user can read it if the umask allows that.
-    pub(crate) fn mode_limit(&self) -> u32 {
-        if self.mongo_tool { 0o777 } else { 0o700 }
+    /// Whether the dump has every collection of its databases.
+    pub(crate) fn has_whole_databases(&self) -> bool {
+        self.collection.is_none()
+            && self.exclude_collection.is_empty()
+            && self.exclude_collections_with_prefix.is_empty()
+            && !self.views_as_collections
     }
 
     /// The selected database; `None` for all.

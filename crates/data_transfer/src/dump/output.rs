@@ -131,7 +131,7 @@ impl Folder {
     ) -> Result<Folder, TransferError> {
         let may_overwrite = args.overwrite || args.mongo_tool;
         let mut folder = Folder {
-            staging: Staging::begin(&args.out, may_overwrite, args.mode_limit())?,
+            staging: Staging::begin(&args.out, may_overwrite, args.has_whole_databases())?,
             last_files: Vec::new(),
             gzip: args.gzip,
             files: Vec::new(),
@@ -251,7 +251,7 @@ impl Archive {
             writer: Mutex::new(writer),
             out: Mutex::new(export::Output::with_mode_limit(
                 Some(&path),
-                args.mode_limit(),
+                super::MODE_LIMIT,
             )?),
             gzip: args.gzip,
         };

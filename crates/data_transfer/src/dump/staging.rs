@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use tempfile::NamedTempFile;
 
 use crate::TransferError;
+use crate::dump_format::{DOCUMENTS, METADATA};
 use crate::export::copy_access;
 use crate::partial::{self, MIXED_MARKER};
 
@@ -20,8 +21,8 @@ pub(super) struct Staging {
     target: PathBuf,
     is_new: bool,
     may_overwrite: bool,
-    /// The permissions that a file may inherit from the one that it replaces.
-    mode_limit: u32,
+    /// Whether this dump repairs a directory that a killed one has left mixed.
+    has_whole_databases: bool,
     claim: NamedTempFile,
     /// The file names of each database; the empty name stands for the top level.
     files: BTreeMap<String, BTreeSet<String>>,
@@ -33,7 +34,7 @@ impl Staging {
     pub fn begin(
         target: &Path,
         may_overwrite: bool,
-        mode_limit: u32,
+        has_whole_databases: bool,
     ) -> Result<Staging, TransferError> {
         if target.is_file() || !may_overwrite && has_files(target, 2) {
             let other = if target.is_file() {
@@ -57,7 +58,7 @@ impl Staging {
             target: target.to_owned(),
             is_new,
             may_overwrite,
-            mode_limit,
+            has_whole_databases,
             claim: claim.map_err(at(base))?,
             files: BTreeMap::new(),
             created: Vec::new(),
@@ -89,7 +90,7 @@ impl Staging {
         })?;
         match fs::metadata(&last) {
             Ok(old) if old.is_dir() => return Err(TransferError::file(&last, "is a directory")),
-            Ok(old) => copy_access(&old, &file, self.mode_limit),
+            Ok(old) => copy_access(&old, &file, super::MODE_LIMIT),
             Err(_) => {}
         }
         Ok(path)
@@ -116,9 +117,9 @@ impl Staging {
             }
         }
         let directories: Vec<_> = self.files.keys().map(|it| self.target.join(it)).collect();
-        let unmark = |directory: &PathBuf| match fs::remove_file(directory.join(MIXED_MARKER)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(directory)(error)),
-            _ => sync(directory),
+        let unmark = |directory: &PathBuf| {
+            remove_if_present(&directory.join(MIXED_MARKER))?;
+            sync(directory)
         };
         let unmarked: Vec<_> = directories
             .iter()
@@ -136,10 +137,17 @@ impl Staging {
             let staged = self.directory(database);
             for name in names {
                 fs::rename(staged.join(name), last.join(name)).map_err(at(&last.join(name)))?;
+                for stale in superseded_by(name).filter(|it| !names.contains(it)) {
+                    remove_if_present(&last.join(stale))?;
+                }
             }
         }
         directories.iter().try_for_each(|it| sync(it))?;
-        directories.iter().try_for_each(unmark)
+        if self.has_whole_databases {
+            directories.iter().try_for_each(unmark)
+        } else {
+            unmarked.into_iter().try_for_each(unmark)
+        }
     }
 
     /// The place of a database's unfinished files.
@@ -162,6 +170,26 @@ impl Drop for Staging {
             // This fails, as it should, once the directory has files.
             fs::remove_dir(directory).ok();
         }
+    }
+}
+
+/// The files of an earlier dump that a restore could read in place of `name`, or with it: either
+/// compression, and the documents of a collection that is now a view.
+fn superseded_by(name: &str) -> impl Iterator<Item = String> {
+    let plain = name.strip_suffix(".gz").unwrap_or(name);
+    let documents = plain
+        .strip_suffix(METADATA)
+        .map(|stem| format!("{stem}{DOCUMENTS}"));
+    documents
+        .into_iter()
+        .chain([plain.to_owned()])
+        .flat_map(|it| [format!("{it}.gz"), it])
+}
+
+fn remove_if_present(path: &Path) -> Result<(), TransferError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at(path)(error)),
+        _ => Ok(()),
     }
 }
 

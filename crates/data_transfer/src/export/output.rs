@@ -87,7 +87,11 @@ impl Output {
             .map_err(|error| TransferError::file(&path, error))?;
         match file.persist(&path) {
             Ok(_) => Ok(()),
-            Err(failure) if forbids_rename(&failure.error) => overwrite(&path, failure.file),
+            Err(failure) if forbids_rename(&failure.error) => File::options()
+                .write(true)
+                .open(&path)
+                .and_then(|target| overwrite(target, failure.file.path()))
+                .map_err(|error| TransferError::file(&path, error)),
             Err(failure) => Err(TransferError::file(&path, failure.error)),
         }
     }
@@ -104,20 +108,25 @@ fn forbids_rename(error: &io::Error) -> bool {
     .contains(&error.kind())
 }
 
-/// Copies `complete` into `path`, and keeps it if that fails halfway.
-fn overwrite(path: &Path, mut complete: NamedTempFile) -> Result<(), TransferError> {
-    let mut target = File::create(path).map_err(|error| TransferError::file(path, error))?;
-    let copied = complete
-        .reopen()
-        .and_then(|mut it| io::copy(&mut it, &mut target));
-    copied.and_then(|_| target.sync_all()).map_err(|error| {
-        complete.disable_cleanup(true);
-        let kept = complete.path().display();
-        TransferError::file(
-            path,
-            format!("{error}; move the complete output from {kept}"),
-        )
-    })
+/// Moves the contents of `complete` into `target`. Meanwhile it is the only whole copy, so it first
+/// gets a name that a restore accepts and that no later run removes.
+fn overwrite(mut target: File, complete: &Path) -> io::Result<()> {
+    let name = complete.file_stem().unwrap_or_default().to_string_lossy();
+    let kept = complete.with_file_name(name.replace(partial::PREFIX, "cstore-complete-"));
+    let mut source = File::open(complete)?;
+    fs::rename(complete, &kept)?;
+    let copied = File::open(partial::parent(&kept))
+        .and_then(|directory| directory.sync_all())
+        .and_then(|()| target.set_len(0))
+        .and_then(|()| io::copy(&mut source, &mut target))
+        .and_then(|_| target.sync_all());
+    copied.map_err(|error| {
+        io::Error::other(format!(
+            "{error}; the complete output is in {}",
+            kept.display()
+        ))
+    })?;
+    fs::remove_file(kept)
 }
 
 /// Copies the owner, group and mode as far as the user and the file system allow. After a failure,
@@ -148,6 +157,30 @@ impl Write for Output {
             Output::Special(out) => out.flush(),
             Output::File(out, _) => out.flush(),
             Output::Object(out) => out.flush(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_copy_keeps_the_output_under_a_lasting_name() {
+        for is_writable in [true, false] {
+            let root = tempfile::tempdir().expect("a directory");
+            let [path, complete, kept] =
+                ["a", ".cstore-partial-x.tmp", "cstore-complete-x"].map(|it| root.path().join(it));
+            fs::write(&path, "older").expect("writable");
+            fs::write(&complete, "new").expect("writable");
+            let target = File::options().read(true).write(is_writable).open(&path);
+            assert_eq!(
+                overwrite(target.expect("it exists"), &complete).is_ok(),
+                is_writable
+            );
+            assert_eq!(kept.exists(), !is_writable);
+            let whole = if is_writable { path } else { kept };
+            assert_eq!(fs::read(whole).expect("it exists"), b"new");
         }
     }
 }

@@ -18,6 +18,7 @@ mod plan;
 mod source;
 mod time_series;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
@@ -107,7 +108,7 @@ pub struct Restored {
     pub entries: u64,
     /// Documents that were rejected.
     pub refused: u64,
-    /// Whether MongoDB's tool would succeed despite the rejected documents.
+    /// Whether all rejected documents violate constraints of collections that existed before.
     pub is_tolerable: bool,
     /// The errors of the first rejected documents.
     pub failures: Vec<String>,
@@ -138,11 +139,12 @@ impl Restored {
         self.reject(target.name(), 1, [error.to_string()]);
     }
 
-    /// Adds the results of a collection's inserts.
-    fn add(&mut self, name: impl Display, destination: &Destination) {
+    /// Adds the results of a collection's inserts. If the restore created the collection, a
+    /// rejected document is lost, not merely present already.
+    fn add(&mut self, name: impl Display, destination: &Destination, existed: bool) {
         let totals = destination.totals();
         self.documents += totals.written;
-        self.is_tolerable &= totals.violations == totals.failed;
+        self.is_tolerable &= totals.failed == 0 || existed && totals.violations == totals.failed;
         self.reject(name, totals.failed, totals.failures);
     }
 
@@ -208,6 +210,11 @@ fn restore(
         access::remove(&mut client)?;
         cleanup.0 = Some(&access);
     }
+    let existing = if dump.mongo_tool && !dump.drop {
+        existing_collections(&mut client, plan)?
+    } else {
+        BTreeSet::new()
+    };
     make_collections(&mut client, plan, dump)?;
     progress.say("restoring");
     source.parallel_files = dump.senders();
@@ -260,7 +267,8 @@ fn restore(
         if destination.totals().written > 0 {
             filled.push(target);
         }
-        restored.add(target.name(), destination);
+        let existed = existing.contains(&(&*target.database, target.collection.clone()));
+        restored.add(target.name(), destination, existed);
     }
     if dump.stops() && restored.refused > 0 {
         // The sender has exited on purpose, so its closed queue is not the error to report.
@@ -351,7 +359,7 @@ fn fill_time_series(
     let sent = sent.and_then(|()| current.map_or(Ok(()), |last| batches.flush(last)));
     senders.finish()?;
     for (name, destination) in names.iter().zip(&destinations) {
-        restored.add(name, destination);
+        restored.add(name, destination, false);
     }
     if dump.stops() && restored.refused > 0 {
         Ok(())
@@ -420,6 +428,32 @@ fn create_search_indexes(client: &mut Client, plan: &Plan) -> Result<Vec<String>
         }
     }
     Ok(refused)
+}
+
+/// The database and name of each collection that the user can see in the target databases.
+fn existing_collections<'a>(
+    client: &mut Client,
+    plan: &'a Plan,
+) -> Result<BTreeSet<(&'a str, String)>, TransferError> {
+    let command = rawdoc! {
+        "listCollections": 1, "nameOnly": true, "authorizedCollections": true,
+        "cursor": { "batchSize": i32::MAX },
+    };
+    let mut existing = BTreeSet::new();
+    for database in BTreeSet::from_iter(plan.targets.iter().map(|it| &*it.database)) {
+        let reply = match client.run(database, &command) {
+            Err(ClientError::Unauthorized { .. }) => continue,
+            reply => reply?,
+        };
+        let rows = reply
+            .get_document("cursor")
+            .and_then(|it| it.get_array("firstBatch"));
+        for row in rows.into_iter().flatten().flatten() {
+            let name = row.as_document().and_then(|it| it.get_str("name").ok());
+            existing.extend(name.map(|it| (database, it.to_owned())));
+        }
+    }
+    Ok(existing)
 }
 
 /// Creates all collections with their indexes, several at a time, and then the views.

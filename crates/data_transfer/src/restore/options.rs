@@ -13,6 +13,9 @@ pub struct RestoreOptions {
     /// Restore only this database; for a single-database directory or file, the target database
     #[arg(long, short)]
     pub(crate) db: Option<String>,
+    /// The target for one collection's file or one database's directory; selects nothing
+    #[arg(long, hide = true)]
+    default_db: Option<String>,
     /// Restore only this collection; for a single file, the target collection
     #[arg(long, short)]
     pub(crate) collection: Option<String>,
@@ -148,6 +151,21 @@ fn timestamp(text: &str) -> Result<Timestamp, std::num::ParseIntError> {
 }
 
 impl RestoreOptions {
+    /// The target database for the documents of one collection.
+    pub(crate) fn database_for_file(&self) -> Option<&str> {
+        self.db.as_deref().or(self.default_db.as_deref())
+    }
+
+    /// The target for the directory of one database, unless it keeps its name.
+    pub(crate) fn database_for_directory(&self) -> Option<String> {
+        // Patterns and the oplog refer to the directory's own name.
+        let patterns = [&self.ns_include, &self.ns_exclude, &self.ns_from];
+        let may_rename = !self.oplog_replay && patterns.iter().all(|it| it.is_empty());
+        self.db
+            .clone()
+            .or(self.default_db.clone().filter(|_| may_rename))
+    }
+
     /// The file that `--archive=PATH` means, if `path` is a directory that has an archive.
     pub fn archive_in(&self, path: &Path) -> Option<PathBuf> {
         let candidates = [self.gzip, !self.gzip].map(|gzip| archive_path(path, gzip));

@@ -379,9 +379,11 @@ fn stream(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
         .map_err(failed)?;
     let content = kind_of(&start);
     let input: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(input));
-    if let (Content::Documents, Some(database), Some(collection)) =
-        (content, args.db.clone(), args.collection.clone())
-    {
+    if let (Content::Documents, Some(database), Some(collection)) = (
+        content,
+        args.database_for_file().map(str::to_owned),
+        args.collection.clone(),
+    ) {
         let entry = Entry {
             database,
             collection,
@@ -448,7 +450,7 @@ fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
         let own = absolute
             .file_name()
             .map(|name| name.to_string_lossy().into_owned());
-        let database = args.db.clone().or(own).unwrap_or_default();
+        let database = args.database_for_directory().or(own).unwrap_or_default();
         add_database(&mut source, path, &database, args.gzip)?;
         return Ok(source);
     }
@@ -485,7 +487,8 @@ fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
     if names.iter().any(|(name, _)| name == MIXED_MARKER) {
         let reason = format!(
             "a dump was interrupted while it replaced these files, so some may be missing or from \
-             an earlier dump; dump again, or delete {MIXED_MARKER} to restore them anyway"
+             an earlier dump; dump the whole database again, or delete {MIXED_MARKER} to \
+             restore them anyway"
         );
         return Err(named(path, reason));
     }
@@ -582,7 +585,10 @@ fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError>
     let series = stem.strip_prefix(BUCKETS_PREFIX);
     let stem = series.unwrap_or(stem);
     let directory = path.parent().and_then(|it| it.file_name()?.to_str());
-    let Some(database) = args.db.as_deref().or(directory.filter(|_| args.mongo_tool)) else {
+    let Some(database) = args
+        .database_for_file()
+        .or(directory.filter(|_| args.mongo_tool))
+    else {
         let reason = "the file contains a single collection; specify the target database with --db";
         return Err(named(path, reason.to_owned()));
     };

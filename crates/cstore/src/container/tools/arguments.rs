@@ -10,6 +10,14 @@ use clap::{Arg, ArgAction, Command};
 
 /// Short flags that the subcommands lack or use otherwise.
 const LETTERS: [(u8, &str); 3] = [(b'h', "host"), (b'v', "verbose"), (b'k', "slaveOk")];
+/// Flags without a value that the subcommands lack, or declare with one in order to reject them.
+const SWITCHES: [&str; 5] = [
+    "tlsInsecure",
+    "sslAllowInvalidHostnames",
+    "upsert",
+    "csv",
+    "slaveOk",
+];
 
 /// A command line whose flags have the subcommand's long names.
 #[derive(Default)]
@@ -17,6 +25,11 @@ pub(super) struct Arguments {
     flags: Vec<(String, Option<OsString>)>,
     /// The positional arguments, except for a connection string.
     pub paths: Vec<OsString>,
+    /// The flags that were left out because their value is empty.
+    pub empty_flags: Vec<String>,
+    pub has_empty_path: bool,
+    /// A flag that takes no value but was given one.
+    pub switch_with_value: Option<String>,
     unknown_letters: Vec<OsString>,
 }
 
@@ -26,7 +39,7 @@ impl Arguments {
         let mut words = words.iter().map(|word| word.as_bytes());
         while let Some(word) = words.next() {
             match word {
-                [] => {}
+                [] => parsed.has_empty_path = true,
                 b"--" => parsed.paths.extend(words.by_ref().map(owned)),
                 [b'-', b'-', flag @ ..] => {
                     let mut parts = flag.splitn(2, |byte| *byte == b'=');
@@ -118,6 +131,11 @@ impl Arguments {
     ) {
         let known = find(definition, name);
         let name = known.and_then(Arg::get_long).unwrap_or(name);
+        let is_switch =
+            SWITCHES.contains(&name) || known.is_some_and(|it| !it.get_action().takes_values());
+        if is_switch && attached.is_some() {
+            self.switch_with_value = Some(name.to_owned());
+        }
         let value = match attached
             .or_else(|| known.filter(|it| needs_value(it)).and_then(|_| rest.next()))
         {
@@ -133,6 +151,8 @@ impl Arguments {
         // An empty pattern must stay an error: without it, everything would be restored.
         if value != Some(b"") || known.is_none() || name.starts_with("ns-") {
             self.flags.push((name.to_owned(), value.map(owned)));
+        } else {
+            self.empty_flags.push(name.to_owned());
         }
     }
 }
@@ -144,10 +164,9 @@ fn find<'a>(definition: &'a Command, name: &str) -> Option<&'a Arg> {
 }
 
 fn needs_value(flag: &Arg) -> bool {
-    // Flags that the subcommands reject are all declared with a value.
     flag.get_action().takes_values()
         && !flag.is_require_equals_set()
-        && flag.get_id() != "tlsInsecure"
+        && !SWITCHES.contains(&flag.get_id().as_str())
 }
 
 fn owned(bytes: &[u8]) -> OsString {

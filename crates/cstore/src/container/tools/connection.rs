@@ -36,7 +36,7 @@ struct Uri {
     options: Vec<String>,
 }
 
-pub(super) fn combine(arguments: &mut Arguments) -> Result<Login, String> {
+pub(super) fn combine(subcommand: &str, arguments: &mut Arguments) -> Result<Login, String> {
     if let Some(path) = arguments.take("config") {
         read_config(&path, arguments).map_err(|reason| format!("--config {path}: {reason}"))?;
     }
@@ -84,7 +84,12 @@ pub(super) fn combine(arguments: &mut Arguments) -> Result<Login, String> {
         }
     }
     if let Some(database) = parsed.database.filter(|_| !arguments.has("db")) {
-        arguments.add("db", database);
+        if arguments.has("dump-db-users-and-roles") || arguments.has("restore-db-users-and-roles") {
+            arguments.add("db", database);
+        } else if subcommand == "restore" && database != "admin" {
+            // It may be named only for the login, so it must not narrow the selection.
+            arguments.add("default-db", database);
+        }
     }
     arguments.add("uri", uri.text());
     Ok(login)

@@ -59,7 +59,8 @@ fn translate(
     mut arguments: Arguments,
     command: &mut Command,
 ) -> Result<(), String> {
-    let login = connection::combine(&mut arguments)?;
+    check_values(subcommand, &arguments)?;
+    let login = connection::combine(subcommand, &mut arguments)?;
     arguments.take("verbose");
     for (old, name, value) in [
         ("upsert", "mode", "upsert"),
@@ -76,16 +77,6 @@ fn translate(
             arguments.add(name, limit.to_string());
         }
     }
-    // For an archive, the database adds to `--nsInclude` instead of narrowing it.
-    if arguments.has("archive")
-        && arguments.has("ns-include")
-        && !arguments.has("restore-db-users-and-roles")
-        && let Some(database) = arguments.take("db")
-    {
-        let literal = |name: String| name.chars().flat_map(|it| ['\\', it]).collect::<String>();
-        let collection = arguments.take("collection").map_or("*".to_owned(), literal);
-        arguments.add("ns-include", format!("{}.{collection}", literal(database)));
-    }
     if let Some(password) = login.password {
         command.env(PASSWORD_VARIABLE, password);
     } else if login.needs_password
@@ -99,6 +90,27 @@ fn translate(
     command
         .args([subcommand, "--mongo-tool"])
         .args(arguments.into_words());
+    Ok(())
+}
+
+/// Rejects values that cannot be ignored safely. An empty one is usually an unset shell variable.
+fn check_values(subcommand: &str, arguments: &Arguments) -> Result<(), String> {
+    if let Some(name) = &arguments.switch_with_value {
+        return Err(format!("--{name} takes no value"));
+    }
+    let is_restore = subcommand == "restore";
+    let has_source =
+        arguments.has("from") || arguments.has("archive") || !arguments.paths.is_empty();
+    let is_empty = |name: &str| arguments.empty_flags.iter().any(|it| it == name);
+    if is_restore && !has_source && (arguments.has_empty_path || is_empty("from")) {
+        return Err("the path of the dump must not be empty".to_owned());
+    }
+    let drops = is_restore && arguments.has("drop");
+    for (name, matters) in [("archive", true), ("db", drops), ("collection", drops)] {
+        if matters && is_empty(name) {
+            return Err(format!("--{name} must not be empty"));
+        }
+    }
     Ok(())
 }
 
@@ -151,11 +163,7 @@ mod tests {
                 Some("b"),
             ),
             ("--password-file f -hh:1", "--password-file=f <h:1/?>", None),
-            (
-                "mongodb://a:%40@h:1/d f",
-                "--db=d <a@h:1/d?> -- f",
-                Some("@"),
-            ),
+            ("mongodb://a:%40@h:1/d f", "<a@h:1/d?> -- f", Some("@")),
             (
                 "--uri mongodb://h:1 -ua -dd",
                 "--db=d --try-auth-source=d <a@h:1/?>",

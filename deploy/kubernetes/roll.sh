@@ -3,8 +3,8 @@
 # Usage: [STATEFULSET=cstore] sh roll.sh [KUBECTL_OPTION...], for example --namespace=db
 #
 # Pods are evicted, so the API server refuses for as long as the disruption budget forbids it. With two pods down it refuses
-# every eviction, so a pod that the quorum cannot depend on is then deleted. The script fails if an updated pod cannot start.
-# It can be interrupted and run again.
+# every eviction, so a pod that the quorum cannot depend on is then deleted, if its data is on a volume claim.
+# The script fails if an updated pod cannot start. It can be interrupted and run again.
 set -eu
 name=${STATEFULSET:-cstore}
 pause_seconds=5
@@ -39,26 +39,61 @@ is_dispensable() {
     esac
 }
 
+fail() {
+    echo "$1" >&2
+    exit 1
+}
+
+delete() {
+    if [ -n "$claims" ]; then
+        kubectl "$@" delete pod "$pod" --wait=false --ignore-not-found
+    elif [ "$unchanged_seconds" -ge "$stall_seconds" ]; then
+        fail "cannot evict $pod, and deleting it would erase its data because it has no volume claim"
+    fi
+}
+
 replace() {
     if reply=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
         kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - 2>&1); then
         echo "evicted $pod"
     else
         case $reply in
-            *TooManyRequests*) ! is_dispensable || kubectl "$@" delete pod "$pod" --wait=false --ignore-not-found ;;
+            *TooManyRequests*) ! is_dispensable || delete "$@" ;;
             *NotFound* | *Conflict*) ;;
-            *) echo "cannot evict $pod: $reply" >&2 && exit 1 ;;
+            *) fail "cannot evict $pod: $reply" ;;
         esac
     fi
 }
 
+# Fails if an updated pod cannot create a container. Sets `crash` to an error message if one keeps exiting.
+check_updated_pods() {
+    crash=
+    while read -r pod pod_revision _ stopped; do
+        [ "$pod_revision" = "$revision" ] || continue
+        for container in $stopped; do
+            message="$pod does not start (${container#*:}); see \`kubectl logs $pod\` and \`kubectl describe pod $pod\`"
+            case $container in
+                *:ImagePullBackOff | *:ErrImageNeverPull | *:InvalidImageName | *:CreateContainerConfigError) fail "$message" ;;
+                # A new member exits if it finds no leader for a minute, and can succeed at its next start.
+                [01]:*) ;;
+                *) crash=$message ;;
+            esac
+        done
+    done <<END
+$pods
+END
+}
+
+fields='{.metadata.namespace},{.metadata.generation},{.status.observedGeneration},{.status.updateRevision}'
+fields=$fields',{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}'
+fields=$fields',{.spec.volumeClaimTemplates[*].metadata.name},{.spec.template.metadata.annotations.cstore/diagnostic-mode}'
 previous='' unchanged_seconds=0
 while :; do
-    state=$(kubectl "$@" get statefulset "$name" -o \
-        'jsonpath={.metadata.namespace},{.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}')
-    IFS=, read -r namespace generation observed revision replicas updated ready <<END
+    state=$(kubectl "$@" get statefulset "$name" -o "jsonpath=$fields")
+    IFS=, read -r namespace generation observed revision replicas updated ready claims diagnostic <<END
 $state
 END
+    [ -z "$diagnostic" ] || fail "$name is in diagnostic mode, so new pods run no server; first set diagnosticMode.enabled=false"
     updated=${updated:-0} ready=${ready:-0}
     # Until the controller has seen the latest template, the revision is the previous one.
     if [ "$observed" = "$generation" ]; then
@@ -73,24 +108,19 @@ END
             echo "waiting: $updated of $replicas members updated, $ready ready"
         fi
         pods=$(kubectl "$@" get pods -l "${selector%,}" -o "go-template=$columns")
-        failure=
-        while read -r pod pod_revision server stopped; do
-            if [ "$pod_revision" = "$revision" ]; then
-                for container in $stopped; do
-                    case $container in
-                        *:ImagePullBackOff | *:ErrImageNeverPull | *:InvalidImageName | *:CreateContainerConfigError) ;;
-                        # A new member exits if it finds no leader for a minute, and can succeed at its next start.
-                        [01]:*) continue ;;
-                    esac
-                    failure="$pod does not start (${container#*:}); see \`kubectl logs $pod\` and \`kubectl describe pod $pod\`"
-                done
-            elif [ -n "$pod" ] && { [ "$server" != ready ] || [ "$ready" -ge "$replicas" ]; }; then
-                replace "$@"
-            fi
+        check_updated_pods
+        while read -r pod pod_revision server _; do
+            [ "$pod_revision" != "$revision" ] || continue
+            case $server in
+                # Even after a crash: the updated pods may be exiting because they need this member, as in a recovery.
+                down) replace "$@" ;;
+                unready) [ -n "$crash" ] || replace "$@" ;;
+                ready) [ -n "$crash" ] || [ "$ready" -lt "$replicas" ] || replace "$@" ;;
+            esac
         done <<END
 $pods
 END
-        [ -z "$failure" ] || { echo "$failure" >&2 && exit 1; }
+        [ -z "$crash" ] || fail "$crash"
     fi
     sleep "$pause_seconds"
 done

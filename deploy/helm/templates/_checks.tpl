@@ -39,12 +39,13 @@
     {{- fail "members without TLS cannot reach members that require it; first roll out tls.enabled with tls.mode=allowTLS" -}}
   {{- end -}}
 
-  {{- /* A removed member exits with code 0 at every start. */ -}}
+  {{- /* A removed member exits with code 0 at every start. So does any member on SIGTERM, but it then runs again. */ -}}
   {{- range untilStep (int $.Values.replicaCount) (int .spec.replicas) 1 -}}
     {{- $pod := printf "%s-%d" (include "cstore.name" $) . -}}
     {{- $isRemoved := false -}}
     {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list -}}
-      {{- $exit := .state.terminated | default (.lastState).terminated -}}
+      {{- $exit := .state.terminated -}}
+      {{- if eq (toString (.state.waiting).reason) "CrashLoopBackOff" }}{{ $exit = (.lastState).terminated }}{{ end -}}
       {{- if and (eq .name "cstore") (not .ready) (eq (toString ($exit).reason) "Completed") }}{{ $isRemoved = true }}{{ end -}}
     {{- end -}}
     {{- if not $isRemoved -}}

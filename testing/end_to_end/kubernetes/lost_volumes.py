@@ -18,9 +18,13 @@ from release import NAME, Release
 from writer import Writer, writes
 
 
+def data_directory(release: Release, ordinal: int) -> Path:
+    return Path(VOLUMES, release.object("pvc", f"datadir-{NAME}-{ordinal}")["spec"]["volumeName"], "data")
+
+
 def destroy(release: Release, *ordinals: int) -> None:
     """Empties the members' volumes and kills them, so that they neither step down nor upload their last writes."""
-    volumes = [release.object("pvc", f"datadir-{NAME}-{it}")["spec"]["volumeName"] for it in ordinals]
+    directories = [data_directory(release, it) for it in ordinals]
     flags = [f"--advertise={NAME}-{it}.{NAME}-headless.{release.namespace}." for it in ordinals]
     servers = []
     # This /proc has only the sandbox's processes.
@@ -30,8 +34,8 @@ def destroy(release: Release, *ordinals: int) -> None:
     assert len(servers) == len(ordinals), servers
     for server in servers:
         os.kill(server, signal.SIGSTOP)
-    for volume in volumes:
-        shutil.rmtree(VOLUMES / volume / "data")
+    for directory in directories:
+        shutil.rmtree(directory)
     for server in servers:
         os.kill(server, signal.SIGKILL)
 
@@ -57,6 +61,8 @@ def one_volume(release: Release) -> None:
     with writes(release.root()):
         destroy(release, 0)
         wait_for("the member to rejoin", has_rejoined)
+        # As after an installation that timed out.
+        release.kubectl("create", "configmap", f"{NAME}-bootstrap", "--from-literal=state=pending")
         release.follow("One volume")
     assert_whole(release)
 
@@ -72,6 +78,7 @@ def two_volumes(release: Release) -> None:
         writer.allow_loss_after(replicated)
         release.follow("A majority of the volumes", 0)
         release.follow("A majority of the volumes", 1)
+    release.assert_stops("Roll back", 0, "is in diagnostic mode")
     assert_whole(release)
 
 
@@ -101,6 +108,14 @@ def all_volumes(release: Release) -> None:
         destroy_after_backup(release, writer)
         release.follow("All volumes", 0)
         release.follow("All volumes", 2)
+        release.assert_stops("All volumes", 3, "no complete backup", CLUSTER_ID="0" * 32)
+        marker = data_directory(release, 0) / "restoring"
+        marker.parent.mkdir(exist_ok=True)
+        marker.touch()
+        release.assert_stops("All volumes", 3, "unfinished restore")
+        marker.unlink()
+        release.follow("All volumes", 3)
+        release.follow("All volumes", 4)
         assert_whole(release)
 
         cluster_id = json.loads(admin(release, "status", "--json"))["cluster_id"]
@@ -108,7 +123,9 @@ def all_volumes(release: Release) -> None:
         release.kubectl("delete", "namespace", release.namespace)
         release.create_namespace()
         release.follow("All volumes", 1)
+        assert cluster_id in release.follow("All volumes", 2)
+        release.follow("All volumes", 3, CLUSTER_ID=cluster_id)
         with rejected(cluster_id):
-            release.follow("All volumes", 2)
-        release.follow("All volumes", 2, CLUSTER_ID=cluster_id)
+            release.follow("All volumes", 4)
+        release.follow("All volumes", 4, CLUSTER_ID=cluster_id)
     assert_whole(release)

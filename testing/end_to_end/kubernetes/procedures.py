@@ -71,6 +71,7 @@ def scaling(release: Release) -> None:
         assert_voters(release, 5)
         with rejected("lose the quorum"):
             release.apply("replicaCount=3")
+        release.assert_stops("Scale", 1, "no member has the address", NAMESPACE="wrong")
         release.follow("Scale", 1, NAMESPACE=release.namespace)
         assert_voters(release, 3)
         release.apply("replicaCount=4")
@@ -80,6 +81,8 @@ def scaling(release: Release) -> None:
 
 def password(release: Release) -> None:
     release.apply("auth.rootPassword=old", "auth.usernames={app}", "auth.databases={shop}", "auth.passwords={a}")
+    release.assert_stops("Change a password", 0, "No such file")
+    assert release.secrets()[NAME]["mongodb-root-password"] == "old"
     new = 'n3w, "$pass" ' * 6 + "word"
     (release.directory / "password").write_text(f"{new}\n")
     with writes(release.client(username="app", password="a", authSource="shop")):

@@ -10,7 +10,7 @@ from typing import Any
 from cluster import Cluster
 from control_plane import Object
 from manual import ROOT, code_block
-from processes import STATE, CommandError, run, wait_for
+from processes import STATE, CommandError, rejected, run, wait_for
 from pymongo import MongoClient
 
 CHART = ROOT / "deploy/helm"
@@ -52,6 +52,15 @@ class Release:
         """Runs a block of the manual as written, after the block that defines its shell functions."""
         script = code_block("Administer", 0) + code_block(heading, block)
         return self.run(*(f"{name}={value}" for name, value in variables.items()), "bash", "-euo", "pipefail", "-c", script)
+
+    def assert_stops(self, heading: str, block: int, reason: str, **variables: str) -> None:
+        """The block must fail and delete no pod or claim, even in a shell that continues after errors, as a terminal does."""
+        listing = ("get", "pods,pvc", "--selector=app.kubernetes.io/component=member",
+                   "--output=jsonpath={.items[*].metadata.uid}{.items[*].metadata.deletionTimestamp}")
+        before, script = self.kubectl(*listing), code_block("Administer", 0) + code_block(heading, block)
+        with rejected(reason):
+            self.run(*(f"{name}={value}" for name, value in variables.items()), "bash", "-c", script)
+        assert self.kubectl(*listing) == before
 
     def kubectl(self, *arguments: str) -> str:
         return self.run("kubectl", *arguments)

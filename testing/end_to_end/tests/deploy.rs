@@ -85,15 +85,15 @@ fn only_evictions_within_the_disruption_budget_stop_kubernetes_members() {
 
 /// A stand-in for `kubectl` and `sleep`. The servers of the pods `$DOWN` are in the state `$SERVER`,
 /// an eviction follows the budget, and a replaced pod becomes ready during the next pause. Each
-/// state is a file named after the pod.
+/// state is a file named after the pod. The pods `$OLD` are outdated.
 const KUBERNETES: &str = r#"
-mkdir old down && touch old/0 old/1 old/2 && (cd down && touch ${DOWN:-0})
+mkdir old down && (cd old && touch ${OLD:-0 1 2}) && (cd down && touch ${DOWN:-0})
 pauses=0
 others() { echo $((3 - $(ls "$1" | wc -l))); }
 kubectl() {
     case "$1 $2" in
     "get poddisruptionbudget") ;;
-    "get statefulset") echo "db,2,2,new,3,$(others old),$(others down)" ;;
+    "get statefulset") echo "db,2,2,new,3,$(others old),$(others down),${CLAIMS-data},${DIAGNOSTIC:-}" ;;
     "get pods")
         for pod in 2 1 0; do
             [ -e "down/$pod" ] && server=${SERVER:-down} || server=ready
@@ -143,6 +143,21 @@ fn a_rollout_deletes_only_pods_that_the_quorum_cannot_depend_on() {
     assert_eq!(leaderless[..3], [2, 1, 0].map(|pod| deleted(pod, 12)));
     // The ready member has a quorum, so one of the others votes.
     assert_eq!(roll("DOWN='0 1' SERVER=unready"), ["stuck"]);
+}
+
+#[test]
+fn a_rollout_that_would_do_harm_replaces_no_pod() {
+    for (variables, reason) in [
+        ("OLD='1 2' STOPPED=0:ImagePullBackOff", "0 does not start"),
+        ("OLD=1 STOPPED=0:CreateContainerConfigError", "ConfigError"),
+        ("CLAIMS=", "no volume claim"),
+        ("CLAIMS= DOWN='0 1 2' SERVER=unready", "no volume claim"),
+        ("DIAGNOSTIC=true", "diagnostic mode"),
+    ] {
+        let printed = roll(&format!("DOWN='0 1' {variables}"));
+        assert_eq!(printed.len(), 1, "{printed:?}");
+        assert!(printed[0].contains(reason), "{printed:?}");
+    }
 }
 
 #[test]

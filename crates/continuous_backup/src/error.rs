@@ -15,9 +15,9 @@ pub enum Error {
     /// Retention needs a permission that the credentials lack.
     #[error("{0}; allow s3:DeleteObject, or set backup_retention to \"off\"")]
     RetentionDenied(object_storage::Error),
-    /// The store has failed during a restore, whose progress remains in the data directory.
+    /// The store or the machine has failed during a restore, whose progress is kept.
     #[error("{0}; the restore is incomplete, run the same command again to resume it")]
-    Interrupted(object_storage::Error),
+    Interrupted(String),
     /// The key file is unusable.
     #[error("the key file {}: {reason}", path.display())]
     KeyFile {
@@ -197,19 +197,39 @@ impl Error {
         Error::Local(cause.to_string())
     }
 
+    /// The cause, if a later run of the same restore may get further.
+    pub(crate) fn interruption(&self) -> Option<String> {
+        match self.source_error() {
+            Error::Restore(error) if error.is_local_io() => Some(error.to_string()),
+            Error::Local(cause) => Some(cause.clone()),
+            error => error.failed_request().map(ToString::to_string),
+        }
+    }
+
     /// The failed request behind an error of a restore. A missing object is not one.
     pub(crate) fn failed_request(&self) -> Option<&object_storage::Error> {
-        let read = match self {
-            Error::Store(error) => return Some(error).filter(|_| !self.is_not_found()),
+        match self.source_error() {
+            source @ Error::Store(error) if !source.is_not_found() => Some(error),
+            _ => None,
+        }
+    }
+
+    /// Unwraps an error that has passed through the readers of a restore.
+    fn source_error(&self) -> &Error {
+        fn within(read: &std::io::Error) -> Option<&Error> {
+            read.get_ref()?.downcast_ref()
+        }
+        let inner = match self {
             Error::File(BackupError::Read { source, .. })
-            | Error::Restore(RestoreError::Backup(BackupError::Read { source, .. })) => source,
-            Error::Restore(RestoreError::Source(source)) => match source.downcast_ref::<Error>() {
-                Some(error) => return error.failed_request(),
-                None => source.downcast_ref::<std::io::Error>()?,
-            },
-            _ => return None,
+            | Error::Restore(RestoreError::Backup(BackupError::Read { source, .. })) => {
+                within(source)
+            }
+            Error::Restore(RestoreError::Source(source)) => source
+                .downcast_ref::<Error>()
+                .or_else(|| within(source.downcast_ref()?)),
+            _ => None,
         };
-        read.get_ref()?.downcast_ref::<Error>()?.failed_request()
+        inner.map_or(self, Error::source_error)
     }
 
     pub(crate) fn is_not_found(&self) -> bool {

@@ -326,7 +326,7 @@ impl Inventory {
     pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
         let items = self.items();
         let total = items.iter().map(|(bytes, _)| bytes).sum();
-        let (mut verified, mut journal) = (Verified::default(), Journal::open(&self.cluster));
+        let (mut verified, mut journal) = (Verified::default(), Journal::open(&self.cluster)?);
         let (checked, items): (Vec<_>, _) =
             items.into_iter().partition(|it| journal.has(&it.1.name()));
         for (bytes, item) in checked {

@@ -1,7 +1,7 @@
 //! Restores from a repository: chooses the backup and the WAL segments for a recovery target, and
 //! streams them into a new data directory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -232,8 +232,8 @@ impl RestorePlan {
     ) -> Result<RestoreSummary, Error> {
         let mut directory = RestoreDirectory::take(&OsDisk, data_dir)?;
         self.restore_into(&mut directory, watch)
-            .map_err(|error| match error.failed_request() {
-                Some(cause) => Error::Interrupted(cause.clone()),
+            .map_err(|error| match error.interruption() {
+                Some(cause) => Error::Interrupted(cause),
                 None => {
                     directory.discard();
                     error
@@ -246,7 +246,10 @@ impl RestorePlan {
         directory: &mut RestoreDirectory<'_, OsDisk>,
         watch: impl Fn(RestoreStep) + Sync,
     ) -> Result<RestoreSummary, Error> {
-        let applied = directory.resume(self.source(self.segments.last()), |it| self.continues(it));
+        let applied =
+            directory.resume(self.source(self.segments.last()), |it| self.continues(it))?;
+        // An engine that has lost its files can open as an empty one.
+        let applied = applied.filter(|it| *it >= self.backup.index);
         let (base, bytes) = match applied {
             Some(_) => (Base::Resumed(self.head()), self.bytes()),
             None => self.base(directory)?,
@@ -320,11 +323,13 @@ impl RestorePlan {
                 Box::new(self.content(|_| false, keeps.then_some(downloads)));
             return Ok((Base::File(Box::new(BackupReader::open(content)?)), kept));
         }
-        let is_kept = |it: &Section| {
-            it.name
-                .as_ref()
-                .is_some_and(|name| directory.has_table(name))
-        };
+        let names = self
+            .manifest
+            .sections
+            .iter()
+            .filter_map(|it| it.name.as_ref());
+        let intact: BTreeSet<_> = names.filter(|it| directory.has_table(it)).collect();
+        let is_kept = |it: &Section| it.name.as_ref().is_some_and(|name| intact.contains(name));
         let kept = self.manifest.sections.iter().filter(|it| is_kept(it));
         let kept = kept.flat_map(|it| &it.objects).map(|it| it.bytes).sum();
         let mut content = self.content(is_kept, None);

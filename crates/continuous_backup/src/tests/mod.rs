@@ -4,6 +4,7 @@ mod attribution;
 mod deletion;
 mod health;
 mod joins;
+mod resumption;
 mod world;
 
 use std::sync::Arc;

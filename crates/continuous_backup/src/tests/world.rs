@@ -51,6 +51,8 @@ pub struct State {
     pub archived: BTreeSet<String>,
     /// Uploads whose key contains this text are archived at once.
     pub archives_uploads: Option<&'static str>,
+    /// Makes the store a remote one, whose verification has a journal.
+    pub remote_id: Option<String>,
     pub can_capture: bool,
     /// Whether a time mark arrives while a capture waits for an entry in the member's WAL.
     pub can_mark: bool,
@@ -140,6 +142,7 @@ impl World {
                 gets: Vec::new(),
                 archived: BTreeSet::new(),
                 archives_uploads: None,
+                remote_id: None,
                 can_capture: true,
                 can_mark: true,
                 has_checksums: true,
@@ -319,6 +322,10 @@ impl Port {
 impl Store for Port {
     fn url(&self, key: &str) -> String {
         format!("store/{key}")
+    }
+
+    fn remote_id(&self) -> Option<String> {
+        self.with(|it| it.remote_id.clone())
     }
 
     fn put(&self, key: &str, content: Vec<u8>) -> StoreResult<()> {

@@ -221,21 +221,25 @@ impl<D: Disk> Work<'_, D> {
             machine.before_rotate();
             engine.flush_all()?;
         }
+        // The WAL needs disk space, so it is created while the restore can still resume.
+        let has_members = !restored.membership.is_empty();
+        let position = LogPosition {
+            index: LogIndex(restored.index + u64::from(has_members)),
+            term: Term(restored.term),
+        };
+        self.begin_log(position)?;
         // The remaining steps are short, and no replay may follow them.
         self.directory.set_resumable(false)?;
         // A checkpoint contains the old cluster's membership. Only a log entry can change the
         // membership, so apply one more entry that clears it.
-        if !restored.membership.is_empty() {
+        if has_members {
             machine.apply_membership(restored.index + 1, restored.term, &[]);
             machine.before_rotate();
             engine.flush_all()?;
         }
         let collections = collections(&machine.reader().snapshot());
         let applied = machine.applied();
-        let position = LogPosition {
-            index: LogIndex(applied.index),
-            term: Term(applied.term),
-        };
+        assert_eq!(applied.index, position.index.0, "the WAL follows the state");
         // A backup does not record its cluster's feature level, so infer the minimum level from the
         // formats that the data uses.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
@@ -256,7 +260,6 @@ impl<D: Disk> Work<'_, D> {
         };
         drop(machine);
         drop(engine);
-        self.begin_log(position)?;
         engine_dirs::installed(self.disk, &root, position.index)?;
         let identity = Identity {
             cluster_id: random_id(self.entropy),
@@ -314,6 +317,7 @@ impl<D: Disk> Work<'_, D> {
 
     /// Creates the WAL of a member that has applied everything up to `position` and has not voted.
     fn begin_log(&self, position: LogPosition) -> Result<(), RestoreError> {
+        self.directory.remove_log()?;
         let options = write_ahead_log::Options::default();
         let directory = log_dir(self.data_dir);
         let (mut log, _) = WriteAheadLog::open(self.disk.clone(), &directory, options)?;

@@ -4,6 +4,7 @@
 //! directory. Until the backup is in place, received SSTables and downloads are kept; both are
 //! named by their checksums, and so are valid for any backup. From then on the marker names the
 //! engine's *source*, and a restore from that source continues after the last flushed entry.
+//! A kept file is verified before it is used.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -15,6 +16,7 @@ use node::directory::{engine_dirs, small_file};
 use platform::{DirEntry, Disk, DiskFile};
 use state_machine::StateMachine;
 use storage_engine::{Callbacks, Engines};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::restore_error::RestoreError;
 use crate::disaster_recovery::engines;
@@ -22,6 +24,8 @@ use crate::disaster_recovery::engines;
 // Directories below the engine's root.
 const RECEIVED_TABLES: &str = "restored-tables";
 const DOWNLOADS: &str = "downloads";
+
+const READ_BYTES: usize = 1 << 20;
 
 /// A locked directory with an unfinished restore. Dropping it keeps the progress.
 pub struct RestoreDirectory<'a, D: Disk> {
@@ -51,24 +55,32 @@ impl<'a, D: Disk> RestoreDirectory<'a, D> {
     }
 
     /// Names the backup and the entries to restore, in one line. If the engine comes from an
-    /// earlier source that this one `continues`, returns its applied index.
-    pub fn resume(&mut self, source: String, continues: impl Fn(&str) -> bool) -> Option<u64> {
+    /// earlier source that this one `continues`, and is intact, returns its applied index.
+    pub fn resume(
+        &mut self,
+        source: String,
+        continues: impl Fn(&str) -> bool,
+    ) -> Result<Option<u64>, RestoreError> {
         self.source = Some(source);
-        let marker = small_file::read(self.disk, &self.path.join(RESTORING)).ok()??;
-        small_file::value(small_file::unseal(&marker)?, "source").filter(|it| continues(it))?;
-        // An engine that does not open is built again.
-        let generation = engine_dirs::open(self.disk, &engine_root(self.path)).ok()?;
-        let engine = engines().open(&generation, Callbacks::default()).ok()?;
-        Some(StateMachine::open(engine).ok()?.applied().index)
+        let marker = small_file::read(self.disk, &self.path.join(RESTORING))?.unwrap_or_default();
+        let earlier = small_file::unseal(&marker).and_then(|it| small_file::value(it, "source"));
+        if !earlier.is_some_and(continues) {
+            return Ok(None);
+        }
+        match self.verified_index() {
+            // A disk that is still full is no reason to build the engine again.
+            Err(error) if error.is_local_io() => Err(error),
+            index => Ok(index.ok()),
+        }
     }
 
-    /// Whether the SSTable is present that [`storage_engine::Checkpoint::into_sections`] has given
-    /// this name. Its chunks can then be omitted.
+    /// Whether the SSTable that [`storage_engine::Checkpoint::into_sections`] has given this name is
+    /// present and intact. Reads the whole file. Otherwise its chunks are needed, and replace it.
     pub fn has_table(&self, section: &str) -> bool {
-        let file = section
-            .split_once('-')
-            .map(|(_, checksum)| self.received_tables().join(checksum));
-        file.is_some_and(|it| self.disk.exists(&it).unwrap_or(false))
+        section.split_once('-').is_some_and(|(_, expected)| {
+            let found = self.table_checksum(&self.received_tables().join(expected));
+            found.is_ok_and(|it| format!("{it:032x}") == expected)
+        })
     }
 
     /// Where the caller may keep downloads until the backup is in place.
@@ -123,10 +135,31 @@ impl<'a, D: Disk> RestoreDirectory<'a, D> {
         self.remove(&self.downloads())
     }
 
+    pub(super) fn remove_log(&self) -> Result<(), StartError> {
+        self.remove(&log_dir(self.path))
+    }
+
     /// Lets a server start on the directory.
     pub(super) fn complete(&self) -> Result<(), StartError> {
         self.remove(&self.path.join(RESTORING))?;
         self.sync(self.path)
+    }
+
+    fn verified_index(&self) -> Result<u64, RestoreError> {
+        let generation = engine_dirs::open(self.disk, &engine_root(self.path))?;
+        engines().verify(&generation)?;
+        let engine = engines().open(&generation, Callbacks::default())?;
+        Ok(StateMachine::open(engine)?.applied().index)
+    }
+
+    fn table_checksum(&self, path: &Path) -> std::io::Result<u128> {
+        let file = self.disk.open(path, platform::OpenOptions::default())?;
+        let (mut hasher, mut buffer, mut offset) = (Xxh3Default::new(), vec![0; READ_BYTES], 0);
+        while let count @ 1.. = file.read_at(&mut buffer, offset)? {
+            hasher.update(&buffer[..count]);
+            offset += count as u64;
+        }
+        Ok(hasher.digest128())
     }
 
     fn remove_except(&self, directory: &Path, is_kept: fn(&str) -> bool) -> Result<(), StartError> {

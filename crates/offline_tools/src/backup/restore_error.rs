@@ -1,5 +1,6 @@
 //! Errors of a restore.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use node::{ArchiveError, StartError};
@@ -60,4 +61,19 @@ pub enum RestoreError {
     /// The new WAL could not be written.
     #[error(transparent)]
     Log(#[from] WalError),
+}
+
+impl RestoreError {
+    /// Whether the machine has failed, as with a full disk, while the backup and the files restored
+    /// so far may be intact.
+    pub fn is_local_io(&self) -> bool {
+        match self {
+            Self::Checkpoint(ReceiveError::Io(source))
+            | Self::Directory(StartError::Io { source, .. })
+            | Self::Engine(StorageFault::Io { source, .. }) => source.kind() != ErrorKind::NotFound,
+            Self::Engine(StorageFault::DiskFull { .. } | StorageFault::Stopped { .. })
+            | Self::Log(_) => true,
+            _ => false,
+        }
+    }
 }

@@ -370,7 +370,12 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
     };
     for source in ["other", "own"] {
         let mut directory = take().expect("unused");
-        assert_eq!(directory.resume(source.into(), |it| it == source), None);
+        assert_eq!(
+            directory
+                .resume(source.into(), |it| it == source)
+                .expect("readable"),
+            None
+        );
         let file = Box::new(BackupReader::open(&bytes[..]).expect("sound").boxed());
         let outage = Err(RestoreError::Source("outage".into()));
         run(
@@ -386,7 +391,12 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
     std::fs::remove_file(path.join("notes")).expect("still there");
 
     let mut directory = take().expect("unfinished");
-    assert_eq!(directory.resume("own".into(), |it| it == "own"), Some(5));
+    assert_eq!(
+        directory
+            .resume("own".into(), |it| it == "own")
+            .expect("readable"),
+        Some(5)
+    );
     let restored = run(
         &directory,
         Base::Resumed(head(&machine)),
@@ -399,6 +409,79 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
     );
     drop(directory);
     assert!(matches!(take(), Err(RestoreError::NotEmpty { .. })));
+}
+
+fn corrupt_largest_file(directory: &Path) {
+    let (mut pending, mut files) = (vec![directory.to_owned()], Vec::new());
+    while let Some(path) = pending.pop() {
+        match std::fs::read_dir(&path) {
+            Ok(entries) => pending.extend(entries.map(|it| it.expect("listed").path())),
+            Err(_) => files.push((std::fs::read(&path).expect("readable"), path)),
+        }
+    }
+    let (mut content, path) = files
+        .into_iter()
+        .max_by_key(|it| it.0.len())
+        .expect("a file");
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    std::fs::write(path, content).expect("writable");
+}
+
+#[test]
+fn a_kept_table_is_verified_before_and_after_it_is_installed() {
+    use storage_engine::Engines;
+
+    let (machine, scratch) = (machine(300), tempfile::tempdir().expect("a directory"));
+    let [source, path] = ["source", "new"].map(|it| scratch.path().join(it));
+    restore_into(&source, &backup(&machine), None).expect("restored");
+    let root = node::directory::layout::engine_root(&source);
+    let generation = node::directory::engine_dirs::open(&OsDisk, &root).expect("installed");
+    let engine = crate::disaster_recovery::engines()
+        .open(&generation, Default::default())
+        .expect("opens");
+    let sections = || {
+        engine
+            .checkpoint()
+            .expect("durable")
+            .into_sections()
+            .into_iter()
+    };
+    let missing = |directory: &RestoreDirectory<'_, OsDisk>| {
+        sections()
+            .filter_map(|it| it.0)
+            .filter(|it| !directory.has_table(it))
+            .count()
+    };
+    let outage = || RestoreError::Source("outage".into());
+    let interrupt = |directory: &RestoreDirectory<'_, OsDisk>, is_early: bool| {
+        let needed =
+            sections().filter(|it| !it.0.as_ref().is_some_and(|it| directory.has_table(it)));
+        let chunks = needed.flat_map(|it| it.1).map(|it| Ok(it.expect("sound")));
+        let chunks = chunks.chain(is_early.then(|| Err(outage())));
+        let base = Base::Checkpoint(head(&machine), Box::new(chunks));
+        let replay = Replay {
+            first: 301,
+            entries: Box::new(std::iter::once(Err(outage()))),
+            count: 1,
+        };
+        let outcome = restore_from(directory, &OsEntropy, base, Some(replay), 0, |_| {});
+        assert_eq!(outcome.expect_err("interrupted").to_string(), "outage");
+    };
+    let resume = |it: &mut RestoreDirectory<'_, OsDisk>| {
+        it.resume("own".into(), |_| true).expect("readable")
+    };
+
+    let mut directory = RestoreDirectory::take(&OsDisk, &path).expect("unused");
+    assert_eq!(resume(&mut directory), None);
+    interrupt(&directory, true);
+    assert_eq!(missing(&directory), 0);
+    corrupt_largest_file(&path);
+    assert_eq!(missing(&directory), 1);
+    interrupt(&directory, false);
+    assert_eq!(resume(&mut directory), Some(300));
+    corrupt_largest_file(&path);
+    assert_eq!(resume(&mut directory), None);
 }
 
 #[test]

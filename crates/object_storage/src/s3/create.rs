@@ -5,6 +5,9 @@
 //! Listings are strongly consistent, so of two writers at least one sees the other, withdraws, and
 //! tries again later. The intent of a killed writer expires by the store's clock. Two writers can
 //! therefore both succeed only if a request is delayed for most of [`INTENT_LIFETIME`].
+//!
+//! After a failed PUT, a patient writer starts over with a new intent. Its earlier intents still
+//! exclude other writers, but not itself: a late PUT of its own stores the same content and token.
 
 use std::time::{Duration, Instant};
 
@@ -35,19 +38,21 @@ struct Creation<'a> {
     content: PutPayload,
     options: PutOptions,
     token: AttributeValue,
+    own_intents: Vec<Path>,
 }
 
 pub(super) fn create(store: &S3Store, key: &str, content: Vec<u8>) -> Result<bool, Error> {
     let path = store.path("write", key)?;
     let (directory, name) = key.split_at(key.rfind('/').map_or(0, |slash| slash + 1));
     let (attributes, token) = store.attributes_with_token(content.len());
-    let creation = Creation {
+    let mut creation = Creation {
         store,
         path,
         scratch: format!("{}{directory}{RESERVED_PREFIX}-{name}/", store.prefix),
         content: content.into(),
         options: attributes.into(),
         token,
+        own_intents: Vec::new(),
     };
     let cause = "other requests for the same key keep conflicting with this one";
     let outcome = creation
@@ -57,7 +62,19 @@ pub(super) fn create(store: &S3Store, key: &str, content: Vec<u8>) -> Result<boo
 }
 
 impl Creation<'_> {
-    fn run(&self) -> Attempt {
+    fn run(&mut self) -> Attempt {
+        let mut failing_since = None;
+        loop {
+            match self.contend() {
+                Err(error)
+                    if failure::is_temporary(&error)
+                        && self.store.back_off(&mut failing_since, &error) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn contend(&mut self) -> Attempt {
         let known = &self.store.support.has_conditional_put;
         let is_conditional = known.get().copied().map_or_else(|| self.probe(), Ok)?;
         if *known.get_or_init(|| is_conditional) {
@@ -110,8 +127,9 @@ impl Creation<'_> {
         }
     }
 
-    fn put_with_intent(&self) -> Attempt {
+    fn put_with_intent(&mut self) -> Attempt {
         let (intent, started) = (self.scratch_path()?, Instant::now());
+        self.own_intents.push(intent.clone());
         let outcome = match self.announce(&intent) {
             Ok(true) => match self.existing() {
                 Ok(None) if started.elapsed() < INTENT_USE_PERIOD => {
@@ -135,7 +153,7 @@ impl Creation<'_> {
         outcome
     }
 
-    /// Stores the intent, and returns whether no other one is in force.
+    /// Stores the intent, and returns whether no other writer's is in force.
     fn announce(&self, intent: &Path) -> object_store::Result<bool> {
         self.store
             .put_at(intent, "intent".into(), PutOptions::default())?;
@@ -149,7 +167,7 @@ impl Creation<'_> {
         };
         let mut others = intents
             .iter()
-            .filter(|it| it.location != *intent && it.size > 0);
+            .filter(|it| !self.own_intents.contains(&it.location) && it.size > 0);
         Ok(others.all(|it| it.last_modified + INTENT_LIFETIME < own.last_modified))
     }
 

@@ -135,9 +135,7 @@ impl S3Store {
             }
             let Err(error) = &outcome else { return outcome };
             let repeats = if failure::is_temporary(error) {
-                let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
-                self.patience
-                    .back_off(elapsed, &self.error("access", "", error).to_string())
+                self.back_off(&mut failing_since, error)
             } else {
                 failure::may_be_unauthorized(error)
                     && self.keys.as_deref().map(Keys::reload) != used
@@ -146,6 +144,13 @@ impl S3Store {
                 return outcome;
             }
         }
+    }
+
+    /// Waits after a temporary failure, and returns whether to try again.
+    fn back_off(&self, failing_since: &mut Option<Instant>, error: &object_store::Error) -> bool {
+        let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
+        self.patience
+            .back_off(elapsed, &self.error("access", "", error).to_string())
     }
 
     /// The attributes of a new object of this size.

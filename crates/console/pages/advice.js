@@ -22,6 +22,8 @@ import { progressBar, runningOperations } from './operations.js';
 /** @typedef {{create: Suggestion[], unhide: Suggestion[], redundant: Surplus[], unused: Surplus[], unreachableMembers: string[]}} Advice */
 
 const PROGRESS_INTERVAL_MS = 400;
+/** Usage counters start at a restart or a build, so a shorter time proves little. */
+const UNUSED_MS_MIN = 7 * 24 * 3600 * 1000;
 
 /** @param {string} database @param {Advice} advice @param {() => void} onChange */
 export function adviceCards(database, { create, unhide, redundant, unused, unreachableMembers }, onChange) {
@@ -33,7 +35,7 @@ export function adviceCards(database, { create, unhide, redundant, unused, unrea
   return [
     ...create.map((it) => suggestionCard(database, it, onChange)),
     ...unhide.map((it) => suggestionCard(database, it, onChange, true)),
-    ...[...redundant, ...unused].map(surplusCard),
+    ...[...redundant, ...unused.filter(({ since = 0 }) => Date.now() - since >= UNUSED_MS_MIN)].map(surplusCard),
     ...unreachableMembers.map((member) => quiet(`The advice for ${database} omits the queries of ${member}, which is unreachable.`)),
   ];
 }

@@ -7,6 +7,8 @@ export const UNAUTHENTICATED = 401;
 export const CONFLICT = 409;
 export const UNAVAILABLE = 503;
 
+const CHANGES = /^(insert|update|delete|create|drop|unhide|kill|write)/;
+
 export const session = {
   token: localStorage.getItem('session'),
   user: /** @type {string | null} */ (null),
@@ -39,16 +41,19 @@ export function setToken(token) {
 /** @param {string} name @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export async function call(name, body = {}, signal) {
   const headers = { 'content-type': 'application/json', ...(session.token && { 'x-console-session': session.token }) };
+  const caution = CHANGES.test(name) ? '. The change may have been applied; check before you repeat it.' : '';
   const response = await fetch(`api/${name}`, { method: 'POST', headers, body: JSON.stringify(body), signal }).catch(() => {
     signal?.throwIfAborted();
-    throw new ApiError(UNAVAILABLE, { message: 'no reply from the console; check that it is running' });
+    throw new ApiError(UNAVAILABLE, { message: `no reply from the console${caution}` });
   });
   if (response.ok) return response.json();
   if (response.status === UNAUTHENTICATED && session.renew) {
     await session.renew();
     return call(name, body, signal);
   }
-  throw new ApiError(response.status, await response.json().catch(() => ({ message: `HTTP status ${response.status}` })));
+  const details = await response.json().catch(() => ({ message: `HTTP status ${response.status}` }));
+  if (response.status >= 500) details.message += caution;
+  throw new ApiError(response.status, details);
 }
 
 /** @param {number} milliseconds */

@@ -89,6 +89,7 @@ async function editValue(target, name) {
     }
   }
 
-  await ask({ title: `Edit ${name}`, verb: 'Save', kind: 'wide', submit }, labelled(`_id ${shortened(target.id, 80)}`, text), quiet(HINT), conflict);
+  await ask({ title: `Edit ${name}`, verb: 'Save', kind: 'wide', submit }, labelled(`_id ${shortened(target.id, 80)}`, text),
+    quiet(HINT, path.length > 0 && ' A double or long field keeps its type if you enter an integer.'), conflict);
   return updated;
 }

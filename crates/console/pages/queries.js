@@ -1,7 +1,7 @@
 // Query shapes from all members, ordered by their cost, with the index advice for them.
 import { adviceCards } from './advice.js';
 import { call } from './api.js';
-import { actions, badge, button, code, element, empty, fill, heading, messageOf, problem, quiet, region, select, subheading, table } from './dom.js';
+import { actions, badge, button, element, empty, fill, heading, messageOf, problem, quiet, region, select, subheading, table } from './dom.js';
 import { count, duration, isInternal, shortened } from './format.js';
 import { askMembers } from './operations.js';
 import { href, link } from './route.js';

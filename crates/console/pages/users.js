@@ -57,13 +57,21 @@ async function editUser({ user, db, roles: granted }) {
   const lines = granted.map((it) => `  { role: ${JSON.stringify(it.role)}, db: ${JSON.stringify(it.db)} },\n`);
   const before = `[\n${lines.join('') || '  // { role: "read", db: "shop" },\n'}]`;
   const roles = textArea('roles', before);
-  const submit = () => call(user ? 'updateUser' : 'createUser', {
+  const save = () => call(user ? 'updateUser' : 'createUser', {
     database: database.value,
     name: name.value,
     password: password.value,
     // Setting roles needs more privileges than setting a password.
     roles: user && roles.value === before ? '' : roles.value,
   });
+  const submit = async () => {
+    /** @type {User[]} */
+    const current = user ? await call('users', { database: db }) : [];
+    if (current.some((it) => it.user === user && it.db === db && JSON.stringify(it.roles) !== JSON.stringify(granted))) {
+      throw new Error('Another client has changed the roles of this user. Reload the page.');
+    }
+    await save();
+  };
   const fields = [!user && labelled('Name', name), !user && labelled('Database', database), labelled('Password', password), labelled('Roles', roles)];
   if (await ask({ title: user ? `Edit ${user}@${db}` : 'New user', verb: 'Save', submit }, fields)) go();
 }

@@ -97,13 +97,17 @@ fn cell(value: RawBsonRef<'_>) -> String {
 }
 
 fn text_cell(text: &str) -> String {
-    let start = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
-    let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
-    format!(
-        "\"{}{}\"",
-        if is_formula { "'" } else { "" },
-        text.replace('"', "\"\"")
-    )
+    let mut cell = String::from('"');
+    // A spreadsheet that expects another delimiter ignores the quotes, and starts a cell at each part.
+    for part in text.split_inclusive([';', '\t', '\r', '\n']) {
+        let start =
+            part.trim_start_matches(|it: char| it.is_whitespace() || it.is_control() || it == '"');
+        if start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) {
+            cell.push('\'');
+        }
+        cell.push_str(&part.replace('"', "\"\""));
+    }
+    cell + "\""
 }
 
 #[cfg(test)]
@@ -126,7 +130,8 @@ mod tests {
 
     #[test]
     fn formulas_stay_text() {
-        for text in ["=1+1", "+A1", "-A1", "@SUM(A1)", "\t=1", "\r =1", "＝1"] {
+        assert_eq!(text_cell("\t=1;=2\r =3"), "\"\t'=1;'=2\r' =3\"");
+        for text in ["=1+1", "+A1", "-A1", "@SUM(A1)", " =1", "＝1"] {
             let csv = format(&[rawdoc! { "=name": text }]).expect("fits");
             assert_eq!(csv, format!("\"'=name\"\r\n\"'{text}\"\r\n"));
         }

@@ -31,6 +31,10 @@ const CONNECTIONS_MAX: usize = 256;
 const OPERATIONS_MAX: usize = 32;
 /// Logins have a limit of their own, so that they cannot delay the users who are logged in.
 const LOGINS_MAX: usize = 8;
+/// So have listing and killing operations, which must work while slow queries hold all other slots.
+const CONTROLS_MAX: usize = 8;
+/// An export holds its whole result in memory.
+const EXPORTS_MAX: usize = 2;
 /// Room for the text of a 16 MiB document.
 const BODY_BYTES_MAX: usize = 64 << 20;
 const LOGIN_BYTES_MAX: usize = 16 << 10;
@@ -48,6 +52,8 @@ pub(crate) struct Service {
     certificate: Option<tls::Credentials>,
     operations: Arc<Semaphore>,
     logins: Arc<Semaphore>,
+    controls: Arc<Semaphore>,
+    exports: Arc<Semaphore>,
 }
 
 /// A plain or encrypted stream, so that hyper is instantiated once.
@@ -107,6 +113,8 @@ impl Service {
             certificate,
             operations: Arc::new(Semaphore::new(OPERATIONS_MAX)),
             logins: Arc::new(Semaphore::new(LOGINS_MAX)),
+            controls: Arc::new(Semaphore::new(CONTROLS_MAX)),
+            exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
         }
     }
 
@@ -148,6 +156,14 @@ impl Service {
         Ok(response)
     }
 
+    fn slots(&self, operation: &str) -> &Arc<Semaphore> {
+        match operation {
+            "session" | "operations" | "killOperation" => &self.controls,
+            "export" => &self.exports,
+            _ => &self.operations,
+        }
+    }
+
     /// Returns the media type and the body.
     async fn route(
         self: Arc<Self>,
@@ -175,7 +191,7 @@ impl Service {
             }
             _ => (
                 Some(self.sessions.find(token)?),
-                &self.operations,
+                self.slots(&name),
                 BODY_BYTES_MAX,
             ),
         };

@@ -17,6 +17,7 @@ mod link;
 mod literal;
 mod pages;
 mod sessions;
+mod topology;
 mod tree;
 
 use std::net::{SocketAddr, TcpListener};

@@ -1,35 +1,32 @@
 //! One user's connections to the primary, and cursors on them.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
-use client::{Access, Client, ClientError, Connection};
+use client::{Access, ClientError, Connection};
 use document::raw;
 use parking_lot::Mutex;
 
 use crate::error::Error;
+use crate::topology::{RETRY_PAUSE, Topology};
 
 /// Further connections are closed after use.
-const IDLE_CLIENTS_MAX: usize = 4;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const MEMBER_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const IDLE_CONNECTIONS_MAX: usize = 4;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The size limit of a result that is held in memory.
 pub(crate) const RESULT_BYTES_MAX: usize = 64 << 20;
 
-/// The members that the primary listed last. All sessions share them.
-pub(crate) type Members = Arc<Mutex<Vec<String>>>;
-
 pub(crate) struct Pool {
     access: Access,
-    members: Members,
-    idle: Mutex<Vec<Client>>,
+    topology: Arc<Topology>,
+    idle: Mutex<Vec<Connection>>,
 }
 
 /// The connection of one request. It connects on first use.
 pub(crate) struct Link<'p> {
     pool: &'p Pool,
-    client: Option<Client>,
+    connection: Option<Connection>,
 }
 
 /// Documents from a cursor.
@@ -42,10 +39,10 @@ pub(crate) struct Batch {
 }
 
 impl Pool {
-    pub fn new(access: Access, members: Members) -> Pool {
+    pub fn new(access: Access, topology: Arc<Topology>) -> Pool {
         Pool {
             access,
-            members,
+            topology,
             idle: Mutex::default(),
         }
     }
@@ -53,7 +50,7 @@ impl Pool {
     pub fn link(&self) -> Link<'_> {
         Link {
             pool: self,
-            client: None,
+            connection: None,
         }
     }
 
@@ -62,42 +59,52 @@ impl Pool {
     }
 
     pub fn members(&self) -> Vec<String> {
-        self.members.lock().clone()
+        self.topology.members()
     }
 
     /// Connects to a member. An address that the primary has not listed is refused.
     pub fn member(&self, address: &str) -> Result<Connection, Error> {
-        if !self.members.lock().iter().any(|it| it == address) {
+        if !self.members().iter().any(|it| it == address) {
             return Err(Error::Invalid(format!(
                 "{address} is not a member of this cluster"
             )));
         }
-        Ok(self
-            .access
-            .enter(address, CONNECT_TIMEOUT, MEMBER_REPLY_TIMEOUT)?)
+        Ok(self.topology.enter(&self.access, address)?.0)
     }
 
-    /// A client outside the pool.
-    pub fn new_client(&self) -> Client {
-        let mut access = self.access.clone();
-        // The members' own addresses may be wrong behind a tunnel, so they serve as seeds only while
-        // the given ones are down.
-        let is_up = |host: &String| {
-            self.access
-                .connect(host, CONNECT_TIMEOUT, CONNECT_TIMEOUT)
-                .is_ok()
-        };
-        if !access.hosts.iter().any(is_up) {
-            access.hosts.extend(self.members());
-        }
-        Client::new(&access)
+    /// A new connection to the primary, outside the pool.
+    pub fn connect(&self) -> Result<Connection, ClientError> {
+        self.topology.primary(&self.access)
     }
 }
 
 impl Link<'_> {
     /// Runs a read or an idempotent command, with retries during a failover.
     pub fn run(&mut self, database: &str, command: &RawDocument) -> Result<RawDocumentBuf, Error> {
-        self.with_client(&|client| client.run(database, command))
+        self.run_within(database, command, REPLY_TIMEOUT)
+    }
+
+    /// Like [`Link::run`], with another time limit for each reply.
+    pub fn run_within(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        timeout: Duration,
+    ) -> Result<RawDocumentBuf, Error> {
+        let mut first_failure = None;
+        loop {
+            let outcome = self.send(database, command, timeout);
+            let is_retryable =
+                matches!(&outcome, Err(Error::Client(error)) if error.is_retryable());
+            if !is_retryable
+                || first_failure.get_or_insert_with(Instant::now).elapsed()
+                    >= self.pool.access.patience
+            {
+                return outcome;
+            }
+            self.pool.idle.lock().clear();
+            std::thread::sleep(RETRY_PAUSE);
+        }
     }
 
     /// Runs a command that must not be repeated.
@@ -107,7 +114,7 @@ impl Link<'_> {
         command: &RawDocument,
     ) -> Result<RawDocumentBuf, Error> {
         // A pooled connection may lead to a former primary.
-        let mut connection = self.pool.new_client().find_primary()?;
+        let mut connection = self.pool.connect()?;
         connection.set_reply_timeout(Duration::MAX)?;
         check_write(connection.run(database, command.to_owned())?)
     }
@@ -118,7 +125,11 @@ impl Link<'_> {
         database: &str,
         command: &RawDocument,
     ) -> Result<RawDocumentBuf, Error> {
-        self.with_client(&|client| client.write(database, command, None))
+        let session = rawdoc! { "id": bson::Binary::from(bson::Uuid::new()) };
+        self.run(
+            database,
+            &joined(command, &rawdoc! { "lsid": session, "txnNumber": 1_i64 }),
+        )
     }
 
     /// Returns the `hello` reply of the current primary, and records its members.
@@ -126,15 +137,15 @@ impl Link<'_> {
         let command = rawdoc! { "hello": 1 };
         let mut hello = self.run("admin", &command)?;
         if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
-            self.client = None;
+            self.connection = None;
             self.pool.idle.lock().clear();
             hello = self.run("admin", &command)?;
         }
-        let lists = ["hosts", "passives"]
-            .into_iter()
-            .flat_map(|it| hello.get_array(it));
-        let members = lists.flat_map(raw::members).filter_map(|it| it.as_str());
-        *self.pool.members.lock() = members.map(str::to_owned).collect();
+        if let Some(connection) = &self.connection {
+            self.pool
+                .topology
+                .learn(&self.pool.access, connection.address(), &hello);
+        }
         Ok(hello)
     }
 
@@ -182,24 +193,30 @@ impl Link<'_> {
             &rawdoc! { "getMore": id, "collection": collection },
             options,
         );
-        Batch::from_reply(&self.with_client(&|it| it.primary()?.run(database, command.clone()))?)
+        Batch::from_reply(&self.send(database, &command, REPLY_TIMEOUT)?)
     }
 
     pub fn close(&mut self, last: &Batch) {
         if let Some((id, database, collection)) = last.open_cursor() {
             let command = rawdoc! { "killCursors": collection, "cursors": [id] };
             // After a failure, the server expires the cursor.
-            let _ = self.with_client(&|it| it.primary()?.run(database, command.clone()));
+            let _ = self.send(database, &command, REPLY_TIMEOUT);
         }
     }
 
-    fn with_client(
+    fn send(
         &mut self,
-        send: &dyn Fn(&mut Client) -> Result<RawDocumentBuf, ClientError>,
+        database: &str,
+        command: &RawDocument,
+        timeout: Duration,
     ) -> Result<RawDocumentBuf, Error> {
-        let client = self.client.take().or_else(|| self.pool.idle.lock().pop());
-        let mut client = client.unwrap_or_else(|| self.pool.new_client());
-        let outcome = send(&mut client);
+        let idle = self
+            .connection
+            .take()
+            .or_else(|| self.pool.idle.lock().pop());
+        let mut connection = idle.map_or_else(|| self.pool.connect(), Ok)?;
+        connection.set_reply_timeout(timeout)?;
+        let outcome = connection.run(database, command.to_owned());
         // After any other error, a reply may still be on its way, or the login may have ended.
         if matches!(
             outcome,
@@ -209,7 +226,7 @@ impl Link<'_> {
                     ..
                 })
         ) {
-            self.client = Some(client);
+            self.connection = Some(connection);
         }
         check_write(outcome?)
     }
@@ -218,8 +235,8 @@ impl Link<'_> {
 impl Drop for Link<'_> {
     fn drop(&mut self) {
         let mut idle = self.pool.idle.lock();
-        if idle.len() < IDLE_CLIENTS_MAX {
-            idle.extend(self.client.take());
+        if idle.len() < IDLE_CONNECTIONS_MAX {
+            idle.extend(self.connection.take());
         }
     }
 }

@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use platform::{Entropy, OsEntropy};
 
 use crate::error::Error;
-use crate::link::{Members, Pool};
+use crate::link::Pool;
+use crate::topology::Topology;
 use crate::tree::LargeDocuments;
 
 /// A further login ends the session that has been idle longest.
@@ -26,7 +27,7 @@ pub(crate) struct Session {
 pub(crate) struct Sessions {
     uri: ConnectionString,
     patience: Duration,
-    members: Members,
+    topology: Arc<Topology>,
     large_documents: LargeDocuments,
     /// For requests without a token: the connection string's user, or no user.
     shared: Option<Arc<Session>>,
@@ -39,7 +40,7 @@ impl Sessions {
         let mut sessions = Sessions {
             uri,
             patience: access.patience,
-            members: Members::default(),
+            topology: Arc::default(),
             large_documents: LargeDocuments::default(),
             shared: None,
             by_token: Mutex::default(),
@@ -89,7 +90,7 @@ impl Sessions {
 
     fn create(&self, access: Access) -> Arc<Session> {
         Arc::new(Session {
-            pool: Pool::new(access, self.members.clone()),
+            pool: Pool::new(access, self.topology.clone()),
             large_documents: self.large_documents.for_new_owner(),
         })
     }

@@ -45,7 +45,7 @@ pub(super) fn kill(request: &mut Request<'_>) -> Reply {
     let id = parse_value("id", &arguments.id)?;
     let command = rawdoc! { "killOp": 1, "op": document::raw::owned(id.value()) };
     // The same id means another operation on another member, so this must not follow a failover.
-    let mut connection = request.session.pool.new_client().any_member()?;
+    let mut connection = request.session.pool.connect()?;
     if connection.hello()?.get_str("me").unwrap_or_default() != arguments.member {
         connection = request.session.pool.member(&arguments.member)?;
     }

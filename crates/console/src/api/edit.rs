@@ -98,6 +98,19 @@ pub(super) fn edited(
     Ok(result)
 }
 
+/// A bare integer that replaces a double or a long takes that type. `Int32(1)` changes the type.
+pub(super) fn in_type_of<'v>(
+    old: RawBsonRef<'_>,
+    new: RawBsonRef<'v>,
+    text: &str,
+) -> RawBsonRef<'v> {
+    match (old, text.trim().parse::<i32>()) {
+        (RawBsonRef::Double(_), Ok(number)) => RawBsonRef::Double(number.into()),
+        (RawBsonRef::Int64(_), Ok(number)) => RawBsonRef::Int64(number.into()),
+        _ => new,
+    }
+}
+
 fn splice(
     container: &RawDocument,
     path: &[usize],
@@ -141,7 +154,9 @@ fn compare_and_write(
     if tree::version(&current) != request.arguments.version {
         return Err(Error::Changed);
     }
+    let old = tree::value_at(&current, &request.arguments.path)?;
     let new = value
+        .map(|value| in_type_of(old, value, &request.arguments.text))
         .map(|value| edited(&current, &request.arguments.path, value))
         .transpose()?;
     let mut filter = id_filter(request)?;

@@ -51,10 +51,9 @@ pub(super) fn create(request: &mut Request<'_>) -> Reply {
     }
     let index = joined(&rawdoc! { "key": key }, &options);
     let command = rawdoc! { "createIndexes": request.collection, "indexes": [index] };
-    let client = request.session.pool.new_client();
-    client
-        .with_reply_timeout(Duration::MAX)
-        .run(request.database, &command)?;
+    request
+        .link
+        .run_within(request.database, &command, Duration::MAX)?;
     Ok(Value::Null)
 }
 

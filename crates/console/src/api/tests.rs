@@ -96,3 +96,11 @@ fn an_edit_cannot_change_the_id_or_be_an_update_operator() {
         );
     }
 }
+
+#[test]
+fn a_bare_integer_keeps_the_type_of_its_field() {
+    use RawBsonRef::{Double, Int32, Int64};
+    assert_eq!(edit::in_type_of(Double(5.0), Int32(6), "6"), Double(6.0));
+    assert_eq!(edit::in_type_of(Int64(5), Int32(6), "6"), Int64(6));
+    assert_eq!(edit::in_type_of(Int64(5), Int32(6), "Int32(6)"), Int32(6));
+}

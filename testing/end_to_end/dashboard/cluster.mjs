@@ -25,6 +25,7 @@ export async function until(what, ask) {
 }
 
 export class Cluster {
+  /** @param {string} executable @param {number} size @param {{flags?: string[], firstPort?: number}} [options] */
   constructor(executable, size, { flags = [], firstPort = BASE_PORT } = {}) {
     this.executable = executable;
     this.flags = flags;

@@ -9,12 +9,8 @@ target=${CARGO_TARGET_DIR:-$root/target}
 work=$target/drivers/dashboard
 mkdir -p "$work"
 
-find_browser() { command -v chromium || command -v google-chrome; }
-if ! find_browser >/dev/null && [ "$(id -u)" = 0 ]; then
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends chromium >/dev/null
-fi
-browser=$(find_browser) || { echo "the dashboard's test needs chromium or google-chrome on PATH" >&2; exit 1; }
+# shellcheck source=testing/end_to_end/dashboard/browser.sh
+. "$here/browser.sh"
 npm install --silent --no-audit --no-fund --prefix "$work" playwright-core@1 mongodb@7 >/dev/null
 cp "$here"/*.mjs "$here/top.py" "$work"
 CSTORE=${CSTORE:-$target/release/cstore} node "$work/dashboard.mjs" "$browser"

@@ -1,0 +1,196 @@
+// @ts-check
+// Scenarios about indexes, operations, access and failover.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import path from 'node:path';
+import { until } from './cluster.mjs';
+import { PASSWORD } from './page.mjs';
+
+/** @typedef {import('./main.mjs').Setup} Setup */
+
+/** @param {Setup} setup */
+export async function advisedIndex({ ui, shop }) {
+  const query = () => shop.collection('orders').find({ customer: 'customer7' }).sort({ placed: -1 });
+  const examined = async () => (await query().explain('executionStats')).executionStats.totalDocsExamined;
+  const row = 'tr:has-text("customer")';
+  const lastTime = () => ui.page.locator(`${row} td`).nth(4).textContent();
+  for (let run = 0; run < 20; run += 1) await query().toArray();
+  // Other queries, among which the page must point out the slow one.
+  await shop.collection('orders').aggregate([{ $group: { _id: '$status', orders: { $sum: 1 } } }]).toArray();
+  await shop.collection('orders').createIndex({ number: 1 });
+  for (let number = 0; number < 30; number += 1) {
+    await shop.collection('orders').findOne({ number });
+    await shop.collection('products').countDocuments({ sku: `A-${number}` });
+  }
+  assert.equal(await examined(), 20_000);
+  await ui.open('queries');
+  await ui.shows(/COLLSCAN.*advised/, row);
+  await ui.picture('queries');
+  const before = await lastTime();
+  await ui.press('Build index', '.suggested:has-text("customer")');
+  await ui.shows('Built the index', '.toasts');
+  await query().toArray();
+  await ui.press('Refresh');
+  await ui.shows('IXSCAN', row);
+  assert.equal(await examined(), 10);
+  console.log(`the advised index took the query from ${before} to ${await lastTime()}`);
+
+  await shop.command({ collMod: 'orders', index: { keyPattern: { customer: 1, placed: -1 }, hidden: true } });
+  await query().toArray();
+  await ui.press('Refresh');
+  await ui.press('Unhide index');
+  await ui.page.locator('.suggested:has-text("customer")').waitFor({ state: 'detached' });
+  assert.equal(await examined(), 10);
+}
+
+/** @param {Setup} setup */
+export async function indexes({ ui, shop }) {
+  await shop.collection('products').createIndex({ name: 1 });
+  await ui.open('indexes', 'products');
+  await ui.press('New index');
+  await ui.submit({ Key: '{ missing: 1 }', Options: '{ unique: true }' }, 'E11000');
+  await ui.submit({ Key: '{ name: 1, "0": -1 }' });
+  await ui.shows('name_1_0_-1', 'td');
+  await ui.press('New search index');
+  await ui.submit();
+  await ui.shows('ready', 'td');
+  await ui.settle();
+  await ui.picture('indexes');
+  await ui.press('Drop', 'tr:has-text("mappings")');
+  await ui.submit();
+  await ui.shows('No full-text');
+  await ui.press('Drop', '.advice:has-text("redundant")');
+  await ui.submit();
+  assert.equal(await shop.collection('products').indexExists('name_1'), false);
+}
+
+/** @param {Setup} setup */
+export async function operations({ ui, shop }) {
+  const waiting = longOperation(shop);
+  await ui.open('operations');
+  await ui.shows('getMore', 'td');
+  await ui.picture('operations');
+  await ui.press('Kill', 'tr:has-text("getMore")');
+  await ui.submit();
+  assert.equal((await waiting).codeName, 'Interrupted');
+}
+
+/** @param {Setup} setup */
+export async function users({ ui }) {
+  await ui.open('users');
+  await ui.press('New user');
+  await ui.submit({ Name: 'bob', Password: PASSWORD, Roles: '[{ role: "read", db: "shop" }]' });
+  await ui.press('Edit', 'tr:has-text("bob")');
+  await ui.retype('"read"', '"readWrite"');
+  await ui.submit();
+  await ui.shows('readWrite@shop', 'td');
+  await ui.settle();
+  await ui.picture('users');
+  await ui.press('clusterMonitor');
+  await ui.shows('serverStatus', 'dialog');
+  await ui.page.keyboard.press('Escape');
+  // The session ends during an action, which continues after a new login.
+  await ui.call('logOut', {});
+  const pending = ui.call('users', { database: 'admin' });
+  await ui.logIn('ann');
+  assert.equal((await pending).length, 3);
+  await ui.press('Delete', 'tr:has-text("bob")');
+  await ui.submit({ Type: 'bob' });
+  assert.equal((await ui.call('users', { database: 'admin' })).length, 2);
+}
+
+/** @param {Setup} setup */
+export async function readOnly({ ui, shop, cluster, start, visit }) {
+  const hash = async () => (await shop.command({ dbHash: 1 })).md5;
+  const before = await hash();
+  const reader = await visit(ui.url);
+  await reader.logIn('reader');
+  await reader.open('queries');
+  await reader.shows('not authorized', '.error');
+  await reader.open('documents', 'products');
+  await reader.press('Edit');
+  await reader.retype('Kettle', 'Pot');
+  await reader.submit({}, 'not authorized');
+  await reader.picture('refused');
+  await reader.press('Cancel', 'dialog');
+
+  const certificate = path.join(cluster.directory, 'console.pem');
+  const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout -';
+  writeFileSync(certificate, execFileSync('openssl', request.split(' '), { stdio: 'pipe' }));
+  const restricted = await visit(await start('console', cluster.uri, '--listen', '127.0.0.1:0', '--read-only',
+    '--tls-certificate-key-file', certificate, '--allow-host', 'localhost'));
+  assert.match(restricted.url, /^https:/);
+  await restricted.logIn('ann');
+  await restricted.open('documents', 'products');
+  assert.equal(await restricted.page.getByRole('button', { name: /Insert|Edit|Delete/ }).count(), 0);
+
+  const [{ id, version }] = (await reader.call('page', { collection: 'products' })).documents;
+  const waiting = longOperation(shop);
+  const running = () => shop.admin().command({ currentOp: 1, 'command.collection': 'orders' });
+  const { host, opid } = await until('the operation runs', async () => (await running()).inprog[0]);
+  const account = { database: 'admin', name: 'ann', password: 'other', roles: '[]' };
+  /** @type {[string, object?][]} */
+  const changes = [
+    ['insert', { text: '{}' }], ['insert', { text: '[{}, {}]' }], ['update', { id, version, path: [1], text: '1' }], ['delete', { id, version }],
+    ['createCollection', { collection: 'other' }], ['dropCollection'], ['dropDatabase'],
+    ['createIndex', { key: '{ a: 1 }' }], ['unhideIndex', { name: 'a_1' }], ['dropIndex', { name: 'a_1' }],
+    ['createSearchIndex', { text: '{ definition: { mappings: { dynamic: true } } }' }], ['dropSearchIndex', { name: 'default' }],
+    ['writePipeline', { stages: ['{ $out: "other" }'] }], ['writePipeline', { stages: ['{ $merge: "other" }'] }],
+    ['createUser', { ...account, name: 'other' }], ['updateUser', account], ['dropUser', account],
+    ['killOperation', { member: host, id: String(opid) }],
+  ];
+  for (const [name, body] of changes) {
+    for (const page of [reader, restricted]) {
+      const reply = await page.call(name, { collection: 'products', ...body });
+      assert.equal(reply?.status, 403, `${name}: ${JSON.stringify(reply)}`);
+    }
+  }
+  assert.equal(await hash(), before);
+  await Promise.all([waiting, shop.admin().command({ killOp: 1, op: opid })]);
+  await reader.press('Log out', 'aside');
+  await reader.shows('Log in', 'dialog');
+}
+
+/** @param {Setup} setup */
+export async function devWithTakenPort({ cluster, start, visit }) {
+  const base = Number(cluster.members[0].client.split(':')[1]) + 50;
+  const taken = createServer().listen(base + 2000, '127.0.0.1').unref();
+  await once(taken, 'listening');
+  const ui = await visit(await start('dev', '--nodes', '1', '--base-port', String(base), '--data-dir', path.join(cluster.directory, 'dev')));
+  await ui.shows(`Primary 127.0.0.1:${base}`, 'aside');
+  await ui.picture('dev');
+}
+
+/** @param {Setup} setup */
+export async function failover({ ui, shop, cluster, visit }) {
+  const products = shop.collection('products');
+  await ui.open('documents', 'products');
+  await ui.press('Edit');
+  await ui.retype('Kettle', 'Steel kettle');
+  const watcher = await visit(ui.url);
+  await watcher.logIn('reader');
+  await watcher.open('changes', 'products');
+  await watcher.shows('live', '.badge');
+  await products.insertOne({ name: 'Tray' });
+  const { primary } = await shop.command({ hello: 1 });
+  await cluster.kill(cluster.members.find((member) => member.client === primary));
+  await ui.submit();
+  await products.updateOne({ name: 'Steel kettle' }, { $set: { stock: 4 } });
+  await products.deleteOne({ name: 'Tray' });
+  await watcher.shows('delete', '.events');
+  assert.deepEqual(await watcher.page.locator('.events .badge').allTextContents(), ['delete', 'update', 'replace', 'insert']);
+  await watcher.page.locator('.events summary').nth(1).click();
+  await watcher.picture('changes');
+  await ui.open('operations');
+  await ui.shows('A member is missing');
+  await (await visit(ui.url)).logIn('reader');
+}
+
+/** Runs until it is killed, and returns its error. @param {import('mongodb').Db} shop */
+async function longOperation(shop) {
+  const stream = await shop.command({ aggregate: 'orders', pipeline: [{ $changeStream: {} }], cursor: {} }, { promoteLongs: false });
+  return shop.command({ getMore: stream.cursor.id, collection: 'orders', maxTimeMS: 120_000 }).catch((error) => error);
+}

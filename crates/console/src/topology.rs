@@ -89,7 +89,7 @@ impl Topology {
             .into_iter()
             .flat_map(|it| hello.get_array(it));
         let listed = lists.flat_map(raw::members).filter_map(|it| it.as_str());
-        let is_direct = access.hosts.is_empty();
+        let is_direct = access.reads.is_direct;
         let usable = listed.filter(|it| !is_direct && (is_local || loopback_port(it).is_none()));
         *self.name.lock() = Some(name.to_owned());
         *self.members.lock() = usable.map(str::to_owned).collect();

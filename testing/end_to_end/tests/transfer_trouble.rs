@@ -219,6 +219,19 @@ async fn a_restore_neither_drops_nor_skips_data_unasked() {
         assert_eq!(count().await, 1, "{rest}");
     }
 
+    for source in ["dump", "dump/shop", "--archive=a"] {
+        assert!(
+            run(
+                &format!("mongorestore --drop --uri mongodb://{host}/other {source}"),
+                1
+            )
+            .contains("ambiguous")
+        );
+    }
+    assert!(run("mongodump -d shop -c c -q {} --gzip", 1).contains("supersede"));
+    run("mongodump", 0);
+    assert!(!scratch.path().join("dump/oplog.bson").exists());
+
     let unique = r#"{"indexes": [{"key": {"a": 1}, "name": "a", "unique": true}]}"#;
     std::fs::write(scratch.path().join("dump/shop/c.metadata.json"), unique).expect("writable");
     for line in ["mongorestore -d copy dump/shop", "mongorestore --drop"] {

@@ -81,5 +81,16 @@ fn ask_members(
             Err(error) => json!({ "member": member, "rows": [], "error": error.to_string() }),
         });
     }
+    let listed = ["hosts", "passives"]
+        .into_iter()
+        .flat_map(|it| hello.get_array(it));
+    for member in listed
+        .flat_map(document::raw::members)
+        .filter_map(|it| it.as_str())
+    {
+        if members.iter().all(|it| it["member"] != member) {
+            members.push(json!({ "member": member, "rows": [], "error": "it is beyond a direct connection or a tunnel" }));
+        }
+    }
     Ok(json!({ "members": members }))
 }

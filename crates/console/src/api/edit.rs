@@ -104,9 +104,11 @@ pub(super) fn in_type_of<'v>(
     new: RawBsonRef<'v>,
     text: &str,
 ) -> RawBsonRef<'v> {
-    match (old, text.trim().parse::<i32>()) {
-        (RawBsonRef::Double(_), Ok(number)) => RawBsonRef::Double(number.into()),
-        (RawBsonRef::Int64(_), Ok(number)) => RawBsonRef::Int64(number.into()),
+    match (old, text.trim().parse::<i64>()) {
+        (RawBsonRef::Double(_), Ok(number)) if number.unsigned_abs() <= 1 << 53 => {
+            RawBsonRef::Double(number as f64)
+        }
+        (RawBsonRef::Int64(_), Ok(number)) => RawBsonRef::Int64(number),
         _ => new,
     }
 }

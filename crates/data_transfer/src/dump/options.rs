@@ -117,6 +117,10 @@ impl DumpOptions {
             && !self.views_as_collections
     }
 
+    pub(crate) fn has_query(&self) -> bool {
+        self.query.is_some() || self.query_file.is_some()
+    }
+
     /// The selected database; `None` for all.
     pub(crate) fn database(&self) -> Result<Option<String>, TransferError> {
         let database = self.db.clone();

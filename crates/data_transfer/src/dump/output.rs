@@ -131,7 +131,7 @@ impl Folder {
     ) -> Result<Folder, TransferError> {
         let may_overwrite = args.overwrite || args.mongo_tool;
         let mut folder = Folder {
-            staging: Staging::begin(&args.out, may_overwrite, args.has_whole_databases())?,
+            staging: Staging::begin(args, may_overwrite)?,
             last_files: Vec::new(),
             gzip: args.gzip,
             files: Vec::new(),

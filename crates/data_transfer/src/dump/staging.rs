@@ -23,6 +23,9 @@ pub(super) struct Staging {
     may_overwrite: bool,
     /// Whether this dump repairs a directory that a killed one has left mixed.
     has_whole_databases: bool,
+    has_query: bool,
+    /// Whether an earlier dump's oplog would otherwise be replayed over this one.
+    removes_oplog: bool,
     claim: NamedTempFile,
     /// The file names of each database; the empty name stands for the top level.
     files: BTreeMap<String, BTreeSet<String>>,
@@ -31,11 +34,8 @@ pub(super) struct Staging {
 }
 
 impl Staging {
-    pub fn begin(
-        target: &Path,
-        may_overwrite: bool,
-        has_whole_databases: bool,
-    ) -> Result<Staging, TransferError> {
+    pub fn begin(args: &super::DumpOptions, may_overwrite: bool) -> Result<Staging, TransferError> {
+        let target: &Path = &args.out;
         if target.is_file() || !may_overwrite && has_files(target, 2) {
             let other = if target.is_file() {
                 ""
@@ -58,7 +58,9 @@ impl Staging {
             target: target.to_owned(),
             is_new,
             may_overwrite,
-            has_whole_databases,
+            has_whole_databases: args.has_whole_databases(),
+            has_query: args.has_query(),
+            removes_oplog: !args.oplog && args.database()?.is_none(),
             claim: claim.map_err(at(base))?,
             files: BTreeMap::new(),
             created: Vec::new(),
@@ -73,6 +75,16 @@ impl Staging {
                 self.created.push(last.clone());
             }
             fs::create_dir_all(&directory).map_err(at(&last))?;
+        }
+        let twin = last.join(
+            name.strip_suffix(".gz")
+                .map_or_else(|| format!("{name}.gz"), str::to_owned),
+        );
+        if self.has_query && twin.exists() {
+            return Err(TransferError::file(
+                &twin,
+                "a dump with a query would supersede this file; remove it, or choose another --out",
+            ));
         }
         let (path, last) = (directory.join(&name), last.join(&name));
         self.files
@@ -132,6 +144,9 @@ impl Staging {
         });
         // On a full disk, for example, the previous dump is still whole.
         marked.inspect_err(|_| unmarked.iter().for_each(|it| drop(unmark(it))))?;
+        if self.removes_oplog {
+            remove_if_present(&self.target.join("oplog.bson"))?;
+        }
         sync(&self.target)?;
         for ((database, names), last) in self.files.iter().zip(&directories) {
             let staged = self.directory(database);

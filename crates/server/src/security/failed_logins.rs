@@ -1,6 +1,6 @@
 //! Failed logins: their count, their lines in the server log, and the delay of their replies.
 //!
-//! Only time ends an address's delay. A successful login does not, because any account at that
+//! A successful login does not end an address's delay, because any account at that
 //! address would then lift the delay for guesses at all the others.
 
 use std::collections::{HashMap, VecDeque};
@@ -33,7 +33,7 @@ pub(crate) struct FailedLogins {
     /// Each address's recent failures, and the time of the last.
     recent: Mutex<HashMap<IpAddr, (u32, Instant)>>,
     /// The latest failures whose user does not exist in the database that they named.
-    misdirected: Mutex<VecDeque<(IpAddr, String)>>,
+    misdirected: Mutex<VecDeque<(IpAddr, String, Instant)>>,
     lines: Mutex<Lines>,
 }
 
@@ -75,13 +75,17 @@ impl FailedLogins {
         latest.push_front((
             address,
             user[..user.floor_char_boundary(NAME_BYTES_MAX)].to_owned(),
+            Instant::now(),
         ));
     }
 
     /// Cancels such a failure once the same name has logged in, for tools that try several databases.
     pub(super) fn forgive_misdirected(&self, address: IpAddr, user: &str) {
         let mut latest = self.misdirected.lock();
-        if let Some(at) = latest.iter().position(|it| it.0 == address && it.1 == user) {
+        if let Some(at) = latest
+            .iter()
+            .position(|it| it.0 == address && it.1 == user && it.2.elapsed() < 2 * PENALTY_MAX)
+        {
             latest.remove(at);
             self.recent
                 .lock()

@@ -284,7 +284,8 @@ mod tests {
     #[test]
     fn no_value_reaches_a_shape_or_its_hash() {
         let command = |text: &str, number: i32| {
-            let object = RawDocumentBuf::try_from(&bson::doc! { &text[1..]: number }).unwrap();
+            let object =
+                RawDocumentBuf::try_from(&bson::doc! { &text[1..]: number }).expect("valid");
             let filter = rawdoc! {
                 "a": text, "b": object.clone(), "c": { "$in": [text, number], "$not": { "$eq": object.clone() } },
                 "$or": [{ "d": { "$elemMatch": { "$gt": text } } }, { "e": { "$ref": text, "$id": number } }],
@@ -303,7 +304,13 @@ mod tests {
         let [one, other] = [command("$secret", 1), command("$private", 3)];
         assert_eq!(query(&one).shape(), query(&other).shape());
         assert_eq!(query(&one).hash(), query(&other).hash());
-        assert!(query(&one).shape().get("truncated").unwrap().is_none());
+        assert!(
+            query(&one)
+                .shape()
+                .get("truncated")
+                .expect("valid")
+                .is_none()
+        );
     }
 
     #[test]
@@ -328,6 +335,6 @@ mod tests {
     fn a_large_query_has_a_small_shape() {
         let branches = RawArrayBuf::from_iter((0..10_000).map(|it| rawdoc! { "a": it }));
         let shape = query(&rawdoc! { "filter": { "$or": branches } }).shape();
-        assert!(shape.as_bytes().len() < BYTES_MAX && shape.get_bool("truncated").unwrap());
+        assert!(shape.as_bytes().len() < BYTES_MAX && shape.get_bool("truncated").expect("valid"));
     }
 }

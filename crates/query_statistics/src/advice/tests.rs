@@ -20,7 +20,7 @@ fn state(count: i32, specs: &[RawDocumentBuf]) -> Snapshot {
             &specs,
             &Interrupt::never(),
         )
-        .unwrap()
+        .expect("valid")
 }
 
 fn advise(state: &Snapshot, queries: &[RawDocumentBuf]) -> Vec<NewIndex> {
@@ -38,7 +38,9 @@ fn advise(state: &Snapshot, queries: &[RawDocumentBuf]) -> Vec<NewIndex> {
         context: &Context::at(0, 1),
         interrupt: &Interrupt::never(),
     };
-    advisor.new_indexes(examples.collect(), &|_| true).unwrap()
+    advisor
+        .new_indexes(examples.collect(), &|_| true)
+        .expect("valid")
 }
 
 fn keys(advice: &[NewIndex]) -> String {
@@ -117,7 +119,9 @@ fn only_a_plain_prefix_of_a_complete_index_is_redundant() {
         rawdoc! { "key": { "created": 1, "tags": 1 }, "name": "multikey" },
     ];
     let state = state(5, &specs);
-    let collection = state.collection(&Namespace::new("shop", "orders")).unwrap();
+    let collection = state
+        .collection(&Namespace::new("shop", "orders"))
+        .expect("valid");
     let redundant = collection
         .indexes
         .iter()

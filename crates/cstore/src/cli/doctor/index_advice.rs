@@ -138,7 +138,7 @@ mod tests {
         let after = |days: i64| describe("unused", "d", &row, DateTime::from_millis(days * DAY_MS));
         assert!(after(6).is_none());
         assert_eq!(
-            after(7).unwrap().remedy,
+            after(7).expect("valid").remedy,
             r#"db.getSiblingDB("d").getCollection("c\")\u001b").hideIndex("n")"#
         );
     }

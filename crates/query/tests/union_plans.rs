@@ -200,15 +200,12 @@ fn redundant_branches_are_not_read() {
     assert_eq!(work(&database, &not_implied, &[])[0], 20);
     let contained = doc! { "$or": [{ "k": 3 }, { "n": 0 }, { "k": 3, "c": 7 }] };
     assert_eq!(work(&database, &contained, &[]), [251, 251, 251]);
-    let half = |rest: i32| doc! { "n": { "$lt": 10, "$mod": [2, rest] } };
-    assert_eq!(
-        work(
-            &database,
-            &doc! { "$or": [half(0), half(1), { "k": 9 }] },
-            &[]
-        ),
-        [10, 20, 10]
-    );
+    // A selective `$mod` is tested on keys, so neither of its branches contains the other.
+    for (divisor, expected) in [(2, [10, 10, 10]), (10, [2, 20, 2])] {
+        let part = |rest: i32| doc! { "n": { "$lt": 10, "$mod": [divisor, rest] } };
+        let filter = doc! { "$or": [part(0), part(1), { "k": 9 }] };
+        assert_eq!(work(&database, &filter, &[]), expected);
+    }
 }
 
 #[test]

@@ -273,6 +273,7 @@ async fn hits_are_charged_and_paged_while_the_query_memory_is_in_use() {
 async fn binary_quantization_takes_effect_first_once_memory_is_short() {
     const INT8_BYTES: i64 = 512 * 1_024;
     let server = TestServer::start_with(|it| it.search_memory_bytes = 1_200_000).await;
+    server.server.database.start_background_tasks();
     let client = &mut server.connect().await;
     let row = |id: i32| doc! { "v": Vec::from_iter((1..=1_024).map(|at| id * at * 31 % 1_009)) };
     succeed(

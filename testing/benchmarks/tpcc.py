@@ -22,6 +22,8 @@ import pymongo, runpy
 pymongo.collection.Collection.insert = lambda collection, documents: collection.insert_many(list(documents))
 runpy.run_path("tpcc.py", run_name="__main__")
 """
+# Every run would otherwise create its own indexes again.
+NO_INDEXES = "import pymongo; pymongo.collection.Collection.create_index = lambda *_, **__: None"
 
 
 def measure(program: Path, args: argparse.Namespace, is_advised: bool = False) -> tuple[int, float]:
@@ -32,7 +34,8 @@ def measure(program: Path, args: argparse.Namespace, is_advised: bool = False) -
         Path(directory, "config").write_text(f"[mongodb]\nuri = mongodb://{hosts}\nwrite_concern = majority\n")
 
         def run(*flags: str) -> str:
-            command = [sys.executable, "-c", LAUNCHER, f"--config={Path(directory).resolve()}/config", *flags, "mongodb"]
+            launcher = NO_INDEXES + LAUNCHER if is_advised else LAUNCHER
+            command = [sys.executable, "-c", launcher, f"--config={Path(directory).resolve()}/config", *flags, "mongodb"]
             command += [f"--warehouses={args.warehouses}", f"--scalefactor={args.scale_down}"]
             # It finds its drivers relative to the working directory.
             done = subprocess.run(command, cwd=args.checkout / "pytpcc", text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
@@ -47,8 +50,6 @@ def measure(program: Path, args: argparse.Namespace, is_advised: bool = False) -
             run("--no-execute", "--clients=2")
             if is_advised:
                 db = stack.enter_context(MongoClient[Any](hosts)).tpcc
-                for name in db.list_collection_names():
-                    db[name].drop_indexes()
                 run("--no-load", "--clients=1", f"--duration={args.seconds}")
                 for index in db.command("cstoreIndexAdvice")["create"]:
                     print(index["collection"], db[index["collection"]].create_index(index["key"]))

@@ -229,7 +229,7 @@ async fn a_restore_neither_drops_nor_skips_data_unasked() {
         );
     }
     assert!(run("mongodump -d shop -c c -q {} --gzip", 1).contains("supersede"));
-    run("mongodump", 0);
+    run("mongodump -o dump", 0);
     assert!(!scratch.path().join("dump/oplog.bson").exists());
 
     let unique = r#"{"indexes": [{"key": {"a": 1}, "name": "a", "unique": true}]}"#;

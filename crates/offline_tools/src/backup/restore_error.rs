@@ -22,7 +22,7 @@ pub enum RestoreError {
     /// The checkpoint is corrupt, or its tables could not be written.
     #[error(transparent)]
     Checkpoint(#[from] ReceiveError),
-    /// The source of a [`Base`] or a [`Replay`] has failed.
+    /// The source of a base backup or of the WAL to replay has failed.
     #[error(transparent)]
     Source(Box<dyn std::error::Error + Send + Sync>),
     /// The data directory is not empty.

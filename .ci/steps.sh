@@ -1,23 +1,9 @@
 # shellcheck shell=bash
 # Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
-target=${CARGO_TARGET_DIR:-$PWD/target}
+. testing/test_support/harness.sh
 
 # Nothing is debugged in CI, and line tables slow the build.
 [ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
-
-# Usage: require PROGRAM DEBIAN_PACKAGE
-require() {
-    if ! command -v "$1" >/dev/null && [ "$(id -u)" = 0 ]; then
-        apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" >/dev/null
-    fi
-}
-
-# Provides the S3 server of the backup tests and tutorials, as $MINIO and on PATH.
-require_minio() {
-    export MINIO=$target/minio/bin/minio PATH=$PATH:$target/minio/bin
-    [ -x "$MINIO" ] ||
-        micromamba create --yes --quiet --prefix "$target/minio" --channel conda-forge minio-server=2025.01.20.14.49.07 >/dev/null
-}
 
 # Runs a range of seeds on each CPU, and prints the last line of each: the totals, or the finding.
 # Usage: simulate PROGRAM FIRST_SEED SEEDS

@@ -79,9 +79,8 @@ def train(program: Path, port: int, directory: Path) -> list[Path]:
             subprocess.run([program, *command], stdout=sys.stderr, check=True)
         # A process writes its profile only when it exits normally.
         for member in cluster.members:
-            member.terminate()
-            if member.wait() != 0:
-                sys.exit(f"a member exited with code {member.returncode}")
+            if code := member.stop():
+                sys.exit(f"a member exited with code {code}")
         return [directory / f"{member.pid}.profraw" for member in cluster.members]
 
 

@@ -43,7 +43,7 @@ jobs:
           path: |
             /var/cache/collection-store
             /usr/local/cargo/registry
-          key: checks-${{ hashFiles('.github/workflows/pull_request.yml', 'Cargo.lock', 'Cargo.toml', '.ci/steps.sh', 'testing/end_to_end/**/*.sh') }}
+          key: checks-${{ hashFiles('.github/workflows/pull_request.yml', 'Cargo.lock', 'Cargo.toml', '.ci/steps.sh', 'testing/**/*.sh') }}
       - run: bash .ci/run
       # The next run rebuilds the workspace's own crates anyway.
       - run: cargo clean --workspace

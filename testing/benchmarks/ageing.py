@@ -8,7 +8,6 @@ turns at one round of every workload.
 import argparse
 import random
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -23,6 +22,8 @@ from gridfs import GridFSBucket
 from matplotlib import pyplot
 from pymongo import MongoClient
 from pymongo.database import Database
+
+import harness
 
 MIB = 1 << 20
 POINTS = 60
@@ -111,7 +112,7 @@ WORKLOADS: dict[Workload, int] = {
 class System:
     name: str
     directory: Path
-    process: subprocess.Popen[bytes]
+    process: harness.Server
     client: MongoClient[Any]
     steps: list[Iterator[object]] = field(default_factory=list)
     latencies: list[float] = field(default_factory=list)
@@ -149,21 +150,14 @@ class System:
         self.latencies.clear()
 
 
-def start(stack: ExitStack, name: str, program: Path, port: int, directory: Path) -> System:
-    directory.mkdir()
-    is_mongod = program.name == "mongod"
-    flags = f"--port {port} --bind_ip 127.0.0.1 --replSet rs --dbpath" if is_mongod else f"serve --listen 127.0.0.1:{port} --data-dir"
-    process = subprocess.Popen([program, *flags.split(), directory], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    stack.callback(process.wait)
-    stack.callback(process.kill)
-    uri = f"mongodb://127.0.0.1:{port}/?directConnection=true&w=majority"
-    # A connection from before replSetInitiate does not support sessions.
-    with MongoClient[Any](uri) as client:
-        if is_mongod:
-            client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": f"127.0.0.1:{port}"}]})
-        while not client.admin.command("hello")["isWritablePrimary"]:
-            time.sleep(0.05)
-    return System(name, directory, process, stack.enter_context(MongoClient(uri)))
+def start(stack: ExitStack, name: str, program: Path, directory: Path) -> System:
+    if program.name == "mongod":
+        server = stack.enter_context(harness.mongod(program, directory))
+        harness.initiate(server)
+    else:
+        server = stack.enter_context(harness.cstore(program, directory))
+    server.wait_until()
+    return System(name, directory, server, stack.enter_context(server.client(w="majority")))
 
 
 def plot(systems: list[System], minutes: list[float], path: Path) -> None:
@@ -228,12 +222,11 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=1, help="rounds per second")
     parser.add_argument("--only", choices=[it.__name__ for it in WORKLOADS])
     parser.add_argument("--plot", type=Path, default=Path("target/ageing.svg"))
-    parser.add_argument("--port", type=int, default=27450, help="the first of three client ports")
     parser.add_argument("--work-dir", type=Path, default=Path("target"))
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=args.work_dir) as directory, ExitStack() as stack:
         programs = {"cstore": args.cstore, "MongoDB": args.mongod}
-        systems = [start(stack, name, programs[name], args.port + n, Path(directory, name)) for n, name in enumerate(programs)]
+        systems = [start(stack, name, programs[name], Path(directory, name)) for name in programs]
         for system in systems:
             system.load(args.only)
         began, minutes, rounds = time.monotonic(), [], int(args.minutes * 60 * args.rate)
@@ -249,7 +242,7 @@ def main() -> None:
         report(systems)
         show_tables(systems[0], "under load")
         if not args.only:
-            fresh = start(stack, "fresh", args.cstore, args.port + 2, Path(directory, "fresh"))
+            fresh = start(stack, "fresh", args.cstore, Path(directory, "fresh"))
             fresh.load(None)
             report_against_fresh(systems[0], fresh)
         report_idle_tables(systems[0])

@@ -18,28 +18,24 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
 
-Client = MongoClient[dict[str, Any]]
+from harness import Client, Server, cstore, wait_for
+
 COMPLETED = re.compile(r"backup \S+-(\d+)-member\d+ completed in ([\d.]+) s .*: (\d+) bytes, of which (\d+) were")
 BACKUP_INTERVAL = "15s"
 
 
 def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 600
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError("see the logs in the work directory")
-        time.sleep(0.1)
+    wait_for("a backup; see the logs in the work directory", condition, 600, poll_seconds=0.1)
 
 
 class Lab:
     def __init__(self, program: Path, directory: Path, port: int) -> None:
         self.program, self.directory, self.port = program, directory, port
-        self.members: list[subprocess.Popen[bytes]] = []
+        self.members: list[Server] = []
         secret = secrets.token_hex(16)
         (directory / "minio/backups").mkdir(parents=True)
         (directory / "key").write_text(secrets.token_hex(32))
@@ -52,12 +48,8 @@ class Lab:
             "HOME": str(directory),
             "PATH": os.environ["PATH"],
         }
-        minio = os.environ.get("MINIO", "minio")
-        self.minio = self.spawn("minio", [minio, "server", str(directory / "minio"), "--address", f"127.0.0.1:{port + 9}"])
-
-    def spawn(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
-        with open(self.directory / f"{name}.log", "w") as log:
-            return subprocess.Popen(command, stdout=log, stderr=log, env=self.environment)
+        minio = [os.environ.get("MINIO", "minio"), "server", str(directory / "minio"), "--address", f"127.0.0.1:{port + 9}"]
+        self.minio = Server(minio, directory / "minio.log", env=self.environment)
 
     def cstore(self, *arguments: str) -> float:
         """Runs a command, and returns its seconds."""
@@ -67,20 +59,18 @@ class Lab:
 
     def start(self, count: int, *flags: str) -> Client:
         for member in range(count):
-            client, peer, admin = (f"127.0.0.1:{self.port + member + 3 * kind}" for kind in range(3))
-            command = [str(self.program), "serve", "--data-dir", str(self.directory / f"data{member}"), "--listen", client]
-            command += ["--peer-listen", peer, "--admin-listen", admin, "--memory", "2048", *flags]
-            self.members.append(self.spawn(f"member{member}", command + ["--join", f"127.0.0.1:{self.port + 3}"] * bool(member)))
-            self.cstore("health", "--admin", admin, "--wait", "120")
+            data, port, first = self.directory / f"data{member}", self.port + 3 * member, next(iter(self.members), None)
+            self.members.append(cstore(self.program, data, "--memory=2048", *flags, port=port, join=first, env=self.environment))
+            self.cstore("health", "--admin", f"127.0.0.1:{port + 2}", "--wait", "120")
         return MongoClient(f"mongodb://127.0.0.1:{self.port}/?replicaSet=cstore", serverSelectionTimeoutMS=3_000)
 
     def destroy(self) -> None:
         """Kills all members at once, and deletes their data."""
         for member in self.members:
-            member.kill()
+            member.send(signal.SIGKILL)
         while self.members:
-            self.members.pop().wait()
-        for data in self.directory.glob("data*"):
+            self.members.pop().kill()
+        for data in self.directory.glob("data?"):
             shutil.rmtree(data)
 
     def restore(self, source: str, *flags: str) -> float:
@@ -88,7 +78,7 @@ class Lab:
 
     def backups(self) -> list[tuple[int, float, int, int]]:
         """The index, seconds, size and uploaded bytes of every backup, from the members' logs."""
-        text = "".join(log.read_text() for log in self.directory.glob("member*.log"))
+        text = "".join(log.read_text() for log in self.directory.glob("data?.log"))
         return sorted((int(index), float(took), int(size), int(new)) for index, took, size, new in COMPLETED.findall(text))
 
     def back_up(self, client: Client) -> tuple[int, int]:
@@ -167,11 +157,11 @@ def measure_disaster(lab: Lab, number: int) -> None:
     with writing(client) as acknowledged:
         p99 = []
         for state in (signal.SIGCONT, signal.SIGSTOP):
-            lab.minio.send_signal(state)
+            lab.minio.send(state)
             first = len(acknowledged)
             time.sleep(20)
             p99.append(1_000 * statistics.quantiles((end - start for start, end in acknowledged[first:]), n=100)[-1])
-        lab.minio.send_signal(signal.SIGCONT)
+        lab.minio.send(signal.SIGCONT)
         time.sleep(random.uniform(15, 25))
         lab.destroy()
     client.close()
@@ -205,7 +195,6 @@ def main() -> None:
     finally:
         lab.destroy()
         lab.minio.kill()
-        lab.minio.wait()
     shutil.rmtree(arguments.work_dir)
 
 

@@ -8,6 +8,7 @@ open, and while a thousand clients watch the collection.
 Each case has a cluster of its own, three members with the same settings, so that all have as much data when they are
 measured. They take turns, and all others are stopped meanwhile (SIGSTOP). Ratios are taken within each round, and their
 median is told. Processor time is that of all members together, as `cstore bench` tells it: the load's does not show.
+Needs `pymongo`.
 """
 
 import argparse
@@ -18,8 +19,9 @@ import signal
 import statistics
 import subprocess
 import sys
-import time
 from pathlib import Path
+
+import harness
 
 MEMBERS = 3
 # Client, peer and admin port of each member.
@@ -57,14 +59,8 @@ class Cluster:
 
     def start(self, program, memory, directory):
         for member in range(MEMBERS):
-            client, peer, admin = (f"127.0.0.1:{self.port + member + MEMBERS * kind}" for kind in range(3))
-            data = directory / f"{self.name.replace(' ', '-')}-{member}"
-            command = [program, "serve", "--data-dir", data, "--listen", client, "--peer-listen", peer]
-            command += ["--admin-listen", admin, "--memory", str(memory)]
-            if member > 0:
-                command += ["--join", f"127.0.0.1:{self.port + MEMBERS}"]
-            with open(f"{data}.log", "w") as log:
-                self.processes.append(subprocess.Popen(command, stdout=log, stderr=log))
+            data, first = directory / f"{self.name.replace(' ', '-')}-{member}", next(iter(self.processes), None)
+            self.processes.append(harness.cstore(program, data, f"--memory={memory}", port=self.port + 3 * member, join=first))
             self.wait(program, member + 1)
         self.signal(signal.SIGSTOP)
 
@@ -73,21 +69,16 @@ class Cluster:
 
     def wait(self, program, voters):
         """Returns once so many members vote, and one leads."""
-        deadline = time.monotonic() + 60
-        while time.monotonic() < deadline:
-            command = [program, "status", "--json", "--uri", self.uri()]
-            status = subprocess.run(command, capture_output=True, text=True)
-            if status.returncode == 0:
-                known = json.loads(status.stdout)
-                reachable = [it for it in known["members"] if it.get("reachable") and it.get("voter")]
-                if len(reachable) >= voters and known.get("leader"):
-                    return
-            time.sleep(0.1)
-        sys.exit(f"{self.name}: {voters} members do not serve after 60 s; their logs are in the work directory")
+
+        def is_ready():
+            known = json.loads(subprocess.check_output([program, "status", "--json", "--uri", self.uri()], stderr=subprocess.DEVNULL))
+            return known.get("leader") and sum(1 for it in known["members"] if it.get("reachable") and it.get("voter")) >= voters
+
+        self.processes[-1].wait_for(f"{voters} voters", is_ready, 60, ignore=subprocess.CalledProcessError)
 
     def signal(self, number):
         for process in self.processes:
-            process.send_signal(number)
+            process.send(number)
 
     def measure(self, args, turn):
         self.signal(signal.SIGCONT)
@@ -107,7 +98,6 @@ class Cluster:
     def end(self):
         for process in self.processes:
             process.kill()
-            process.wait()
 
 
 def compare(what, cluster, base, most):

@@ -6,6 +6,7 @@ send batches of 100 updates by `_id` and wait for the journal.
 """
 
 import argparse
+import math
 import random
 import shutil
 import socket
@@ -21,8 +22,8 @@ from threading import Event
 from typing import Any
 
 import bson
-from pymongo import MongoClient
-from pymongo.errors import PyMongoError
+
+import harness
 
 DOCUMENT_BYTES = 1_000
 INSERT_BATCH = 2_000
@@ -31,35 +32,16 @@ CLIENTS = 2
 
 
 @dataclass
-class Server:
+class System:
     name: str
-    port: int
     directory: Path
-    process: subprocess.Popen[bytes]
+    process: harness.Server
     # The duration of each batch of updates since the last report.
     latencies: list[float] = field(default_factory=list)
-
-    def client(self) -> MongoClient[Any]:
-        return MongoClient("127.0.0.1", self.port, directConnection=True)
-
-    def wait_for(self, *flags: str) -> None:
-        """Waits until `hello` reports one of the flags."""
-        with self.client() as client:
-            while self.process.poll() is None:
-                with suppress(PyMongoError):
-                    if any(map(client.admin.command("hello").get, flags)):
-                        return
-                time.sleep(0.05)
-        raise RuntimeError(f"{self.name} has exited: {Path(f'{self.directory}.log').read_text()[-2_000:]}")
 
     def resident_mib(self) -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.split("RssAnon:")[1].split()[0]) >> 10
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 def files(directory: Path) -> list[Path]:
@@ -74,31 +56,16 @@ def disk_mib(directory: Path) -> int:
     return total >> 20
 
 
-def start(stack: ExitStack, name: str, directory: Path, port: int, command: list[str]) -> Server:
-    log = stack.enter_context(open(f"{directory}.log", "ab"))
-    process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
-    stack.callback(process.kill)
-    return Server(name, port, directory, process)
+def start_cstore(stack: ExitStack, program: str, directory: Path, memory: int, join: harness.Server | None = None) -> System:
+    return System("cstore", directory, stack.enter_context(harness.cstore(program, directory, f"--memory={memory}", join=join)))
 
 
-def start_cstore(stack: ExitStack, program: str, directory: Path, memory: int, peer: int, *flags: str) -> Server:
-    port = free_port()
-    ports = {"--listen": port, "--peer-listen": peer, "--admin-listen": free_port()}
-    addresses = [f"{flag}=127.0.0.1:{number}" for flag, number in ports.items()]
-    command = [program, "serve", f"--data-dir={directory}", f"--memory={memory}", *addresses, *flags]
-    return start(stack, "cstore", directory, port, command)
-
-
-def start_mongod(stack: ExitStack, program: str, directory: Path, memory: int) -> Server:
-    directory.mkdir()
-    port = free_port()
+def start_mongod(stack: ExitStack, program: str, directory: Path, memory: int) -> System:
     # The rest of the memory is for what mongod allocates outside its cache.
     cache = f"--wiredTigerCacheSizeGB={memory * 0.75 / 1024}"
-    command = [program, "--bind_ip=127.0.0.1", f"--port={port}", f"--dbpath={directory}", "--replSet=rs", "--oplogSize=990", cache]
-    server = start(stack, "mongod", directory, port, command)
-    with server.client() as client:
-        client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": f"127.0.0.1:{port}"}]})
-    return server
+    process = stack.enter_context(harness.mongod(program, directory, "--oplogSize=990", cache))
+    harness.initiate(process)
+    return System("mongod", directory, process)
 
 
 def write(connection: socket.socket, command: str, sequence: str, items: list[bytes]) -> None:
@@ -119,23 +86,23 @@ def around_id(document: dict[str, Any]) -> tuple[bytes, bytes]:
     return before, after
 
 
-def load(server: Server, documents: int) -> None:
+def load(server: System, documents: int) -> None:
     rng = random.Random(1)
     words = ["".join(rng.choices("etaoinshrdlucmfw", k=rng.randint(3, 9))) for _ in range(2_000)]
     texts = (" ".join(rng.choices(words, k=200))[: DOCUMENT_BYTES - 36] for _ in range(20_011))
     bodies = [around_id({"_id": bson.Int64(-1), "n": 0, "text": text}) for text in texts]
     began = time.monotonic()
-    with socket.create_connection(("127.0.0.1", server.port)) as connection:
+    with socket.create_connection(("127.0.0.1", server.process.port)) as connection:
         for first in range(0, documents, INSERT_BATCH):
             ids = range(first, min(first + INSERT_BATCH, documents))
             write(connection, "insert", "documents", [struct.pack("<q", n).join(bodies[n % len(bodies)]) for n in ids])
     print(f"{server.name}: loaded in {time.monotonic() - began:.0f} s, {disk_mib(server.directory)} MiB on disk", flush=True)
 
 
-def update(server: Server, documents: int, stop: Event) -> int:
+def update(server: System, documents: int, stop: Event) -> int:
     """Returns the number of acknowledged updates."""
     statement, count = around_id({"q": {"_id": bson.Int64(-1)}, "u": {"$inc": {"n": 1}}}), 0
-    with socket.create_connection(("127.0.0.1", server.port)) as connection:
+    with socket.create_connection(("127.0.0.1", server.process.port)) as connection:
         while not stop.is_set():
             updates = [struct.pack("<q", random.randrange(documents)).join(statement) for _ in range(UPDATE_BATCH)]
             began = time.monotonic()
@@ -145,7 +112,7 @@ def update(server: Server, documents: int, stop: Event) -> int:
     return count
 
 
-def report(label: str, servers: list[Server], seconds: float) -> None:
+def report(label: str, servers: list[System], seconds: float) -> None:
     cells = []
     for server in servers:
         latencies, server.latencies = sorted(server.latencies), []
@@ -178,16 +145,16 @@ def main() -> None:
     parser.add_argument("--memory", type=int, default=1024, help="MiB for each server")
     parser.add_argument("--work-dir", default="target")
     options = parser.parse_args()
-    documents, peer, stop = int(options.gb * 1e9) // DOCUMENT_BYTES, free_port(), Event()
+    documents, stop = int(options.gb * 1e9) // DOCUMENT_BYTES, Event()
 
     with ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.work_dir)))
-        first = start_cstore(stack, options.cstore, root / "first", options.memory, peer)
+        first = start_cstore(stack, options.cstore, root / "first", options.memory)
         servers = [first] + ([start_mongod(stack, options.mongod, root / "mongod", options.memory)] if options.mongod else [])
         pool = stack.enter_context(ThreadPoolExecutor(CLIENTS * len(servers)))
         stack.callback(stop.set)
         for server in servers:
-            server.wait_for("isWritablePrimary")
+            server.process.wait_until()
         list(pool.map(lambda server: load(server, documents), servers))
 
         clients = [pool.submit(update, server, documents, stop) for server in servers for _ in range(CLIENTS)]
@@ -198,18 +165,16 @@ def main() -> None:
                 raise RuntimeError(f"a client has failed: {[client.exception() for client in clients if client.done()]}")
 
         began = time.monotonic()
-        second = start_cstore(stack, options.cstore, root / "second", options.memory, free_port(), f"--join=127.0.0.1:{peer}")
-        second.wait_for("secondary")
-        with first.client() as client:
-            while len(client.admin.command("hello")["hosts"]) < 2:
-                second.wait_for("secondary")
-                time.sleep(0.1)
+        second = start_cstore(stack, options.cstore, root / "second", options.memory, first.process)
+        second.process.wait_until("secondary", math.inf)
+        with first.process.client() as client:
+            second.process.wait_for("its vote", lambda: len(client.admin.command("hello")["hosts"]) == 2, math.inf)
         joined = time.monotonic() - began
         report(f"join in {joined:.1f} s", servers, joined)
         stop.set()
         acknowledged = sum(client.result() for client in clients[:CLIENTS])
 
-        with second.client() as client:
+        with second.process.client() as client:
             group = {"$group": {"_id": None, "documents": {"$sum": 1}, "updates": {"$sum": "$n"}}}
             found = client.bench.command("aggregate", "large", pipeline=[group], cursor={}, readConcern={"level": "majority"})
         if found["cursor"]["firstBatch"] != [{"_id": None, "documents": documents, "updates": acknowledged}]:

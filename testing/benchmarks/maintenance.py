@@ -29,6 +29,7 @@ from pymongo import IndexModel, MongoClient
 from pymongo.database import Database
 from pymongo.errors import PyMongoError
 
+from harness import Server, cstore
 from writes import MEMBERS, Cluster, send_all
 
 ORDER_INDEXES = [{"customer": 1, "created": -1}, {"status": 1, "created": -1}, {"created": 1}, {"items.sku": 1}]
@@ -67,23 +68,15 @@ class Run:
     def connect(self, port: int) -> Database[Any]:
         return self.stack.enter_context(MongoClient[Any]("127.0.0.1", port, directConnection=True, w="majority")).bench
 
-    def spawn(self, *command: Any) -> subprocess.Popen[bytes]:
-        process = subprocess.Popen(list(command), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        self.stack.callback(process.wait)
-        self.stack.callback(process.kill)
-        return process
-
     def cluster(self) -> tuple[Cluster, Database[Any]]:
         cluster = Cluster(self.stack, self.program, self.port, self.directory, False)
         cluster.signal(signal.SIGCONT)
         return cluster, self.connect(cluster.ports[cluster.leader()])
 
-    def member(self, name: str, *flags: str) -> tuple[subprocess.Popen[bytes], Database[Any]]:
-        member = self.spawn(self.program, "serve", f"--listen=127.0.0.1:{self.port}", "--data-dir", self.directory / name, *flags)
-        db = self.connect(self.port)
-        while not db.command("hello")["isWritablePrimary"]:
-            time.sleep(0.05)
-        return member, db
+    def member(self, name: str, *flags: str) -> tuple[Server, Database[Any]]:
+        member = self.stack.enter_context(cstore(self.program, self.directory / name, *flags, port=self.port))
+        member.wait_until()
+        return member, self.connect(self.port)
 
     def load(self, db: Database[Any]) -> None:
         for first in range(0, self.orders, 1_000):
@@ -92,7 +85,7 @@ class Run:
 
     def occupy_cpus(self, processes_per_core: int) -> None:
         for _ in range(processes_per_core * len(os.sched_getaffinity(0))):
-            self.spawn(sys.executable, "-Sc", "while True: pass")
+            self.stack.enter_context(Server([sys.executable, "-Sc", "while True: pass"], self.directory / "busy.log"))
 
     @contextmanager
     def timed(self, name: str, cluster: Cluster | None = None) -> Iterator[None]:
@@ -150,7 +143,6 @@ def backup(run: Run) -> None:
             subprocess.run([run.program, *command.split()], cwd=run.directory, check=True, capture_output=True)
     run.figures["Restored SSTables, MiB"] = size_mib(run.directory / "copy/engine")
     member.kill()
-    member.wait()
     run.member("copy", "--cache-mib=16")
     ids = [[it["_id"] for it in random.choices(orders(run.orders), k=100)] for _ in range(2_000)]
     finds = [{"find": "orders", "filter": {"_id": {"$in": it}}} for it in ids]
@@ -165,11 +157,9 @@ def restart(run: Run) -> None:
     for number in range(7):
         send_all(run.port, 64, [{"insert": "recent", "documents": [{"text": random.randbytes(256)}]}] * (9_000 + 2_000 * number))
         member.kill()
-        member.wait()
         began = time.perf_counter()
-        assert isinstance(member.args, list)
-        member = run.spawn(*member.args)
-        while member.poll() is None:
+        member.spawn()
+        while member.process.poll() is None:
             with suppress(ConnectionError, RuntimeError):
                 send_all(run.port, 1, [{"insert": "recent", "documents": [{}]}])
                 times.append(time.perf_counter() - began)
@@ -196,15 +186,15 @@ def catch_up(run: Run, is_apart: bool = False) -> None:
     follower = cluster.members[leader - 1]
     follower.kill()
     send_all(cluster.ports[leader], 64, [{"insert": "missed", "documents": [it]} for it in orders(150_000)])
-    assert isinstance(follower.args, list)
-    command = follower.args
+    command = follower.arguments
     if is_apart:
         memory = run.stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm"))
-        command = ["chrt", "--idle", "0", *command[:-1], shutil.move(command[-1], memory)]
+        data = command[command.index("--data-dir") + 1]
+        command = ["chrt", "--idle", "0", *(shutil.move(it, memory) if it == data else it for it in command)]
     time.sleep(5)
     with ThreadPoolExecutor() as pool:
         run.figures["p99 before catching up, ms"] = paced_p99(db, pool.submit(time.sleep, 4).done)
-        run.spawn(*command)
+        follower.spawn(command)
         with run.timed("Catching up"):
             applied = pool.submit(lambda: db.command("insert", "paced", documents=[{}], writeConcern={"w": MEMBERS}))
             run.figures["p99 while catching up, ms"] = paced_p99(db, applied.done)

@@ -6,7 +6,8 @@
     python3 testing/benchmarks/security.py [--rounds N] [--seconds S]      # --help
 
 Processor time is the member's alone, as `cstore bench` tells it. Ratios are taken within each round, and their median is told.
-The cost of a login is that of 200 connections that read one document each, beside the same without a login. Needs openssl.
+The cost of a login is that of 200 connections that read one document each, beside the same without a login. Needs openssl and
+`pymongo`.
 """
 
 import argparse
@@ -18,6 +19,8 @@ import subprocess
 import tempfile
 import time
 from pathlib import Path
+
+import harness
 
 PASSWORD = "correct horse battery staple"
 LOGINS = 200
@@ -45,9 +48,7 @@ class Member:
         self.has_users = "--auth" in flags
         user = "root@" if self.has_users else ""
         self.uri = f"mongodb://{user}localhost:{port}/?{options}"
-        command = [program, "serve", "--data-dir", place / name, "--listen", f"127.0.0.1:{port}", "--advertise", f"localhost:{port}", *flags]
-        with open(place / f"{name}.log", "w", encoding="utf-8") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+        self.process = harness.cstore(program, place / name, "--advertise", f"localhost:{port}", *flags, port=port)
         if self.has_users:
             secret = place / "password"
             secret.write_text(PASSWORD)
@@ -99,15 +100,14 @@ def main():
         for number, (name, flags, options) in enumerate(
             [("open", [], ""), ("auth", ["--auth"], ""), ("auth, TLS", ["--auth", *tls], f"tls=true&tlsCAFile={authority}")]
         ):
-            members.append(Member(args.cstore.resolve(), place, name, args.base_port + number, flags, options))
+            members.append(Member(args.cstore.resolve(), place, name, args.base_port + 3 * number, flags, options))
         for workload in ("insert", "read"):
             rounds = [[member.cost(workload, args.seconds) for member in members] for _ in range(args.rounds)]
             report(workload, members, rounds)
         report("connection", members, [[member.connecting() for member in members] for _ in range(args.rounds)])
     finally:
         for member in members:
-            member.process.terminate()
-            member.process.wait()
+            member.process.stop()
         shutil.rmtree(place)
 
 

@@ -15,7 +15,6 @@ import signal
 import socket
 import statistics
 import struct
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -25,9 +24,10 @@ from pathlib import Path
 from typing import Any
 
 import bson
-from pymongo import MongoClient
 from pymongo.collection import Collection
 from pymongo.errors import PyMongoError
+
+import harness
 
 Command = dict[str, Any]
 MEMBERS = 3
@@ -169,52 +169,35 @@ class Cluster:
     """Three members on 12 ports: client, peer, admin and delayed peer."""
 
     def __init__(self, stack: ExitStack, program: Path, port: int, directory: Path, is_distant: bool) -> None:
-        self.ports = range(port, port + MEMBERS)
-        self.members: list[subprocess.Popen[bytes]] = []
-        advertised = 9 if is_distant else 3
+        self.ports = range(port, port + 4 * MEMBERS, 4)
+        self.members: list[harness.Server] = []
+        advertised = 3 if is_distant else 1
         if is_distant:
-            proxy = multiprocessing.Process(target=delay_traffic, args=({it + 9: it + 3 for it in self.ports},))
+            proxy = multiprocessing.Process(target=delay_traffic, args=({it + 3: it + 1 for it in self.ports},))
             proxy.start()
             stack.callback(proxy.kill)
         for own in self.ports:
-            data = directory / str(own)
             if program.name == "mongod":
-                data.mkdir()
-                flags = f"--port {own} --bind_ip 127.0.0.1 --replSet rs --dbpath"
+                member = harness.mongod(program, directory / str(own), port=own)
             else:
-                flags = f"serve --listen 127.0.0.1:{own} --peer-listen 127.0.0.1:{own + 3}"
-                flags += f" --admin-listen 127.0.0.1:{own + 6} --peer-advertise 127.0.0.1:{own + advertised}"
-                flags += f" --join 127.0.0.1:{port + advertised}" if own > port else ""
-                flags += " --data-dir"
-            member = subprocess.Popen([program, *flags.split(), data], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-            stack.callback(member.wait)
-            stack.callback(member.kill)
-            self.members.append(member)
+                join = [f"--join=127.0.0.1:{port + advertised}"] if own > port else []
+                member = harness.cstore(program, directory / str(own), f"--peer-advertise=127.0.0.1:{own + advertised}", *join, port=own)
+            self.members.append(stack.enter_context(member))
         if program.name == "mongod":
-            hosts = [{"_id": number, "host": f"127.0.0.1:{own}"} for number, own in enumerate(self.ports)]
-            # replSetInitiate fails unless every member is listening; the driver waits for that.
-            for own in self.ports:
-                with self.connect(own) as client:
-                    client.admin.command("ping")
-            with self.connect(port) as client:
-                client.admin.command("replSetInitiate", {"_id": "rs", "members": hosts})
+            harness.initiate(*self.members)
         self.leader()
         self.signal(signal.SIGSTOP)
 
-    @staticmethod
-    def connect(port: int) -> MongoClient[Any]:
-        return MongoClient("127.0.0.1", port, directConnection=True)
-
     def signal(self, number: int) -> None:
         for member in self.members:
-            member.send_signal(number)
+            member.send(number)
 
     def leader(self) -> int:
         """Waits until all members have applied a write, and returns the position of the leader."""
         deadline = time.monotonic() + 120
         while time.monotonic() < deadline:
-            for position, port in enumerate(self.ports):
-                with suppress(PyMongoError), self.connect(port) as client:
+            for position, member in enumerate(self.members):
+                with suppress(PyMongoError), member.client() as client:
                     concern = {"w": MEMBERS, "wtimeout": 1_000}
                     if "writeConcernError" not in client.bench.command("insert", "ready", documents=[{}], writeConcern=concern):
                         return position
@@ -229,7 +212,7 @@ class Cluster:
     def turn(self, name: str) -> Iterator[tuple[int, Collection[Any]]]:
         self.signal(signal.SIGCONT)
         leader = self.leader()
-        with self.connect(self.ports[leader]) as client:
+        with self.members[leader].client() as client:
             yield leader, client.bench[name]
         self.signal(signal.SIGSTOP)
 

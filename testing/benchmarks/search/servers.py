@@ -2,15 +2,15 @@
 
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
+import harness
 import psycopg
 from pgvector.psycopg import register_vector
 from pymongo import MongoClient
@@ -23,26 +23,9 @@ Answer = TypeVar("Answer")
 INDEX = "default"
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
-@contextmanager
-def running(command: list[Any], user: str | None = None) -> Iterator[None]:
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, user=user)
-    try:
-        yield
-    finally:
-        process.terminate()
-        process.wait()
-
-
 @contextmanager
 def cstore(program: Path, directory: Path, *more: str) -> Iterator[Database[Any]]:
-    client, peer, admin = (f"127.0.0.1:{free_port()}" for _ in range(3))
-    flags = ["--data-dir", directory / "cstore", "--listen", client, "--peer-listen", peer, "--admin-listen", admin]
-    with running([program, "serve", *flags, *more]), MongoClient[Any](client) as connection:
+    with harness.cstore(program, directory / "cstore", *more) as server, MongoClient[Any](server.address) as connection:
         yield connection.bench
     shutil.rmtree(directory / "cstore")
 
@@ -50,7 +33,7 @@ def cstore(program: Path, directory: Path, *more: str) -> Iterator[Database[Any]
 @contextmanager
 def postgresql(prefix: Path, directory: Path) -> Iterator[Any]:
     """Its table and index fit in shared memory, and it builds with both of its default processes."""
-    data, port = directory / "postgresql", free_port()
+    data, port = directory / "postgresql", harness.free_port()
     data.mkdir()
     # PostgreSQL refuses to run as root.
     user = "nobody" if os.geteuid() == 0 else None
@@ -59,18 +42,17 @@ def postgresql(prefix: Path, directory: Path) -> Iterator[Any]:
         shutil.chown(data, user)
     subprocess.run([prefix / "bin/initdb", "-U", "bench", data], check=True, capture_output=True, user=user)
     settings = ["listen_addresses=127.0.0.1", "unix_socket_directories=", "shared_buffers=2GB", "maintenance_work_mem=2GB"]
-    with running([prefix / "bin/postgres", "-D", data, f"--port={port}", *(f"--{it}" for it in settings)], user):
-        for _ in range(300):
-            with suppress(psycopg.OperationalError):
-                connection = psycopg.connect(host="127.0.0.1", port=port, user="bench", dbname="postgres", autocommit=True)
-                break
-            time.sleep(0.1)
-        else:
-            raise RuntimeError("PostgreSQL did not start")
-        with connection:
+    command = [str(prefix / "bin/postgres"), "-D", str(data), f"--port={port}", *(f"--{it}" for it in settings)]
+    server = harness.Server(command, directory / "postgresql.log", port, user=user)
+    uri = f"postgresql://bench@{server.address}/postgres"
+    try:
+        server.wait_for("PostgreSQL", lambda: subprocess.call([prefix / "bin/pg_isready", "--quiet", "--dbname", uri]) == 0)
+        with psycopg.connect(uri, autocommit=True) as connection:
             connection.execute("CREATE EXTENSION vector")
             register_vector(connection)
             yield connection
+    finally:
+        server.stop()
 
 
 def start_index(collection: Collection[Any], kind: str, definition: dict[str, Any], name: str = INDEX) -> None:

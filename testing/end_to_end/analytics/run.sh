@@ -5,35 +5,26 @@
 # Usage: bash run.sh [ray] [dask] [beam]
 #        bash run.sh page
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+. "$(dirname "$0")/../../test_support/harness.sh"
 work=$target/analytics
 
-# The copy of the manifest records that its installation succeeded.
-if ! cmp -s "$here/requirements.txt" "$work/requirements.installed"; then
-  python3 -m venv "$work/venv"
-  "$work/venv/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$here/requirements.txt"
-  cp "$here/requirements.txt" "$work/requirements.installed"
-fi
+require_venv "$work/venv" --no-compile --requirement "$here/requirements.txt"
 
 # Not under the target directory: Ray creates sockets there, whose paths are limited to 107 bytes.
 RAY_TMPDIR=$(mktemp -d /tmp/ray.XXXX)
 trap 'rm -rf "$RAY_TMPDIR"' EXIT
 # Without cluster support, Ray uses loopback instead of looking for the route to a public DNS server.
 export RAY_TMPDIR RAY_USAGE_STATS_ENABLED=0 RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER=0
-export CSTORE=${CSTORE:-$target/release/cstore} PATH=$work/venv/bin:$PATH
+export PATH=$work/venv/bin:$PATH
 # Every worker imports its engine again, which is slow without cached bytecode.
 unset PYTHONDONTWRITEBYTECODE
 
 if [ "$*" != page ]; then
-  # shellcheck source=testing/end_to_end/differential/mongod.sh
-  . "$here/../differential/mongod.sh"
+  require_mongod 8.0
   # With only a loopback interface, an engine can neither report usage nor reach a cloud's metadata service.
   # Ray also writes to the home directory.
-  HOME=$RAY_TMPDIR PYTHONPATH=$here:$here/../migration \
-    unshare --map-root-user --net sh -c 'ip link set lo up && exec "$@"' sh \
-    python -u "$here/main.py" --cstore "$CSTORE" --mongod "$MONGOD" --logs "$work/logs" "$@"
+  HOME=$RAY_TMPDIR PYTHONPATH=$here:$PYTHONPATH \
+    "${isolated[@]}" python -u "$here/main.py" --cstore "$CSTORE" --mongod "$MONGOD" --logs "$work/logs" "$@"
 fi
 # This creates a network namespace of its own.
 if [ $# -eq 0 ] || [ "$*" = page ]; then "$root/.ci/check_docs" docs/analytics.md; fi

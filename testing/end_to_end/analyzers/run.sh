@@ -3,9 +3,8 @@
 # .ci/release compares them with ours. Needs a JDK and apt; the packages are unpacked, not installed. TEXT_SEED selects the messages.
 # Usage: bash run.sh [--update]    # --update also rewrites the tables and the recorded sample of crates/text_analysis
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-work=${CARGO_TARGET_DIR:-$root/target}/analyzers
+. "$(dirname "$0")/../../test_support/harness.sh"
+work=$target/analyzers
 packages=(liblucene8-java libicu4j-java libcommons-codec-java libglib2.0-data libgtk2.0-common libgtk-3-common vlc-l10n)
 
 mkdir -p "$work/recorded"

@@ -6,10 +6,10 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
 from typing import Any
 
 from girder_client import GirderClient, HttpError
+from harness import free_port, wait_for
 
 PASSWORD = "scenario password"
 
@@ -68,16 +68,13 @@ def is_listening(port: int) -> bool:
 
 
 def main() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    port = free_port()
     environment = {**os.environ, "GIRDER_MONGO_URI": sys.argv[1], "GIRDER_EMAIL_TO_CONSOLE": "1"}
     command = [sys.executable, "-m", "uvicorn", "girder.asgi:app", "--port", str(port)]
     with tempfile.TemporaryDirectory() as directory, subprocess.Popen(command, env=environment, stdout=sys.stderr) as server:
         try:
-            while not is_listening(port):
-                if server.poll() is not None:
-                    sys.exit("Girder did not start")
-                time.sleep(0.1)
+            wait_for("Girder", lambda: server.poll() is not None or is_listening(port))
+            assert server.poll() is None, "Girder did not start"
             exercise(f"http://127.0.0.1:{port}/api/v1", directory)
         finally:
             server.terminate()

@@ -3,14 +3,11 @@
 # (root on Debian gets it installed), and installs Playwright's library and the driver under target/drivers. Usage: bash run.sh
 # (after cargo build --release; CSTORE names another binary, SCREENSHOTS a directory for pictures)
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+. "$(dirname "$0")/../../test_support/harness.sh"
 work=$target/drivers/dashboard
 mkdir -p "$work"
 
-# shellcheck source=testing/end_to_end/dashboard/browser.sh
-. "$here/browser.sh"
+require_browser
 npm install --silent --no-audit --no-fund --prefix "$work" playwright-core@1 mongodb@7 >/dev/null
 cp "$here"/*.mjs "$here/top.py" "$work"
-CSTORE=${CSTORE:-$target/release/cstore} node "$work/dashboard.mjs" "$browser"
+node "$work/dashboard.mjs" "$browser"

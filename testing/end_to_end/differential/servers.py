@@ -1,22 +1,20 @@
 """Starts mongod and cstore on loopback, and sends them commands exactly as generated."""
 
-import socket
-import subprocess
-import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import bson
 
+import harness
 import indexes
 from connection import Connection
 from values import Document
 
 DATABASE = "differential"
-_START_SECONDS_MAX = 120
+_MONGOD_FLAGS = ["--quiet", "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100"]
 
 
 @dataclass(frozen=True)
@@ -92,83 +90,33 @@ class Server:
         return bson.Int64(self._transaction_number)
 
 
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 @contextmanager
-def _started(arguments: list[str], port: int, log: Path, setup: list[Document] | None) -> Iterator[Server]:
-    """Runs `setup` and waits until the server is the primary; with None, only until it accepts connections."""
-    with log.open("w") as output, subprocess.Popen(arguments, stdout=output, stderr=output) as process:
-        deadline = time.monotonic() + _START_SECONDS_MAX
-
-        def pause() -> None:
-            if process.poll() is not None or time.monotonic() > deadline:
-                raise RuntimeError(f"{arguments[0]} did not start:\n{log.read_text()[-2000:]}")
-            time.sleep(0.1)
-
-        try:
-            while not (connection := _connect(port)):
-                pause()
-            with closing(connection):
-                server = Server(connection)
-                for command in setup or []:
-                    server.require(command, "admin")
-                while setup is not None and not server.run({"hello": 1}, "admin").get("isWritablePrimary"):
-                    pause()
-                yield server
-        finally:
-            process.kill()
-
-
-def wait_until(is_done: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + _START_SECONDS_MAX
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {what}")
-        time.sleep(0.1)
-
-
-def _connect(port: int) -> Connection | None:
-    try:
-        return Connection(port)
-    except ConnectionRefusedError:
-        return None
+def _connected(process: harness.Server, field: str = "isWritablePrimary") -> Iterator[Server]:
+    process.wait_until(field)
+    with closing(Connection(process.port)) as connection:
+        yield Server(connection)
 
 
 @contextmanager
 def mongod(program: str, directory: Path) -> Iterator[Server]:
     """A replica set of one member, because transactions and change streams need one."""
-    [port] = _free_ports(1)
-    (directory / "mongod").mkdir()
-    arguments = [program, "--bind_ip", "127.0.0.1", "--port", str(port), "--nounixsocket", "--replSet", "rs", "--quiet"]
-    arguments += ["--dbpath", str(directory / "mongod"), "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100"]
-    for parameter in ("enableTestCommands=1", "diagnosticDataCollectionEnabled=false", "internalQueryDisablePlanCache=true"):
-        arguments += ["--setParameter", parameter]
-    initiate = {"replSetInitiate": {"_id": "rs", "members": [{"_id": 0, "host": f"127.0.0.1:{port}"}]}}
-    with _started(arguments, port, directory / "mongod.log", [initiate]) as server:
-        # The implicit default, a majority, waits for the journal after every write.
-        server.require({"setDefaultRWConcern": 1, "defaultWriteConcern": {"w": 1}}, "admin")
-        yield server
+    parameters = ("enableTestCommands=1", "diagnosticDataCollectionEnabled=false", "internalQueryDisablePlanCache=true")
+    with harness.mongod(program, directory / "mongod", *_MONGOD_FLAGS, *(f"--setParameter={it}" for it in parameters)) as process:
+        harness.initiate(process)
+        with _connected(process) as server:
+            # The implicit default, a majority, waits for the journal after every write.
+            server.require({"setDefaultRWConcern": 1, "defaultWriteConcern": {"w": 1}}, "admin")
+            yield server
 
 
 @contextmanager
 def cstore(program: str, directory: Path) -> Iterator[Server]:
-    ports = _free_ports(3)
-    arguments = [program, "serve", "--data-dir", str(directory / "cstore")]
-    for flag, port in zip(("--listen", "--peer-listen", "--admin-listen"), ports):
-        arguments += [flag, f"127.0.0.1:{port}"]
-    with _started(arguments, ports[0], directory / "cstore.log", []) as server:
+    with harness.cstore(program, directory / "cstore") as process, _connected(process) as server:
         yield server
 
 
 @contextmanager
 def member(program: str, directory: Path) -> Iterator[tuple[str, Server]]:
     """The address of a member of a replica set that is not initiated yet, and the member. `program` takes mongod's flags."""
-    [port] = _free_ports(1)
-    directory.mkdir()
-    arguments = [program, "--bind_ip", "127.0.0.1", "--port", str(port), "--nounixsocket", "--replSet", "rs", "--quiet"]
-    arguments += ["--dbpath", str(directory), "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100"]
-    with _started(arguments, port, directory.with_suffix(".log"), None) as server:
-        yield f"127.0.0.1:{port}", server
+    with harness.mongod(program, directory, *_MONGOD_FLAGS) as process, _connected(process, "ok") as server:
+        yield process.address, server

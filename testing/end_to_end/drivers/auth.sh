@@ -3,28 +3,14 @@
 # they do every day, as a user who may do no more than that; and no password in what the members write down.
 # run.sh, which installs the drivers, calls it. Usage: bash auth.sh
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-work=${CARGO_TARGET_DIR:-$root/target}/drivers
-cstore=${CSTORE:-${CARGO_TARGET_DIR:-$root/target}/release/cstore}
+. "$(dirname "$0")/../../test_support/harness.sh"
+work=$target/drivers
 port=${CSTORE_AUTH_BASE_PORT:-20117}
 # Searched for later; with characters that a connection string has to escape.
 export PASSWORD='Wq7:hedge/hog@'
 escaped=Wq7%3Ahedge%2Fhog%40
 
-rm -rf "$work/auth"
-mkdir -p "$work/auth"
-# The wait below must not read the log of an earlier start.
-: >"$work/auth.log"
-"$cstore" dev --nodes 3 --restart --auth --base-port "$port" --data-dir "$work/auth" -- --audit-log "$work/auth/audit" >"$work/auth.log" 2>&1 &
-dev=$!
-trap 'kill "$dev" 2>/dev/null; wait "$dev" 2>/dev/null || true' EXIT
-for _ in $(seq 600); do
-  grep -q 'mongodb://' "$work/auth.log" && break
-  kill -0 "$dev" 2>/dev/null || { cat "$work/auth.log"; exit 1; }
-  sleep 0.1
-done
-uri=$(grep -o 'mongodb://[^ ]*' "$work/auth.log" | head -n 1)
+start_cluster "$work/auth" "$port" --restart --auth -- --audit-log "$work/auth/audit"
 echo "cluster with logins at $uri"
 
 echo "--- pymongo logs in"

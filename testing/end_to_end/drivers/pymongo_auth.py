@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 
+import harness
 import pymongo
 from pymongo.errors import OperationFailure
 
@@ -118,10 +119,7 @@ def outlives_the_leader(root, client):
             errors.append(error)
 
     def wait_for(condition):
-        deadline = time.monotonic() + PATIENCE_S
-        while not condition() and not errors:
-            assert time.monotonic() < deadline, f"no write within {PATIENCE_S} s"
-            time.sleep(0.01)
+        harness.wait_for("a write", lambda: condition() or errors, PATIENCE_S)
 
     client.shop.written.drop()
     writer = threading.Thread(target=write)

@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 
+import harness
 import pymongo
 
 WRITERS = 16
@@ -22,10 +23,7 @@ def leader_pid(client):
 
 
 def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {PATIENCE_S} s"
-        time.sleep(0.001)
+    harness.wait_for(what, condition, PATIENCE_S, poll_seconds=0.001)
 
 
 class Writer(threading.Thread):

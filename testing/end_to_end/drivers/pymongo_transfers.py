@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 
+import harness
 import pymongo
 from pymongo.errors import ConfigurationError, ConnectionFailure, OperationFailure
 from pymongo.read_concern import ReadConcern
@@ -38,10 +39,7 @@ def leader_pid(client):
 
 
 def wait_for(what, condition):
-    deadline = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {PATIENCE_S} s"
-        time.sleep(0.01)
+    harness.wait_for(what, condition, PATIENCE_S, poll_seconds=0.01)
 
 
 class Worker(threading.Thread):

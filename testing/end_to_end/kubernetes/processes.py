@@ -3,9 +3,10 @@
 import contextlib
 import os
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+
+import harness
 
 TIMEOUT_SECONDS = 300
 # In the sandbox's own /run.
@@ -20,10 +21,7 @@ class CommandError(Exception):
 
 
 def wait_for(what: str, condition: Callable[[], object], poll_seconds: float = 1) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(poll_seconds)
+    harness.wait_for(what, condition, TIMEOUT_SECONDS, poll_seconds)
 
 
 def run(*command: str | Path) -> str:
@@ -38,8 +36,7 @@ def run(*command: str | Path) -> str:
 def start(name: str, *command: str | Path) -> None:
     """Starts a server, which ends with the sandbox."""
     LOGS.mkdir(exist_ok=True)
-    with open(LOGS / f"{name}.log", "w") as log:
-        subprocess.Popen(command, stdout=log, stderr=log)
+    harness.Server(command, LOGS / f"{name}.log")
 
 
 def fails(action: Callable[[], object], error: type[Exception] = CommandError) -> bool:

@@ -4,18 +4,12 @@
 # iproute2. Installs its other tools under the target directory, and pulls no image. CSTORE defaults to the release build.
 # Usage: CSTORE_PREVIOUS=PROGRAM PREVIOUS_RELEASE=COMMIT bash run.sh [--jobs N] [SCENARIO...]
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+. "$(dirname "$0")/../../test_support/harness.sh"
 export KUBERNETES_FILES=$target/kubernetes
 tools=$KUBERNETES_FILES/tools
-python=$KUBERNETES_FILES/venv/bin/python
 
-[ -x "$tools/bin/kubelet" ] ||
-    micromamba create --yes --quiet --prefix "$tools" --channel conda-forge \
-        kubernetes-helm=4 kubernetes-{server,node,client}=1.34 etcd=3 coredns=1 >/dev/null
-[ -x "$python" ] || python3 -m venv "$KUBERNETES_FILES/venv"
-"$python" -m pip install --quiet --disable-pip-version-check 'pymongo==4.*'
+require_conda "$tools" kubelet kubernetes-helm=4 kubernetes-{server,node,client}=1.34 etcd=3 coredns=1
+require_pymongo "$KUBERNETES_FILES/venv"
 
 # shellcheck source=testing/end_to_end/podman/images.sh
 . "$here/../podman/images.sh"
@@ -30,4 +24,4 @@ podman save --quiet --multi-image-archive "${images[@]}" >"$KUBERNETES_FILES/ima
 podman image prune --force >/dev/null
 git -C "$root" archive --prefix=cstore/ --output="$KUBERNETES_FILES/previous-chart.tgz" "${PREVIOUS_RELEASE:?}:deploy/helm"
 
-PATH=$tools/bin:$PATH exec "$python" -B "$here/main.py" "$@"
+PATH=$tools/bin:$PATH exec "$PYTHON" -B "$here/main.py" "$@"

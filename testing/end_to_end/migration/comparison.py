@@ -6,7 +6,7 @@ from typing import Any
 from bson.codec_options import CodecOptions
 from bson.raw_bson import RawBSONDocument
 
-from processes import Client, Document
+from harness import Client, Document
 
 _RAW = CodecOptions(document_class=RawBSONDocument)
 _DEFAULTS: Document = {"validationLevel": "strict", "validationAction": "error", "validator": {}, "hidden": False}

@@ -3,7 +3,6 @@
 import argparse
 import itertools
 import signal
-import socket
 import tempfile
 import time
 from contextlib import ExitStack
@@ -13,6 +12,7 @@ import bson
 from bson.raw_bson import RawBSONDocument
 
 import comparison
+import harness
 import processes
 import workload
 from processes import PASSWORD, Migrate, wait_for
@@ -24,12 +24,9 @@ class Scenario:
     def __init__(self, options: argparse.Namespace, directory: Path, cleanup: ExitStack) -> None:
         self.options, self.directory, self.cleanup = options, directory, cleanup
         self.started, self.runs = time.monotonic(), itertools.count()
-        ports = list(range(options.port, options.port + 5)) if options.port else _free_ports(5)
-        self.second_port = ports.pop()
-        self.source = processes.mongod(options.mongod, directory, ports[0])
-        cleanup.callback(self.source.kill)
-        self.target = processes.cstore(options.server or options.cstore, directory, ports[1:])
-        cleanup.callback(self.target.kill)
+        source_port, target_port, self.second_port = (options.port + n if options.port else 0 for n in (0, 1, 4))
+        self.source = cleanup.enter_context(processes.mongod(options.mongod, directory, source_port))
+        self.target = cleanup.enter_context(harness.cstore(options.server or options.cstore, directory / "target", port=target_port))
         self.old = cleanup.enter_context(processes.initiate(self.source))
         self.target.wait_until()
         self.new = cleanup.enter_context(self.target.client())
@@ -115,17 +112,17 @@ class Scenario:
         config["settings"]["electionTimeoutMillis"] = 3_600_000
         [first] = config["members"]
 
-        def reconfigure(*members: processes.Document) -> None:
+        def reconfigure(*members: harness.Document) -> None:
             def is_accepted() -> object:
                 version = self.old.admin.command("hello")["setVersion"] + 1
                 return self.old.admin.command("replSetReconfig", {**config, "version": version, "members": members})
 
-            wait_for("the reconfiguration", is_accepted, 120)
+            wait_for("the reconfiguration", is_accepted, seconds=120)
 
         reconfigure(first, {"_id": 1, "host": f"127.0.0.1:{second.port}", "priority": 0})
         self.old.isolated.command("insert", "items", documents=[{}], writeConcern={"w": 2})
         voters = "votingMembersCount"
-        wait_for("the second vote", lambda: self.old.admin.command("replSetGetStatus")[voters] == 2, 120)
+        wait_for("the second vote", lambda: self.old.admin.command("replSetGetStatus")[voters] == 2, seconds=120)
         # An uncommitted no-op would make majority reads wait.
         self.old.admin.command("setParameter", 1, writePeriodicNoops=False)
         running = self.migrate("--ns-include", "isolated.*", "--quiet-period", "0", "--retry-for", "0")
@@ -144,7 +141,7 @@ class Scenario:
             client.drop_database("isolated")
         self.say("a primary without a majority was awaited until --retry-for")
 
-    def wait_for_a_majority(self, second: processes.Server) -> None:
+    def wait_for_a_majority(self, second: harness.Server) -> None:
         """The stream stays empty and scans block, and the source reports no error for either."""
         flags = ("--ns-include", "isolated.*", "--quiet-period", "0")
         running = self.migrate(*flags, "--retry-for", "0")
@@ -154,14 +151,14 @@ class Scenario:
         impatient, patient = (self.migrate(*flags, "--dry-run", "--retry-for", seconds) for seconds in ("0", "600"))
         for run in (running, impatient):
             run.expect_exit(1, "have not reached a majority")
-        wait_for("the warning", lambda: "have not reached a majority" in patient.text(), 120)
+        wait_for("the warning", lambda: "have not reached a majority" in patient.text(), seconds=120)
         second.send(signal.SIGCONT)
         patient.expect_exit(0)
         self.migrate("--cut-over", *flags).expect_exit(0)
         comparison.assert_equal(self.old, self.new, ["isolated"], natural_order=True)
 
     def name_a_malformed_document(self) -> None:
-        def insert_malformed(document: processes.Document) -> None:
+        def insert_malformed(document: harness.Document) -> None:
             self.old.bytes.text.insert_one(RawBSONDocument(bson.encode(document).replace(b"???", b"\xff\xfe\xfd")))
 
         rejected = "rejected the document with _id 1 in bytes.text"
@@ -265,7 +262,7 @@ class Scenario:
         self.say(f"cut over: {sum(it['sourceDocuments'] for it in result['collections'])} documents have equal hashes")
         # The target's TTL monitor starts with the cut-over, and runs once a minute.
         self.new.admin.command("setParameter", 1, ttlMonitorSleepSecs=1)
-        wait_for("expiry", lambda: not any(it.shop.sessions.find_one() for it in (self.old, self.new)), 120)
+        wait_for("expiry", lambda: not any(it.shop.sessions.find_one() for it in (self.old, self.new)), seconds=120)
         # After a crash, mongod replays its inserts in parallel, which changes its own natural order.
         count = comparison.assert_equal(
             self.old, self.new, ["admin", "audit", "ddl", "kinds", "other", "shop"], natural_order=False
@@ -277,11 +274,6 @@ class Scenario:
         assert [it["authenticationRestrictions"] for it in pinned] == [workload.RESTRICTIONS]
         assert "legacy" not in self.new.list_database_names()
         self.say(f"independent check: {count} documents, options, indexes and logins are equal")
-
-
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
 
 
 def main() -> None:

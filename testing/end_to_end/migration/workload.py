@@ -13,7 +13,8 @@ from pymongo import DeleteOne, InsertOne, ReplaceOne, UpdateOne
 from pymongo.client_session import ClientSession
 from pymongo.errors import PyMongoError
 
-from processes import PASSWORD, Client, Document
+from harness import Client, Document
+from processes import PASSWORD
 
 ACCOUNTS = 50
 BALANCE = 100

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+from harness import Server, wait_for
 from mock_store import MockStore, Rules
-from processes import Server
 
 CSTORE = os.environ["CSTORE"]
 REPOSITORY = "s3://bucket/backups"
@@ -23,10 +23,7 @@ _PORTS = itertools.count(21000)
 
 def until(what: str, condition: Callable[[], object]) -> None:
     """Polls slowly, because most conditions start a process."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.5)
+    wait_for(what, condition, WAIT_SECONDS_MAX, poll_seconds=0.5)
 
 
 def insert(member: Server, mebibytes: int = 0) -> None:
@@ -72,11 +69,7 @@ class Deployment:
         return store
 
     def spawn(self, name: str, arguments: list[str], port: int = 0) -> Server:
-        log = self.directory / f"{name}.log"
-        log.unlink(missing_ok=True)
-        server = Server(arguments, port, log)
-        self.stack.callback(server.kill)
-        return server
+        return self.stack.enter_context(Server(arguments, self.directory / f"{name}.log", port))
 
     def log(self, name: str) -> str:
         return (self.directory / f"{name}.log").read_text()

@@ -9,8 +9,8 @@ import subprocess
 from datetime import timedelta
 
 from deployment import REPOSITORY, SECRET, Deployment, content, insert, metric, transfer, until, write_and_ship
+from harness import Server
 from mock_store import Object, Rules
-from processes import Server
 
 _SHORT_RETENTION = ["--backup-interval=3s", "--backup-retention=1s"]
 

@@ -8,8 +8,8 @@ import manual
 import tomllib
 from faults import fails
 from manual import covers
+from harness import Document
 from members import Cluster, Member, eventually
-from processes import Document
 from pymongo import MongoClient
 
 _NEW_KEY = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"

@@ -6,8 +6,8 @@ from pathlib import Path
 import manual
 from faults import with_clock
 from manual import covers
+from harness import Document
 from members import Cluster, eventually
-from processes import Document
 
 _PREVIOUS = Path(os.environ.get("CSTORE_PREVIOUS", "$CSTORE_PREVIOUS")).resolve()
 _NO_BACKUP: Document = {"backup_to": None, "backup_key_file": None}
@@ -98,7 +98,7 @@ def missing_protection(cluster: Cluster) -> None:
 
     cluster.close()
     first.wipe()
-    first.run(["bin/cstore", "serve", "--data-dir", "db1", "--listen", "0.0.0.0:27017", "--advertise", first.host, "--insecure"])
+    first.spawn(["bin/cstore", "serve", "--data-dir", "db1", "--listen", "0.0.0.0:27017", "--advertise", first.host, "--insecure"])
     for warning in ("AUTHENTICATION IS OFF", "can join the cluster", "without a token"):
         first.logs(warning)
     cluster.finds("auth_off", "open_port", "plaintext", flags="--skip backup,voters", uri=first.uri)

@@ -9,57 +9,40 @@ import pty
 import secrets
 import shlex
 import shutil
-import signal
 import subprocess
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from processes import Client, Document, Server, wait_for
+from harness import WAIT_SECONDS_MAX, Client, Document, Server, wait_for
 from pymongo import MongoClient, timeout
+from pymongo.errors import PyMongoError
 
 CSTORE = Path(os.environ["CSTORE"]).resolve()
-WAIT_SECONDS_MAX = 120
 ORDERS = 200
 
 
 def eventually(what: str, condition: Callable[[], object]) -> None:
-    def paced() -> bool:
-        if condition():
-            return True
-        time.sleep(0.2)
-        return False
-
-    wait_for(what, paced, WAIT_SECONDS_MAX)
+    wait_for(what, condition, poll_seconds=0.2, ignore=PyMongoError)
 
 
 class Member(Server):
     def __init__(self, number: int, settings: Document) -> None:
-        self.host, self.port = f"127.0.0.{10 + number}", 27017
-        self.address, self.peer = f"{self.host}:27017", f"{self.host}:17017"
-        self.uri = f"mongodb://{self.address}"
-        self.directory, self._log = Path(f"db{number}"), Path(f"db{number}.log")
-        own = {"data_dir": str(self.directory), "listen": self.address, "advertise": self.address, "peer_listen": self.peer}
-        self.settings = own | {"admin_listen": f"{self.host}:28017"} | settings
-        self._log.touch()
-        self.start()
+        host = f"127.0.0.{10 + number}"
+        self.directory, self.peer = Path(f"db{number}"), f"{host}:17017"
+        own = {"data_dir": str(self.directory), "listen": f"{host}:27017", "advertise": f"{host}:27017", "peer_listen": self.peer}
+        self.settings = own | {"admin_listen": f"{host}:28017"} | settings
+        super().__init__([CSTORE, *self._configure({})], Path(f"db{number}.log"), 27017, host)
+
+    def _configure(self, changes: Document) -> list[str]:
+        config = self.directory.with_suffix(".toml")
+        config.write_text("".join(f"{key} = {json.dumps(it)}\n" for key, it in (self.settings | changes).items() if it is not None))
+        return ["serve", "--config", str(config)]
 
     def start(self, program: Sequence[str] = (str(CSTORE),), **changes: Any) -> None:
         """Starts the member with settings that apply to this run only. `None` removes one."""
-        config = self.directory.with_suffix(".toml")
-        config.write_text(
-            "".join(f"{key} = {json.dumps(it)}\n" for key, it in (self.settings | changes).items() if it is not None)
-        )
-        self.run([*program, "serve", "--config", str(config)])
-
-    def run(self, arguments: list[str]) -> None:
-        self.arguments, self._log_start = arguments, len(self._log.read_text())
-        self._process = self._spawn()
-
-    def stop(self) -> None:
-        self.send(signal.SIGTERM)
-        self._process.wait(WAIT_SECONDS_MAX)
+        self.spawn([*program, *self._configure(changes)])
 
     def restart(self, program: Sequence[str] = (str(CSTORE),), **changes: Any) -> None:
         self.stop()
@@ -69,15 +52,11 @@ class Member(Server):
         self.kill()
         shutil.rmtree(self.directory)
 
-    def log(self) -> str:
-        """The server log of the latest run."""
-        return self._log.read_text()[self._log_start :]
-
     def logs(self, text: str) -> None:
         eventually(f"{self.directory} to log {text!r}", lambda: text in self.log())
 
     def exits(self, text: str) -> None:
-        self._process.wait(WAIT_SECONDS_MAX)
+        self.process.wait(WAIT_SECONDS_MAX)
         assert text in self.log(), f"{self.directory} exited without logging {text!r}"
 
     def wait_until_ready(self) -> None:

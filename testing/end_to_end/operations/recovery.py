@@ -3,15 +3,14 @@
 import os
 import re
 import shutil
-import signal
 from datetime import datetime, timezone
 from pathlib import Path
 
 import manual
 from faults import corrupt, fails, faulty_syncs, undetectable
 from manual import covers
+from harness import Server
 from members import ORDERS, Cluster, Member, eventually
-from processes import Server
 
 
 def _mark(cluster: Cluster) -> bytes:
@@ -160,16 +159,12 @@ def _resolve_fork(cluster: Cluster, intact: Member) -> None:
 
 def _read_copy(cluster: Cluster, commands: str) -> None:
     cluster.sh(commands, typed=cluster.status()["cluster_id"])
-    server = Server(f"bin/{manual.inline('recovery', '--data-dir copy')}".split(), 27030, Path("copy.log"))
-    try:
+    with Server(f"bin/{manual.inline('recovery', '--data-dir copy')}".split(), Path("copy.log"), 27030) as server:
         server.wait_until()
         with server.client(username="admin", password=cluster.password) as client:
             assert client.shop.orders.count_documents({}) == ORDERS
             assert client.shop.marks.find_one("mark") not in (None, cluster.client().shop.marks.find_one("mark"))
-        server.send(signal.SIGTERM)
-        os.waitpid(server.pid, 0)
-    finally:
-        server.kill()
+        server.stop()
 
 
 @covers("writes are suspended", "checksum_mismatch", "diverged")

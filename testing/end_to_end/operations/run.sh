@@ -4,15 +4,8 @@
 # previous release.
 # Usage: bash run.sh [SCENARIO...]
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-target=${CARGO_TARGET_DIR:-$(cd "$here/../../.." && pwd)/target}
-work=$target/operations
+. "$(dirname "$0")/../../test_support/harness.sh"
 
-if ! "$work/venv/bin/python" -c 'import pymongo' 2>/dev/null; then
-  python3 -m venv "$work/venv"
-  "$work/venv/bin/pip" install --quiet --disable-pip-version-check 'pymongo==4.*'
-fi
-
-export CSTORE=${CSTORE:-$target/release/cstore} PYTHONPATH=$here/../migration
+require_pymongo "$target/operations/venv"
 # With only a loopback interface, the manual's ports are free, and a member without authentication is out of reach.
-exec unshare --map-root-user --net --mount sh -c 'ip link set lo up && exec "$@"' sh "$work/venv/bin/python" -B "$here/main.py" "$@"
+exec "${isolated[@]}" unshare --mount "$PYTHON" -B "$here/main.py" "$@"

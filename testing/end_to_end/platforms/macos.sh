@@ -2,7 +2,8 @@
 # Type-checks the workspace and its tests for macOS on Apple silicon, from Linux. Nothing is linked or run, and no C code is compiled.
 # Needs micromamba, unless rustup has the target. Usage: bash macos.sh
 set -euo pipefail
-cd "$(dirname "$0")/../../.."
+. "$(dirname "$0")/../../test_support/harness.sh"
+cd "$root"
 # shellcheck source=testing/end_to_end/platforms/toolchain.sh
 . testing/end_to_end/platforms/toolchain.sh
 

@@ -7,17 +7,14 @@ import argparse
 import json
 import pathlib
 import shutil
-import socket
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable
 
 import bson
 import workload
 from bson.codec_options import CodecOptions, DatetimeConversion
 from bson.raw_bson import RawBSONDocument
-from pymongo import MongoClient
+from harness import Server, free_port, serve_arguments
 from workload import Document
 
 # Emulation is slow. The short WAL makes a new member need a snapshot.
@@ -25,42 +22,15 @@ FLAGS = ["--election-timeout-ms=10000", "--log-retained-entries=5", "--log-segme
 PATIENCE_SECONDS = 300
 
 
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"timed out waiting for {what}")
-        time.sleep(0.5)
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
-
-
-class Member:
-    def __init__(self, directory: pathlib.Path, ports: list[int], join: list[str]) -> None:
-        self.directory, self.log, self.join = directory, directory.with_suffix(".log"), join
-        self.address, self.peer, self.admin = (f"127.0.0.1:{port}" for port in ports)
-        self.process: subprocess.Popen[bytes] | None = None
-        self.client: MongoClient[Document] = MongoClient(
-            self.address, directConnection=True, datetime_conversion="DATETIME_MS", connect=False
-        )
-
-    def start(self, program: list[str]) -> None:
-        addresses = ["--listen", self.address, "--peer-listen", self.peer, "--admin-listen", self.admin]
-        with self.log.open("a") as log:
-            command = [*program, "serve", "--data-dir", str(self.directory), *addresses, *self.join, *FLAGS]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
+class Member(Server):
+    def __init__(self, program: list[str], directory: pathlib.Path, port: int, join: Server | None) -> None:
+        self.directory, self.flags = directory, [*serve_arguments(directory, port, join), *FLAGS]
+        super().__init__([*program, *self.flags], directory.with_suffix(".log"), port)
+        self.driver = self.client(datetime_conversion="DATETIME_MS", connect=False)
 
     def documents(self, database: str) -> list[bytes]:
         raw = CodecOptions(document_class=RawBSONDocument)
-        collection = self.client[database].get_collection("computed", codec_options=raw)
+        collection = self.driver[database].get_collection("computed", codec_options=raw)
         return [bytes(bson.encode(document)) for document in collection.find().sort("_id")]
 
 
@@ -79,28 +49,26 @@ class Cluster:
 
     def add(self, architecture: str) -> Member:
         count = len(self.members)
-        ports = [self.first_port + 3 * count + n if self.first_port else free_port() for n in range(3)]
-        join = ["--join", self.members[0].peer] if self.members else []
-        member = Member(self.directory / f"member-{count + 1}", ports, join)
+        port, first = self.first_port + 3 * count if self.first_port else free_port(), next(iter(self.members), None)
+        member = Member(self.programs[architecture], self.directory / f"member-{count + 1}", port, first)
         self.members.append(member)
-        self.start(member, architecture)
-        wait_for("the new voter", lambda: len(member.client.admin.command("hello").get("hosts", [])) == count + 1)
+        self.wait_until_ready(member, architecture)
+        member.wait_for_voters(count + 1, PATIENCE_SECONDS)
         return member
 
-    def start(self, member: Member, architecture: str) -> None:
-        member.start(self.programs[architecture])
-        health = [*self.programs["x86"], "health", "--admin", member.admin, "--wait", str(PATIENCE_SECONDS)]
+    def wait_until_ready(self, member: Member, architecture: str) -> None:
+        health = [*self.programs["x86"], "health", "--admin", f"127.0.0.1:{member.port + 2}", "--wait", str(PATIENCE_SECONDS)]
         subprocess.run(health, check=True, stdout=subprocess.DEVNULL)
-        reported = member.client.admin.command("buildInfo")["buildEnvironment"]["target_arch"]
+        reported = member.driver.admin.command("buildInfo")["buildEnvironment"]["target_arch"]
         assert reported == {"x86": "x86_64", "arm": "aarch64"}[architecture], reported
 
     def lead(self, member: Member) -> None:
         def leads() -> bool:
-            return bool(member.client.admin.command("hello")["isWritablePrimary"])
+            return bool(member.driver.admin.command("hello")["isWritablePrimary"])
 
         if not leads():
             self.cstore("member", "transfer-leader", str(self.members.index(member) + 1))
-        wait_for("the leadership transfer", leads)
+        member.wait_for("the leadership transfer", leads, PATIENCE_SECONDS)
 
     def check(self, step: str, architecture: str = "x86") -> None:
         report = json.loads(self.cstore("check", "--json", architecture=architecture))
@@ -122,14 +90,14 @@ def run(cluster: Cluster) -> None:
     x86, arm = cluster.add("x86"), cluster.add("arm")
     for name, leader in [("x86", x86), ("arm", arm)]:
         cluster.lead(leader)
-        summary = workload.evaluate(leader.client[name])
-        workload.index(leader.client[name])
+        summary = workload.evaluate(leader.driver[name])
+        workload.index(leader.driver[name])
         try:
             cluster.check(f"{name} leads, {summary}", name)
         finally:
             compare_documents(x86.documents(name), arm.documents(name))
     compare_documents(x86.documents("x86"), x86.documents("arm"))
-    answers = [bson.encode({"results": workload.query(member.client.arm)}) for member in (x86, arm)]
+    answers = [bson.encode({"results": workload.query(member.driver.arm)}) for member in (x86, arm)]
     assert answers[0] == answers[1], "queries have different results"
 
     for name, leader, receiver in [("arm", arm, "x86"), ("x86", x86, "arm")]:
@@ -144,9 +112,10 @@ def run(cluster: Cluster) -> None:
         member.kill()
         offline = [*cluster.programs[name], "check", "--data-dir", str(member.directory)]
         subprocess.run(offline, check=True, stdout=subprocess.DEVNULL)
-        cluster.start(member, name)
+        member.spawn([*cluster.programs[name], *member.flags])
+        cluster.wait_until_ready(member, name)
         cluster.lead(member)
-        workload.change_indexed(member.client[name])
+        workload.change_indexed(member.driver[name])
         cluster.check(f"data directory moved to {name}")
 
 

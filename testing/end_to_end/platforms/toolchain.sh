@@ -1,8 +1,6 @@
 # shellcheck shell=bash
-# Sourced from the repository's root by the scripts that build for another platform. Defines `target`, `tools` and `cross_cargo`.
-
-target=${CARGO_TARGET_DIR:-$PWD/target}
-tools=$target/cross
+# Sourced from the repository's root, after harness.sh, by the scripts that build for another platform.
+tools=${target:?}/cross
 
 # Runs a cargo command for another target, without debug data, in target/cross. If rustup has not installed that target's standard
 # library, it is compiled from source, by conda-forge's build of the workspace's Rust version.
@@ -15,10 +13,7 @@ cross_cargo() (
     if [ ! -d "$(rustc --print target-libdir --target "$triple")" ]; then
         version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
         rust=$tools/rust-$version
-        if [ ! -x "$rust/bin/cargo" ]; then
-            micromamba create --quiet --yes --no-deps --prefix "$rust" --channel conda-forge \
-                "rust=$version.0" "rust-src=$version.0" "rust-std-$(rustc --print host-tuple)=$version.0"
-        fi
+        require_conda "$rust" cargo --no-deps "rust=$version.0" "rust-src=$version.0" "rust-std-$(rustc --print host-tuple)=$version.0"
         export PATH=$rust/bin:$PATH RUSTC_BOOTSTRAP=1
         set -- -Zbuild-std "$@"
     fi

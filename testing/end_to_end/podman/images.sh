@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Sourced with `root` and `target` set. Keeps Podman's storage under the target directory, makes the base images localhost/debian and
+# Sourced after harness.sh. Keeps Podman's storage under the target directory, makes the base images localhost/debian and
 # localhost/distroless from Debian's packages, and defines IMAGE and `build`, which runs the Containerfile on $CSTORE.
 work=${target:?}/containers
 mkdir -p "$work"
@@ -41,7 +41,7 @@ fi
 
 # The files of a release tarball that the Containerfile uses.
 mkdir -p "$work/context"
-cp "${CSTORE:-$target/release/cstore}" "$work/context/cstore"
+cp "$CSTORE" "$work/context/cstore"
 cp "${root:?}"/LICENSE-{MIT,APACHE} "$work/context"
 (cd "$root" && python3 deploy/licences.py) >"$work/context/THIRD-PARTY-LICENCES"
 version=$("$work/context/cstore" --version | cut -d ' ' -f 2)

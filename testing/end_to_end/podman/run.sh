@@ -3,14 +3,11 @@
 # runc, netavark, aardvark-dns, iptables, iproute2 and debootstrap. No image is pulled: the base images are made from Debian's
 # packages. Podman's storage is under the target directory. CSTORE defaults to the release build. Usage: bash run.sh
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(cd "$here/../../.." && pwd)
-target=${CARGO_TARGET_DIR:-$root/target}
+. "$(dirname "$0")/../../test_support/harness.sh"
 # shellcheck source=testing/end_to_end/podman/images.sh
 . "$here/images.sh"
 
-[ -x "$work/tools/bin/docker-compose" ] ||
-    micromamba create --yes --quiet --prefix "$work/tools" --channel conda-forge docker-compose=5 >/dev/null
+require_conda "$work/tools" docker-compose docker-compose=5
 export PATH=$work/tools/bin:$PATH
 
 build --tag "$IMAGE"

@@ -6,24 +6,18 @@ import signal
 import subprocess
 import time
 from collections import Counter
-from collections.abc import Callable
+from functools import partial
 from typing import ClassVar
 
 from bson import Binary, Int64
 
+import harness
 from connection import Connection
 from values import Document
 
 _PATIENCE_SECONDS = 300
 _SESSION_NUMBERS = itertools.count(1)
-
-
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + _PATIENCE_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"timed out waiting for {what}")
-        time.sleep(0.2)
+wait_for = partial(harness.wait_for, seconds=_PATIENCE_SECONDS, poll_seconds=0.2)
 
 
 def new_session() -> Document:
@@ -76,7 +70,7 @@ class Member:
         self.data_dir = work / "data"
         self._repository_flags: list[str] = []
         self._backups = 0
-        self._process: subprocess.Popen[bytes] | None = None
+        self._server: harness.Server | None = None
 
     def use_repository(self) -> None:
         """From the next start on, backs up to the encrypted repository `repository`, with the key in `backup.key`."""
@@ -87,31 +81,20 @@ class Member:
         self._repository_flags = [f"--backup-to={repository}", f"--backup-key-file={key}", "--backup-wal-interval=1s"]
 
     def start(self, *flags: str) -> None:
-        listen, peer, admin = (f"127.0.0.1:{self.port + offset}" for offset in range(3))
-        command = [self.program, "serve", "--data-dir", str(self.data_dir), "--archive-dir", str(self.work / "archive")]
-        command += ["--listen", listen, "--peer-listen", peer, "--admin-listen", admin, "--ttl-seconds=1", *flags]
-        command += self._repository_flags
-        with (self.work / "server.log").open("a") as log:
-            self._process = subprocess.Popen(command, stdout=log, stderr=log)
-        wait_for("the member to lead", self._leads)
-
-    def _leads(self) -> bool:
-        assert self._process and self._process.poll() is None, "the member has exited; see server.log"
-        try:
-            return bool(self.client("admin").run({"hello": 1})["isWritablePrimary"])
-        except ConnectionError:
-            return False
+        flags = (f"--archive-dir={self.work / 'archive'}", "--ttl-seconds=1", *flags, *self._repository_flags)
+        self._server = harness.cstore(self.program, self.data_dir, *flags, port=self.port)
+        self._server.wait_until(seconds=_PATIENCE_SECONDS)
 
     def end(self, how: signal.Signals) -> None:
-        if self._process:
-            self._process.send_signal(how)
-            self._process.wait()
+        if self._server:
+            self._server.send(how)
+            self._server.process.wait()
 
     def pause(self, seconds: int) -> None:
-        assert self._process
-        self._process.send_signal(signal.SIGSTOP)
+        assert self._server
+        self._server.send(signal.SIGSTOP)
         time.sleep(seconds)
-        self._process.send_signal(signal.SIGCONT)
+        self._server.send(signal.SIGCONT)
 
     def client(self, database: str) -> Client:
         return Client(self.port, database)

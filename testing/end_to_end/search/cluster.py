@@ -1,14 +1,14 @@
-"""A cluster on fixed loopback ports, whose leader can be killed and restarted. The caller provides a network namespace."""
+"""A cluster whose leader can be killed and restarted."""
 
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from processes import Server, wait_for
+import harness
+from harness import Server, wait_for
+from pymongo.errors import PyMongoError
 
-WAIT_SECONDS_MAX = 120
-_FIRST_PORT = 31400
 # Drivers retry only once, so a busy machine must not add an election to the one that a kill causes.
 _FLAGS = ["--election-timeout-ms", "1000"]
 
@@ -20,33 +20,27 @@ class Cluster:
 
     @property
     def uri(self) -> str:
-        return "mongodb://" + ",".join(f"127.0.0.1:{member.port}" for member in self.members)
+        return "mongodb://" + ",".join(member.address for member in self.members)
 
     def add(self) -> None:
         """Starts another member, and waits until it votes."""
-        number = len(self.members)
-        self._log(number).unlink(missing_ok=True)
-        self.members.append(self._start(number))
-        with self.members[number].client() as client:
-            wait_for(
-                f"member {number + 1} to vote",
-                lambda: len(client.admin.command("hello").get("hosts", [])) == number + 1,
-                WAIT_SECONDS_MAX,
-            )
+        data, first = self._data / f"member-{len(self.members) + 1}", next(iter(self.members), None)
+        self.members.append(harness.cstore(self._program, data, *self._flags, join=first, logs=self._logs))
+        self.members[-1].wait_for_voters(len(self.members))
         self.members[0].wait_until()
 
     def kill_leader(self) -> int:
         """Sends SIGKILL, and returns the member's position in `members`. All members must be running."""
-        wait_for("a leader", self._leaders, WAIT_SECONDS_MAX)
+        wait_for("a leader", self._leaders, ignore=PyMongoError)
         [number] = self._leaders()
         self.members[number].kill()
         return number
 
     def restart(self, number: int) -> None:
         """Returns once the member serves reads."""
-        self.members[number] = self._start(number)
+        self.members[number].spawn()
         with self.members[number].client(serverSelectionTimeoutMS=500, readConcernLevel="majority") as client:
-            wait_for(f"member {number + 1} to restart", lambda: client.test.absent.find_one() is None, WAIT_SECONDS_MAX)
+            wait_for(f"member {number + 1} to restart", lambda: client.test.absent.find_one() is None, ignore=PyMongoError)
 
     def _leaders(self) -> list[int]:
         def leads(member: Server) -> bool:
@@ -54,18 +48,6 @@ class Cluster:
                 return bool(client.admin.command("hello")["isWritablePrimary"])
 
         return [number for number, member in enumerate(self.members) if leads(member)]
-
-    def _log(self, number: int) -> Path:
-        return self._logs / f"member-{number + 1}.log"
-
-    def _start(self, number: int) -> Server:
-        port = _FIRST_PORT + 3 * number
-        arguments = [str(self._program), "serve", "--data-dir", str(self._data / f"member-{number + 1}"), *self._flags]
-        for offset, flag in enumerate(("--listen", "--peer-listen", "--admin-listen")):
-            arguments += [flag, f"127.0.0.1:{port + offset}"]
-        if number > 0:
-            arguments += ["--join", f"127.0.0.1:{_FIRST_PORT + 1}"]
-        return Server(arguments, port, self._log(number))
 
 
 @contextmanager

@@ -10,12 +10,13 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from cluster import WAIT_SECONDS_MAX, Cluster
+from cluster import Cluster
+from harness import Client, Document, wait_for
 from model import DIMENSIONS, embed
-from processes import Client, Document, wait_for
 from pymongo import ReadPreference
 from pymongo.client_session import ClientSession
 from pymongo.collection import Collection
+from pymongo.errors import PyMongoError
 from pymongo.operations import SearchIndexModel
 from pymongo.read_concern import ReadConcern
 
@@ -124,7 +125,7 @@ def run(cluster: Cluster, rounds: int) -> str:
         wait_for(
             "the indexes",
             lambda: [index["status"] for index in collection.list_search_indexes()] == ["READY"] * len(_INDEXES),
-            WAIT_SECONDS_MAX,
+            ignore=PyMongoError,
         )
         writers = [_Writer(number, collection, client.start_session(causal_consistency=True)) for number in range(_WRITERS)]
         kills = 0

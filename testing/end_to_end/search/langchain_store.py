@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from cluster import WAIT_SECONDS_MAX
 from failover import LIMIT, OVERSAMPLING
+from harness import WAIT_SECONDS_MAX
 from langchain_core.documents import Document
 from langchain_core.embeddings import Embeddings
 from langchain_mongodb import MongoDBAtlasVectorSearch

@@ -1,7 +1,7 @@
 """LlamaIndex's vector store in its default, text and hybrid query modes."""
 
-from cluster import WAIT_SECONDS_MAX
 from failover import LIMIT, OVERSAMPLING
+from harness import WAIT_SECONDS_MAX
 from llama_index.core.schema import NodeRelationship, RelatedNodeInfo, TextNode
 from llama_index.core.vector_stores.types import MetadataFilter, MetadataFilters, VectorStoreQuery, VectorStoreQueryMode
 from llama_index.vector_stores.mongodb import MongoDBAtlasVectorSearch

@@ -3,8 +3,7 @@
 One input is `mongosh_values.js`. The others are other people's, so they are not in this repository.
 CORPUS holds `scripts/*.js`, and `commands.json`, a list of `{"source": ..., "command": ...}` with command lines for bash.
 REFERENCE is a directory with `mongosh` and `mongo`. Everything runs as an unprivileged user in a private network namespace, where
-every host name is this machine. Needs root and PyMongo.
-Usage: python compare.py CORPUS REFERENCE [NAME...] (CSTORE names the program)
+every host name is this machine. Start it with run.sh.
 """
 
 import datetime
@@ -22,8 +21,9 @@ from pathlib import Path
 from typing import Any
 
 import bson
-import pymongo
 from pymongo.errors import PyMongoError
+
+from harness import Client, Server
 
 NOBODY = 65534
 TIME_LIMIT_SECONDS = 90
@@ -62,7 +62,7 @@ def stable(value: Any) -> Any:
     return repr(value)
 
 
-def contents(client: "pymongo.MongoClient[dict[str, Any]]") -> dict[str, Any]:
+def contents(client: Client) -> dict[str, Any]:
     hello = client.admin.command("hello")
     found = {"set": [hello.get("setName"), hello.get("hosts")]}
     if hello.get("isreplicaset"):
@@ -85,13 +85,12 @@ def run(command: str, text: str, shells: Path, work: Path) -> tuple[int | str, d
     arguments = ["mongod", "--dbpath", str(data), "--port", port, "--nounixsocket"]
     if re.search(r"rs\.(initiate|status|conf)|replSet", text):
         arguments += ["--replSet", next(iter(re.findall(r"_id\W{1,9}([A-Za-z][\w-]*)", text)), "rs0")]
-    server = subprocess.Popen([os.environ["CSTORE"], *arguments], stdout=subprocess.DEVNULL)
+    server = Server([os.environ["CSTORE"], *arguments], work / "server.log", int(port))
     try:
-        client: pymongo.MongoClient[dict[str, Any]] = pymongo.MongoClient(port=int(port), directConnection=True)
+        client = server.client()
         if "--replSet" in arguments and (logins(text) or "initiate" not in text.lower()):
             client.admin.command("replSetInitiate")
-        while client.admin.command("hello").get("secondary"):
-            time.sleep(0.05)
+        server.wait_for("the election", lambda: not client.admin.command("hello").get("secondary"))
         for user, password in logins(text):
             for database in {"admin", "test"} if re.search(r"\bmongo\b", command) else {"admin"}:
                 client[database].command("createUser", user, pwd=password, roles=[{"role": "root", "db": "admin"}])
@@ -110,7 +109,6 @@ def run(command: str, text: str, shells: Path, work: Path) -> tuple[int | str, d
             return status, {"unreadable": type(error).__name__}, output
     finally:
         server.kill()
-        server.wait()
         shutil.rmtree(data)
 
 

@@ -13,6 +13,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from xml.etree import ElementTree
 
+from harness import Server
+
 # test_client.py and test_retryable_writes.py connect to other hosts.
 SUITES = """
     collection cursor bulk client_bulk_write database collation crud_unified collection_management comment custom_types raw_bson
@@ -26,18 +28,13 @@ _SUITE_SECONDS_MAX = 1200
 @contextmanager
 def cluster(cstore: Path, log: Path) -> Iterator[None]:
     """Each suite gets a new cluster, because a failed test can leave a fail point enabled."""
-    with tempfile.TemporaryDirectory() as directory, log.open("w") as errors:
-        command = [str(cstore), "dev", "--data-dir", f"{directory}/data", "--", "--enable-test-commands"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True) as process:
-            try:
-                assert process.stdout is not None
-                if not any(line.startswith("ready") for line in process.stdout):
-                    raise RuntimeError(f"the cluster did not start; see {log}")
-                # The members' log lines would otherwise fill the pipe.
-                subprocess.Popen(["cat"], stdin=process.stdout, stdout=errors)
-                yield
-            finally:
-                process.terminate()
+    with tempfile.TemporaryDirectory() as directory:
+        dev = Server([cstore, "dev", "--data-dir", f"{directory}/data", "--", "--enable-test-commands"], log)
+        try:
+            dev.wait_for("the cluster", lambda: any(line.startswith("ready") for line in dev.log().splitlines()))
+            yield
+        finally:
+            dev.stop()
 
 
 def outcomes(name: str, cstore: Path, work: Path) -> dict[str, str]:

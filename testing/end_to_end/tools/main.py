@@ -18,7 +18,8 @@ from pathlib import Path
 
 import bson
 
-from processes import Client, Document, Server
+import harness
+from harness import Client, Document
 
 TOOLS = ("mongodump", "mongorestore", "mongoimport", "mongoexport")
 INTERNAL = ("admin", "config", "local")
@@ -31,14 +32,10 @@ DOCUMENTS: dict[str, list[Document]] = {
 
 @contextmanager
 def serving(mongod: Path, directory: Path) -> Iterator[Client]:
-    (directory / "data").mkdir()
-    arguments = [str(mongod), "--bind_ip", "127.0.0.1", "--nounixsocket", "--replSet", "rs", "--dbpath", str(directory / "data")]
-    server = Server(arguments, 27017, directory / "server.log")
-    try:
-        server.wait_until("ok")
+    with harness.mongod(mongod, directory / "data", port=27017) as server:
+        harness.initiate(server)
+        server.wait_until()
         with server.client() as client:
-            client.admin.command("replSetInitiate", {"_id": "rs", "members": [{"_id": 0, "host": "127.0.0.1:27017"}]})
-            server.wait_until()
             client.admin.command("createUser", "root", pwd="pw", roles=["root"])
             client.shop.command("createUser", "app", pwd="pw", roles=["dbOwner"])
             client.shop.create_collection("orders", validator={"total": {"$gte": 0}}).create_index("total", unique=True)
@@ -46,8 +43,6 @@ def serving(mongod: Path, directory: Path) -> Iterator[Client]:
             client.shop.create_collection("big", viewOn="orders", pipeline=[{"$match": {"total": {"$gt": 2}}}])
             reset(client)
             yield client
-    finally:
-        server.kill()
 
 
 def reset(client: Client) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import harness
 import servers
 from replies.fields import Tally
 from servers import Server
@@ -27,14 +28,14 @@ def _replica_set(program: str, directory: Path) -> Iterator[list[Server]]:
         hosts, members = zip(*(stack.enter_context(servers.member(program, directory / str(n))) for n in range(2)))
 
         def wait_for(*states: str) -> None:
-            servers.wait_until(lambda: all(_states(it) == list(states) for it in members), f"{states} in {program}")
+            harness.wait_for(f"{states} in {program}", lambda: all(_states(it) == list(states) for it in members))
 
         with servers.member(program, directory / "2") as (last, _):
             config = [{"_id": n, "host": host, "priority": int(n == 0)} for n, host in enumerate([*hosts, last])]
             settings = {"electionTimeoutMillis": 3000, "heartbeatIntervalMillis": 500}
             members[0].require({"replSetInitiate": {"_id": "rs", "members": config, "settings": settings}}, "admin")
             wait_for("PRIMARY", "SECONDARY", "SECONDARY")
-            servers.wait_until(lambda: members[0].run({"hello": 1})["isWritablePrimary"], f"a writable primary in {program}")
+            harness.wait_for(f"a writable primary in {program}", lambda: members[0].run({"hello": 1})["isWritablePrimary"])
             members[0].require({"insert": "c", "documents": [{}], "writeConcern": {"w": 3}})
         wait_for("PRIMARY", "SECONDARY", "(not reachable/healthy)")
         yield list(members)

@@ -1,4 +1,4 @@
-"""DuckDB and pyarrow read back every value of a Parquet export, and the files that they write are imported.
+"""DuckDB and pyarrow read back every value of a Parquet export, and the files that they, pandas and Polars write are imported.
 
 python parquet_engines.py CSTORE URI
 """
@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+import pandas as pd
+import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pymongo
@@ -202,6 +204,35 @@ class Check:
             imported = self.imported()
             assert canonical(imported) == canonical([{name: value for name, (_, value) in columns.items()}]), imported
 
+    def expect(self, path: str, columns: dict[str, list[Any]], *notices: str) -> None:
+        printed = self.cstore("import", path, "--collection", "copy", "--drop")
+        imported = list(self.db.copy.find({}, {"_id": 0}).sort("n"))
+        assert imported == rows_of(columns), imported
+        assert all(notice in printed for notice in notices), printed
+
+    def data_frames_are_imported(self) -> None:
+        spans = [dt.timedelta(seconds=90), None]
+        frame = pd.DataFrame({"n": [1, 2], "span": pd.Series(spans, dtype="timedelta64[us]")})
+        frame.set_axis(pd.RangeIndex(10, 5, -3, name="id")).to_parquet(self.file)
+        self.expect(self.file, {"n": [1, 2], "span": [90_000_000, None], "id": [10, 7]}, "microseconds")
+
+        units = ["Y", "Y-JUN", "Q", "Q-FEB", "M", "2M", "W", "W-WED", "D", "h", "min", "s", "ms"]
+        periods = {unit: pd.PeriodIndex(["1969-03-05 01:02:03.004", "2024-02-29"], freq=unit) for unit in units}
+        pd.DataFrame({"n": [1, 2]} | periods).to_parquet(self.file)
+        starts = {unit: list(it.start_time.tz_localize(UTC).to_pydatetime()) for unit, it in periods.items()}
+        self.expect(self.file, {"n": [1, 2]} | starts, "period")
+
+        wide = pl.Series([-2, 2**100], dtype=pl.Int128)
+        pl.DataFrame({"n": [1, 2], "wide": wide, "span": pl.Series(spans, dtype=pl.Duration("ms"))}).write_parquet(self.file)
+        self.expect(self.file, {"n": [1, 2], "wide": [-2, Decimal128(str(2**100))], "span": [90_000, None]}, "milliseconds")
+
+    def partitioned_directories_are_imported(self) -> None:
+        columns: dict[str, list[Any]] = {"n": [1, 2, 3], "year": [2023, 2024, 2024], "city": ["a/b c", "Köln", None]}
+        pd.DataFrame(columns).to_parquet(f"{self.file}.pandas", partition_cols=["year", "city"])
+        pl.DataFrame(columns).write_parquet(f"{self.file}.polars", partition_by=["year", "city"])
+        for writer in ("pandas", "polars"):
+            self.expect(f"{self.file}.{writer}", columns)
+
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
@@ -210,7 +241,9 @@ def main() -> None:
         check.an_empty_collection_is_a_valid_file()
         check.files_of_pyarrow_are_imported()
         check.files_of_duckdb_are_imported()
-    print("4 passed, 0 failed")
+        check.data_frames_are_imported()
+        check.partitioned_directories_are_imported()
+    print("6 passed, 0 failed")
 
 
 if __name__ == "__main__":

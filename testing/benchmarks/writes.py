@@ -197,6 +197,7 @@ class Cluster:
         deadline = time.monotonic() + 120
         while time.monotonic() < deadline:
             for position, member in enumerate(self.members):
+                member.assert_running()
                 with suppress(PyMongoError), member.client() as client:
                     concern = {"w": MEMBERS, "wtimeout": 1_000}
                     if "writeConcernError" not in client.bench.command("insert", "ready", documents=[{}], writeConcern=concern):

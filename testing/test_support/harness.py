@@ -110,8 +110,11 @@ class Server:
             wait_for(what, lambda: self.process.poll() is not None or condition(), seconds, 0.05, ignore)
         except TimeoutError as error:
             raise TimeoutError(f"{error}; {self._log} ends with:\n{self.log()[-2000:]}") from error.__cause__
+        self.assert_running()
+
+    def assert_running(self) -> None:
         if (code := self.process.poll()) is not None:
-            raise RuntimeError(f"{self.arguments[0]} exited with code {code} during the wait for {what}:\n{self.log()[-2000:]}")
+            raise RuntimeError(f"{self.arguments[0]} exited with code {code}:\n{self.log()[-2000:]}")
 
     def wait_until(self, field: str = "isWritablePrimary", seconds: float = WAIT_SECONDS_MAX) -> None:
         """Waits until a field of `hello` is true; with "ok", until the server answers."""

@@ -19,6 +19,7 @@ import sys
 import tarfile
 import tempfile
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from string import Template
 
@@ -26,6 +27,8 @@ ROOT = Path(__file__).resolve().parent.parent
 DEPLOY = ROOT / "deploy"
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 WHEEL_TOOL = "wheel==0.48.0"
+MANUAL = [":(glob)*.md", "LICENSE-*", "docs", *(f"deploy/{it}" for it in ("container", "helm", "kubernetes", "monitoring", "service"))]
+LINK = re.compile(r"\[([^\]]*)\]\((?!https?:)([^)#\s]+)[^)\s]*\)")
 # The libraries that the Debian package depends on, all of which a manylinux wheel may use.
 SYSTEM_LIBRARY = re.compile(r"(libc|libm|libdl|librt|libpthread|libgcc_s|ld-linux-[\w-]+)\.so\.\d")
 
@@ -65,7 +68,8 @@ class Release:
 def make_tarball(release: Release, root: Path) -> Path:
     copy(root, release.binary, as_name="cstore")
     copy(root, release.parts / "man", release.parts / "completions", *licences(release))
-    copy(root, ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "docs", DEPLOY / "service")
+    copy(root, DEPLOY / "service")
+    copy_manual(root)
     (root / "service/INSTALL").rename(root / "INSTALL")
 
     def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -91,7 +95,11 @@ def make_deb(release: Release, root: Path) -> Path:
     copy(share / "lintian/overrides", debian / "lintian-overrides", as_name="cstore")
 
     doc = share / "doc/cstore"
-    copy(doc, debian / "copyright", ROOT / "README.md", ROOT / "docs", release.parts / "THIRD-PARTY-LICENCES")
+    copy(doc, debian / "copyright", release.parts / "THIRD-PARTY-LICENCES")
+    copy_manual(doc)
+    # Minimal systems do not install /usr/share/doc, so files that Prometheus reads belong elsewhere.
+    os.renames(doc / "deploy/monitoring", share / "cstore/monitoring")
+    (doc / "deploy/monitoring").symlink_to("../../../cstore/monitoring")
     copy(doc, ROOT / "CHANGELOG.md", as_name="changelog")
     name, address = os.environ.get("DEBFULLNAME"), os.environ.get("DEBEMAIL")
     maintainer = f"{name or 'The Collection Store developers'} <{address or 'cstore@localhost'}>"
@@ -129,7 +137,7 @@ def make_wheel(release: Release, root: Path) -> Path:
         tag = "py3-none-macosx_{}_{}_{}".format(*macos_version_min(release.binary), release.platform.machine)
     name = f"collection_store-{release.version}"
     package, info = root / "collection_store", root / f"{name}.dist-info"
-    copy(package, *DEPLOY.glob("python/collection_store/*.py"), DEPLOY / "supervise.sh")
+    copy(package, *DEPLOY.glob("python/collection_store/*.py"), DEPLOY / "supervise.sh", DEPLOY / "monitoring")
     copy(package / "bin", release.binary, as_name="cstore")
     (package / "py.typed").touch()
     copy(info / "licenses", *licences(release))
@@ -146,7 +154,7 @@ def make_wheel(release: Release, root: Path) -> Path:
 
 
 def make_npm(release: Release, root: Path) -> Path:
-    copy(root, DEPLOY / "node/index.js", DEPLOY / "node/index.d.ts", DEPLOY / "supervise.sh", *licences(release))
+    copy(root, DEPLOY / "node/index.js", DEPLOY / "node/index.d.ts", DEPLOY / "supervise.sh", DEPLOY / "monitoring", *licences(release))
     copy(root / "bin", release.binary, as_name="cstore")
     manifest = json.loads((DEPLOY / "node/package.json").read_text())
     manifest |= {"version": release.version, "os": [release.platform.system], "cpu": [release.platform.node_cpu]}
@@ -275,6 +283,22 @@ def make_parts(release: Release, cstore: list[str | Path]) -> None:
 
 def licences(release: Release) -> list[Path]:
     return [ROOT / "LICENSE-MIT", ROOT / "LICENSE-APACHE", release.parts / "THIRD-PARTY-LICENCES"]
+
+
+def copy_manual(directory: Path) -> None:
+    """Copies the documents and the deployment files that they use, in the repository's layout. Links to sources become text."""
+    # Only tracked files: a checkout can have passwords beside the Compose files.
+    names = run("git", "ls-files", "--", *MANUAL).splitlines()
+    for name in names:
+        copy((directory / name).parent, ROOT / name)
+
+    def relink(page: str, link: re.Match[str]) -> str:
+        path = os.path.normpath(Path(page).parent / link[2])
+        is_left_out = (ROOT / path).exists() and not (directory / path).exists()
+        return f"{link[1]} (`{path}` in the source code)" if is_left_out else link[0]
+
+    for page in (name for name in names if name.endswith(".md")):
+        (directory / page).write_text(LINK.sub(partial(relink, page), (ROOT / page).read_text("utf-8")), "utf-8")
 
 
 def copy(directory: Path, *sources: Path, as_name: str | None = None) -> None:

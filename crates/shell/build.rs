@@ -32,7 +32,7 @@ const MODULES: [&str; 19] = [
 ];
 
 /// The modules that `__host.module` loads on first use. They import only those of [`MODULES`].
-const LAZY_MODULES: [&str; 2] = ["ejson.js", "locale.js"];
+const LAZY_MODULES: [&str; 3] = ["completion.js", "ejson.js", "locale.js"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let output = PathBuf::from(env::var("OUT_DIR")?);

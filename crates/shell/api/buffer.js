@@ -139,6 +139,7 @@ for (const name of /** @type {const} */ (['fill', 'indexOf', 'lastIndexOf', 'inc
   Bytes.prototype[name] = shortcuts.before(`Buffer.${name}`, Bytes.prototype[name], Uint8Array.prototype[name]);
 // `subarray` reads this, and the inherited property is a getter.
 Object.defineProperty(Bytes, Symbol.species, { value: Bytes });
+Object.defineProperty(Bytes, 'name', { value: 'Buffer' });
 noteUnknownNames(Bytes.prototype);
 
 /** @type {(bytes: Uint8Array) => Bytes} Turns an array that nothing else refers to into a `Buffer`, without a copy. */

@@ -67,6 +67,29 @@ const updateResult = ({ acknowledged, upsertedIds, matchedCount, modifiedCount, 
 /** @type {(filter: any) => Doc} */
 const filterOf = filter => (filter instanceof ObjectId ? { _id: filter } : (filter ?? {}));
 
+/**
+ * The reply to `collStats` as mongosh reports it: sizes are not rounded, and are never a `Long`, which `+` would concatenate.
+ * @type {(reply: Doc, scale: number) => Doc}
+ */
+function scaledStats(reply, scale) {
+  if (!(scale > 0)) throw invalid('The scale must be a positive number');
+  /** @type {(values: Doc, divisor: number) => Doc} */
+  const divided = (values, divisor) => Object.fromEntries(Object.entries(values).map(([name, it]) => [name, Number(it) / divisor]));
+  return {
+    ok: 1,
+    ...pick(reply, ['capped', 'max', 'wiredTiger', 'indexDetails', 'timeseries', 'shards']),
+    sharded: reply.sharded ?? false,
+    ...divided(pick(reply, ['size']), scale),
+    ...divided(pick(reply, ['count', 'numOrphanDocs']), 1),
+    ...divided(pick(reply, ['storageSize', 'totalIndexSize', 'totalSize']), scale),
+    indexSizes: divided(reply.indexSizes ?? {}, scale),
+    avgObjSize: Number(reply.avgObjSize ?? 0),
+    ...divided(pick(reply, ['maxSize']), scale),
+    ...pick(reply, ['ns', 'nindexes']),
+    scaleFactor: scale,
+  };
+}
+
 export class Collection {
   /**
    * @param {Database} db
@@ -390,13 +413,14 @@ export class Collection {
   }
   /** @param {Doc} [options] */
   drop(options) {
+    rejectOptions(mongoshOnly(options), 'encryptedFields');
     const reply = this._db._write({ drop: this._name, ...pick(mongoshOnly(options), ['comment', 'maxTimeMS']) }, options);
     return reply.code !== NAMESPACE_NOT_FOUND && Boolean(checked(reply));
   }
   /** @type {(name: string, dropTarget?: boolean) => Doc} */
-  renameCollection(name, dropTarget = false) {
+  renameCollection(name, dropTarget) {
     required('Collection.renameCollection', name);
-    const command = { renameCollection: this.getFullName(), to: `${this._db}.${name}`, dropTarget };
+    const command = { renameCollection: this.getFullName(), to: `${this._db}.${name}`, dropTarget: dropTarget ?? false };
     return pick(this._db.getSiblingDB('admin')._change(command), ['ok', 'errmsg', 'code', 'codeName']);
   }
   /** @param {number} size */
@@ -409,7 +433,14 @@ export class Collection {
   }
   /** @param {any} [options] */
   stats(options) {
-    return this.runCommand('collStats', { scale: (typeof options === 'number' ? options : options?.scale) ?? 1 });
+    const { scale, indexDetails, indexDetailsKey, indexDetailsName } = typeof options === 'number' ? { scale: options } : (options ?? {});
+    if (__host.legacy) return this.runCommand('collStats', { scale: scale ?? 1 });
+    const stats = scaledStats(this.runCommand('collStats'), Number(scale || 1));
+    const hasKey = (/** @type {Doc} */ index) => JSON.stringify(index.key) === JSON.stringify(indexDetailsKey);
+    const name = indexDetailsName ?? (indexDetailsKey && this.getIndexes().find(hasKey)?.name);
+    if (!indexDetails) delete stats.indexDetails;
+    else if (name && stats.indexDetails) stats.indexDetails = pick(stats.indexDetails, [name]);
+    return stats;
   }
   /** @param {Doc} [latencyStats] */
   latencyStats(latencyStats = {}) {

@@ -88,20 +88,24 @@ export class Cursor {
   objsLeftInBatch() {
     return this.#batch.length - this.#position;
   }
-  isClosed() {
+  #hasLastBatch() {
     return this.#id?.isZero() ?? false;
   }
+  /** Scripts for mongosh read until this is true. */
+  isClosed() {
+    return __host.legacy ? this.#hasLastBatch() : this.isExhausted();
+  }
   isExhausted() {
-    return this.isClosed() && this.objsLeftInBatch() === 0;
+    return this.#hasLastBatch() && this.objsLeftInBatch() === 0;
   }
   hasNext() {
-    while (this.objsLeftInBatch() === 0 && !this.isClosed()) this._fetch();
+    while (this.objsLeftInBatch() === 0 && !this.#hasLastBatch()) this._fetch();
     return this.objsLeftInBatch() > 0;
   }
   /** Whether a document is available without waiting for a tailable cursor. */
   #isReady() {
     if (!this._isTailable()) return this.hasNext();
-    if (this.objsLeftInBatch() === 0 && !this.isClosed()) this._fetch();
+    if (this.objsLeftInBatch() === 0 && !this.#hasLastBatch()) this._fetch();
     return this.objsLeftInBatch() > 0;
   }
   _take() {
@@ -134,11 +138,11 @@ export class Cursor {
   }
   itcount() {
     let count = 0;
-    for (; this.hasNext(); count++) this._take();
+    for (; this.#isReady(); count++) this._take();
     return count;
   }
   close() {
-    if (this.#id && !this.isClosed()) this._db._send({ killCursors: this.#collection(), cursors: [this.#id] }, this.#route());
+    if (this.#id && !this.#hasLastBatch()) this._db._send({ killCursors: this.#collection(), cursors: [this.#id] }, this.#route());
     this.#id = new Long(0);
     this.#position = this.#batch.length;
   }
@@ -167,15 +171,16 @@ export class Cursor {
   [SHOWN]() {
     return `[${this.constructor.name}]`;
   }
-  [PRINTED]() {
-    if (this._verbosity) return textOf(this.explain(this._verbosity));
+  /** @param {boolean} [expand] */
+  [PRINTED](expand) {
+    if (this._verbosity) return textOf(this.explain(this._verbosity), expand);
     last.cursor = this;
     const page = [];
     while (page.length < settings.displayBatchSize && this.#isReady()) page.push(this._take());
     const lines = __host.legacy
       ? page.map(it => (this.#isPretty ? tojson(it) : tojsononeline(it)))
       : page.length > 0
-        ? [textOf(page)]
+        ? [textOf(page, expand)]
         : [];
     const hasMore = this._isTailable() ? !this.isExhausted() : this.hasNext();
     return [...lines, ...(hasMore ? ['Type "it" for more'] : [])].join('\n');
@@ -241,6 +246,7 @@ export class FindCursor extends Cursor {
     // Otherwise, a missing limit would select every document.
     if (!__host.legacy && typeof limit !== 'number' && Number.isNaN(Number(limit ?? NaN)))
       throw named('MongoInvalidArgumentError', 'Operation "limit" requires an integer');
+    if (!this._options.singleBatch) delete this._command.singleBatch;
     return this._set({ limit: Math.abs(limit), ...(limit < 0 && { singleBatch: true }) });
   }
   /** @param {any} sort */
@@ -249,7 +255,7 @@ export class FindCursor extends Cursor {
   }
   /** @param {Doc | string[]} [fields] */
   projection(fields) {
-    const projection = Array.isArray(fields) ? Object.fromEntries(['_id', ...fields].map(name => [name, 1])) : fields;
+    const projection = Array.isArray(fields) ? Object.fromEntries((fields.length > 0 ? fields : ['_id']).map(name => [name, 1])) : fields;
     return this._set(projection == null ? {} : { projection });
   }
   /** @param {Doc} [options] */
@@ -334,7 +340,7 @@ export class ChangeStreamCursor extends Cursor {
         pipeline: [{ $changeStream }, ...stages],
         ...pick(all, __host.legacy ? ['collation', 'comment'] : AGGREGATE_OPTIONS),
       },
-      all,
+      { ...all.cursor, ...all },
     );
     // The stream starts now, not at the first read.
     super._fetch();

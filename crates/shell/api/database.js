@@ -24,6 +24,7 @@ const NOT_COLLECTION_OPTIONS = [
 ];
 /** The read commands that accept a read concern. */
 const CONCERNED = ['find', 'aggregate', 'count', 'distinct'];
+const REDIRECTED = ['count', 'create', 'distinct', 'drop', 'findAndModify'];
 
 /**
  * A reply as the dialect returns it: mongosh throws if the command failed.
@@ -39,7 +40,9 @@ function report(entries) {
   const text = entries
     .map(([title, value]) => `${title}\n${typeof value === 'string' ? inspect(value) : textOf(value)}`)
     .join('\n---\n');
-  return __host.legacy ? print(text) : { type: 'StatsResult', value: Object.fromEntries(entries), [PRINTED]: () => text };
+  if (__host.legacy) return print(text);
+  const value = Object.fromEntries(entries);
+  return Object.defineProperty({ type: 'StatsResult', value, [PRINTED]: () => text }, 'toJSON', { value: () => value });
 }
 
 export class Database {
@@ -53,6 +56,8 @@ export class Database {
     this._mongo = mongo;
     this._name = name;
     this._session = session;
+    /** @type {Map<string, Collection>} Scripts compare collections, and add their own properties. */
+    this._collections = new Map();
     /** @type {Database} */
     const db = withCollections(this, collection => db.getCollection(collection));
     return db;
@@ -66,10 +71,16 @@ export class Database {
   _run(command, route) {
     return checked(this._send(command, route));
   }
+  /** @type {(command: Doc, options: Doc) => void} With these options, mongosh sends some commands to another database. */
+  _rejectOtherDatabase(command, options) {
+    if ((options.dbName ?? options.authdb ?? this._name) !== this._name && REDIRECTED.some(name => name in command))
+      rejectOptions(mongoshOnly(options), 'dbName', 'authdb');
+  }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
     if (!__host.legacy && options?.explain) rejectOptions(options, 'explain');
     else rejectOptions(options);
+    if (options) this._rejectOtherDatabase(command, options);
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
     const takesConcern = CONCERNED.includes(Object.keys(command)[0]) && !this._session?._inTransaction();
     const given = options?.readConcern ?? this._mongo._readConcern;
@@ -92,6 +103,7 @@ export class Database {
   /** @type {(command: Doc, options?: Doc, route?: Route) => Doc} */
   _write(command, options, route) {
     rejectOptions(options, 'explain');
+    if (options) this._rejectOtherDatabase(command, options);
     checkKeys(command, options);
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
     return this._send(
@@ -141,7 +153,7 @@ export class Database {
   }
   /** @param {string} name */
   getSiblingDB(name) {
-    return new Database(this._mongo, name, this._session);
+    return this._session ? this._session.getDatabase(name) : this._mongo.getDB(name);
   }
   /** @param {string} name */
   getSisterDB(name) {
@@ -149,7 +161,9 @@ export class Database {
   }
   /** @param {string} name */
   getCollection(name) {
-    return new Collection(this, name);
+    const collection = this._collections.get(name) ?? new Collection(this, name);
+    this._collections.set(name, collection);
+    return collection;
   }
   /** @type {(command: string | Doc, options?: Doc) => Doc} */
   runCommand(command, options) {
@@ -210,8 +224,18 @@ export class Database {
   stats(options) {
     return this.runCommand({ dbStats: 1, ...(typeof options === 'number' ? { scale: options } : options) });
   }
-  printCollectionStats() {
-    return report(this.getCollectionNames().map(name => [name, this.getCollection(name).stats()]));
+  /** @param {number} [scale] */
+  printCollectionStats(scale) {
+    /** @param {string} name A view has no statistics. */
+    const statsOf = name => {
+      try {
+        return this.getCollection(name).stats(scale);
+      } catch (/** @type {any} */ error) {
+        if (!error.errorResponse) throw error;
+        return { ok: 0, errmsg: error.message };
+      }
+    };
+    return report(this.getCollectionNames().map(name => [name, statsOf(name)]));
   }
   hello() {
     return this.runCommand('hello');
@@ -236,7 +260,8 @@ export class Database {
     return this.adminCommand('hostInfo');
   }
   listCommands() {
-    return this.runCommand('listCommands').commands;
+    const { commands } = this.runCommand('listCommands');
+    return commands && Object.defineProperty({ ...commands }, 'value', { value: commands });
   }
   /** @param {Doc} [options] */
   serverStatus(options) {
@@ -263,7 +288,7 @@ export class Database {
   /** @param {Doc} [options] */
   shutdownServer(options) {
     try {
-      this.getSiblingDB('admin')._run({ shutdown: 1, ...options });
+      return this.getSiblingDB('admin')._run({ shutdown: 1, ...options });
     } catch (/** @type {any} */ error) {
       // The server closes the connection instead of replying.
       if (error.name !== 'MongoNetworkError') throw error;
@@ -302,14 +327,16 @@ export class Database {
     if (first === undefined) throw invalid('the oplog is empty, or this server is not a member of a replica set');
     const { maxSize, size } = oplog.stats();
     const timeDiff = last - first;
-    const [logSizeMB, usedMB] = [maxSize, size].map(bytes => Math.ceil((Number(bytes) / 2 ** 20) * 100) / 100);
+    const [configuredLogSizeMB, used] = [maxSize, size].map(bytes => Number(bytes) / 2 ** 20);
+    const sizes = { configuredLogSizeMB, logSizeMB: Math.max(configuredLogSizeMB, used), usedMB: Math.ceil(used * 100) / 100 };
     const [tFirst, tLast, now] = [new Date(first * 1000), new Date(last * 1000), new Date()].map(String);
-    return { logSizeMB, usedMB, timeDiff, timeDiffHours: Math.round(timeDiff / 36) / 100, tFirst, tLast, now };
+    return { ...sizes, timeDiff, timeDiffHours: Math.round(timeDiff / 36) / 100, tFirst, tLast, now };
   }
   printReplicationInfo() {
-    const { logSizeMB, timeDiff, timeDiffHours, tFirst, tLast, now } = this.getReplicationInfo();
+    const { configuredLogSizeMB, logSizeMB, timeDiff, timeDiffHours, tFirst, tLast, now } = this.getReplicationInfo();
     return report([
-      ['configured oplog size', `${logSizeMB} MB`],
+      ['actual oplog size', `${logSizeMB} MB`],
+      ['configured oplog size', `${configuredLogSizeMB} MB`],
       ['log length start to end', `${timeDiff} secs (${timeDiffHours} hrs)`],
       ['oplog first event time', tFirst],
       ['oplog last event time', tLast],

@@ -22,6 +22,7 @@ export function serverError(reply, name = 'MongoServerError') {
   return Object.defineProperties(error, {
     errmsg: { value: errmsg },
     errorResponse: { value: reply },
+    errorLabels: { value: reply.errorLabels ?? [], writable: true },
     hasErrorLabel: { value: (/** @type {string} */ label) => reply.errorLabels?.includes(label) ?? false },
   });
 }

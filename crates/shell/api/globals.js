@@ -72,7 +72,7 @@ export function memberNames(object) {
   const names = new Set();
   for (let it = object; it != null && it !== Object.prototype; it = Object.getPrototypeOf(it)) {
     for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(it))) {
-      if (!/^(_|\d|constructor$)/.test(name) && !(typeof value === 'function' && value.isMissing)) names.add(name);
+      if (!/^(_|\d|constructor$)/.test(name) && !(typeof value === 'function' && Object.hasOwn(value, 'isMissing'))) names.add(name);
     }
   }
   return [...names].sort();
@@ -123,7 +123,7 @@ Object.assign(
     },
     it: () => last.cursor?.[PRINTED]() || 'no cursor',
     help: () => HELP,
-    cls: () => __host.write('\x1b[H\x1b[2J'),
+    cls: console.clear,
     version: () => __host.version,
     isInteractive: () => __host.interactive,
     passwordPrompt: () => __host.password(),
@@ -132,7 +132,13 @@ Object.assign(
     disableTelemetry() {},
     config: {
       get: (/** @type {string} */ name) => settings[setting(name)],
-      set: (/** @type {string} */ name, /** @type {any} */ value) => void (settings[setting(name)] = value),
+      /** @type {(name: string, value: any) => string} */
+      set(name, value) {
+        const known = setting(name);
+        if (!(value > 0)) return `Cannot set option "${name}": ${name} must be a positive integer`;
+        settings[known] = value;
+        return `Setting "${name}" has been changed`;
+      },
     },
     DBQuery: {
       Option: Object.fromEntries(Object.entries(FIND_FLAGS).map(([flag, name]) => [name.replace('Cursor', ''), Number(flag)])),

@@ -46,6 +46,7 @@ declare const __host: {
   invalidInput?: string;
   version: string;
   platform: string;
+  argv: string[];
 
   connect(address: string | undefined): Link;
   write(text: string, toStandardError?: boolean): void;
@@ -63,6 +64,9 @@ declare const __host: {
   module(name: string): Doc;
   /** Runs the callbacks of settled promises. */
   runJobs(): void;
+
+  /** The operators of a `filter`, an `update`, a `stage` or an `expression`. */
+  operators(role: string): string[];
 
   shortcuts(date: DateConstructor): Shortcuts;
 

@@ -1,9 +1,8 @@
 // The entry points for the Rust side. Those that run scripts report errors themselves, and return an exit code.
 
-import { FindCursor } from './cursor.js';
 import { Database } from './database.js';
 import { recentNames } from './errors.js';
-import { SHOW, connect, memberNames, scope } from './globals.js';
+import { connect, scope } from './globals.js';
 import { inspect } from './inspect.js';
 import { EJSON } from './lazy.js';
 import { print, textOf } from './output.js';
@@ -148,22 +147,5 @@ export function prompt() {
     : `${db}> `;
 }
 
-/**
- * The completions of `word` after `head`. Only names are evaluated, never a call.
- * @type {(head: string, word: string) => string[]}
- */
-export function complete(head, word) {
-  /** @returns {string[]} */
-  function candidates() {
-    if (/^\s*show\s+$/.test(head)) return Object.keys(SHOW);
-    if (/^\s*use\s+$/.test(head)) return scope.db.getMongo().getDBNames();
-    if (!head.endsWith('.')) return memberNames(scope);
-    if (/\.find\(.*\)\s*\.$/.test(head)) return memberNames(FindCursor.prototype);
-    const names = head.match(/(?<![\w$.)\]])[\w$.]+(?=\.$)/)?.[0].split('.') ?? [''];
-    const object = names.reduce((it, name) => it?.[name], scope);
-    return [...memberNames(object), ...(object instanceof Database ? object.getCollectionNames() : [])];
-  }
-  return candidates()
-    .filter(name => name.startsWith(word))
-    .sort();
-}
+/** @type {(head: string, word: string) => string[]} */
+export const complete = (head, word) => __host.module('completion.js').complete(head, word);

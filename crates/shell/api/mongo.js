@@ -20,6 +20,9 @@ import { Long, SHOWN, UUID } from './types.js';
  */
 
 const READ_PREFERENCES = ['primary', 'primaryPreferred', 'secondary', 'secondaryPreferred', 'nearest'];
+/** With these in its connection string, mongosh reads or stores other values. */
+const VALUE_OPTIONS = { ignoreUndefined: 'true', promoteValues: 'false', promoteBuffers: 'true', bsonRegExp: 'true', raw: 'true' };
+const DATA_COMMANDS = ['aggregate', 'count', 'delete', 'distinct', 'find', 'findAndModify', 'insert', 'update'];
 const TRANSACTION_RETRY_MILLISECONDS = 120_000;
 const MAX_TIME_EXPIRED = 50;
 
@@ -39,19 +42,30 @@ function authenticating(connect) {
 export class Mongo {
   #link;
   #readPreference;
+  /** @type {Doc | undefined} The fields that declare a version of the Stable API. */
+  #api;
+  /** One of `VALUE_OPTIONS`. Only commands on data fail, so that a health check can use an application's connection string. */
+  #valueOption;
   /** The session of retryable writes outside explicit sessions. */
   #session = new Session(this);
   /** @type {boolean | undefined} */
   #isReplicated;
+  /** @type {Map<string, Database>} */
+  #databases = new Map();
 
   /**
    * @param {string} [address]
    * @param {Doc} [encryption]
+   * @param {Doc} [options]
    */
-  constructor(address, encryption) {
+  constructor(address, encryption, options) {
     if (encryption) throw unsupported('client-side encryption');
+    const { api } = options ?? {};
+    const declared = api ? { apiVersion: api.version ?? api, apiStrict: api.strict, apiDeprecationErrors: api.deprecationErrors } : __host;
+    if (declared.apiVersion) this.#api = pick(declared, ['apiVersion', 'apiStrict', 'apiDeprecationErrors']);
     const link = (this.#link = authenticating(() => __host.connect(address)));
     if (link.option('readPreferenceTags')) throw unsupported('readPreferenceTags');
+    if (!__host.legacy) this.#valueOption = Object.entries(VALUE_OPTIONS).find(([name, value]) => link.option(name) === value)?.[0];
     this.#readPreference = link.option('readPreference') ?? 'primary';
     const [w, journal, wtimeout, level] = ['w', 'journal', 'wtimeoutMS', 'readConcernLevel'].map(name => link.option(name));
     const concern = pick(
@@ -94,6 +108,8 @@ export class Mongo {
   /** @type {(database: string, command: Doc, route: Route) => Doc} */
   _send(database, command, { preference, member, isRead, retryable, options, batch, session }) {
     const fields = new Map(command instanceof Map ? command : Object.entries(command));
+    if (this.#valueOption && DATA_COMMANDS.some(name => fields.has(name)))
+      throw unsupported(`the connection string option ${this.#valueOption}`);
     const inTransaction = session?._inTransaction() ?? false;
     const isNumbered = !inTransaction && Boolean(retryable) && this.#retriesWrites();
     const readPreference = inTransaction ? 'primary' : (member ?? preference ?? 'primary');
@@ -102,7 +118,7 @@ export class Mongo {
     const added = {
       ...(session ?? (isNumbered ? this.#session : undefined))?._fields(isNumbered),
       ...(mode !== 'primary' && !member && !inTransaction && { $readPreference: { mode } }),
-      ...(__host.apiVersion && pick(__host, ['apiVersion', 'apiStrict', 'apiDeprecationErrors'])),
+      ...this.#api,
     };
     for (const [name, value] of Object.entries(added)) if (!fields.has(name)) fields.set(name, value);
     const isEnd = fields.has('commitTransaction') || fields.has('abortTransaction');
@@ -129,7 +145,9 @@ export class Mongo {
 
   /** @param {string} name */
   getDB(name) {
-    return new Database(this, name);
+    const database = this.#databases.get(name) ?? new Database(this, name);
+    this.#databases.set(name, database);
+    return database;
   }
   /** @param {string} namespace */
   getCollection(namespace) {
@@ -140,9 +158,9 @@ export class Mongo {
   getDBs(options) {
     return this.getDB('admin')._read({ listDatabases: 1, ...options });
   }
-  /** @returns {string[]} */
-  getDBNames() {
-    return this.getDBs({ nameOnly: true }).databases.map((/** @type {Doc} */ database) => database.name);
+  /** @type {(options?: Doc) => string[]} */
+  getDBNames(options) {
+    return this.getDBs({ nameOnly: true, ...options }).databases.map((/** @type {Doc} */ database) => database.name);
   }
   /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
   watch(pipeline, options) {
@@ -292,7 +310,7 @@ export class Session {
     if (this._inTransaction()) throw named('MongoTransactionError', 'Transaction already in progress');
     if (this.hasEnded()) throw named('MongoExpiredSessionError', 'Use of expired sessions is not permitted');
     this.#transaction = {
-      ...pick(this.#options, ['readConcern', 'writeConcern']),
+      ...pick(this.#options, ['readConcern', 'writeConcern', 'maxCommitTimeMS']),
       ...this.#options.defaultTransactionOptions,
       ...options,
     };

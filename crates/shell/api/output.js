@@ -9,7 +9,7 @@ export const PRINTED = Symbol('printed');
 
 /** @type {(value: any, expand?: boolean) => string} */
 export function textOf(value, expand) {
-  if (value?.[PRINTED]) return value[PRINTED]();
+  if (value?.[PRINTED]) return value[PRINTED](expand);
   if (value?.[SHOWN]) value = value[SHOWN]();
   if (value === undefined) return __host.legacy ? 'undefined' : '';
   if (typeof value === 'string') return value;
@@ -41,6 +41,22 @@ export function table(rows, right = []) {
 /** @type {(...values: any[]) => void} */
 const printError = (...values) => __host.write(`${values.map(value => textOf(value)).join(' ')}\n`, true);
 
+/** @type {(data: any, columns?: string[]) => void} */
+function printTable(data, columns) {
+  if (data === null || typeof data !== 'object' || data[SHOWN] || data instanceof Map || data instanceof Set) return print(data);
+  /** @type {[string, Doc][]} */
+  const entries = Object.entries(data).map(([index, row]) => [index, Object(row) === row ? row : { Values: row }]);
+  const names = columns ?? [...new Set(entries.flatMap(([, row]) => Object.keys(row)))];
+  /** @type {(row: Doc) => string[]} */
+  const cells = row => names.map(name => (Object.hasOwn(row, name) ? inspect(row[name]).replace(/\n */g, ' ') : ''));
+  const rows = [['(index)', ...names], ...entries.map(([index, row]) => [index, ...cells(row)])];
+  const widths = rows[0].map((_, column) => rows.reduce((width, row) => Math.max(width, row[column].length), 0));
+  const [head, ...body] = rows.map(row => `│ ${row.map((cell, column) => cell.padEnd(widths[column])).join(' │ ')} │`);
+  /** @type {(corners: string) => string} */
+  const rule = ([left, middle, right]) => left + widths.map(width => '─'.repeat(width + 2)).join(middle) + right;
+  print([rule('┌┬┐'), head, rule('├┼┤'), ...body, rule('└┴┘')].join('\n'));
+}
+
 /** @type {Map<string, number>} The start times of `console.time`. */
 const starts = new Map();
 
@@ -49,15 +65,16 @@ export const console = {
   log: print,
   info: print,
   debug: print,
-  dir: print,
+  dir: (/** @type {any} */ value) => print(inspect(value)),
   warn: print,
   error: print,
   trace: printError,
-  table: print,
+  table: printTable,
   group: print,
   groupEnd() {},
+  clear: () => void (__host.interactive && __host.write('\x1b[H\x1b[2J')),
   assert: (/** @type {any} */ condition, /** @type {any[]} */ ...values) =>
-    void (condition || print('Assertion failed', ...values)),
+    void (condition || print(`Assertion failed${values.length > 0 ? ':' : ''}`, ...values)),
   time: (label = 'default') => void starts.set(label, performance.now()),
   timeEnd: (label = 'default') => print(`${label}: ${(performance.now() - (starts.get(label) ?? NaN)).toFixed(3)}ms`),
 };

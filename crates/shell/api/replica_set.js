@@ -8,12 +8,9 @@ export function replicaSet(current) {
   /** @type {(command: Doc) => Doc} */
   const admin = command => current().adminCommand(command);
   const conf = () => current().getSiblingDB('admin')._run({ replSetGetConfig: 1 }).config;
-  /** @type {(config: Doc, options?: Doc) => Doc} */
-  const reconfig = (config, options) => {
-    required('rs.reconfig', config);
-    const { version, protocolVersion } = conf();
-    return admin({ replSetReconfig: { protocolVersion, ...config, version: version + 1 }, ...options });
-  };
+  /** @type {(config: Doc, base: Doc, options?: Doc) => Doc} The version makes the change fail if `base` is no longer current. */
+  const replace = (config, { version, protocolVersion }, options) =>
+    admin({ replSetReconfig: { protocolVersion, ...config, version: version + 1 }, ...options });
   /** @type {(member: string | Doc, arbiterOnly?: boolean) => Doc} */
   const add = (member, arbiterOnly) => {
     required('rs.add', member);
@@ -24,7 +21,7 @@ export function replicaSet(current) {
       ...(typeof member === 'string' ? { host: member } : member),
       ...(arbiterOnly && { arbiterOnly }),
     });
-    return reconfig(config);
+    return replace(config, config);
   };
   /** @type {Record<string, (...values: any[]) => any>} */
   const rs = {
@@ -32,14 +29,17 @@ export function replicaSet(current) {
     status: () => admin({ replSetGetStatus: 1 }),
     conf,
     config: conf,
-    reconfig,
+    reconfig(config, options) {
+      required('rs.reconfig', config);
+      return replace(config, conf(), options);
+    },
     add,
     addArb: host => add(host, true),
     remove(host) {
       const config = conf();
       const members = config.members.filter((/** @type {Doc} */ it) => it.host !== host);
       if (members.length === config.members.length) throw invalid(`${host} is not a member of the replica set`);
-      return reconfig({ ...config, members });
+      return replace({ ...config, members }, config);
     },
     stepDown: (seconds = 60, catchUp) =>
       admin({ replSetStepDown: seconds, ...(catchUp !== undefined && { secondaryCatchUpPeriodSecs: catchUp }) }),

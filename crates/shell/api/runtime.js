@@ -2,7 +2,7 @@
 
 import { Buffer, bytesOf, viewOf } from './buffer.js';
 import { isUtc, selectMissingZone } from './date.js';
-import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
+import { invalid, named, noteUnknownNames, rejectOptions, unsupported } from './errors.js';
 import { inspect } from './inspect.js';
 
 /** @type {Map<number, {due: number, interval?: number, run: () => void}>} */
@@ -115,10 +115,12 @@ export const path = {
   join: (...parts) => keepingSlash(parts.filter(Boolean).join('/')),
   resolve: (...parts) =>
     normalize(parts.reduce((whole, part) => (part.startsWith('/') ? part : `${whole}/${part}`), __host.cwd())),
-  dirname: file => normalize(`${file}/..`),
-  basename: (file, suffix) =>
-    (file = normalize(file).replace(/.*\//, '')).slice(0, suffix && file.endsWith(suffix) ? -suffix.length : undefined),
-  extname: file => file.match(/[^/](\.[^./]*)$/)?.[1] ?? '',
+  dirname: file => /^(.+)\/[^/]+\/*$/s.exec(file)?.[1] ?? (file.startsWith('/') ? '/' : '.'),
+  basename(file, suffix) {
+    const name = file.split('/').findLast(Boolean) ?? '';
+    return suffix && name.endsWith(suffix) && (name !== suffix || file === suffix) ? name.slice(0, -suffix.length) : name;
+  },
+  extname: file => /^(?!\.\.$).+(\.[^.]*)$/s.exec(path.basename(file))?.[1] ?? '',
 };
 
 /** @type {(file: string, data: any, options: any, defaultFlag: string) => void} */
@@ -142,8 +144,12 @@ const fs = {
   },
   writeFileSync: (file, data, options) => writeFile(file, data, options, 'w'),
   appendFileSync: (file, data, options) => writeFile(file, data, options, 'a'),
-  readdirSync: directory => fileAccess(() => __host.listDirectory(directory)).sort(),
-  statSync(file) {
+  readdirSync(directory, options) {
+    rejectOptions(options, 'recursive', 'withFileTypes');
+    return fileAccess(() => __host.listDirectory(directory)).sort();
+  },
+  statSync(file, options) {
+    if (options?.throwIfNoEntry === false && !fs.existsSync(file)) return undefined;
     const isDirectory = fileAccess(() => __host.isDirectory(file));
     return strict('fs.Stats', { isDirectory: () => isDirectory, isFile: () => !isDirectory });
   },
@@ -195,31 +201,34 @@ const environment = new Proxy(variables, {
 const process = strict('process', {
   env: __host.legacy ? variables : environment,
   platform: __host.platform.replace('macos', 'darwin'),
+  argv: __host.argv,
   exitCode: undefined,
   exit: quit,
   cwd: () => __host.cwd(),
-  stdout: { write: (/** @type {any} */ text) => void __host.write(String(text)) },
-  stderr: { write: (/** @type {any} */ text) => void __host.write(String(text), true) },
+  stdout: { write: (/** @type {any} */ text) => (__host.write(String(text)), true) },
+  stderr: { write: (/** @type {any} */ text) => (__host.write(String(text), true), true) },
 });
 
 /** @type {(condition: any, message?: any) => void} */
 function assert(condition, message = 'assertion failed') {
-  if (!condition) throw message instanceof Error ? message : named('AssertionError', String(message));
+  if (!condition) throw message instanceof Error ? message : named('AssertionError', String(message), { code: 'ERR_ASSERTION' });
 }
 
 /** @type {(holds: (a: any, b: any) => boolean, relation: string) => (a: any, b: any, message?: string) => void} */
 const comparison = (holds, relation) => (a, b, message) =>
   assert(holds(a, b), message ?? `expected ${inspect(a)} ${relation} ${inspect(b)}`);
 
-/** @type {(a: any, b: any) => boolean} The order of fields does not matter. */
-function isDeepEqual(a, b) {
+/** @type {(a: any, b: any) => boolean} */
+const isEqual = (a, b) => a == b || Object.is(a, b);
+
+/** @type {(a: any, b: any, isSame?: typeof isEqual) => boolean} The order of fields does not matter. */
+function isDeepEqual(a, b, isSame = Object.is) {
+  if (Object(a) !== a && Object(b) !== b) return isSame(a, b);
   const isPlain = [a, b].every(it => it?.constructor === Object) || [a, b].every(Array.isArray);
   if (!isPlain) return inspect(a) === inspect(b);
-  return (
-    Object.keys(a).length === Object.keys(b).length && Object.keys(a).every(name => name in b && isDeepEqual(a[name], b[name]))
-  );
+  const names = Object.keys(a);
+  return names.length === Object.keys(b).length && names.every(name => name in b && isDeepEqual(a[name], b[name], isSame));
 }
-const deepEqual = comparison((a, b) => a == b || isDeepEqual(a, b), 'to equal');
 noteUnknownNames(assert);
 
 /** @type {Doc} */
@@ -227,18 +236,21 @@ const MODULES = {
   fs: strict('fs', fs),
   path: strict('path', { ...path, sep: '/' }),
   os: strict('os', { hostname: () => __host.hostname(), EOL: '\n' }),
-  util: strict('util', { inspect: (/** @type {any} */ value) => inspect(value) }),
+  util: strict('util', {
+    /** @type {(value: any, options?: Doc) => string} */
+    inspect: (value, options) => inspect(value, { colors: options?.colors, expand: options?.compact === false }),
+  }),
   assert: Object.assign(assert, {
     ok: assert,
     fail: (/** @type {any} */ message) => assert(false, message),
     match: comparison((text, pattern) => pattern.test(text), 'to match'),
-    eq: deepEqual,
-    deepEqual,
+    eq: comparison((a, b) => a == b || isDeepEqual(a, b), 'to equal'),
+    deepEqual: comparison((a, b) => isDeepEqual(a, b, isEqual), 'to equal'),
     deepStrictEqual: comparison(isDeepEqual, 'to equal'),
-    equal: comparison((a, b) => a == b, '=='),
+    equal: comparison(isEqual, '=='),
     strictEqual: comparison(Object.is, '==='),
     notStrictEqual: comparison((a, b) => !Object.is(a, b), '!=='),
-    notEqual: comparison((a, b) => a != b, '!='),
+    notEqual: comparison((a, b) => !isEqual(a, b), '!='),
     commandWorked: (/** @type {Doc} */ reply) => assert(reply.ok, `command failed: ${reply.errmsg}`) ?? reply,
   }),
   process,

@@ -53,7 +53,7 @@ export class ObjectId {
   }
   /** @param {any} other */
   equals(other) {
-    return this.#hex === (other instanceof ObjectId ? other.#hex : String(other).toLowerCase());
+    return this.#hex === (other instanceof ObjectId ? other.#hex : typeof other === 'string' && other.toLowerCase());
   }
   getTimestamp() {
     return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000);
@@ -61,8 +61,9 @@ export class ObjectId {
   toHexString() {
     return this.#hex;
   }
-  toString() {
-    return isLegacy ? `ObjectId("${this.#hex}")` : this.#hex;
+  /** @param {string} [encoding] */
+  toString(encoding) {
+    return isLegacy ? `ObjectId("${this.#hex}")` : encoding === 'base64' ? this.id.toBase64() : this.#hex;
   }
   valueOf() {
     return isLegacy ? this.#hex : this;
@@ -189,8 +190,11 @@ for (const [name, value] of Object.entries({
   ZERO: 0,
   ONE: 1,
   NEG_ONE: -1,
+  MAX_UNSIGNED_VALUE: 2n ** 64n - 1n,
+  UZERO: 0,
+  UONE: 1,
 })) {
-  Object.defineProperty(Long, name, { value: new Long(value) });
+  Object.defineProperty(Long, name, { value: new Long(value, /^(MAX_)?U/.test(name)) });
 }
 
 /** @type {Record<string, (a: bigint, b: bigint) => bigint | boolean>} */
@@ -491,6 +495,9 @@ export class BSONSymbol {
   constructor(value) {
     this.value = String(value);
   }
+  valueOf() {
+    return this.value;
+  }
   toString() {
     return this.value;
   }
@@ -535,12 +542,18 @@ export class DBRef {
   }
 }
 
+/** @type {(this: any, options?: Doc) => any} Scripts install this as `toJSON`. */
+function toExtendedJSON(options) {
+  return __host.module('ejson.js').EJSON.serialize(this, { relaxed: Boolean(options?.relaxed) });
+}
+
 /**
  * The class as a function that also works without `new`.
  * @type {(type: any) => any}
  */
 function callable(type) {
   Object.defineProperty(type.prototype, '_bsontype', { value: type === UUID ? 'Binary' : type.name });
+  if (!isLegacy) Object.defineProperty(type.prototype, 'toExtendedJSON', { value: toExtendedJSON, writable: true });
   // The general way takes longer than most of the constructors.
   return new Proxy(type, {
     apply: (_, __, values) => (values.length === 1 ? new type(values[0]) : Reflect.construct(type, values)),

@@ -9,6 +9,8 @@ import { Binary, ObjectId, PARTS, SHOWN } from './types.js';
 /** @typedef {{kind: 'insert' | 'update' | 'delete', item: Doc, id?: any}} Operation */
 
 const BATCH_FIELDS = { insert: 'documents', update: 'updates', delete: 'deletes' };
+/** Of several operations in one element, mongosh runs the first in this order. */
+const MODELS = ['insertOne', 'replaceOne', 'updateOne', 'updateMany', 'deleteOne', 'deleteMany'];
 
 /** @type {(message: string) => Error} */
 const invalidArgument = message => named('MongoInvalidArgumentError', message);
@@ -76,7 +78,9 @@ export function deletion(filter, options, mode) {
  * @type {(model: Doc, assignsId: boolean) => Operation}
  */
 export function operationOf(model, assignsId) {
-  const [[name, it] = []] = Object.entries(model);
+  const names = Object.keys(model);
+  const name = (names.length > 1 && !__host.legacy && MODELS.find(known => known in model)) || names[0];
+  const it = model[name];
   switch (name) {
     case 'insertOne':
       return insertion(it.document ?? it, assignsId);
@@ -148,7 +152,11 @@ export class Outcome {
       result.upsertedCount += upserted.length;
       for (const { index, _id } of upserted) result.upsertedIds[positions[index]] = _id;
     } else result.deletedCount += count;
-    for (const error of errors) this.writeErrors.push({ ...error, index: positions[error.index] });
+    for (const error of errors) {
+      const [index, { code, errmsg, errInfo }] = [positions[error.index], error];
+      const err = { index, code, errmsg, errInfo, op: operations[index].item };
+      this.writeErrors.push(Object.defineProperty({ ...error, index }, 'err', { value: err }));
+    }
     if (reply.writeConcernError) this.unconfirmed = reply;
   }
 
@@ -163,9 +171,9 @@ export class Outcome {
   bulk() {
     const { writeErrors, result, unconfirmed } = this;
     const first = writeErrors[0] ?? unconfirmed?.writeConcernError;
-    if (first)
-      throw serverError({ errmsg: first.errmsg, code: first.code, writeErrors, result, ...result }, 'MongoBulkWriteError');
-    return result;
+    if (!first) return result;
+    Object.defineProperty(result, 'ok', { value: 1 });
+    throw serverError({ errmsg: first.errmsg, code: first.code, writeErrors, result, ...result }, 'MongoBulkWriteError');
   }
 
   /** The legacy shell's `WriteResult`, which reports an error without throwing. */

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bson::RawDocumentBuf;
 use client::ClientError;
 use md5::{Digest, Md5};
+use query_language::Vocabulary;
 use rquickjs::context::EvalOptions;
 use rquickjs::function::{IntoJsFunc, Opt, This};
 use rquickjs::{Array, Ctx, Function, Object, Result, TypedArray, Value};
@@ -30,6 +31,7 @@ const BATCH_DOCUMENTS_MAX: usize = 100_000;
 pub(crate) struct Settings {
     pub dialect: Dialect,
     pub interactive: bool,
+    pub argv: Vec<String>,
     pub json: Option<String>,
     pub api: Option<ServerApi>,
     pub host_name: fn() -> String,
@@ -41,6 +43,7 @@ pub(crate) fn install(ctx: &Ctx<'_>, settings: Settings, interrupt: &Interrupt) 
     host.set("legacy", settings.dialect == Dialect::Legacy)?;
     host.set("interactive", settings.interactive)?;
     host.set("colors", settings.interactive && has_colors)?;
+    host.set("argv", settings.argv)?;
     host.set("json", settings.json)?;
     host.set("version", env!("CARGO_PKG_VERSION"))?;
     host.set("platform", std::env::consts::OS)?;
@@ -50,6 +53,7 @@ pub(crate) fn install(ctx: &Ctx<'_>, settings: Settings, interrupt: &Interrupt) 
         host.set("apiDeprecationErrors", api.deprecation_errors)?;
     }
     define(&host, "hostname", settings.host_name)?;
+    define(&host, "operators", |role: String| operators(&role))?;
     add_process(&host, interrupt.clone())?;
     add_files(&host)?;
     add_values(&host)?;
@@ -78,6 +82,17 @@ fn define<'js, P>(
     function: impl IntoJsFunc<'js, P> + 'js,
 ) -> Result<()> {
     host.set(name, Function::new(host.ctx().clone(), function)?)
+}
+
+fn operators(role: &str) -> Vec<&'static str> {
+    let vocabularies: &[Vocabulary] = match role {
+        "filter" => &[Vocabulary::FilterOperators, Vocabulary::FilterClauses],
+        "update" => &[Vocabulary::UpdateModifiers],
+        "stage" => &[Vocabulary::Stages],
+        "expression" => &[Vocabulary::ExpressionOperators, Vocabulary::Accumulators],
+        _ => &[],
+    };
+    vocabularies.iter().flat_map(|it| it.names()).collect()
 }
 
 fn add_process<'js>(host: &Object<'js>, interrupt: Interrupt) -> Result<()> {
@@ -341,6 +356,8 @@ fn file_error(ctx: &Ctx<'_>, path: &str, error: &io::Error) -> rquickjs::Error {
     let code = match error.kind() {
         io::ErrorKind::NotFound => "ENOENT: ",
         io::ErrorKind::PermissionDenied => "EACCES: ",
+        io::ErrorKind::IsADirectory => "EISDIR: ",
+        io::ErrorKind::NotADirectory => "ENOTDIR: ",
         _ => "",
     };
     throw(ctx, "Error", format!("{code}{path}: {error}"))

@@ -96,7 +96,10 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
     // The editor recalls every statement of this session; `saved` has those that may be written.
     let mut saved = FileHistory::with_config(&config);
     let mut editor = Editor::<Completion<'_>, FileHistory>::with_config(config)?;
-    editor.set_helper(Some(Completion(engine)));
+    editor.set_helper(Some(Completion {
+        engine,
+        earlier_lines: String::new(),
+    }));
     let history = in_home(HISTORY_FILE);
     if let Some(path) = &history {
         // The file does not exist before the first session.
@@ -118,6 +121,11 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
         } else {
             "... ".to_owned()
         };
+        if let Some(Completion { earlier_lines, .. }) = editor.helper_mut() {
+            // Since the last prompt, the statement has either grown by a line or ended.
+            earlier_lines.truncate(pending.text.len());
+            earlier_lines.push_str(&pending.text[earlier_lines.len()..]);
+        }
         let line = editor.readline(&prompt);
         engine.interrupt.clear();
         let statement = match line {
@@ -165,7 +173,11 @@ fn in_home(name: &str) -> Option<PathBuf> {
     std::env::home_dir().map(|home| home.join(name))
 }
 
-struct Completion<'a>(&'a Engine);
+struct Completion<'a> {
+    engine: &'a Engine,
+    /// The lines of the statement before the one that is being edited.
+    earlier_lines: String,
+}
 
 impl Completer for Completion<'_> {
     type Candidate = String;
@@ -178,7 +190,8 @@ impl Completer for Completion<'_> {
     ) -> rustyline::Result<(usize, Vec<String>)> {
         let before = &line[..position];
         let head = before.trim_end_matches(|it: char| it.is_alphanumeric() || "_$".contains(it));
-        let candidates = self.0.call("complete", (head, &before[head.len()..]));
+        let arguments = (self.earlier_lines.clone() + head, &before[head.len()..]);
+        let candidates = self.engine.call("complete", arguments);
         Ok((head.len(), candidates.unwrap_or_default()))
     }
 }

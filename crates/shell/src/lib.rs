@@ -78,7 +78,7 @@ pub fn run(dialect: Dialect, arguments: Vec<OsString>, host_name: fn() -> String
     };
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let outcome = thread
-        .spawn(move || run_scripts(dialect, &options, host_name))
+        .spawn(move || run_scripts(dialect, &options, argv(&arguments), host_name))
         .map_err(ShellError::Input)
         .and_then(|thread| thread.join().expect("a panic ends the process"));
     outcome.map_or_else(
@@ -90,6 +90,13 @@ pub fn run(dialect: Dialect, arguments: Vec<OsString>, host_name: fn() -> String
     )
 }
 
+/// `process.argv`. In Node.js, the arguments follow the interpreter and the program.
+fn argv(arguments: &[OsString]) -> Vec<String> {
+    let program = std::env::args_os().next().unwrap_or_default();
+    let words = [&program, &program].into_iter().chain(arguments);
+    words.map(|it| it.to_string_lossy().into_owned()).collect()
+}
+
 /// Prints an error. Unlike `eprintln`, does not panic if standard error is closed.
 fn print_error(message: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "cstore shell: {message}");
@@ -99,6 +106,7 @@ fn print_error(message: impl std::fmt::Display) {
 fn run_scripts(
     dialect: Dialect,
     options: &Options,
+    argv: Vec<String>,
     host_name: fn() -> String,
 ) -> Result<u8, ShellError> {
     let (uri, files) = options.target(dialect)?;
@@ -110,6 +118,7 @@ fn run_scripts(
     let engine = Engine::start(host::Settings {
         dialect,
         interactive,
+        argv,
         json: options.json.clone(),
         api: options.server_api(),
         host_name,

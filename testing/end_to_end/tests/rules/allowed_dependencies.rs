@@ -183,7 +183,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("load_generator", &["client"]),
     ("console", &["client", "document", "platform", "tls"]),
-    ("shell", &["client", "platform", "tls"]),
+    ("shell", &["client", "platform", "query_language", "tls"]),
     (
         "cstore",
         &[

@@ -30,6 +30,7 @@ TIME_LIMIT_SECONDS = 90
 VALUE = "example"
 # Fields that differ between any two runs.
 VOLATILE = {"userId", "credentials", "uuid"}
+MONGOSH_SETTINGS = {"enableTelemetry": False, "updateURL": "", "snippetIndexSourceURLs": ""}
 
 
 def variables(text: str) -> dict[str, str]:
@@ -122,7 +123,7 @@ def prepare(work: Path, texts: list[str]) -> None:
         (work / "ours" / name).symlink_to(os.environ["CSTORE"])
     config = work / "home/.mongodb/mongosh/config"
     config.parent.mkdir(parents=True)
-    config.write_text(json.dumps({"enableTelemetry": False, "updateURL": "", "snippetIndexSourceURLs": ""}))
+    config.write_text(json.dumps(MONGOSH_SETTINGS))
     subprocess.run(["chown", "-R", str(NOBODY), work], check=True)
 
 

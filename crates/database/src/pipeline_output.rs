@@ -241,7 +241,7 @@ pub async fn run<E: From<Error>>(
             replace(context, &snapshot, target, options, terms, rows).await?;
             context.write.note_proposed();
         }
-        Target::Merge(merge) => {
+        Target::Merge(mut merge) => {
             let into = merge.into.clone();
             let collation = match evaluation.is_collation_given() {
                 true => evaluation.collation().cloned(),

@@ -922,7 +922,7 @@ const STAGES: &[(&str, i32)] = &[
     (r#"{"$setWindowFields": {"output": {"v": {}}}}"#, 9),
     (
         r#"{"$setWindowFields": {"output": {"v": {"$mergeObjects": "$a"}}}}"#,
-        9,
+        40400,
     ),
     (
         r#"{"$setWindowFields": {"output": {"v": {"$accumulator": "$a"}}}}"#,

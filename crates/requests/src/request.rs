@@ -24,7 +24,7 @@ pub use types::Type;
 
 /// Maximum nesting depth of a command. It leaves room for the levels that a command wraps around a
 /// stored document.
-pub const COMMAND_NESTING_MAX: usize = 180;
+pub const COMMAND_NESTING_MAX: usize = document::validate::REQUEST_NESTING_MAX;
 
 /// A command as it was received.
 pub struct Request<'a> {

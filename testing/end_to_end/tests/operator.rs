@@ -212,7 +212,7 @@ fn dumps() -> Vec<(Document, Option<Document>, bool, Option<&'static str>)> {
             skip,
         ),
         (
-            options(doc! { "validationAction": "errorAndLog" }),
+            options(doc! { "validationAction": "noSuchAction" }),
             None,
             false,
             skip,

@@ -8,8 +8,8 @@ use bson::RawDocumentBuf;
 const DOCUMENT_BYTES_MAX: usize = (16 << 20) + (16 << 10);
 /// The size of an empty document.
 const DOCUMENT_BYTES_MIN: usize = 5;
-/// The nesting limit: the 100 levels of a stored document, plus room for an enclosing oplog entry.
-const NESTING_MAX: usize = 180;
+/// The nesting limit: the levels of a stored document, plus room for an enclosing oplog entry.
+const NESTING_MAX: usize = document::validate::REQUEST_NESTING_MAX;
 
 /// An unreadable, truncated or corrupt dump file.
 #[derive(Debug, thiserror::Error)]

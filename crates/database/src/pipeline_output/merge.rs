@@ -40,6 +40,8 @@ pub(super) struct Merge {
     pub into: Namespace,
     /// The join fields, which together are unique in the target.
     on: Vec<String>,
+    /// Whether they are unique even if they are null or missing. `check_target` finds that out.
+    allows_null: bool,
     matched: WhenMatched,
     not_matched: WhenNotMatched,
     pipeline: RawArrayBuf,
@@ -55,6 +57,7 @@ impl Merge {
         let mut merge = Merge {
             into: Namespace::new(database, ""),
             on: vec!["_id".to_owned()],
+            allows_null: true,
             matched: WhenMatched::Merge,
             not_matched: WhenNotMatched::Insert,
             pipeline: RawArrayBuf::new(),
@@ -161,7 +164,7 @@ impl Merge {
     /// Checks that a unique index of the target covers the `on` fields, because otherwise a result
     /// could match several documents. `collation` is the pipeline's collation.
     pub(super) fn check_target(
-        &self,
+        &mut self,
         snapshot: &Snapshot,
         collation: Option<&Collation>,
     ) -> Result<(), Error> {
@@ -176,10 +179,9 @@ impl Merge {
             .collection(&self.into)
             .map(|collection| &collection.indexes[..])
             .unwrap_or_default();
-        if indexes
-            .iter()
-            .any(|index| self.is_unique_by(index, collation))
-        {
+        let unique = indexes.iter().filter(|it| self.is_unique_by(it, collation));
+        if let Some(are_all_sparse) = unique.map(|it| it.sparse).min() {
+            self.allows_null = !are_all_sparse;
             return Ok(());
         }
         Err(Error::numbered(
@@ -191,7 +193,7 @@ impl Merge {
     fn is_unique_by(&self, index: &IndexEntry, collation: Option<&Collation>) -> bool {
         let named = |name: &String| index.fields.iter().any(|(path, _)| path.as_str() == name);
         // A sparse index qualifies: it omits only documents that lack the fields, and every result
-        // must have them.
+        // must then have them.
         index.unique
             && index.is_ready()
             && index.partial.is_none()
@@ -345,16 +347,19 @@ impl Merge {
     fn filter(&self, document: &RawDocument) -> Result<RawDocumentBuf, Error> {
         let mut filter = RawDocumentBuf::new();
         for name in &self.on {
-            let found = Path::parse(name).get(document);
+            let found = Path::parse(name)
+                .get(document)
+                .unwrap_or_else(|| absent_value(document, name));
             match (found, CString::try_from(name.as_str())) {
-                (Some(RawBsonRef::Array(_)), _) => {
+                (RawBsonRef::Array(_), _) => {
                     return Err(Error::numbered(
                         51185,
                         format!("$merge write error: 'on' field '{name}' cannot be an array"),
                     ));
                 }
-                (Some(value), Ok(name))
-                    if !matches!(value, RawBsonRef::Null | RawBsonRef::Undefined) =>
+                (value, Ok(name))
+                    if value != RawBsonRef::Undefined
+                        && (self.allows_null || value != RawBsonRef::Null) =>
                 {
                     let mut equal = RawDocumentBuf::new();
                     equal.append(cstr!("$eq"), value);
@@ -494,6 +499,20 @@ fn with_id(row: &RawDocument, runtime: &Runtime) -> Result<RawDocumentBuf, Error
         document.append(name, value);
     }
     Ok(document)
+}
+
+/// What stands for a join field that `document` lacks: null, or undefined if an array is in the way,
+/// because the index then has other keys.
+fn absent_value(document: &RawDocument, path: &str) -> RawBsonRef<'static> {
+    let mut parent = document;
+    for name in path.split('.') {
+        match raw::field(parent, name) {
+            Some(RawBsonRef::Document(inner)) => parent = inner,
+            Some(RawBsonRef::Array(_)) => return RawBsonRef::Undefined,
+            _ => break,
+        }
+    }
+    RawBsonRef::Null
 }
 
 fn one_stage(stage: RawDocumentBuf) -> RawArrayBuf {

@@ -16,7 +16,8 @@ use bson::spec::ElementType;
 /// The maximum size of a stored document.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum nesting depth of a stored document, not counting the top level.
-pub const NESTING_MAX: usize = 100;
+/// With it, these are the 180 levels of MongoDB.
+pub const NESTING_MAX: usize = 179;
 /// The maximum nesting depth of commands, filters and updates, which wrap stored values in
 /// additional levels.
 pub const REQUEST_NESTING_MAX: usize = 200;
@@ -25,6 +26,15 @@ pub const REQUEST_NESTING_MAX: usize = 200;
 const PLAIN_NESTING_MAX: usize = 16;
 
 const _: () = assert!(REQUEST_NESTING_MAX > NESTING_MAX);
+
+/// [`NESTING_MAX`] under the rules of `edition`.
+pub fn nesting_max(edition: Edition) -> usize {
+    if edition > Edition::LAST_FROZEN {
+        NESTING_MAX
+    } else {
+        100
+    }
+}
 
 /// Validates a document for storage: well-formedness, size, nesting depth, field names and `_id`.
 pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
@@ -35,7 +45,7 @@ pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
 pub fn document_in(document: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
     check_size(document)?;
     let mut reference = Reference::default();
-    walk::walk(document.as_bytes(), NESTING_MAX, &mut |field| {
+    walk::walk(document.as_bytes(), nesting_max(edition), &mut |field| {
         if edition >= Edition::Fourth && reference.includes(document, &field) {
             return Ok(());
         }

@@ -45,7 +45,7 @@ impl MergedObject {
         Ok(())
     }
 
-    pub fn finish(self) -> bson::RawDocumentBuf {
+    pub fn finish(&self) -> bson::RawDocumentBuf {
         let mut out = DocumentWriter::with_capacity(self.bytes + 5);
         for (name, (value, _)) in self.fields.iter() {
             out.append(name, value.as_raw_bson_ref());

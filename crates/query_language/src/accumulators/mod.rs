@@ -6,6 +6,7 @@ mod average;
 mod column;
 mod deviation;
 mod first_last;
+mod flattening;
 mod group_total;
 mod merge_objects;
 mod merged;
@@ -23,6 +24,7 @@ use document::value_order::ValueOrder;
 pub use column::Column;
 
 pub(crate) use accumulator::{Accumulator, value_bytes};
+pub(crate) use flattening::array_input;
 pub(crate) use group_total::GroupTotal;
 pub(crate) use merged::MergedObject;
 pub(crate) use n_values::Which;
@@ -77,6 +79,10 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     ("$avg", Kind::Unary(|_| average::start(Edition::CURRENT))),
     ("$bottom", Kind::Top(Which::Greatest)),
     ("$bottomN", Kind::TopN(Which::Greatest)),
+    (
+        "$concatArrays",
+        Kind::Unary(|_| flattening::start("$concatArrays", push::start())),
+    ),
     ("$count", Kind::Count),
     ("$first", Kind::Unary(|_| first_last::start_first())),
     ("$firstN", Kind::Some(Which::First)),
@@ -85,17 +91,27 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     ("$max", Kind::Unary(min_max::start_max)),
     ("$maxN", Kind::Some(Which::Greatest)),
     ("$median", Kind::Median),
-    ("$mergeObjects", Kind::Unary(|_| merge_objects::start())),
+    (
+        "$mergeObjects",
+        Kind::Unary(|_| merge_objects::start(5_911_200)),
+    ),
     ("$min", Kind::Unary(min_max::start_min)),
     ("$minN", Kind::Some(Which::Least)),
     ("$percentile", Kind::Percentile),
     ("$push", Kind::Unary(|_| push::start())),
+    (
+        "$setUnion",
+        Kind::Unary(|order| flattening::start("$setUnion", add_to_set::start(order))),
+    ),
     ("$stdDevPop", Kind::Unary(|_| deviation::start_population())),
     ("$stdDevSamp", Kind::Unary(|_| deviation::start_sample())),
     ("$sum", Kind::Unary(|_| sum::start(Edition::CURRENT))),
     ("$top", Kind::Top(Which::Least)),
     ("$topN", Kind::TopN(Which::Least)),
 ];
+
+/// `$mergeObjects` as a window function, which has another error code.
+pub(crate) const MERGE_IN_WINDOW: Kind = Kind::Unary(|_| merge_objects::start(40400));
 
 /// The names of all accumulators.
 pub(crate) fn accumulator_names() -> Vec<&'static str> {

@@ -9,7 +9,8 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, ErrorKind, display, raw};
 
 use crate::accumulators::{
-    Accumulator, Kind, REGISTRY, StretchKind, Which, check_percentile_method, percentiles,
+    Accumulator, Kind, MERGE_IN_WINDOW, REGISTRY, StretchKind, Which, check_percentile_method,
+    percentiles,
 };
 use crate::expression::{Expression, Scope, Value, positive_n};
 use crate::sort::SortSpec;
@@ -72,6 +73,14 @@ impl AccumulatedField {
             return Err(must_be_object());
         }
         parse_accumulator(clause.name, clause.value(), scope)
+    }
+
+    /// The same accumulator as a window function.
+    pub fn in_window(mut self) -> AccumulatedField {
+        if self.name == "$mergeObjects" {
+            self.kind = MERGE_IN_WINDOW;
+        }
+        self
     }
 
     /// A new accumulator for the group with this `_id`.
@@ -209,6 +218,7 @@ impl AccumulatedField {
                 | "$min"
                 | "$max"
                 | "$addToSet"
+                | "$setUnion"
                 | "$stdDevPop"
                 | "$stdDevSamp"
         )
@@ -245,7 +255,9 @@ fn parse_accumulator(
     scope: &Scope<'_>,
 ) -> Result<AccumulatedField, DocumentError> {
     let found = REGISTRY.iter().find(|(known, _)| *known == name);
-    let (name, kind) = *found.ok_or_else(|| {
+    let is_known =
+        scope.context().has_recent_syntax() || !matches!(name, "$concatArrays" | "$setUnion");
+    let (name, kind) = *found.filter(|_| is_known).ok_or_else(|| {
         DocumentError::location(15952, format!("unknown group operator '{name}'"))
     })?;
     let mut specification = AccumulatedField {

@@ -94,11 +94,6 @@ impl RandomSequence {
         self.drawn.load(Ordering::Relaxed)
     }
 
-    /// The next number in [0, 1).
-    pub fn next_fraction(&self) -> f64 {
-        RandomSequence::fraction(self.next())
-    }
-
     /// Maps 64 bits to [0, 1).
     pub fn fraction(bits: u64) -> f64 {
         (bits >> 11) as f64 / (1u64 << 53) as f64

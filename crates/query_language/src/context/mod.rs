@@ -61,6 +61,7 @@ pub struct Context {
     is_strict: bool,
     is_api_strict: bool,
     has_placeholders: bool,
+    lacks_recent_syntax: bool,
 }
 
 /// Documents flowing between stages.
@@ -193,6 +194,18 @@ impl Context {
     /// See [`Context::with_strict_syntax`].
     pub(crate) fn is_strict(&self) -> bool {
         self.is_strict
+    }
+
+    /// Rejects the syntax that releases below feature level 10 cannot parse, to check a definition
+    /// that such a member may have to evaluate.
+    pub fn without_recent_syntax(mut self) -> Context {
+        self.lacks_recent_syntax = true;
+        self
+    }
+
+    /// Whether the operators and parameters of MongoDB 8.1 to 8.3 are known.
+    pub(crate) fn has_recent_syntax(&self) -> bool {
+        self.edition() > Edition::LAST_FROZEN && !self.lacks_recent_syntax
     }
 
     /// Sets whether to reject the stages that are not in version 1 of MongoDB's Stable API.

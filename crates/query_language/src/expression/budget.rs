@@ -8,6 +8,7 @@ use document::{DocumentError, raw, work};
 
 use super::value::Value;
 use crate::interruption;
+use crate::resources::TransientMemory;
 
 /// The maximum total iterations of `$map`, `$filter` and `$reduce` in one evaluation that no client
 /// can interrupt.
@@ -69,6 +70,27 @@ pub(crate) fn check_growth(bytes: usize) -> Result<(), DocumentError> {
         return check_bytes(bytes);
     }
     Ok(())
+}
+
+/// Keeps a result that is built piece by piece within the size and memory limits, and interruptible.
+#[derive(Default)]
+pub(super) struct Growth {
+    bytes: usize,
+    memory: TransientMemory,
+}
+
+impl Growth {
+    pub fn add(&mut self, bytes: usize) -> Result<(), DocumentError> {
+        self.bytes += bytes;
+        check_bytes(self.bytes)?;
+        self.memory.add(bytes)?;
+        interruption::count(1)
+    }
+
+    /// Like `add`, given the new total.
+    pub fn reach(&mut self, total_bytes: usize) -> Result<(), DocumentError> {
+        self.add(total_bytes - self.bytes)
+    }
 }
 
 /// The size of a string, document, array or binary value; 0 for other types.

@@ -8,7 +8,7 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::number::decimal::{self, Rounding};
 use document::value_order::{ValueOrder, ValueSet};
-use document::{DocumentError, Edition, display};
+use document::{DocumentError, Edition, ErrorKind, display};
 
 use super::comparer::Comparer;
 use super::environment::Environment;
@@ -296,4 +296,9 @@ pub(super) fn count(value: usize) -> Computation {
 
 pub(super) fn fail<T>(code: i32, message: impl Into<String>) -> Result<T, DocumentError> {
     Err(DocumentError::location(code, message))
+}
+
+/// The error that `onError` catches.
+pub(super) fn conversion_failure<T>(message: impl Into<String>) -> Result<T, DocumentError> {
+    Err(DocumentError::new(ErrorKind::ConversionFailure, message))
 }

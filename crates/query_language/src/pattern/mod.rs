@@ -301,6 +301,22 @@ impl Pattern {
         &'a self,
         text: &'a str,
     ) -> Box<dyn Iterator<Item = Result<Groups, DocumentError>> + 'a> {
+        self.all_matches(text, false)
+    }
+
+    /// Like [`Pattern::captures`], but also finds an empty match at the end that follows another.
+    pub fn captures_to_end<'a>(
+        &'a self,
+        text: &'a str,
+    ) -> Box<dyn Iterator<Item = Result<Groups, DocumentError>> + 'a> {
+        self.all_matches(text, true)
+    }
+
+    fn all_matches<'a>(
+        &'a self,
+        text: &'a str,
+        to_end: bool,
+    ) -> Box<dyn Iterator<Item = Result<Groups, DocumentError>> + 'a> {
         match &self.engine {
             Engine::Linear(compiled, _) if self.edition < Edition::Third => {
                 Box::new(compiled.captures_iter(text).map(Ok))
@@ -308,10 +324,12 @@ impl Pattern {
             Engine::Linear(compiled, cost) => {
                 let subject = compiled.subject(text);
                 let find = move |start| self.find_linear(compiled, *cost, text, &subject, start);
-                Box::new(successive(text, find))
+                Box::new(successive(text, to_end, find))
             }
             Engine::Backtracking { compiled, .. } => {
-                Box::new(successive(text, move |start| compiled.find(text, start)))
+                Box::new(successive(text, to_end, move |start| {
+                    compiled.find(text, start)
+                }))
             }
         }
     }
@@ -333,10 +351,11 @@ impl Pattern {
 }
 
 /// Iterates over all matches; `find` returns the first match at or after a byte offset. As in
-/// MongoDB, the search resumes one character after an empty match, and never restarts at the end of
-/// the text.
+/// MongoDB, the search resumes one character after an empty match, and restarts at the end of the
+/// text only with `to_end`.
 fn successive(
     text: &str,
+    to_end: bool,
     find: impl Fn(usize) -> Result<Option<Groups>, DocumentError>,
 ) -> impl Iterator<Item = Result<Groups, DocumentError>> {
     let mut next = Some(0);
@@ -346,7 +365,7 @@ fn successive(
             && let Some(whole) = &groups[0]
         {
             let end = text.ceil_char_boundary(whole.end + usize::from(whole.is_empty()));
-            next = (end < text.len()).then_some(end);
+            next = (end < text.len() || to_end && whole.start < text.len()).then_some(end);
         }
         Some(found)
     })

@@ -16,7 +16,12 @@ const MEMBER: &str = "member";
 #[derive(Debug, Clone)]
 pub(super) enum ArrayOperator {
     /// Up to `limit` elements starting at `skip`, which counts from the end if negative.
-    Slice { skip: i64, limit: usize },
+    /// `is_pair` is whether both were given.
+    Slice {
+        skip: i64,
+        limit: usize,
+        is_pair: bool,
+    },
     /// `path.$`: includes the whole array here; `positional::apply` selects the element afterwards.
     Positional,
     /// The first matching element; the field is omitted if there is none.
@@ -68,7 +73,11 @@ pub(super) fn parse_slice(argument: RawBsonRef<'_>) -> Option<ArrayOperator> {
         },
     };
     let limit = usize::try_from(limit.unsigned_abs()).unwrap_or(usize::MAX);
-    Some(ArrayOperator::Slice { skip, limit })
+    Some(ArrayOperator::Slice {
+        is_pair: argument.as_array().is_some(),
+        skip,
+        limit,
+    })
 }
 
 impl ArrayOperator {
@@ -80,7 +89,7 @@ impl ArrayOperator {
             return;
         };
         match self {
-            ArrayOperator::Slice { skip, limit } => {
+            ArrayOperator::Slice { skip, limit, .. } => {
                 let length = raw::members(array).count();
                 let start = match usize::try_from(*skip) {
                     Ok(skip) => skip,

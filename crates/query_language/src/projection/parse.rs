@@ -11,7 +11,7 @@ use super::array_operators::{self, ArrayOperator};
 use super::{Fields, Mode, Node, Projection};
 use crate::assignments::Assignments;
 use crate::context::Context;
-use crate::expression::{Expression, operator_names};
+use crate::expression::{Expression, is_operator};
 use crate::field_path::check_path;
 use crate::resources;
 
@@ -48,9 +48,6 @@ pub(crate) fn specified(
 ) -> Result<Vec<(String, PathSpecification)>, DocumentError> {
     let mut paths = Vec::new();
     flatten(specification, (dialect, context), "", &mut paths)?;
-    let is_exclusion = |(path, said): &(String, PathSpecification)| {
-        path != "_id" && matches!(said, PathSpecification::Exclude)
-    };
     // Unlike in `find`, `$meta` alone makes `$project` an inclusion.
     if dialect == Dialect::Pipeline && !paths.iter().any(is_exclusion) {
         for (_, said) in &mut paths {
@@ -177,7 +174,7 @@ pub(crate) fn computed(
         {
             let expression = expression.as_raw_bson_ref();
             let parsed = Expression::parse(expression, context)
-                .map_err(|error| unknown_operator(expression).unwrap_or(error))?;
+                .map_err(|error| unknown_operator(expression, context).unwrap_or(error))?;
             computed.insert(path, parsed)?;
         }
     }
@@ -186,9 +183,9 @@ pub(crate) fn computed(
 
 /// The error for an unknown operator directly below a projected field, which has its own error
 /// code. `None` if the operator is known.
-fn unknown_operator(expression: RawBsonRef<'_>) -> Option<DocumentError> {
+fn unknown_operator(expression: RawBsonRef<'_>, context: &Context) -> Option<DocumentError> {
     let name = raw::elements(expression.as_document()?).next()?.name;
-    let is_known = name == "$elemMatch" || operator_names().contains(&name);
+    let is_known = name == "$elemMatch" || is_operator(name, context.has_recent_syntax());
     (!is_known).then(|| DocumentError::location(31325, format!("Unknown expression {name}")))
 }
 
@@ -245,7 +242,7 @@ impl Projection {
     ) -> Result<Projection, DocumentError> {
         let mode = settle_mode(paths)?;
         let mut root = Fields::default();
-        for (path, said) in paths {
+        for (at, (path, said)) in paths.iter().enumerate() {
             let node = match said {
                 PathSpecification::Include => Node::Include,
                 PathSpecification::Exclude
@@ -253,7 +250,7 @@ impl Projection {
                 | PathSpecification::Meta(_) => Node::Exclude,
                 PathSpecification::Operator(operator) => Node::Operator(operator.0.clone()),
             };
-            insert(&mut root, path, path, node)?;
+            insert(&mut root, path, path, node).map_err(|it| collision(it, said, &paths[..at]))?;
         }
         if mode == Mode::Inclusion && root.position("_id").is_none() {
             root.push("_id", Node::Include);
@@ -277,6 +274,33 @@ impl Projection {
             positional: false,
         })
     }
+}
+
+/// MongoDB parses a `$slice` whose path collides again as an expression, and reports the code of
+/// that failure.
+fn collision(
+    error: DocumentError,
+    said: &PathSpecification,
+    before: &[(String, PathSpecification)],
+) -> DocumentError {
+    let PathSpecification::Operator(ArrayOperatorSpecification(ArrayOperator::Slice {
+        is_pair,
+        ..
+    })) = said
+    else {
+        return error;
+    };
+    if before.iter().any(is_exclusion) {
+        DocumentError::location(31252, error.message)
+    } else if *is_pair {
+        error
+    } else {
+        DocumentError::location(28667, error.message)
+    }
+}
+
+fn is_exclusion((path, said): &(String, PathSpecification)) -> bool {
+    path != "_id" && matches!(said, PathSpecification::Exclude)
 }
 
 fn settle_mode(paths: &[(String, PathSpecification)]) -> Result<Mode, DocumentError> {

@@ -68,7 +68,7 @@ pub(super) fn apply(
     let is_already_empty = updated.is_empty() && elements(document).all(|it| it.name == "_id");
     let is_rewritten = edition >= Edition::Third && differs(&updated) && !is_already_empty;
     let updated = keep_id(document, updated)?;
-    validate::well_formed(&updated, validate::NESTING_MAX)?;
+    validate::well_formed(&updated, validate::nesting_max(edition))?;
     Ok((is_rewritten || differs(&updated)).then_some(updated))
 }
 

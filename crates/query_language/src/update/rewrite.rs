@@ -5,7 +5,7 @@ use std::fmt::{Display, Formatter};
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, Element, elements, identical};
-use document::validate::{DOCUMENT_BYTES_MAX, NESTING_MAX};
+use document::validate::{DOCUMENT_BYTES_MAX, nesting_max};
 use document::{DocumentError, Edition, ErrorKind, display, work};
 
 use super::array_filters::ArrayFilters;
@@ -217,7 +217,13 @@ impl<'a> Rewrite<'a> {
         {
             self.check_top_level(place.name)?;
         }
-        write(&mut self.out, &self.path, place.name, value)
+        write(
+            &mut self.out,
+            &self.path,
+            place.name,
+            value,
+            self.of.edition,
+        )
     }
 
     /// Rejects creating or changing a `$`-prefixed top-level field, unless an upsert is inserting
@@ -240,10 +246,16 @@ impl<'a> Rewrite<'a> {
                 let target = self.of.target(name, &self.path);
                 match operator.create(&target)? {
                     Change::Keep | Change::Remove => {}
-                    Change::Borrowed(value) => write(&mut self.out, &self.path, name, value)?,
-                    Change::Owned(value) => {
-                        write(&mut self.out, &self.path, name, value.as_raw_bson_ref())?
+                    Change::Borrowed(value) => {
+                        write(&mut self.out, &self.path, name, value, self.of.edition)?
                     }
+                    Change::Owned(value) => write(
+                        &mut self.out,
+                        &self.path,
+                        name,
+                        value.as_raw_bson_ref(),
+                        self.of.edition,
+                    )?,
                 }
             }
             Node::Fields(fields) => {
@@ -466,8 +478,9 @@ fn write(
     path: &[String],
     name: &str,
     value: RawBsonRef<'_>,
+    edition: Edition,
 ) -> Result<(), DocumentError> {
-    check_nesting(path.len() - 1, value, &DottedPath(path))?;
+    check_nesting(path.len() - 1, value, &DottedPath(path), edition)?;
     out.append(name, value);
     work::charge_value(value)?;
     // Check the size after every write, because `$[]` and array padding can make the result
@@ -480,13 +493,13 @@ pub(super) fn check_nesting(
     level: usize,
     value: RawBsonRef<'_>,
     path: &dyn Display,
+    edition: Edition,
 ) -> Result<(), DocumentError> {
-    if level + raw::depth(value) > NESTING_MAX {
+    let levels = nesting_max(edition);
+    if level + raw::depth(value) > levels {
         return Err(DocumentError::new(
             ErrorKind::Overflow,
-            format!(
-                "The update would nest the document deeper than {NESTING_MAX} levels at '{path}'"
-            ),
+            format!("The update would nest the document deeper than {levels} levels at '{path}'"),
         ));
     }
     Ok(())

@@ -10,7 +10,7 @@ use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use document::validate::NESTING_MAX;
+use document::validate::nesting_max;
 use document::{DocumentError, Edition, ErrorKind};
 
 use super::operator::{Operator, PathChange};
@@ -68,11 +68,12 @@ pub(super) fn parse_path(
         components.push(parse_component(path, part, edition)?);
     }
     // No document is this deep, and the limit bounds later recursion over the path.
-    if components.len() > NESTING_MAX + 1 && edition > Edition::First {
+    let levels = nesting_max(edition);
+    if components.len() > levels + 1 && edition > Edition::First {
         return Err(DocumentError::new(
             ErrorKind::Overflow,
             format!(
-                "An update path of {} components exceeds the maximum nesting depth ({NESTING_MAX} levels)",
+                "An update path of {} components exceeds the maximum nesting depth ({levels} levels)",
                 components.len()
             ),
         ));

@@ -153,16 +153,11 @@ fn from_equalities(
 ) -> Result<RawDocumentBuf, DocumentError> {
     let mut fields = Fields::default();
     for (path, value) in equalities {
-        let components = parse_path(path, edition)?;
-        let is_dynamic = |component: &Component<'_>| {
-            matches!(component, Component::All | Component::Selected(_))
-        };
-        if components.iter().any(is_dynamic) {
-            return Err(DocumentError::bad_value(format!(
-                "cannot infer query fields to set from the path '{path}'"
-            )));
+        // A filter's path is literal: its names can be empty, or look like positional operators.
+        if edition <= Edition::LAST_FROZEN || path.is_empty() {
+            check_as_update_path(path, edition)?;
         }
-        check_nesting(components.len() - 1, *value, path)?;
+        check_nesting(path.matches('.').count(), *value, path, edition)?;
         if !fields.insert(path.split('.'), *value) {
             return Err(matched_twice(path));
         }
@@ -172,6 +167,18 @@ fn from_equalities(
     let document = out.finish();
     check_size(&document)?;
     Ok(document)
+}
+
+fn check_as_update_path(path: &str, edition: Edition) -> Result<(), DocumentError> {
+    let components = parse_path(path, edition)?;
+    let is_dynamic =
+        |component: &Component<'_>| matches!(component, Component::All | Component::Selected(_));
+    if components.iter().any(is_dynamic) {
+        return Err(DocumentError::bad_value(format!(
+            "cannot infer query fields to set from the path '{path}'"
+        )));
+    }
+    Ok(())
 }
 
 /// Moves the document's `_id` to the front, or inserts `id` there if it has none.

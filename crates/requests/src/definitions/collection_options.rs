@@ -46,7 +46,7 @@ pub fn read(
     }
     for (name, allowed) in [
         ("validationLevel", &["off", "moderate", "strict"][..]),
-        ("validationAction", &["error", "warn"][..]),
+        ("validationAction", &["error", "errorAndLog", "warn"][..]),
     ] {
         if let Some(value) = request.string(name)? {
             if !allowed.contains(&value) {

@@ -12,7 +12,7 @@ use super::collation::CollationTarget;
 use super::collection_options::{self, IMAGES};
 use super::storage_options::{self, CLUSTERED_INDEX};
 use super::view_definition::ViewDefinition;
-use super::{capped_options, time_series_options};
+use super::{capped_options, recent_syntax, time_series_options};
 use crate::failure::{Code, Failure};
 use crate::request::{Fields, Request, says_nothing};
 
@@ -54,6 +54,7 @@ pub fn plan(
     time_series_options::check_create(request)?;
     let mut options = capped_options::create_options(request)?;
     let shared = collection_options::read(request, view, snapshot, None, edition)?;
+    recent_syntax::check(&shared, feature_level)?;
     capped_options::append_all(&mut options, &shared)?;
     let catalog = snapshot.catalog();
     let target = CollationTarget {

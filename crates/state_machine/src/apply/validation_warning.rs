@@ -1,4 +1,4 @@
-//! Documents that failed a validator with `validationAction: "warn"`, for the server log.
+//! Documents that failed a validator whose action is `warn` or `errorAndLog`, for the server log.
 //!
 //! A command yields at most one warning, of bounded size. The warning is not part of the replicated
 //! state or of the reply, and contains no field values other than `_id`.

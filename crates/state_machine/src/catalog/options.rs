@@ -35,6 +35,8 @@ pub struct Validator {
     pub level: ValidationLevel,
     /// Whether a document that does not match is rejected; false for `validationAction: "warn"`.
     pub refuses: bool,
+    /// Whether a rejected document is also logged, for `validationAction: "errorAndLog"`.
+    pub logs_refusals: bool,
 }
 
 impl Validator {
@@ -163,6 +165,7 @@ fn validator(options: &RawDocument) -> Option<Validator> {
         filter: filter.to_owned(),
         level,
         refuses: text(options, "validationAction") != Some("warn"),
+        logs_refusals: text(options, "validationAction") == Some("errorAndLog"),
     })
 }
 

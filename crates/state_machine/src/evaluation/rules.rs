@@ -100,11 +100,9 @@ impl Evaluator<'_> {
         // A validator may compare `$$NOW` with a time that this write has stored. That is the
         // request's time if it came from `$$NOW`, and otherwise the document's.
         let reads_now = || {
-            validator
-                .filter
-                .as_bytes()
-                .windows(5)
-                .any(|it| it == b"$$NOW")
+            let text = validator.filter.as_bytes();
+            let has = |word: &[u8]| text.windows(word.len()).any(|it| it == word);
+            has(b"$$NOW") || has(b"$currentDate")
         };
         if is_accepted == Ok(false) && self.document_ms != request_ms && reads_now() {
             is_accepted = accepts(&Filter::parse_in(
@@ -115,13 +113,15 @@ impl Evaluator<'_> {
         if is_accepted == Ok(true) {
             return Ok(());
         }
+        if !validator.refuses || validator.logs_refusals {
+            ValidationWarning::record(&mut self.outcomes.warning, &collection.namespace, document);
+        }
         // In `warn` mode, not even a validator that cannot be evaluated fails the write.
         if validator.refuses {
             is_accepted?;
             let details = validation_details(&validator.filter, document, &context(request_ms));
             return Err(validation_failure(document, details).into());
         }
-        ValidationWarning::record(&mut self.outcomes.warning, &collection.namespace, document);
         Ok(())
     }
 }

@@ -86,7 +86,10 @@ const SCALAR_OPERATORS: &str = "
     $rtrim $second $setEquals $setIsSubset $sin $sinh $size $split $sqrt $stdDevPop $stdDevSamp
     $strLenBytes $strLenCP $strcasecmp $substr $substrBytes $substrCP $subtract $sum $tan $tanh
     $toBool $toDate $toDecimal $toDouble $toHashedIndexKey $toInt $toLong $toLower $toObjectId
-    $toString $toUUID $toUpper $trim $trunc $tsIncrement $tsSecond $type $week $year";
+    $toString $toUUID $toUpper $trim $trunc $tsIncrement $tsSecond $type $week $year
+    $createObjectId $createUUID $currentDate $encStrContains $encStrEndsWith $encStrNormalizedEq
+    $encStrStartsWith $hash $hexHash $sigmoid $similarityCosine $similarityDotProduct
+    $similarityEuclidean $subtype";
 
 #[test]
 fn the_grammar_has_every_stage_accumulator_and_operator_that_returns_documents() {

@@ -221,11 +221,14 @@ fn looks_at(filter: &RawDocument, context: &Context) -> Dependence {
     }
 }
 
-/// Whether the value contains `$rand` or `$meta`.
+/// Whether the value contains a random operator or `$meta`.
 fn contains_rand_or_meta(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Document(document) => elements(document).any(|element| {
-            matches!(element.name, "$rand" | "$meta") || contains_rand_or_meta(element.value())
+            matches!(
+                element.name,
+                "$rand" | "$createObjectId" | "$createUUID" | "$meta"
+            ) || contains_rand_or_meta(element.value())
         }),
         RawBsonRef::Array(array) => raw::members(array).any(contains_rand_or_meta),
         _ => false,

@@ -97,6 +97,11 @@ pub(super) fn parse_lookup(
         )));
     };
     let mut options = Options::of("$lookup", argument, 9)?;
+    if context.has_recent_syntax() {
+        for name in ["localField", "foreignField", "let"] {
+            options.without_null(name);
+        }
+    }
     let from = options.text_or("from", 9)?.map(str::to_owned);
     let target_path = options.text_or("as", 9)?;
     let local = options

@@ -61,7 +61,7 @@ struct GeoNear {
 /// The fields that the stage adds.
 #[derive(Debug, Clone)]
 struct Output {
-    distance: Path,
+    distance: Option<Path>,
     multiplier: f64,
     location: Option<Path>,
 }
@@ -94,6 +94,10 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         }
     }
     let output = Output::parse(options)?;
+    if output.distance.is_none() && !context.has_recent_syntax() {
+        let message = "$geoNear requires a 'distanceField' argument";
+        return Err(DocumentError::location(25278, message));
+    }
     let query = match option("query") {
         None => RawDocumentBuf::new(),
         Some(RawBsonRef::Document(query)) => query.to_owned(),
@@ -230,11 +234,10 @@ impl Output {
                 Err(DocumentError::location(code, message))
             }
         };
-        let missing = "$geoNear requires a 'distanceField' argument";
         let distance = path("distanceField", 16606)?;
         let multiplier = raw::field(options, "distanceMultiplier");
         Ok(Output {
-            distance: distance.ok_or_else(|| DocumentError::location(25278, missing))?,
+            distance,
             multiplier: multiplier.map_or(Ok(1.0), |it| non_negative(it, "distanceMultiplier"))?,
             location: path("includeLocs", 16607)?,
         })
@@ -242,7 +245,7 @@ impl Output {
 
     /// Whether the output fields leave the value at `key` unchanged.
     fn preserves(&self, key: &Path) -> bool {
-        let mut paths = std::iter::once(&self.distance).chain(&self.location);
+        let mut paths = self.distance.iter().chain(&self.location);
         // Compare only top-level names, because writing an output field replaces any array along
         // its path.
         paths.all(|path| path.components().next() != key.components().next())
@@ -278,7 +281,10 @@ impl RunStage for AddDistance {
                 return Ok(document);
             };
             let distance = RawBsonRef::Double(nearest.distance * output.multiplier);
-            let added = with_field(&document, &output.distance, Some(distance));
+            let added = match &output.distance {
+                Some(path) => with_field(&document, path, Some(distance)),
+                None => document.clone(),
+            };
             Ok(match &output.location {
                 Some(path) => with_field(&added, path, Some(nearest.location)),
                 None => added,

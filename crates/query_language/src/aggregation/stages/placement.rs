@@ -26,6 +26,7 @@ const ABOUT_SERVER: &[&str] = &[
     "$listClusterCatalog",
     "$listLocalSessions",
     "$querySettings",
+    "$queryStats",
 ];
 
 /// Other stages that `$facet` rejects at any depth.

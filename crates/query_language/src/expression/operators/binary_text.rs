@@ -1,5 +1,7 @@
 //! Conversions between strings and binary data, in the formats of `$convert`.
 
+use std::borrow::Cow;
+
 use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine};
@@ -21,6 +23,14 @@ const BASE64_URL: GeneralPurpose = GeneralPurpose::new(
 );
 /// The length of a UUID with its four hyphens.
 const UUID_TEXT_BYTES: usize = 36;
+
+/// The data as MongoDB sees it, which includes the inner length of the old binary subtype.
+pub(crate) fn payload(binary: RawBinaryRef<'_>) -> Cow<'_, [u8]> {
+    if binary.subtype != BinarySubtype::BinaryOld {
+        return Cow::Borrowed(binary.bytes);
+    }
+    Cow::Owned([&(binary.bytes.len() as u32).to_le_bytes(), binary.bytes].concat())
+}
 
 /// The `format` parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,14 +74,7 @@ impl Format {
 
     /// Encodes `binary` as text, or returns why it cannot be.
     pub fn encode(self, binary: RawBinaryRef<'_>) -> Result<String, &'static str> {
-        let with_length;
-        let bytes = if binary.subtype == BinarySubtype::BinaryOld {
-            // MongoDB treats the inner length of this subtype as data.
-            with_length = [&(binary.bytes.len() as u32).to_le_bytes(), binary.bytes].concat();
-            &with_length
-        } else {
-            binary.bytes
-        };
+        let bytes = &*payload(binary);
         let uuid = <[u8; 16]>::try_from(bytes)
             .ok()
             .filter(|_| binary.subtype == BinarySubtype::Uuid);

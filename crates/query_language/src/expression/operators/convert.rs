@@ -8,13 +8,14 @@ use document::order::Decimal;
 use document::types::element_type;
 use document::{DocumentError, Edition, ErrorKind, display, raw};
 
+use super::binary_numbers::ByteOrder;
 use super::binary_text::Format;
 use super::date::zone::UTC;
 use super::date::{format, parse};
 use super::named::{NamedParameters, Wording};
-use super::number_text;
+use super::{number_text, recent_conversions};
 use crate::expression::environment::Environment;
-use crate::expression::operands::{Operands, fail, null};
+use crate::expression::operands::{Operands, conversion_failure as failure, fail, null};
 use crate::expression::operators::date::instant::instant_of;
 use crate::expression::parse::list;
 use crate::expression::scope::Scope;
@@ -60,7 +61,10 @@ pub(super) fn coerce_to_text(
 }
 
 /// The string form of a scalar that `$toString` supports.
-fn text_of(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<String>, DocumentError> {
+pub(super) fn text_of(
+    value: RawBsonRef<'_>,
+    edition: Edition,
+) -> Result<Option<String>, DocumentError> {
     let is_legacy = edition < Edition::Third;
     Ok(Some(match value {
         RawBsonRef::String(text) => text.to_owned(),
@@ -93,6 +97,8 @@ const CONVERT: NamedParameters = NamedParameters {
         ("onError", None),
         ("onNull", None),
         ("format", None),
+        ("base", None),
+        ("byteOrder", None),
     ],
 };
 
@@ -101,7 +107,7 @@ pub(super) fn parse_convert(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    let operands = CONVERT.parse(name, argument, scope)?;
+    let operands = CONVERT.allowed_in(scope, 2).parse(name, argument, scope)?;
     let edition = scope.context().edition();
     let evaluate = if edition < Edition::Third {
         Evaluate::Lazily(|operands, environment| {
@@ -128,6 +134,8 @@ struct Target {
     kind: Option<ElementType>,
     subtype: BinarySubtype,
     format: Option<Format>,
+    /// The byte order for the [`recent_conversions`]; `None` if they do not apply.
+    recent: Option<ByteOrder>,
 }
 
 impl Target {
@@ -136,11 +144,16 @@ impl Target {
             kind: Some(kind),
             subtype: BinarySubtype::Generic,
             format: None,
+            recent: None,
         }
     }
 
     /// The parameter `to`: a type or `{type, subtype}`. `None` if it is null.
-    fn parse(to: RawBsonRef<'_>, edition: Edition) -> Result<Option<Target>, DocumentError> {
+    fn parse(
+        to: RawBsonRef<'_>,
+        edition: Edition,
+        reads_subtype: bool,
+    ) -> Result<Option<Target>, DocumentError> {
         let is_legacy = edition < Edition::Third;
         let (kind, subtype) = match to {
             RawBsonRef::Null | RawBsonRef::Undefined => return Ok(None),
@@ -166,7 +179,7 @@ impl Target {
                 )));
             }
         };
-        let subtype = match subtype {
+        let subtype = match subtype.filter(|_| reads_subtype) {
             Some(subtype) if kind == Some(ElementType::Binary) && !is_legacy => {
                 parse_subtype(subtype)?
             }
@@ -176,6 +189,7 @@ impl Target {
             kind,
             subtype,
             format: None,
+            recent: None,
         }))
     }
 
@@ -211,29 +225,49 @@ fn convert<'a>(
     edition: Edition,
     catches_missing_format: bool,
 ) -> Evaluation<'a> {
-    let [input, to, on_error, on_null, format] = operands else {
-        unreachable!("the parser gives five operands");
+    let [input, to, on_error, on_null, format, recent @ ..] = operands else {
+        unreachable!("the parser gives at least five operands");
     };
     let input = input.evaluate_in(environment)?;
     let to = to.evaluate_in(environment)?;
-    let target = Target::parse(to.as_ref().map_or(RawBsonRef::Null, Value::as_ref), edition)?;
+    // Only the frozen editions, which lack the `recent` parameters, check the subtype for a null input.
+    let reads_subtype = recent.is_empty() || !is_nullish(&input);
+    let to = to.as_ref().map_or(RawBsonRef::Null, Value::as_ref);
+    let target = Target::parse(to, edition, reads_subtype)?;
     if is_nullish(&input) && !on_null.is_absent() {
         return on_null.evaluate_in(environment);
     }
     let (false, Some(input), Some(mut target)) = (is_nullish(&input), &input, target) else {
         return Ok(Some(Value::Owned(RawBson::Null)));
     };
-    if edition >= Edition::Third && !format.is_absent() {
-        let format = format.evaluate_in(environment)?;
-        let given = format.as_ref().filter(|_| !is_nullish(&format));
-        target.format = given
-            .map(|format| Format::parse(format.as_ref()))
-            .transpose()?;
+    if edition >= Edition::Third {
+        target.format = option(format, environment, Format::parse)?;
     }
+    let mut radix = None;
+    if let [base, byte_order] = recent {
+        radix = option(base, environment, recent_conversions::parse_base)?;
+        let order = option(byte_order, environment, ByteOrder::parse)?;
+        // Where MongoDB 8.0 answers with `onError`, so does this, unless the request can only be
+        // meant for a later version.
+        let is_recent = on_error.is_absent()
+            || !base.is_absent()
+            || !byte_order.is_absent()
+            || target.kind.is_some_and(raw::is_container);
+        target.recent = is_recent.then_some(order.unwrap_or(ByteOrder::Little));
+    }
+    let result = match radix.zip(target.kind) {
+        Some((base, kind)) => {
+            recent_conversions::in_base(input.as_ref(), kind, base).and_then(|it| {
+                let value = it.as_ref().map_or(input.as_ref(), RawBson::as_raw_bson_ref);
+                converted(value, target, edition)
+            })
+        }
+        None => converted(input.as_ref(), target, edition),
+    };
     let is_caught = |kind| {
         kind == ErrorKind::ConversionFailure || catches_missing_format && kind == MISSING_FORMAT
     };
-    match converted(input.as_ref(), target, edition) {
+    match result {
         Ok(value) => Ok(Some(Value::Owned(value))),
         Err(error) if is_caught(error.kind) && !on_error.is_absent() => {
             on_error.evaluate_in(environment)
@@ -242,9 +276,24 @@ fn convert<'a>(
     }
 }
 
+/// Evaluates and parses an optional parameter; `None` if it is null.
+fn option<T>(
+    parameter: &Expression,
+    environment: Environment<'_>,
+    parse: fn(RawBsonRef<'_>) -> Result<T, DocumentError>,
+) -> Result<Option<T>, DocumentError> {
+    if parameter.is_absent() {
+        return Ok(None);
+    }
+    let value = parameter.evaluate_in(environment)?;
+    let given = value.as_ref().filter(|_| !is_nullish(&value));
+    given.map(|it| parse(it.as_ref())).transpose()
+}
+
 fn shorthand(operands: &Operands<'_>, kind: ElementType) -> Computation {
     let target = Target {
         format: Some(Format::Auto),
+        recent: (operands.edition() > Edition::LAST_FROZEN).then_some(ByteOrder::Little),
         ..Target::of(kind)
     };
     to_target(operands, target)
@@ -298,8 +347,12 @@ pub(super) fn to_text(operands: &Operands<'_>) -> Computation {
     shorthand(operands, ElementType::String)
 }
 
-fn failure<T>(message: String) -> Result<T, DocumentError> {
-    Err(DocumentError::new(ErrorKind::ConversionFailure, message))
+pub(super) fn to_array(operands: &Operands<'_>) -> Computation {
+    shorthand(operands, ElementType::Array)
+}
+
+pub(super) fn to_object(operands: &Operands<'_>) -> Computation {
+    shorthand(operands, ElementType::EmbeddedDocument)
 }
 
 /// Converts a non-null value.
@@ -351,6 +404,12 @@ fn converted(
         (_, Some(ElementType::Double)) => double(value, is_legacy)?,
         (_, Some(ElementType::Decimal128)) => decimal(value, is_legacy)?,
         _ => None,
+    };
+    let found = match (found, target.kind, target.recent) {
+        (None, Some(kind), Some(order)) => {
+            recent_conversions::converted(value, kind, target.subtype, order)?
+        }
+        (found, ..) => found,
     };
     match found {
         Some(found) => Ok(found),

@@ -7,8 +7,8 @@ use bson::raw::{RawArray, RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::{DocumentError, display, raw, work};
 
+use super::loop_variables::{self, with_index};
 use super::named::{NamedParameters, Wording};
-use crate::context::check_variable_name;
 use crate::expression::budget;
 use crate::expression::environment::Environment;
 use crate::expression::indexed_array::OffsetTables;
@@ -23,7 +23,12 @@ const MAP: NamedParameters = NamedParameters {
     not_object: 16878,
     unknown: 16879,
     wording: Wording::Supports,
-    parameters: &[("input", Some(16880)), ("as", None), ("in", Some(16882))],
+    parameters: &[
+        ("input", Some(16880)),
+        ("as", None),
+        ("in", Some(16882)),
+        ("arrayIndexAs", None),
+    ],
 };
 
 const FILTER: NamedParameters = NamedParameters {
@@ -35,21 +40,27 @@ const FILTER: NamedParameters = NamedParameters {
         ("as", None),
         ("cond", Some(28650)),
         ("limit", None),
+        ("arrayIndexAs", None),
     ],
 };
 
-/// The variable name in `as`; `this` by default.
-fn variable<'a>(given: Option<RawBsonRef<'a>>) -> Result<&'a str, DocumentError> {
-    match given {
-        None => Ok("this"),
-        Some(RawBsonRef::String(name)) => {
-            check_variable_name(name)?;
-            Ok(name)
-        }
-        Some(_) => Err(DocumentError::failed_to_parse(
-            "the variable name of 'as' must be a string",
-        )),
+/// The names of the variables for the member and its position. `clash` is the error code for equal
+/// names.
+fn variables<'a>(
+    [member, index]: [Option<RawBsonRef<'a>>; 2],
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+    clash: i32,
+) -> Result<(&'a str, Option<&'a str>), DocumentError> {
+    let member = loop_variables::name(member)?.unwrap_or("this");
+    let index = loop_variables::index_name(index, argument, scope)?;
+    if index == Some(member) {
+        return fail(
+            clash,
+            format!("'as' and 'arrayIndexAs' both name the variable '{member}'"),
+        );
     }
+    Ok((member, index))
 }
 
 /// The array in `input`; `None` if it is null or missing. Other types fail with `code` and the
@@ -77,6 +88,7 @@ pub(super) fn members_of<'v>(
 struct Map {
     input: Expression,
     body: Expression,
+    has_index: bool,
 }
 
 pub(super) fn parse_map(
@@ -84,11 +96,15 @@ pub(super) fn parse_map(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    let arguments = MAP.arguments(name, argument)?;
+    let arguments = MAP.allowed_in(scope, 1).arguments(name, argument)?;
     let reads = scope.loop_reads();
     let in_loop = scope.in_loop(&reads);
-    let inner = in_loop.bind(variable(arguments[1])?);
+    let names = [arguments[1], arguments.get(3).copied().flatten()];
+    let (member, index) = variables(names, argument, scope, 9_375_801)?;
+    let indexed = index.map_or(in_loop, |name| in_loop.bind(name));
+    let inner = indexed.bind(member);
     let map = Map {
+        has_index: index.is_some(),
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         body: Expression::parse_in(arguments[2].expect("required"), &inner)?,
     };
@@ -106,10 +122,12 @@ impl Compute for Map {
         let held = work::held();
         let tables = OffsetTables::default();
         let environment = environment.in_loop(&tables);
-        for member in raw::metered_members(array) {
+        let mut index = None;
+        for (member, position) in raw::metered_members(array).zip(0..) {
             let before = mapped.as_bytes().len();
             work::release_to(held + before)?;
             budget::round()?;
+            let environment = with_index(self.has_index, position, &mut index, environment);
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let value = self.body.evaluate_in(environment.inside(&frame))?;
             mapped.push(value.as_ref().map_or(RawBsonRef::Null, Value::as_ref));
@@ -129,6 +147,7 @@ struct Filter {
     input: Expression,
     condition: Expression,
     limit: Option<Expression>,
+    has_index: bool,
 }
 
 pub(super) fn parse_filter(
@@ -136,12 +155,16 @@ pub(super) fn parse_filter(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    let arguments = FILTER.arguments(name, argument)?;
+    let arguments = FILTER.allowed_in(scope, 1).arguments(name, argument)?;
     let reads = scope.loop_reads();
     let in_loop = scope.in_loop(&reads);
-    let inner = in_loop.bind(variable(arguments[1])?);
+    let names = [arguments[1], arguments.get(4).copied().flatten()];
+    let (member, index) = variables(names, argument, scope, 9_375_802)?;
+    let indexed = index.map_or(in_loop, |name| in_loop.bind(name));
+    let inner = indexed.bind(member);
     let limit = arguments[3].map(|limit| Expression::parse_in(limit, scope));
     let filter = Filter {
+        has_index: index.is_some(),
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         condition: Expression::parse_in(arguments[2].expect("required"), &inner)?,
         limit: limit.transpose()?,
@@ -192,12 +215,14 @@ impl Compute for Filter {
         let held = work::held();
         let tables = OffsetTables::default();
         let environment = environment.in_loop(&tables);
-        for member in raw::metered_members(array) {
+        let mut index = None;
+        for (member, position) in raw::metered_members(array).zip(0..) {
             if count == limit {
                 break;
             }
             work::release_to(held + kept.as_bytes().len())?;
             budget::round()?;
+            let environment = with_index(self.has_index, position, &mut index, environment);
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let holds = self.condition.evaluate_in(environment.inside(&frame))?;
             if holds.is_some_and(|value| value.is_true()) {

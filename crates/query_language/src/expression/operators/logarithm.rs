@@ -89,6 +89,22 @@ pub(super) fn exp(operands: &Operands<'_>) -> Computation {
     })
 }
 
+/// `1 / (1 + e^-x)`.
+pub(super) fn sigmoid(operands: &Operands<'_>) -> Computation {
+    let value = single(operands).map_err(|error| DocumentError::type_mismatch(error.message))?;
+    let Some(value) = value else {
+        return null();
+    };
+    let denominator = match as_decimals(operands, [value])? {
+        Some([value]) => {
+            let power = decimal_math::exp(decimal::multiply(value, Decimal::from_integer(-1)));
+            Numeric::Decimal(decimal::add(Decimal::from_integer(1), power))
+        }
+        None => Numeric::Double(1.0 + operands.math().exp(-value.as_double())),
+    };
+    operands.result(Numeric::Int32(1).divide(denominator))
+}
+
 pub(super) fn ln(operands: &Operands<'_>) -> Computation {
     positive(operands, 28766, Math::ln, decimal_math::ln)
 }

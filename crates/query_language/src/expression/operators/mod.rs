@@ -4,6 +4,7 @@ mod accumulated;
 mod arithmetic;
 mod array;
 mod array_parts;
+mod binary_numbers;
 mod binary_text;
 mod bits;
 mod bucketing;
@@ -12,24 +13,32 @@ mod conditional;
 mod convert;
 mod date;
 mod each;
+mod extended_json;
 mod growing_set;
+mod hash;
+mod json_text;
 mod literal;
 mod logarithm;
 mod logical;
+mod loop_variables;
 mod meta;
 mod named;
 mod number_text;
 mod object;
 mod operand_order;
 mod pattern;
+mod pattern_edits;
 mod random;
+mod recent_conversions;
 mod reduce;
 mod registry;
 mod rounding;
 mod sets;
+mod similarity;
 mod sort_array;
 mod string;
 mod substring;
+mod top;
 mod trigonometry;
 mod type_of;
 mod variables;
@@ -44,9 +53,10 @@ use super::scope::Scope;
 use super::tree::{Expression, Node};
 use crate::math::Math;
 pub(crate) use array_parts::positive_n;
+pub(crate) use binary_text::payload;
 pub(crate) use date::arithmetic::{TimeUnit, later_in_utc};
 use registry::Entry;
-pub(crate) use registry::operator_names;
+pub(crate) use registry::{is_operator, operator_names};
 
 /// Parses `{name: argument}`.
 pub(super) fn parse(
@@ -57,13 +67,14 @@ pub(super) fn parse(
     let scope = &operand_order::scope_within(name, scope);
     let edition = scope.context().edition();
     let is_known = name != "$toUUID" || edition >= Edition::Third;
-    let Some((name, entry)) = registry::find(name).filter(|_| is_known) else {
+    let has_recent_syntax = scope.context().has_recent_syntax();
+    let Some((name, entry)) = registry::find(name, has_recent_syntax).filter(|_| is_known) else {
         return Err(DocumentError::new(
             ErrorKind::InvalidPipelineOperator,
             format!("Unrecognized expression '{name}'"),
         ));
     };
-    let (operands, evaluate) = match entry {
+    let (mut operands, evaluate) = match entry {
         Entry::Exactly(wanted, evaluate) => {
             let operands = list(argument, scope)?;
             if operands.len() != *wanted {
@@ -109,6 +120,7 @@ pub(super) fn parse(
             (operands, evaluate)
         }
         Entry::Named(named, evaluate) => (named.parse(name, argument, scope)?, evaluate),
+        Entry::Listed(parse, evaluate) => (parse(name, argument, scope)?, evaluate),
         Entry::Parsed(parse) => return parse(name, argument, scope),
         Entry::Refused(reason) => {
             return Err(DocumentError::new(
@@ -117,6 +129,9 @@ pub(super) fn parse(
             ));
         }
     };
+    if has_recent_syntax && let Some(operator) = pattern_edits::precompiled(name, &mut operands)? {
+        return Ok(operator);
+    }
     Ok(Node::Operator {
         name,
         comparer: Comparer::new(name, &operands, scope.context().comparison()),

@@ -31,6 +31,15 @@ pub(super) enum Wording {
 }
 
 impl NamedParameters {
+    /// The parameters that `scope` allows, if MongoDB added the last `recent` ones after 8.0.
+    pub fn allowed_in(self, scope: &Scope<'_>, recent: usize) -> NamedParameters {
+        if scope.context().has_recent_syntax() {
+            return self;
+        }
+        let parameters = &self.parameters[..self.parameters.len() - recent];
+        NamedParameters { parameters, ..self }
+    }
+
     /// Parses the arguments in parameter order; omitted ones evaluate to missing.
     pub fn parse(
         &self,

@@ -143,19 +143,21 @@ impl Search {
         } else {
             own_options
         };
-        let compiled =
-            Pattern::compile_capturing(pattern, chosen, self.edition).map_err(|error| match error
-                .kind
-                .code()
-            {
-                51091 => DocumentError::location(
-                    51111,
-                    format!("Invalid Regex in {name}: {}", error.message),
-                ),
-                _ => error,
-            });
-        compiled.map(Some)
+        compile(name, pattern, chosen, self.edition).map(Some)
     }
+}
+
+/// Compiles a pattern for the operator `name`.
+pub(super) fn compile(
+    name: &str,
+    pattern: &str,
+    options: &str,
+    edition: Edition,
+) -> Result<Pattern, DocumentError> {
+    Pattern::compile_capturing(pattern, options, edition).or_else(|error| match error.kind.code() {
+        51091 => fail(51111, format!("Invalid Regex in {name}: {}", error.message)),
+        _ => Err(error),
+    })
 }
 
 impl Compute for Search {

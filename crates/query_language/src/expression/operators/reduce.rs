@@ -12,6 +12,7 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, Edition, raw, work};
 
 use super::growing_set::GrowingSet;
+use super::loop_variables::{self, with_index};
 use super::named::{NamedParameters, Wording};
 use super::{array, each, sets, string};
 use crate::accumulators::MergedObject;
@@ -19,7 +20,7 @@ use crate::expression::budget::{self, EXPRESSION_DEPTH_MAX, depth_limit_error};
 use crate::expression::environment::Environment;
 use crate::expression::indexed_array::OffsetTables;
 use crate::expression::loop_values::INVARIANT;
-use crate::expression::operands::null;
+use crate::expression::operands::{fail, null};
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::{Computation, Value, is_nullish};
@@ -33,6 +34,9 @@ const REDUCE: NamedParameters = NamedParameters {
         ("input", Some(40077)),
         ("initialValue", Some(40078)),
         ("in", Some(40079)),
+        ("as", None),
+        ("valueAs", None),
+        ("arrayIndexAs", None),
     ],
 };
 
@@ -44,6 +48,7 @@ struct Reduce {
     input: Expression,
     initial: Expression,
     body: Expression,
+    has_index: bool,
 }
 
 pub(super) fn parse(
@@ -51,12 +56,23 @@ pub(super) fn parse(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    let arguments = REDUCE.arguments(name, argument)?;
+    let arguments = REDUCE.allowed_in(scope, 3).arguments(name, argument)?;
+    let given = |at: usize| arguments.get(at).copied().flatten();
+    let this = loop_variables::name(given(3))?;
+    let value = loop_variables::name(given(4))?;
+    let index = loop_variables::index_name(given(5), argument, scope)?;
+    if this.is_some() && this == value || index.is_some() && [this, value].contains(&index) {
+        return fail(9_298_401, "the variables of $reduce need different names");
+    }
+    // The index hides a default name, although it is bound first. No path can name the variable ".".
+    let by_default = |name| if index == Some(name) { "." } else { name };
     let reads = scope.loop_reads();
     let in_loop = scope.in_loop(&reads);
-    let with_this = in_loop.bind("this");
-    let inner = with_this.bind("value");
+    let indexed = index.map_or(in_loop, |name| in_loop.bind(name));
+    let with_this = indexed.bind(this.unwrap_or(by_default("this")));
+    let inner = with_this.bind(value.unwrap_or(by_default("value")));
     let reduce = Reduce {
+        has_index: index.is_some(),
         input: Expression::parse_in(arguments[0].expect("required"), scope)?,
         initial: Expression::parse_in(arguments[1].expect("required"), scope)?,
         body: Expression::parse_in(arguments[2].expect("required"), &inner)?,
@@ -76,10 +92,12 @@ impl Compute for Reduce {
         let mut reduced = ReducedValue::new(initial.map(Value::into_owned));
         let tables = OffsetTables::default();
         let environment = environment.in_loop(&tables);
-        for member in raw::metered_members(array) {
+        let mut index = None;
+        for (member, position) in raw::metered_members(array).zip(0..) {
             budget::round()?;
             work::charge_steps(1)?;
             work::release_to(held + reduced.bytes())?;
+            let environment = with_index(self.has_index, position, &mut index, environment);
             let this = environment.bind(Some(Value::Borrowed(member)));
             reduced = reduced.next(&self.body, environment.inside(&this))?;
             // Each iteration may add a nesting level.

@@ -3,12 +3,13 @@
 use bson::raw::RawBsonRef;
 use document::DocumentError;
 
-use self::Entry::{AtLeast, Between, Conversion, Exactly, Named, Parsed, Refused};
+use self::Entry::{AtLeast, Between, Conversion, Exactly, Listed, Named, Parsed, Refused};
 use super::date::{self, parts};
 use super::{
     accumulated, arithmetic, array, array_parts, bits, comparison, conditional, convert, each,
-    literal, logarithm, logical, meta, named, object, pattern, random, reduce, rounding, sets,
-    sort_array, string, substring, trigonometry, type_of, variables,
+    extended_json, hash, literal, logarithm, logical, meta, named, object, pattern, random, reduce,
+    rounding, sets, similarity, sort_array, string, substring, top, trigonometry, type_of,
+    variables,
 };
 use crate::expression::scope::Scope;
 use crate::expression::tree::Evaluate::{self, AfterNonNull, Deferring, Lazily, UntilNull, Values};
@@ -26,15 +27,20 @@ pub(super) enum Entry {
     AtLeast(usize, Evaluate),
     /// Named parameters.
     Named(&'static named::NamedParameters, Evaluate),
+    /// A custom parser for the operands.
+    Listed(Parse<Vec<Expression>>, Evaluate),
     /// A custom parser.
-    Parsed(fn(&str, RawBsonRef<'_>, &Scope<'_>) -> Result<Expression, DocumentError>),
+    Parsed(Parse<Expression>),
     /// Recognized but unsupported, with the reason.
     Refused(&'static str),
 }
 
+type Parse<T> = fn(&str, RawBsonRef<'_>, &Scope<'_>) -> Result<T, DocumentError>;
+
+const NO_ENCRYPTION: &str = "Queryable Encryption is not available";
 const NO_SCRIPTS: &str = "server-side JavaScript is not available; use aggregation expressions";
 
-/// All operators, including those that are rejected with an explicit error.
+/// The operators of MongoDB 8.0, including those that are rejected with an explicit error.
 #[rustfmt::skip]
 const REGISTRY: &[(&str, Entry)] = &[
     ("$abs", Exactly(1, Values(arithmetic::absolute))),
@@ -193,26 +199,71 @@ const REGISTRY: &[(&str, Entry)] = &[
     ("$zip", Parsed(array_parts::parse_zip)),
 ];
 
+/// The operators of MongoDB 8.1 to 8.3; see `Context::has_recent_syntax`.
+#[rustfmt::skip]
+const RECENT: &[(&str, Entry)] = &[
+    ("$bottom", Parsed(top::parse)),
+    ("$bottomN", Parsed(top::parse)),
+    ("$createObjectId", Parsed(random::parse_identifier)),
+    ("$createUUID", Parsed(random::parse_identifier)),
+    ("$currentDate", Parsed(random::parse_current_date)),
+    ("$deserializeEJSON", Named(&extended_json::DESERIALIZE, Deferring(1, extended_json::deserialize))),
+    ("$encStrContains", Refused(NO_ENCRYPTION)),
+    ("$encStrEndsWith", Refused(NO_ENCRYPTION)),
+    ("$encStrNormalizedEq", Refused(NO_ENCRYPTION)),
+    ("$encStrStartsWith", Refused(NO_ENCRYPTION)),
+    ("$hash", Named(&hash::HASH, Values(hash::binary))),
+    ("$hexHash", Named(&hash::HASH, Values(hash::hexadecimal))),
+    ("$serializeEJSON", Named(&extended_json::SERIALIZE, Deferring(2, extended_json::serialize))),
+    ("$sigmoid", Listed(whole_argument, Values(logarithm::sigmoid))),
+    ("$similarityCosine", Listed(similarity::operands, Values(similarity::cosine))),
+    ("$similarityDotProduct", Listed(similarity::operands, Values(similarity::dot_product))),
+    ("$similarityEuclidean", Listed(similarity::operands, Values(similarity::euclidean))),
+    ("$subtype", Exactly(1, Values(type_of::subtype))),
+    ("$toArray", Conversion(Values(convert::to_array))),
+    ("$toObject", Conversion(Values(convert::to_object))),
+    ("$top", Parsed(top::parse)),
+    ("$topN", Parsed(top::parse)),
+];
+
+/// The argument as the only operand, even if it is an array.
+fn whole_argument(
+    _: &str,
+    argument: RawBsonRef<'_>,
+    scope: &Scope<'_>,
+) -> Result<Vec<Expression>, DocumentError> {
+    Ok(vec![Expression::parse_in(argument, scope)?])
+}
+
 /// The names of all operators.
 pub(crate) fn operator_names() -> Vec<&'static str> {
-    REGISTRY.iter().map(|(name, _)| *name).collect()
+    REGISTRY
+        .iter()
+        .chain(RECENT)
+        .map(|(name, _)| *name)
+        .collect()
 }
 
 /// Looks up an operator, and returns its static name and its registry entry.
-pub(super) fn find(name: &str) -> Option<(&'static str, &'static Entry)> {
-    let found = REGISTRY
-        .binary_search_by(|(known, _)| (*known).cmp(name))
-        .ok()?;
-    let (name, entry) = &REGISTRY[found];
-    Some((name, entry))
+pub(super) fn find(name: &str, has_recent_syntax: bool) -> Option<(&'static str, &'static Entry)> {
+    let search = |rows: &'static [(&'static str, Entry)]| {
+        let found = rows.binary_search_by(|(known, _)| (*known).cmp(name));
+        found.ok().map(|at| (rows[at].0, &rows[at].1))
+    };
+    search(REGISTRY).or_else(|| search(RECENT).filter(|_| has_recent_syntax))
+}
+
+/// Whether `name` is an operator.
+pub(crate) fn is_operator(name: &str, has_recent_syntax: bool) -> bool {
+    find(name, has_recent_syntax).is_some()
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn names_are_sorted_so_that_each_is_found() {
-        for (name, _) in super::REGISTRY {
-            assert_eq!(super::find(name).map(|(found, _)| found), Some(*name));
+        for name in super::operator_names() {
+            assert_eq!(super::find(name, true).map(|(found, _)| found), Some(name));
         }
     }
 }

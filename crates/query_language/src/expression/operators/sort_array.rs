@@ -11,6 +11,7 @@ use document::value_order::ValueOrder;
 use document::{DocumentError, Edition, display, raw, work};
 
 use super::named::{NamedParameters, Wording};
+use crate::context::Context;
 use crate::expression::budget;
 use crate::expression::comparer::order_of_operator;
 use crate::expression::environment::Environment;
@@ -35,6 +36,12 @@ const KEY_BYTES: usize = 8;
 #[derive(Debug)]
 struct SortArray {
     input: Expression,
+    order: MemberOrder,
+}
+
+/// A parsed `sortBy`.
+#[derive(Debug)]
+pub(super) struct MemberOrder {
     by: By,
     order: ValueOrder,
 }
@@ -55,34 +62,9 @@ pub(super) fn parse(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let arguments = SORT_ARRAY.arguments(name, argument)?;
-    let context = scope.context();
-    let order = order_of_operator(name, context.comparison());
-    let by = match arguments[1].expect("required") {
-        RawBsonRef::Document(fields) if context.edition() < Edition::Third => {
-            By::LegacyFields(SortSpec::parse(fields)?.with_collation(order.collation()))
-        }
-        RawBsonRef::Document(fields) if fields.is_empty() && context.is_strict() => {
-            return fail(
-                2_942_505,
-                "The sort pattern is empty when it should be a set of fields.",
-            );
-        }
-        RawBsonRef::Document(fields) => By::Fields(parse_fields(fields)?),
-        other => match (direction(other), Numeric::of(other)) {
-            (Some(direction), _) => By::Values(direction),
-            (None, Some(_)) => {
-                return fail(2_942_506, "The $sort element value must be either 1 or -1");
-            }
-            (None, None) => {
-                return fail(
-                    2_942_507,
-                    "The $sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sort embedded fields",
-                );
-            }
-        },
-    };
+    let order = MemberOrder::parse(name, arguments[1].expect("required"), scope.context())?;
     let input = Expression::parse_in(arguments[0].expect("required"), scope)?;
-    Ok(Node::Prepared(Arc::new(SortArray { input, by, order })).into())
+    Ok(Node::Prepared(Arc::new(SortArray { input, order })).into())
 }
 
 fn direction(value: RawBsonRef<'_>) -> Option<Direction> {
@@ -121,7 +103,53 @@ impl Compute for SortArray {
                 ),
             );
         };
-        let mut members: Vec<RawBsonRef<'_>> = raw::members(array).collect();
+        let members = self.order.sorted(raw::members(array).collect())?;
+        Ok(Some(RawBson::Array(raw::array_of(members))))
+    }
+
+    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
+        self.input.add_needs(fields)
+    }
+}
+
+impl MemberOrder {
+    pub fn parse(
+        name: &str,
+        sort_by: RawBsonRef<'_>,
+        context: &Context,
+    ) -> Result<MemberOrder, DocumentError> {
+        let order = order_of_operator(name, context.comparison());
+        let by = match sort_by {
+            RawBsonRef::Document(fields) if context.edition() < Edition::Third => {
+                By::LegacyFields(SortSpec::parse(fields)?.with_collation(order.collation()))
+            }
+            RawBsonRef::Document(fields) if fields.is_empty() && context.is_strict() => {
+                return fail(
+                    2_942_505,
+                    "The sort pattern is empty when it should be a set of fields.",
+                );
+            }
+            RawBsonRef::Document(fields) => By::Fields(parse_fields(fields)?),
+            other => match (direction(other), Numeric::of(other)) {
+                (Some(direction), _) => By::Values(direction),
+                (None, Some(_)) => {
+                    return fail(2_942_506, "The $sort element value must be either 1 or -1");
+                }
+                (None, None) => {
+                    return fail(
+                        2_942_507,
+                        "The $sort is invalid: use 1/-1 to sort the whole element, or {field:1/-1} to sort embedded fields",
+                    );
+                }
+            },
+        };
+        Ok(MemberOrder { by, order })
+    }
+
+    pub fn sorted<'a>(
+        &self,
+        mut members: Vec<RawBsonRef<'a>>,
+    ) -> Result<Vec<RawBsonRef<'a>>, DocumentError> {
         match &self.by {
             By::Values(direction) => self.order.sort(&mut members, *direction),
             By::Fields(fields) => members = self.sorted_by_fields(&members, fields)?,
@@ -136,15 +164,9 @@ impl Compute for SortArray {
                 members = keyed.into_iter().map(|(_, member)| member).collect();
             }
         }
-        Ok(Some(RawBson::Array(raw::array_of(members))))
+        Ok(members)
     }
 
-    fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
-        self.input.add_needs(fields)
-    }
-}
-
-impl SortArray {
     fn sorted_by_fields<'a>(
         &self,
         members: &[RawBsonRef<'a>],

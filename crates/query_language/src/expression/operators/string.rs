@@ -8,6 +8,7 @@ use document::DocumentError;
 
 use super::convert::coerce_to_text;
 use super::named::{NamedParameters, Wording};
+use super::pattern_edits::with_computed_pattern;
 use crate::expression::budget;
 use crate::expression::operands::{Operands, count, fail, null, text};
 use crate::expression::value::Computation;
@@ -76,15 +77,10 @@ pub(super) fn split(operands: &Operands<'_>) -> Computation {
     if operands.any_nullish() {
         return null();
     }
-    let Some(whole) = operands.text(0) else {
-        return fail(
-            40085,
-            format!(
-                "$split requires an expression that evaluates to a string as a first argument, found: {}",
-                operands.type_name(0)
-            ),
-        );
-    };
+    if let Some(result) = with_computed_pattern(operands) {
+        return result;
+    }
+    let whole = split_input(operands)?;
     let Some(separator) = operands.text(1) else {
         return fail(
             40086,
@@ -103,6 +99,19 @@ pub(super) fn split(operands: &Operands<'_>) -> Computation {
         budget::check_growth(parts.as_bytes().len())?;
     }
     Ok(Some(RawBson::Array(parts)))
+}
+
+pub(super) fn split_input<'a>(operands: &'a Operands<'_>) -> Result<&'a str, DocumentError> {
+    let Some(whole) = operands.text(0) else {
+        return fail(
+            40085,
+            format!(
+                "$split requires an expression that evaluates to a string as a first argument, found: {}",
+                operands.type_name(0)
+            ),
+        );
+    };
+    Ok(whole)
 }
 
 pub(super) const TRIM: NamedParameters = NamedParameters {
@@ -206,21 +215,28 @@ pub(super) fn replace_all(operands: &Operands<'_>) -> Computation {
 }
 
 fn replaced(operands: &Operands<'_>, function: fn(&str, &str, &str) -> String) -> Computation {
-    const PARTS: [(&str, i32); 3] = [("input", 51746), ("find", 51745), ("replacement", 51744)];
-    for (index, (part, code)) in PARTS.iter().enumerate() {
-        if operands.text(index).is_none() && !operands.nullish(index) {
-            return fail(
-                *code,
-                format!(
-                    "{} requires that '{part}' be a string, found: {}",
-                    operands.name,
-                    operands.shown(index)
-                ),
-            );
-        }
+    if let Some(result) = with_computed_pattern(operands) {
+        return result;
     }
+    (0..3).try_for_each(|index| check_replace_operand(operands, index))?;
     match (operands.text(0), operands.text(1), operands.text(2)) {
         (Some(input), Some(find), Some(replacement)) => text(function(input, find, replacement)),
         _ => null(),
     }
+}
+
+/// Fails unless this operand of `$replaceOne` or `$replaceAll` is a string or null.
+pub(super) fn check_replace_operand(
+    operands: &Operands<'_>,
+    index: usize,
+) -> Result<(), DocumentError> {
+    if operands.text(index).is_some() || operands.nullish(index) {
+        return Ok(());
+    }
+    let (part, code) = [("input", 51746), ("find", 51745), ("replacement", 51744)][index];
+    let (name, found) = (operands.name, operands.shown(index));
+    fail(
+        code,
+        format!("{name} requires that '{part}' be a string, found: {found}"),
+    )
 }

@@ -65,3 +65,14 @@ fn timestamp(operands: &Operands<'_>, code: i32, part: fn(bson::Timestamp) -> u3
         ),
     }
 }
+
+pub(super) fn subtype(operands: &Operands<'_>) -> Computation {
+    match operands.value(0) {
+        _ if operands.nullish(0) => null(),
+        RawBsonRef::Binary(binary) => count(u8::from(binary.subtype).into()),
+        _ => fail(
+            10_389_300,
+            format!("$subtype takes binData, not {}", operands.type_name(0)),
+        ),
+    }
+}

@@ -1,6 +1,6 @@
 //! The array operators `$all`, `$size` and `$elemMatch`.
 
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBsonRef, RawDocument};
 use document::error::DocumentError;
 use document::path::LeafArrays;
 use document::value_order::ValueOrder;
@@ -10,8 +10,9 @@ use super::{comparison, regular_expression};
 use crate::filter::equality_set::EqualitySet;
 use crate::filter::node::{MemberCondition, Node, Predicate, ValueForm, as_document};
 use crate::filter::parse;
-use crate::filter::place::{Operand, is_operator_document};
+use crate::filter::place::{Operand, first_name, is_operator_document};
 use crate::filter::rank::Rank;
+use crate::near;
 
 #[derive(Debug)]
 struct Size(i64);
@@ -59,7 +60,7 @@ pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     for member in members {
         let value = member?;
         tests.push(match value {
-            RawBsonRef::Document(document) if is_operator_document(document, false) => {
+            RawBsonRef::Document(document) if is_condition(document, operand.edition) => {
                 match document.iter().next() {
                     Some(Ok((name, value))) if name.as_str() == "$elemMatch" => {
                         parse_elem_match(&Operand {
@@ -93,6 +94,15 @@ pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     } else {
         Node::all(tests)
     })
+}
+
+/// Whether a member of `$all` is a condition rather than a value. Only a path operator other than
+/// `$not` makes it one; in the frozen editions, any name with a `$` does.
+fn is_condition(member: &RawDocument, edition: Edition) -> bool {
+    let is_known =
+        |name| name != "$not" && (super::find(name).is_some() || near::is_operator(name));
+    is_operator_document(member, false)
+        && (edition <= Edition::LAST_FROZEN || first_name(member).is_some_and(is_known))
 }
 
 impl Predicate for Size {

@@ -1,11 +1,14 @@
 //! `$bitsAllSet`, `$bitsAllClear`, `$bitsAnySet` and `$bitsAnyClear`. They test whole numbers, in
 //! two's complement, and binary data.
 
-use bson::raw::RawBsonRef;
-use document::display;
+use std::borrow::Cow;
+
+use bson::raw::{RawBinaryRef, RawBsonRef};
 use document::error::DocumentError;
 use document::number::Numeric;
+use document::{Edition, display};
 
+use crate::expression::payload;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
@@ -19,6 +22,7 @@ struct Bits {
     positions: Vec<u32>,
     set: bool,
     all: bool,
+    edition: Edition,
 }
 
 pub(super) fn parse_all_set(operand: &Operand<'_>) -> Result<Node, DocumentError> {
@@ -41,9 +45,10 @@ fn parse(operand: &Operand<'_>, set: bool, all: bool) -> Result<Node, DocumentEr
     let positions = match operand.value {
         RawBsonRef::Array(array) => listed(array)?,
         RawBsonRef::Binary(binary) => {
-            let bits = binary.bytes.len() as u32 * 8;
+            let bytes = bytes_of(binary, operand.edition);
+            let bits = bytes.len() as u32 * 8;
             (0..bits)
-                .filter(|position| bit_of_bytes(binary.bytes, *position))
+                .filter(|position| bit_of_bytes(&bytes, *position))
                 .collect()
         }
         value => mask(operand, value)?,
@@ -54,6 +59,7 @@ fn parse(operand: &Operand<'_>, set: bool, all: bool) -> Result<Node, DocumentEr
             positions,
             set,
             all,
+            edition: operand.edition,
         }),
     ))
 }
@@ -104,6 +110,14 @@ fn listed(array: &bson::RawArray) -> Result<Vec<u32>, DocumentError> {
     Ok(positions)
 }
 
+fn bytes_of(binary: RawBinaryRef<'_>, edition: Edition) -> Cow<'_, [u8]> {
+    if edition > Edition::LAST_FROZEN {
+        payload(binary)
+    } else {
+        Cow::Borrowed(binary.bytes)
+    }
+}
+
 /// Whether the bit at `position` is set. Bit 0 is the lowest bit of the first byte.
 fn bit_of_bytes(bytes: &[u8], position: u32) -> bool {
     let byte = bytes.get(position as usize / 8);
@@ -123,7 +137,8 @@ impl Predicate for Bits {
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         let is_set: Box<dyn Fn(u32) -> bool + '_> = match value {
             Some(RawBsonRef::Binary(binary)) => {
-                Box::new(move |position| bit_of_bytes(binary.bytes, position))
+                let bytes = bytes_of(binary, self.edition);
+                Box::new(move |position| bit_of_bytes(&bytes, position))
             }
             Some(value) => match Numeric::of(value).and_then(Numeric::as_whole) {
                 Some(number) => {

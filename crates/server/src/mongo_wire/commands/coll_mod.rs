@@ -5,6 +5,7 @@ use database::index_changes::{self, Modification, Violations};
 use database::{catalog, values};
 use document::raw::DocumentWriter;
 use requests::definitions::collection_options::{self, IMAGES};
+use requests::definitions::recent_syntax;
 use requests::definitions::view_definition::ViewDefinition;
 use requests::definitions::{capped_options, time_series_options};
 use state_machine::{
@@ -83,6 +84,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let collection = snapshot.collection(&namespace);
         let edition = invocation.server.database.edition();
         let mut changes = collection_options::read(request, view, &snapshot, collection, edition)?;
+        recent_syntax::check(&changes, invocation.server.database.feature_level())?;
         let changes_validation = ["validator", "validationLevel", "validationAction"]
             .iter()
             .any(|name| document::raw::field(&changes, name).is_some());

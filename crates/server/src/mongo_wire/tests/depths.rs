@@ -243,7 +243,19 @@ async fn run() {
     let mut client = server.connect().await;
     let traces = std::env::var("DEPTHS_TRACE").is_ok();
     const MOST: usize = COMMAND_NESTING_MAX;
-    let nested = [20, 97, 98, 99, 100, 101, 150, MOST - 9, MOST - 4, MOST, 250];
+    let nested = [
+        20,
+        97,
+        99,
+        101,
+        178,
+        179,
+        180,
+        MOST - 9,
+        MOST - 4,
+        MOST,
+        250,
+    ];
     let long = [
         10, 99, 100, 101, 199, 200, 201, 249, 251, 900, 1_000, 1_001, 20_000,
     ];

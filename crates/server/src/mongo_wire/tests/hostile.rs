@@ -57,7 +57,7 @@ async fn excessive_requests_get_a_result_or_an_error() {
             "{operator}"
         );
     }
-    let nested = (0..190).fold(Bson::Int32(1), |inner, _| doc! { "$abs": inner }.into());
+    let nested = (0..210).fold(Bson::Int32(1), |inner, _| doc! { "$abs": inner }.into());
     assert_ne!(code(&mut client, find(doc! { "$expr": nested })).await, 0);
 
     let values: Vec<i32> = (0..500_000).collect();

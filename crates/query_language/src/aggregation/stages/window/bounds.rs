@@ -79,6 +79,13 @@ impl Bounds {
         matches!(self.ends(), (End::Unbounded, End::Unbounded))
     }
 
+    /// Whether each document is in its own window.
+    pub fn includes_current(&self) -> bool {
+        let (from, to) = self.ends();
+        !matches!(from, End::Offset(it) if it.as_double() > 0.0)
+            && !matches!(to, End::Offset(it) if it.as_double() < 0.0)
+    }
+
     /// Whether no document ever leaves the window.
     pub fn only_grows(&self) -> bool {
         matches!(self.ends().0, End::Unbounded)

@@ -10,6 +10,7 @@ use super::accumulation::Accumulation;
 use super::bounds::Bounds;
 use super::covariance::Pairs;
 use super::partition::Partition;
+use super::scaler::{Extremes, Scaler};
 use super::series::{Area, Derivative, LinearFill, MovingAverage, input_value};
 use super::sliding::SlidingWindow;
 use crate::aggregation::accumulated_field::AccumulatedField;
@@ -46,6 +47,7 @@ pub(super) enum Function {
     /// `$locf`: the last value that was not null.
     CarriedForward(Expression),
     LinearFill(Expression),
+    Scaler(Scaler),
 }
 
 /// The state of one function within one partition.
@@ -66,6 +68,7 @@ enum State {
     Covariance(SlidingWindow<Pairs>),
     CarriedForward(RawBson),
     LinearFill(LinearFill),
+    Scaler(SlidingWindow<Extremes>),
 }
 
 impl Function {
@@ -79,6 +82,7 @@ impl Function {
             | Function::Integral(input, ..)
             | Function::MovingAverage { input, .. }
             | Function::CarriedForward(input)
+            | Function::Scaler(Scaler { input, .. })
             | Function::LinearFill(input) => input.add_needs(fields),
             Function::Covariance { x, y, .. } => x.add_needs(fields) && y.add_needs(fields),
         }
@@ -97,6 +101,7 @@ impl Function {
             Function::MovingAverage { .. } => State::MovingAverage(MovingAverage::default()),
             Function::Covariance { .. } => State::Covariance(SlidingWindow::new()),
             Function::CarriedForward(_) => State::CarriedForward(RawBson::Null),
+            Function::Scaler(_) => State::Scaler(SlidingWindow::new()),
             Function::LinearFill(_) => State::LinearFill(LinearFill::default()),
         };
         Ok(Column {
@@ -173,6 +178,9 @@ impl Function {
             (Function::LinearFill(input), State::LinearFill(state)) => {
                 state.next(input, partition, index)
             }
+            (Function::Scaler(scaler), State::Scaler(extremes)) => {
+                scaler.value(index, window, extremes, partition)
+            }
             _ => unreachable!("the column was started by this function"),
         }
     }
@@ -194,6 +202,7 @@ impl Function {
             Function::Accumulated(_, bounds)
             | Function::Derivative(_, _, bounds)
             | Function::Integral(_, _, bounds)
+            | Function::Scaler(Scaler { bounds, .. })
             | Function::Covariance { bounds, .. } => Some(bounds),
             _ => None,
         }
@@ -205,6 +214,7 @@ impl Column {
     pub fn bytes(&self) -> usize {
         match &self.state {
             State::Accumulated(state) => state.bytes(),
+            State::Scaler(extremes) => extremes.bytes(),
             State::Integral(areas) => areas.bytes(),
             State::Covariance(pairs) => pairs.bytes(),
             State::CarriedForward(value) => bytes_of(value.as_raw_bson_ref()),

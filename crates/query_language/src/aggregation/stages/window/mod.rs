@@ -12,6 +12,7 @@ mod functions;
 mod ordered;
 mod parse;
 mod partition;
+mod scaler;
 mod series;
 mod sliding;
 

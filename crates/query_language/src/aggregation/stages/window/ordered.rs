@@ -10,7 +10,7 @@ use document::number::Numeric;
 use document::{DocumentError, raw};
 
 use super::partition::Partition;
-use crate::accumulators::{Kind, Which};
+use crate::accumulators::{Kind, Which, array_input};
 use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::expression::bytes_of;
 use crate::interruption;
@@ -18,7 +18,7 @@ use crate::interruption;
 /// The sort key of a value; `None` if values are ordered by position. An empty key would be slow:
 /// `memcmp` stalls on its dangling pointer on CPUs with AVX-512.
 type Key = Option<Vec<u8>>;
-/// The key of a value, then the index of its document.
+/// The key of a value, then its number in the order of arrival.
 type Place = (Key, usize);
 
 /// The values in a window, for all functions of this module except percentiles.
@@ -26,9 +26,12 @@ pub(super) struct OrderedValues {
     pick: Pick,
     n: usize,
     values: BTreeMap<Place, RawBson>,
-    /// The keys of `values` in document order, for removing the values that leave the window.
+    /// The keys of `values` with their documents' indexes, for removing those that leave the window.
     /// `None` if the window only grows.
-    arrivals: Option<VecDeque<Place>>,
+    arrivals: Option<VecDeque<(usize, Place)>>,
+    arrived: usize,
+    /// Whether each document contributes the members of an array.
+    is_flattening: bool,
     end: usize,
     bytes: usize,
 }
@@ -48,11 +51,11 @@ impl OrderedValues {
         let pick = match (field.kind(), field.name()) {
             (Kind::Some(which), _) => Pick::Some(which),
             (Kind::Top(which) | Kind::TopN(which), _) => Pick::Sorted(which),
-            (_, "$push") => Pick::All,
-            (_, "$addToSet") => Pick::Distinct,
+            (_, "$push" | "$concatArrays") => Pick::All,
+            (_, "$addToSet" | "$setUnion") => Pick::Distinct,
             (_, name) => {
                 let message = format!("{name} is not supported over a moving window");
-                return Err(DocumentError::failed_to_parse(message));
+                return Err(DocumentError::location(5_461_500, message));
             }
         };
         Ok(OrderedValues {
@@ -60,6 +63,8 @@ impl OrderedValues {
             n: field.n(RawBsonRef::Null)?,
             values: BTreeMap::new(),
             arrivals: (!only_grows).then(VecDeque::new),
+            arrived: 0,
+            is_flattening: matches!(field.name(), "$concatArrays" | "$setUnion"),
             end: 0,
             bytes: 0,
         })
@@ -73,16 +78,20 @@ impl OrderedValues {
         partition: &mut Partition,
     ) -> Result<RawBson, DocumentError> {
         while let Some(arrivals) = &mut self.arrivals
-            && arrivals.front().is_some_and(|it| it.1 < window.start)
+            && arrivals.front().is_some_and(|it| it.0 < window.start)
         {
-            let place = arrivals.pop_front().expect("checked above");
+            let (_, place) = arrivals.pop_front().expect("checked above");
             self.remove(&place);
         }
         for index in self.end.max(window.start)..window.end {
-            if let Some((key, value)) = self.entry(field, partition, index)? {
-                self.insert((key, index), value);
-                field.check_memory(self.bytes)?;
-                partition.charge_function(self.bytes)?;
+            match partition.evaluate(field.argument(), index)? {
+                Some(array) if self.is_flattening => {
+                    for member in raw::members(array_input(field.name(), array.as_raw_bson_ref())?)
+                    {
+                        self.add(Some(raw::owned(member)), field, partition, index)?;
+                    }
+                }
+                value => self.add(value, field, partition, index)?,
             }
         }
         self.end = window.end;
@@ -98,14 +107,30 @@ impl OrderedValues {
         self.bytes
     }
 
-    /// The key and value of a document; `None` if the function ignores it.
+    fn add(
+        &mut self,
+        value: Option<RawBson>,
+        field: &AccumulatedField,
+        partition: &mut Partition,
+        index: usize,
+    ) -> Result<(), DocumentError> {
+        let Some((key, value)) = self.entry(value, field, partition, index)? else {
+            return Ok(());
+        };
+        self.arrived += 1;
+        self.insert(index, (key, self.arrived), value);
+        field.check_memory(self.bytes)?;
+        partition.charge_function(self.bytes)
+    }
+
+    /// A value of the document at `index`, with its key; `None` if the function ignores it.
     fn entry(
         &self,
+        value: Option<RawBson>,
         field: &AccumulatedField,
         partition: &mut Partition,
         index: usize,
     ) -> Result<Option<(Key, RawBson)>, DocumentError> {
-        let value = partition.evaluate(field.argument(), index)?;
         let by_value = |value: RawBson| (Some(field.order().key(value.as_raw_bson_ref())), value);
         Ok(match self.pick {
             Pick::All => value.map(|value| (None, value)),
@@ -121,9 +146,9 @@ impl OrderedValues {
         })
     }
 
-    fn insert(&mut self, place: Place, value: RawBson) {
+    fn insert(&mut self, index: usize, place: Place, value: RawBson) {
         if let Some(arrivals) = &mut self.arrivals {
-            arrivals.push_back(place.clone());
+            arrivals.push_back((index, place.clone()));
         } else if !self.make_room(&place.0) {
             return;
         }

@@ -11,6 +11,7 @@ use document::{DocumentError, display};
 
 use super::bounds::{Bounds, WHOLE};
 use super::functions::Function;
+use super::scaler::Scaler;
 use super::series::MovingAverage;
 use super::{Inner, SetWindowFields};
 use crate::aggregation::accumulated_field::AccumulatedField;
@@ -237,7 +238,12 @@ fn of_name(
             one_field()?;
             Ok(Function::LinearFill(Expression::parse(argument, context)?))
         }
-        "$mergeObjects" | "$accumulator" => fail(format!("Unrecognized window function, {name}")),
+        "$minMaxScaler" if context.has_recent_syntax() => {
+            Scaler::parse(argument, bounds, context).map(Function::Scaler)
+        }
+        _ if name == "$accumulator" || name == "$mergeObjects" && !context.has_recent_syntax() => {
+            fail(format!("Unrecognized window function, {name}"))
+        }
         _ => {
             let mut clause = DocumentWriter::with_capacity(64);
             // Unlike in `$group`, an array here is an array expression, so wrap it as the only
@@ -264,7 +270,7 @@ fn of_name(
                 Ok(_) if context.binds_current() && BY_ORDER.contains(&name) => {
                     among_ties(name, argument, bounds, &context)
                 }
-                parsed => Ok(Function::Accumulated(parsed?, bounds)),
+                parsed => Ok(Function::Accumulated(parsed?.in_window(), bounds)),
             }
         }
     }

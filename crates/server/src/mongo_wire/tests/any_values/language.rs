@@ -400,7 +400,9 @@ impl Language<'_> {
     /// A document to insert, which may be invalid.
     pub(super) fn stored(&mut self) -> Document {
         match self.random.percent(10) {
-            true => doc! { "a": nested(98 + self.random.below(4), false) },
+            true => {
+                doc! { "a": nested(document::validate::NESTING_MAX - 2 + self.random.below(4), false) }
+            }
             false => doc! { "a": self.anything(), self.path(): self.anything() },
         }
     }

@@ -278,9 +278,18 @@ _LIBRARY_FUNCTIONS = (
     *("$sinh", "$cosh", "$tanh", "$asinh", "$acosh", "$atanh"),
 )
 
+_RECENT_CONVERSIONS = (
+    *(f"{it} to string" for it in ("object", "array", "timestamp", "minKey", "maxKey")),
+    *(f"binData to {it}" for it in ("int", "long", "double")),
+)
+
 RULES = [
     Rule(
-        "$dateAdd and $dateSubtract are exact. MongoDB loses a second on dates before 1970 that have milliseconds.",
+        "$toArray and $toObject read -0 as a double, which keeps its sign. MongoDB reads the integer 0.",
+        lambda it: _uses(it, "$toArray", "$toObject") and _equal_after(it, lambda value: 0 if repr(value) == "-0.0" else value),
+    ),
+    Rule(
+        "$dateAdd and $dateSubtract are exact. MongoDB 8.0 loses a second on dates before 1970 that have milliseconds.",
         lambda it: _uses(it, "$dateAdd", "$dateSubtract") and _is_one_second_later(it),
     ),
     Rule(
@@ -350,8 +359,8 @@ RULES = [
         lambda it: _has_unsatisfiable_predicate(it) and _mongod_says(it, "without a top-level field name in arrayFilters"),
     ),
     Rule(
-        "A path collision with $slice is reported as such. MongoDB reports why $slice is not a valid expression either.",
-        lambda it: it.codes[1] in (31249, 31250) and _mongod_says(it, "Invalid $slice syntax"),
+        "Documents, arrays and other types convert to strings, and binary data to numbers, as in MongoDB 8.3. MongoDB 8.0 fails.",
+        lambda it: any(_mongod_says(it, f"Unsupported conversion from {pair} ") for pair in _RECENT_CONVERSIONS),
     ),
     Rule(
         "A $sort by an array position sees the element. Between two other stages, MongoDB has already projected it away.",
@@ -388,7 +397,7 @@ RULES = [
 # Recognized by `Comparison.depends_on_earlier_searches`, which needs the server.
 GRAPH_SEARCHES = "$graphLookup searches alike for every document. MongoDB can miss matches of a value that it has looked up before."
 
-# From "Known bugs" in docs/limitations.md. They count against agreement, but do not fail a run with fresh seeds.
+# Known bugs count against agreement, but do not fail a run with fresh seeds.
 KNOWN_BUGS: list[Rule] = []
 
 

@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -19,7 +20,7 @@ import report
 import servers
 from case import Case, Family
 from comparison import Comparison, Difference, Kind
-from families import FAMILIES
+from families import FAMILIES, recent
 from replies import errors, fields, members
 from shrinking import shrink
 
@@ -35,23 +36,27 @@ def seed_range(text: str) -> range:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--mongod", required=True, help="path of mongod")
+    parser.add_argument("--recent-mongod", help="path of mongod 8.3, the oracle for the features that 8.0 lacks")
     parser.add_argument("--cstore", required=True, help="path of cstore")
     parser.add_argument("--seeds", type=seed_range, metavar="A..B", help="seeds from A to B - 1 (default: 0..20)")
     parser.add_argument("--seconds", type=float, help="start no seed after this time; without --seeds, use fresh seeds")
-    names = [*(it.name for it in FAMILIES), plans.NAME, errors.NAME, fields.NAME, members.NAME]
+    names = [*(it.name for it in FAMILIES + recent.FAMILIES), plans.NAME, errors.NAME, fields.NAME, members.NAME]
     parser.add_argument("--family", action="append", choices=names, help=f"repeatable (default: all but {members.NAME})")
     parser.add_argument("--floor", type=float, default=99.5, help="lowest passing agreement in percent (default: 99.5)")
     parser.add_argument("--shrink", type=int, default=50, metavar="N", help="shrink and print N differences per family and kind")
     arguments = parser.parse_args()
+    if not arguments.recent_mongod and any(it.name in (arguments.family or []) for it in recent.FAMILIES):
+        parser.error("this family needs --recent-mongod")
     if arguments.seeds is None:
         arguments.seeds = range(20) if arguments.seconds is None else range(int(time.time()) * 1000, sys.maxsize)
     return arguments
 
 
 class Run:
-    def __init__(self, comparison: Comparison, shrink_max: int) -> None:
+    def __init__(self, comparison: Comparison, shrink_max: int, second_opinion: Comparison | None = None) -> None:
         self.report = report.Report()
         self._comparison = comparison
+        self._second_opinion = second_opinion
         self._shrink_max = shrink_max
         self._printed: Counter[tuple[str, Kind]] = Counter()
         self._last: tuple[Difference, Difference] | None = None
@@ -62,6 +67,8 @@ class Run:
             return self.report.count(family.name, report.EQUAL)
         if self._comparison.depends_on_plan(found):
             return self.report.count(family.name, report.PLAN_DEPENDENT)
+        if self._second_opinion and not self._second_opinion.difference(family, case):
+            self.report.confirmed_by_recent += 1
         difference, is_shown = found, False
         if self._last and self._last[0].case.request == case.request and self._last[0].codes == found.codes:
             # The same request has just been shrunk without indexes.
@@ -82,7 +89,8 @@ class Run:
 
 def main() -> int:
     arguments = parse_arguments()
-    families = [it for it in FAMILIES if not arguments.family or it.name in arguments.family]
+    available = FAMILIES + (recent.FAMILIES if arguments.recent_mongod else [])
+    families = [it for it in available if not arguments.family or it.name in arguments.family]
     # Unwinding stops the servers and removes their data.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     # Both servers sync their logs, which costs nothing on a RAM disk.
@@ -90,6 +98,8 @@ def main() -> int:
         tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None) as directory,
         servers.mongod(arguments.mongod, Path(directory)) as mongod,
         servers.cstore(arguments.cstore, Path(directory)) as cstore,
+        tempfile.TemporaryDirectory(dir=directory) as recent_directory,
+        servers.mongod(arguments.recent_mongod, Path(recent_directory)) if arguments.recent_mongod else nullcontext() as recent_mongod,
     ):
         print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
         compares_plans = not arguments.family or plans.NAME in arguments.family
@@ -101,18 +111,25 @@ def main() -> int:
         are_checks_good = are_plans_good and all(replies)
         if not families:
             return 0 if are_checks_good else 1
-        run = Run(Comparison(mongod, cstore), arguments.shrink)
+        second = Comparison(recent_mongod, cstore) if recent_mongod else None
+        runs = {"8.0": Run(Comparison(mongod, cstore), arguments.shrink, second)}
+        if second:
+            runs["8.3"] = Run(second, arguments.shrink)
         began = time.monotonic()
         for seed in arguments.seeds:
             for family in families:
+                run = runs["8.3" if family in recent.FAMILIES else "8.0"]
                 for case in family.generate(Random(f"{family.name} {seed}")):
                     run.check(seed, family, replace(case, is_clustered=seed % _CLUSTERED_PERIOD == 1))
             if arguments.seconds is not None and time.monotonic() - began > arguments.seconds:
                 print(f"stopped after seed {seed}")
                 break
-    run.report.print_summary()
-    total = run.report.total()
-    passed = are_checks_good and total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
+    passed = are_checks_good
+    for version, run in runs.items():
+        if total := run.report.total():
+            print(f"\nCompared with MongoDB {version}:")
+            run.report.print_summary()
+            passed &= total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
     print("passed" if passed else f"FAILED: requires no wrong result, plan or reply, and {arguments.floor}% agreement")
     return 0 if passed else 1
 

@@ -18,6 +18,8 @@ class Report:
     def __init__(self) -> None:
         self._verdicts: defaultdict[str, Counter[str]] = defaultdict(Counter)
         self._reasons: Counter[tuple[str, str]] = Counter()
+        # The differences in which MongoDB 8.3 gives the result of cstore. They still count against agreement.
+        self.confirmed_by_recent = 0
 
     def count(self, family: str, verdict: str) -> None:
         self._verdicts[family][verdict] += 1
@@ -38,6 +40,9 @@ class Report:
             print(f"{family:14}{verdicts.total():8}{agreement(verdicts):10.2f}%", *cells, sep="    ")
         unlisted = sum(self.total()[kind.value] for kind in Kind)
         print(f"{unlisted} unlisted differences ({100 * unlisted / max(self.total().total(), 1):.2f}% of the cases)")
+        if self.confirmed_by_recent:
+            either = agreement(self.total()) + 100 * self.confirmed_by_recent / self.total().total()
+            print(f"MongoDB 8.3 agrees with cstore in {self.confirmed_by_recent} of all differences; {either:.2f}% agree with 8.0 or 8.3")
 
 
 def agreement(verdicts: Counter[str]) -> float:

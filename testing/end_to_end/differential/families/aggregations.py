@@ -30,7 +30,7 @@ def _result_order(case: Case) -> ordering.Rows | None:
     return ordering.after(case.request.get("pipeline"), ordering.Rows(is_ordered=not is_indexed, is_indexed=is_indexed))
 
 
-def _pipelines(name: str, count: int, central: Callable[[Random], list[Document]], others: float) -> Family:
+def pipeline_family(name: str, count: int, central: Callable[[Random], list[Document]], others: float) -> Family:
     """Pipelines of the `central` stages, with more before and after them with probability `others`."""
 
     def generate(rng: Random) -> Iterator[Case]:
@@ -68,6 +68,6 @@ def _with_foreign(value: Any, load: Callable[[], str]) -> Any:
 
 
 EXPRESSIONS = Family("expressions", _generate_expressions, _observe_expression, lambda case: "expression" in case.request)
-PIPELINES = _pipelines("pipelines", 50, pipelines.stages, others=0.6)
-JOINS = _pipelines("joins", 20, pipelines.join, others=0.15)
-WINDOWS = _pipelines("windows", 20, pipelines.window, others=0.15)
+PIPELINES = pipeline_family("pipelines", 50, pipelines.stages, others=0.6)
+JOINS = pipeline_family("joins", 20, pipelines.join, others=0.15)
+WINDOWS = pipeline_family("windows", 20, pipelines.window, others=0.15)

@@ -117,7 +117,7 @@ def expression(rng: Random, depth: int = 2, kind: str = ANY) -> Any:
     if kind == ANY:
         kind = rng.choice([NUMBER, *_TEMPLATES])
     operators, operands = rng.choice(_TEMPLATES[kind])
-    return {rng.choice(operators.split()): _fill(rng, operands, depth - 1)}
+    return {rng.choice(operators.split()): fill(rng, operands, depth - 1)}
 
 
 def total_expression(rng: Random) -> Any:
@@ -126,17 +126,18 @@ def total_expression(rng: Random) -> Any:
         *(ANY, ANY, ANY, [ANY, ANY], {"x": ANY, "y": ANY}, {"$ifNull": [ANY, ANY]}, {"$type": ANY}, {"$gt": [ANY, ANY]}),
         *({"$cond": [ANY, ANY, "$$REMOVE"]}, {"$sum": ANY}, {"$max": [ANY, ANY]}),
     )
-    return _fill(rng, template, 0)
+    return fill(rng, template, 0)
 
 
-def _fill(rng: Random, template: Any, depth: int) -> Any:
+def fill(rng: Random, template: Any, depth: int) -> Any:
     if isinstance(template, tuple):
-        return _fill(rng, rng.choice(template), depth)
+        return fill(rng, rng.choice(template), depth)
     if isinstance(template, list):
-        return [_fill(rng, member, depth) for member in template]
+        return [fill(rng, member, depth) for member in template]
     if isinstance(template, dict):
-        return {name: _fill(rng, member, depth) for name, member in template.items()}
-    return expression(rng, depth if chance(rng, 0.4) else 0, template) if template in _TEMPLATES else template
+        return {name: fill(rng, member, depth) for name, member in template.items()}
+    is_operand = isinstance(template, str) and template in _TEMPLATES
+    return expression(rng, depth if chance(rng, 0.4) else 0, template) if is_operand else template
 
 
 def with_sorted_sets(value: Any) -> Any:

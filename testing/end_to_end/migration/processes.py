@@ -20,6 +20,8 @@ def mongod(program: str, directory: Path, port: int) -> Server:
     """A replica set of one member that requires authentication."""
     flags = ["--wiredTigerCacheSizeGB", "1", "--oplogSize", "2000"]
     flags += ["--setParameter=diagnosticDataCollectionEnabled=false", "--setParameter=ttlMonitorSleepSecs=1"]
+    # Lets the source store documents that are too deep for the target.
+    flags += ["--setParameter=maxBSONDepth=220"]
     return harness.mongod(program, directory / "source", "--keyFile", harness.key_file(directory), *flags, port=port)
 
 

@@ -101,7 +101,7 @@ def fill(client: Client, documents: int) -> None:
     function = {"$function": {"body": "function() {return 1}", "args": [], "lang": "js"}}
     legacy.create_collection("computed", viewOn="recursive", pipeline=[{"$set": {"x": function}}])
     deep: dict[str, object] = {}
-    for _ in range(110):
+    for _ in range(185):
         deep = {"a": deep}
     legacy.nested.insert_many([{"_id": 1, **deep}, {"_id": 2}, {"_id": 3, **deep}])
     legacy.create_collection("nested_capped", capped=True, size=4096).insert_many([{"_id": 1, **deep}, {"_id": 2}])

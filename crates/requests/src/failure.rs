@@ -245,7 +245,7 @@ impl WriteConcernError {
 
 impl From<DocumentError> for Failure {
     fn from(error: DocumentError) -> Self {
-        Failure::new(Code::from_number(error.kind.code()), error.message)
+        Failure::new(error.kind, error.message)
     }
 }
 
@@ -264,7 +264,7 @@ impl From<CommandError> for Failure {
             _ => error.to_string(),
         };
         let code = match &error {
-            CommandError::Document(inner) => Code::from_number(inner.kind.code()),
+            CommandError::Document(inner) => inner.kind,
             CommandError::DuplicateKey { .. } => Code::DuplicateKey,
             CommandError::NamespaceNotFound { .. } => Code::NamespaceNotFound,
             CommandError::NamespaceExists { .. } => Code::NamespaceExists,
@@ -410,6 +410,7 @@ mod tests {
         for (code, number, name) in [
             (Code::NotWritablePrimary, 10107, "NotWritablePrimary"),
             (Code::IDLUnknownField, 40415, "IDLUnknownField"),
+            (Code::InvalidBson, 22, "InvalidBSON"),
             (Code::Location(16840), 16840, "Location16840"),
         ] {
             assert_eq!(code.number(), number);
@@ -437,28 +438,6 @@ mod tests {
         ] {
             let failure = Failure::from(database::Error::from(kind));
             assert_eq!(failure.code.number(), number);
-        }
-    }
-
-    #[test]
-    fn every_document_error_keeps_its_number_and_name() {
-        for kind in [
-            ErrorKind::BadValue,
-            ErrorKind::FailedToParse,
-            ErrorKind::PathNotViable,
-            ErrorKind::ConflictingUpdateOperators,
-            ErrorKind::ImmutableField,
-            ErrorKind::InvalidBson,
-            ErrorKind::BsonObjectTooLarge,
-            ErrorKind::CannotIndexParallelArrays,
-            ErrorKind::OutOfDiskSpace,
-            ErrorKind::InvalidDBRef,
-            ErrorKind::NotExactValueField,
-            ErrorKind::ConversionFailure,
-        ] {
-            let failure = Failure::from(DocumentError::new(kind, "m"));
-            assert_eq!(failure.code.number(), kind.code());
-            assert_eq!(failure.code.name(), kind.name());
         }
     }
 }

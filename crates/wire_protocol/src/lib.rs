@@ -3,9 +3,8 @@
 //! Command semantics are out of scope.
 #![forbid(unsafe_code)]
 
-mod code;
 pub mod compression;
 pub mod frame;
 pub mod scram;
 
-pub use code::Code;
+pub use error_codes::Code;

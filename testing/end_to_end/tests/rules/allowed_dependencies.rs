@@ -7,7 +7,8 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("consensus", &["splitmix"]),
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),
-    ("document", &[]),
+    ("error_codes", &[]),
+    ("document", &["error_codes"]),
     ("geometry", &["document"]),
     ("query_language", &["document", "geometry", "splitmix"]),
     ("columns", &[]),
@@ -124,7 +125,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "platform",
         ],
     ),
-    ("wire_protocol", &[]),
+    ("wire_protocol", &["error_codes"]),
     (
         "requests",
         &[

@@ -1,9 +1,10 @@
-//! MongoDB's error codes and their names, shared by the server and the clients.
+//! MongoDB's error codes and their names, shared by the query language, the server and the clients.
+#![forbid(unsafe_code)]
 
 macro_rules! codes {
-    ($($name:ident = $number:literal,)*) => {
+    ($($name:ident = $number:literal $(as $spelled:literal)?,)*) => {
         /// An error that clients know by name and number.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Code {
             $(#[doc = concat!("Error ", stringify!($number), ".")] $name,)*
             /// An error that has a number but no name in this table.
@@ -30,7 +31,7 @@ macro_rules! codes {
             /// The `codeName` of a reply.
             pub fn name(self) -> std::borrow::Cow<'static, str> {
                 match self {
-                    $(Code::$name => stringify!($name).into(),)*
+                    $(Code::$name => [$($spelled,)? stringify!($name)][0].into(),)*
                     Code::Location(number) => format!("Location{number}").into(),
                 }
             }
@@ -56,7 +57,7 @@ codes! {
     ProtocolError = 17,
     AuthenticationFailed = 18,
     IllegalOperation = 20,
-    InvalidBSON = 22,
+    InvalidBson = 22 as "InvalidBSON",
     AlreadyInitialized = 23,
     LockTimeout = 24,
     NamespaceNotFound = 26,
@@ -149,7 +150,7 @@ codes! {
     IngressRequestRateLimitExceeded = 462,
     SocketException = 9001,
     NotWritablePrimary = 10107,
-    BSONObjectTooLarge = 10334,
+    BsonObjectTooLarge = 10334 as "BSONObjectTooLarge",
     CursorInUse = 12051,
     DuplicateKey = 11000,
     InterruptedAtShutdown = 11600,
@@ -165,6 +166,11 @@ codes! {
 }
 
 impl Code {
+    /// [`Code::number`], for callers that hold the code as the `kind` of an error.
+    pub fn code(self) -> i32 {
+        self.number()
+    }
+
     /// Whether the command was sent to a member that is not, or is no longer, the primary.
     pub fn is_not_primary(self) -> bool {
         matches!(

@@ -53,7 +53,7 @@ pub use client_listeners::ClientListeners;
 pub use diagnostics::checkup::report as checkup;
 pub use exposure::Exposure;
 pub use horizon::{BadHorizon, Horizon};
-pub use limits::MONGODB_VERSION;
+pub use limits::mongodb_version;
 pub use mechanisms::{Mechanisms, UnknownMechanism};
 pub use mongod::{MongodSettings, Readiness};
 pub use program_log::{

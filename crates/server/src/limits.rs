@@ -18,8 +18,14 @@ pub(crate) const SESSION_TIMEOUT_MINUTES: i32 = 30;
 /// The advertised range of wire versions; 25 is MongoDB 8.0.
 pub(crate) const WIRE_VERSION_MIN: i32 = 0;
 pub(crate) const WIRE_VERSION_MAX: i32 = 25;
-/// The MongoDB version that this server is compatible with.
-pub const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
+/// The MongoDB version that this server reports: the release that it is tested against.
+pub(crate) const MONGODB_VERSION: [i32; 4] = [8, 0, 23, 0];
+
+/// The reported MongoDB version, as `major.minor.patch`.
+pub fn mongodb_version() -> String {
+    let [major, minor, patch, _] = MONGODB_VERSION;
+    format!("{major}.{minor}.{patch}")
+}
 
 /// The maximum capacity that an idle connection keeps in each of its buffers.
 pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;

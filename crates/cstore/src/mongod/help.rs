@@ -10,8 +10,7 @@ const FLAG_COLUMN: usize = 28;
 /// The output of `--version`. Tools parse its first line, so that line and the `version` field
 /// report the same MongoDB version as `buildInfo`.
 pub(super) fn version() -> String {
-    let [major, minor, patch, _] = server::MONGODB_VERSION;
-    let version = format!("{major}.{minor}.{patch}");
+    let version = server::mongodb_version();
     let info = serde_json::json!({
         "version": version,
         "gitVersion": "unknown",

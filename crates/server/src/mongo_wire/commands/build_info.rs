@@ -3,7 +3,7 @@
 use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
-use crate::limits::{DOCUMENT_BYTES_MAX, MONGODB_VERSION};
+use crate::limits::{DOCUMENT_BYTES_MAX, MONGODB_VERSION, mongodb_version};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::Needs;
 
@@ -12,16 +12,10 @@ pub(super) static COMMAND: Command = Command {
     ..Command::lenient("buildInfo", "versions", Needs::Nothing, run)
 };
 
-/// The MongoDB version that this server reports, such as `8.0.0`.
-pub(super) fn version() -> String {
-    let [major, minor, patch, _] = MONGODB_VERSION;
-    format!("{major}.{minor}.{patch}")
-}
-
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let mut fields = DocumentWriter::new();
-        fields.string("version", &version());
+        fields.string("version", &mongodb_version());
         fields.open_array("versionArray");
         for part in MONGODB_VERSION {
             fields.push_i32(part);

@@ -75,7 +75,7 @@ pub(super) async fn answer(
     if let Some(port) = address.rsplit(':').next().and_then(|it| it.parse().ok()) {
         fields.i32("port", port);
     }
-    fields.string("version", "8.0.0");
+    fields.string("version", &crate::mongodb_version());
     fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
     fields.close();
     Ok(fields.into())

@@ -98,7 +98,7 @@ fn write(
 ) -> Result<(), Failure> {
     let uptime = server.diagnostics.started.elapsed();
     fields.string("host", &server.settings.advertise);
-    fields.string("version", &super::build_info::version());
+    fields.string("version", &crate::mongodb_version());
     fields.string("process", "cstore");
     fields.i64("pid", i64::from(std::process::id()));
     fields.double("uptime", uptime.as_secs_f64().floor());

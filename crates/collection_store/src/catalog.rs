@@ -1,10 +1,10 @@
-//! Creating, listing and dropping collections and indexes.
+//! Creating, listing, renaming and dropping collections and indexes.
 
 use std::time::Duration;
 
 use bson::{Bson, Document, doc};
 use database::{catalog, index_build, read_point, time_series};
-use state_machine::{Command, IndexSelection, Validator, check_index_specs};
+use state_machine::{Command, IndexSelection, Namespace, Validator, check_index_specs};
 
 use crate::encoding::{argument, field};
 use crate::error::Translate;
@@ -147,6 +147,16 @@ impl<T> Collection<T> {
             Err(Error::NotFound(_)) => Ok(false),
             dropped => dropped.map(|()| true),
         }
+    }
+
+    /// Renames the collection atomically, within its database or into another one. Fails if the new
+    /// name is taken. This handle keeps the old name. Not valid in a transaction.
+    pub fn rename(&self, database: &str, name: &str) -> Result<()> {
+        self.change_outside_transaction(&Command::RenameCollection {
+            from: self.namespace.clone(),
+            to: Namespace::new(database, name),
+            drop_target: false,
+        })
     }
 
     /// Builds an index unless it exists, and returns its name once it is ready. Other writes

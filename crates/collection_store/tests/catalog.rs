@@ -23,6 +23,12 @@ fn collections_are_created_listed_and_dropped() -> Result<()> {
     assert_eq!(database.collection_names()?, ["checked"]);
     assert_eq!(other.collection_names()?, ["implicit"]);
     assert_eq!(database.database_names()?, ["main", "other"]);
+    assert!(checked.rename("other", "implicit").is_err());
+    assert!(checked.rename("a.b", "moved").is_err());
+    checked.rename("other", "moved")?;
+    assert_eq!(database.database_names()?, ["other"]);
+    let checked = other.collection::<Document>("moved");
+    assert!(checked.insert_one(&doc! { "n": -1 }).is_err());
     assert!(checked.drop()?);
     assert!(!checked.drop()?);
     assert!(database.collection_names()?.is_empty());

@@ -85,6 +85,7 @@ pub use evaluation::{
 pub use expiry::ExpiredBatch;
 pub use fields::DecodeError;
 pub use machine::StateMachine;
+pub use namespace::INTERNAL_DATABASES;
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
     ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, Snapshot,

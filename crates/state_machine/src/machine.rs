@@ -139,7 +139,7 @@ impl StateMachine {
     pub fn apply(&mut self, index: u64, term: u64, command: &[u8]) -> Result<Reply, ApplyError> {
         self.advance(index, term);
         let edition = Command::edition(command);
-        let new_indexes_have_types = Command::creates_indexes_with_types(command);
+        let format_level = Command::format_level(command);
         let (timing, _) = Timing::split(command);
         let planned_ms = Command::time_ms(command);
         self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
@@ -181,7 +181,7 @@ impl StateMachine {
             &mut self.sessions,
             position,
             edition,
-            new_indexes_have_types,
+            format_level,
             command,
         )?;
         let Effect {

@@ -12,6 +12,9 @@ const ACCESS_COLLECTIONS: [(&str, &str); 2] =
 /// The collection of cluster-wide settings.
 const SETTINGS: (&str, &str) = ("config", "settings");
 
+/// The databases that MongoDB reserves for its own state.
+pub const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
+
 /// A database and a collection in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Namespace {

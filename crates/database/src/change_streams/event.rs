@@ -43,7 +43,16 @@ pub(super) fn of_change(
     lookup: &Lookup<'_>,
 ) -> Result<RawDocumentBuf, Error> {
     let mut event = DocumentWriter::with_capacity(512);
-    let name = name(&change.kind, true).unwrap_or_default();
+    let is_gone = options.scope.is_left_by(change);
+    let name = name(
+        if is_gone {
+            &ChangeKind::Drop
+        } else {
+            &change.kind
+        },
+        true,
+    )
+    .unwrap_or_default();
     begin(&mut event, token, name, &entry.changed);
     if options.is_expanded && !matches!(change.kind, ChangeKind::DropDatabase) {
         event.uuid("collectionUUID", &change.uuid);
@@ -61,7 +70,9 @@ pub(super) fn of_change(
         _ => {}
     }
     write_namespace(&mut event, "ns", &change.namespace);
-    write_rest(&mut event, options, change)?;
+    if !is_gone {
+        write_rest(&mut event, options, change)?;
+    }
     Ok(event.finish())
 }
 

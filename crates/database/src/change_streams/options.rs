@@ -3,13 +3,10 @@
 use bson::Timestamp;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
-use state_machine::{Change, ChangeKind, Namespace, index_of};
+use state_machine::{Change, ChangeKind, INTERNAL_DATABASES, Namespace, index_of};
 
 use super::token::Token;
 use crate::{Error, ErrorKind, values};
-
-/// Internal databases, which cannot be watched.
-const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
 /// The collections that a stream watches.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,6 +29,13 @@ impl Scope {
                 !INTERNAL_DATABASES.contains(&namespace.database.as_str()) && is_visible()
             }
         }
+    }
+
+    /// Whether `change` renames a collection into a database outside this scope. As in MongoDB, the
+    /// stream reports that as a drop.
+    pub(super) fn is_left_by(&self, change: &Change) -> bool {
+        matches!(&change.kind, ChangeKind::Rename { to, .. }
+            if to.database != change.namespace.database && !self.holds(to))
     }
 }
 
@@ -83,10 +87,11 @@ pub(super) struct EventShape {
 
 impl StreamOptions {
     /// Returns the cache key of the event for `change`: streams with equal shapes share that event.
-    /// `None` if the event needs a lookup of the current document, and so cannot be shared.
+    /// `None` if the event cannot be shared, because it depends on the current document or the scope.
     pub(super) fn shape_of(&self, change: &Change) -> Option<EventShape> {
         let is_update = matches!(change.kind, ChangeKind::Update { .. });
-        (!is_update || self.full_document != Image::Lookup).then_some(EventShape {
+        let is_looked_up = is_update && self.full_document == Image::Lookup;
+        (!is_looked_up && !self.scope.is_left_by(change)).then_some(EventShape {
             full_document: self.full_document,
             before_change: self.before_change,
             is_expanded: self.is_expanded,

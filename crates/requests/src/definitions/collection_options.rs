@@ -9,14 +9,13 @@ use bson::{RawArrayBuf, RawBson, RawDocumentBuf};
 use database::values;
 use document::{Edition, raw};
 use state_machine::catalog::View;
-use state_machine::{CollectionEntry, Namespace, OWN_OPTIONS, Snapshot, Validator};
+use state_machine::{
+    CollectionEntry, INTERNAL_DATABASES, Namespace, OWN_OPTIONS, Snapshot, Validator,
+};
 
 use super::view_definition::ViewDefinition;
 use crate::failure::{Code, Failure};
 use crate::request::{Request, unknown_field};
-
-/// The server's internal databases.
-pub const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
 /// The option that enables pre-images and post-images for change streams.
 pub const IMAGES: &str = "changeStreamPreAndPostImages";

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::Edition;
+use document::{Edition, raw};
 
 use super::overlay::Overlay;
 use super::{Stop, search_indexes, series_entries, uniqueness};
@@ -14,10 +14,11 @@ use crate::catalog::{
     Namespace, Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
     validate_namespace_in,
 };
-use crate::command::{IndexChange, IndexSelection};
+use crate::command::{FEATURE_LEVEL_MOVES, IndexChange, IndexSelection};
 use crate::error::CommandError;
 use crate::keyspace::{self, DroppedSpace};
 use crate::limits::INDEXES_PER_COLLECTION_MAX;
+use crate::namespace::INTERNAL_DATABASES;
 use crate::reply::{CatalogReply, IndexBefore};
 
 /// The collection, created if it is missing.
@@ -322,10 +323,7 @@ pub(super) fn rename_collection(
         .into());
     }
     if from.database != to.database {
-        return Err(CommandError::NotSupported {
-            what: "renaming a collection into another database".to_owned(),
-        }
-        .into());
+        check_move(overlay, &collection, &to)?;
     }
     let target = overlay.collection(&to);
     if let Some(target) = &target {
@@ -340,6 +338,49 @@ pub(super) fn rename_collection(
         ..CollectionEntry::clone(&collection)
     });
     Ok(CatalogReply::Renamed)
+}
+
+/// Checks a rename into another database. No stored key has a database's name, so only the catalog
+/// changes, but the definition must remain valid there.
+fn check_move(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+    to: &Namespace,
+) -> Result<(), CommandError> {
+    // Earlier releases logged such a rename and rejected it here, so its replay must fail too.
+    if overlay.format_level < FEATURE_LEVEL_MOVES {
+        let what = "renaming a collection into another database".to_owned();
+        return Err(CommandError::NotSupported { what });
+    }
+    if collection.namespace.database == "local" || to.database == "local" {
+        let message = "cannot rename a collection into or out of the database 'local'".to_owned();
+        return Err(CommandError::IllegalOperation { message });
+    }
+    let option = |name| collection.options.get_document(name);
+    let has_rules = option("validator").is_ok_and(|it| !it.is_empty())
+        || option("changeStreamPreAndPostImages")
+            .is_ok_and(|it| it.get_bool("enabled").unwrap_or(false));
+    if has_rules && INTERNAL_DATABASES.contains(&to.database.as_str()) {
+        let message = format!(
+            "validators and change stream images are not allowed in the internal database '{}'",
+            to.database
+        );
+        return Err(CommandError::InvalidOptions { message });
+    }
+    // A synonym source is named relative to the database. After the rename, searches would reveal
+    // another collection, which the index's author may not be allowed to read.
+    for index in &collection.search_indexes {
+        let mut lists = raw::elements(&index.definition).filter(|it| it.name == "synonyms");
+        if lists.any(|it| it.value().as_array().is_some_and(|list| !list.is_empty())) {
+            let message = format!(
+                "the search index '{}' reads synonyms from the database '{}'; remove them from \
+                 its definition before the rename",
+                index.name, collection.namespace.database
+            );
+            return Err(CommandError::IllegalOperation { message });
+        }
+    }
+    Ok(())
 }
 
 /// Renames a collection. It inherits the search indexes of the collection that it replaces.
@@ -367,7 +408,7 @@ pub(super) fn create_indexes(
         .map(|spec| parse_index_spec(spec, overlay.edition))
         .collect::<Result<Vec<_>, CommandError>>()?;
     // Members of earlier releases reject the option with any value.
-    if !overlay.new_indexes_have_types && requests.iter().any(|it| it.per_series.is_some()) {
+    if !overlay.new_indexes_have_types() && requests.iter().any(|it| it.per_series.is_some()) {
         let message =
             "the index option 'perSeries' needs feature level 10, and no transaction".to_owned();
         return Err(CommandError::InvalidIndexSpecificationOption { message }.into());
@@ -445,9 +486,9 @@ fn add_index(
     };
     let is_per_series = request.per_series == Some(true);
     let mut index = request.into_entry(id, state);
-    index.has_types = overlay.new_indexes_have_types && index.kind.is_ordered();
+    index.has_types = overlay.new_indexes_have_types() && index.kind.is_ordered();
     index.records_ambiguous_names =
-        overlay.new_indexes_have_types && matches!(index.kind, IndexKind::Wildcard(_));
+        overlay.new_indexes_have_types() && matches!(index.kind, IndexKind::Wildcard(_));
     if is_per_series {
         let take_id = || overlay.catalog_mut().take_index_id();
         index.per_series = collection

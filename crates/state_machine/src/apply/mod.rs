@@ -129,12 +129,12 @@ pub(crate) fn run(
     sessions: &mut SessionCache,
     position: (u64, u64),
     edition: Edition,
-    new_indexes_have_types: bool,
+    format_level: u32,
     command: Command,
 ) -> Result<Effect, StorageFault> {
     let mut overlay = Overlay::new(base, catalog.clone(), position, edition);
     overlay.changes = ChangeRecord::new(edition);
-    overlay.new_indexes_have_types = new_indexes_have_types;
+    overlay.format_level = format_level;
     run_in(overlay, base, catalog, sessions, command)
 }
 

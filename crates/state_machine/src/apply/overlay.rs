@@ -98,8 +98,8 @@ pub(super) struct Overlay<'a> {
     pub(super) position: (u64, u64),
     /// The set of rules under which the command is applied, determined by its format version.
     pub(super) edition: Edition,
-    /// See [`crate::Command::creates_indexes_with_types`].
-    pub(super) new_indexes_have_types: bool,
+    /// See [`crate::Command::format_level`].
+    pub(super) format_level: u32,
     base: Arc<Catalog>,
     changed: Option<Catalog>,
     writes: WriteBuffer,
@@ -136,7 +136,7 @@ impl<'a> Overlay<'a> {
             below,
             position,
             edition,
-            new_indexes_have_types: false,
+            format_level: 0,
             base,
             changed: None,
             writes: WriteBuffer::default(),
@@ -153,6 +153,11 @@ impl<'a> Overlay<'a> {
             shrunk_series: BTreeMap::new(),
             grown_keys: BTreeSet::new(),
         }
+    }
+
+    /// Whether the indexes that the command creates store types in their entries.
+    pub(super) fn new_indexes_have_types(&self) -> bool {
+        self.format_level >= crate::catalog::FEATURE_LEVEL_ENTRY_TYPES
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {

@@ -14,7 +14,7 @@ use query_language::resources::outside_operation;
 
 use super::timing::{FEATURE_LEVEL_TIMING, Timing, VERSION_OF_TIMING};
 use super::{Command, KnownCollection};
-use crate::catalog::{FEATURE_LEVEL_ENTRY_TYPES, option_versions};
+use crate::catalog::option_versions;
 
 /// One version of the encoding that [`Command::encode`] produces.
 pub(super) struct Format {
@@ -32,6 +32,9 @@ pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
 pub const FEATURE_LEVEL_RESULTS: u32 = FEATURE_LEVEL_IDENTITIES;
 pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
 pub(super) const VERSION_OF_COMPARISONS: u8 = 8;
+/// From this level on, a collection can be renamed into another database.
+pub(crate) const FEATURE_LEVEL_MOVES: u32 = FORMATS[VERSION_OF_MOVES as usize - 1].feature_level;
+const VERSION_OF_MOVES: u8 = 8;
 
 /// All formats, oldest first.
 pub(super) const FORMATS: &[Format] = &[
@@ -78,7 +81,7 @@ pub(super) const FORMATS: &[Format] = &[
         edition: Edition::Fourth,
     },
     // The `Timing` envelope, `CompareData`, results that name the log index of each read, commits with
-    // deltas or in parts, and indexes whose entries have types.
+    // deltas or in parts, indexes whose entries have types, and renames into another database.
     Format {
         version: VERSION_OF_TIMING,
         feature_level: FEATURE_LEVEL_TIMING,
@@ -194,10 +197,10 @@ impl Command {
         }
     }
 
-    /// Whether the indexes that an encoded command creates store types in their entries. The
-    /// command's own version decides, so an envelope does not change the result.
-    pub(crate) fn creates_indexes_with_types(bytes: &[u8]) -> bool {
-        Command::feature_level_of(Timing::split(bytes).1) >= FEATURE_LEVEL_ENTRY_TYPES
+    /// The feature level of an encoded command's own format, whatever its envelope. It selects the
+    /// rules of apply that changed within an edition.
+    pub(crate) fn format_level(bytes: &[u8]) -> u32 {
+        Command::feature_level_of(Timing::split(bytes).1)
     }
 
     /// The oldest format version that has the rules of `edition` and can express this command.
@@ -208,7 +211,16 @@ impl Command {
             Command::Write(_) => edition.min(Edition::Third),
             _ => edition,
         };
+        // Not in `oldest_version`: earlier releases decoded such a rename and rejected it in apply,
+        // and its replay must have the same effect on the checksum.
+        let of_move = match self {
+            Command::RenameCollection { from, to, .. } if from.database != to.database => {
+                VERSION_OF_MOVES
+            }
+            _ => 1,
+        };
         self.oldest_version()
+            .max(of_move)
             .max(self.version_of_options(edition))
             .max(first_version_of(edition))
     }

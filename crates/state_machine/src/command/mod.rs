@@ -32,6 +32,7 @@ pub use crate::fields::DecodeError;
 pub use claims::{ClaimOrder, Claims, JournalPosition, claim_sort_key};
 pub use delta::Delta;
 pub use expectations::CollectionDefinition;
+pub(crate) use format::FEATURE_LEVEL_MOVES;
 pub use format::{
     COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS, FormatTooNew,
 };
@@ -314,7 +315,7 @@ pub enum Command {
         /// The database name.
         database: String,
     },
-    /// Rename a collection within its database.
+    /// Rename a collection.
     RenameCollection {
         /// The current name.
         from: Namespace,

@@ -161,10 +161,6 @@ fn renaming_keeps_the_data() {
             namespace: target.clone()
         }
     );
-    assert!(matches!(
-        host.refused(&rename(Namespace::new("other", "towns"), false)),
-        CommandError::NotSupported { .. }
-    ));
     assert_eq!(
         host.apply(&rename(target.clone(), true)),
         Reply::Catalog(CatalogReply::Renamed)
@@ -173,6 +169,32 @@ fn renaming_keeps_the_data() {
     assert!(snapshot.collection(&places()).is_none());
     assert_eq!(snapshot.collection(&target).expect("exists").uuid, uuid);
     assert_eq!(snapshot.counts(&target).expect("exists").documents, 1);
+    host.check();
+}
+
+#[test]
+fn a_rename_into_another_database_needs_its_format() {
+    let mut host = Host::new();
+    host.one(insert(doc! { "_id": 1 }));
+    let target = Namespace::new("other", "towns");
+    let command = rename(target.clone(), false);
+    assert!(command.encode_for(9).is_err());
+    // The entries that earlier releases logged and rejected.
+    for version in 1..=7 {
+        let mut bytes = command.encode();
+        bytes[0] = version;
+        let index = host.machine.applied().index + 1;
+        let reply = host.machine.apply(index, 1, &bytes).expect("no fault");
+        assert!(
+            matches!(reply, Reply::Failed(CommandError::NotSupported { .. })),
+            "{reply:?}"
+        );
+    }
+    assert_eq!(host.apply(&command), Reply::Catalog(CatalogReply::Renamed));
+    host.apply(&Command::DropDatabase {
+        database: places().database,
+    });
+    assert_eq!(super::host::documents(&host.snapshot(), &target).len(), 1);
     host.check();
 }
 

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use bson::RawDocumentBuf;
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
-use requests::definitions::collection_options::INTERNAL_DATABASES;
-use state_machine::Snapshot;
+use state_machine::{INTERNAL_DATABASES, Snapshot};
 
 use super::{Command, Prepared};
 use crate::command_entry::Access;

@@ -4,7 +4,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use database::values;
 use document::raw::{self, DocumentWriter};
-use requests::definitions::collection_options::INTERNAL_DATABASES;
+use state_machine::INTERNAL_DATABASES;
 
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::commands::list_collections;

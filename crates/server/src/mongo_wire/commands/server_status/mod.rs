@@ -14,7 +14,7 @@ use bson::raw::RawBsonRef;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use node::Metrics;
-use requests::definitions::collection_options::INTERNAL_DATABASES;
+use state_machine::INTERNAL_DATABASES;
 
 use super::count::write_count;
 use super::{Command, CommandFuture};

@@ -36,6 +36,10 @@ impl Supported {
             let (database, name) = (&namespace.database, &namespace.collection);
             Ok(DryRunCollection::create(database, name, &raw(options)?)?)
         };
+        // This server accepts the option but does not list it, so comparisons must not expect it.
+        if let Ok(series) = options.get_document_mut("timeseries") {
+            series.remove("fixedBucketing");
+        }
         for refused in requests::refused_options(&raw(&options)?) {
             options.remove(&refused.option);
             unsupported.push(refused.reason);

@@ -147,8 +147,9 @@ pub enum ErrorKind {
     InvalidResumeToken(&'static str),
     /// A change stream requires a pre-image or post-image that was not recorded.
     #[error(
-        "Change stream was configured to require a {0} for all update, delete and replace events, but the {0} was not found \
-         for an event of {1}: enable changeStreamPreAndPostImages on the collection"
+        "Change stream was configured to require a {0} for all {events} events, but the {0} was not found \
+         for event: a change to {1}; enable changeStreamPreAndPostImages on the collection",
+        events = if *.0 == "post-image" { "update" } else { "update, delete and replace" }
     )]
     MissingImage(&'static str, Namespace),
     /// The cursor or backup has ended or expired.

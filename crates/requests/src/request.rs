@@ -333,7 +333,12 @@ impl<'a> Request<'a> {
                 && !fields.known.contains(&name)
                 && !fields.refused.contains(&name)
             {
-                return Err(unknown_field(command, name));
+                match name {
+                    // A generic argument of later MongoDB versions, for the buckets of a time series.
+                    "rawData" if says_nothing(value) => {}
+                    "rawData" => return Err(refused_option(command, name)),
+                    _ => return Err(unknown_field(command, name)),
+                }
             }
             // The duplicate check is quadratic, but bounded, because unknown names were rejected
             // above.

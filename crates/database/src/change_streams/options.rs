@@ -150,6 +150,8 @@ impl StreamOptions {
                     options.start = index_of(time).map_or(Start::AtClock(time), Start::At);
                     starts += 1;
                 }
+                // It concerns prepared transactions, which only a sharded cluster has.
+                "showCommitTimestamp" => _ = values::strict_boolean(name, value)?,
                 "allChangesForCluster" | "showSystemEvents" | "showMigrationEvents" => {}
                 other => return Err(values::unknown_field("$changeStream", other).into()),
             }

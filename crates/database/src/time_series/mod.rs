@@ -42,6 +42,8 @@ pub fn options(parent: &str, given: &RawDocument) -> Result<RawDocumentBuf, Docu
         match element? {
             ("timeField", value) => time = Some(field_name(parent, "timeField", value)?),
             ("metaField", value) => meta = Some(field_name(parent, "metaField", value)?),
+            // Later versions of MongoDB list this property of their buckets.
+            (name @ "fixedBucketing", value) => _ = values::strict_boolean(name, value)?,
             (name, value) => bucketing.read(parent, name, value)?,
         }
     }

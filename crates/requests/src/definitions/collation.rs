@@ -52,7 +52,7 @@ impl CollationTarget<'_> {
         )
     }
 
-    /// An index specification, without MongoDB's `version` in its collation.
+    /// An index specification, without the versions that only MongoDB has.
     pub fn adopted_index(self, spec: &RawDocument) -> Result<RawDocumentBuf, Failure> {
         let mut adopted_spec = RawDocumentBuf::new();
         for field in spec {
@@ -63,6 +63,14 @@ impl CollationTarget<'_> {
                     adopted_spec.append(cstr!("collation"), self.adopted(collation, Some(index))?);
                 }
                 RawBsonRef::Null if name == "collation" => {}
+                // The default of MongoDB 8.3. It differs from version 3 only for a GeoJSON object
+                // whose first field is a number, which queries here read as a legacy point.
+                value
+                    if name == "2dsphereIndexVersion"
+                        && values::integer(name.as_str(), value) == Ok(4) =>
+                {
+                    adopted_spec.append(name, 3);
+                }
                 value => adopted_spec.append(CString::from(name), value),
             }
         }

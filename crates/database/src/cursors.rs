@@ -18,7 +18,7 @@ pub(crate) use fairness::interruptibly;
 pub use fairness::{Limiter, Quota, Quotas, admit};
 pub use large_events::{LargeEventGate, LargeEventPermit};
 pub use large_reads::{LargeReads, Lease};
-pub use table::{CursorAge, Cursors, TakenCursor};
+pub use table::{CursorAge, Cursors, IdleCursor, TakenCursor};
 pub use tail::{Look, Tail, await_rows};
 
 use std::sync::Arc;
@@ -161,6 +161,10 @@ pub struct OpenCursor {
     remaining: Option<u64>,
     /// Interrupts its query.
     pub control: Arc<Control>,
+    /// The first bytes of the command that opened it, once it has outlived that command.
+    pub command_prefix: Option<Arc<[u8]>>,
+    batches_returned: u64,
+    rows_returned: u64,
     /// The end of the first batch.
     kept: Option<Instant>,
     /// The time at which the cursor became idle.
@@ -205,6 +209,9 @@ impl OpenCursor {
             source,
             pending: None,
             remaining: limit,
+            command_prefix: None,
+            batches_returned: 0,
+            rows_returned: 0,
             kept: None,
             used: None,
             control,
@@ -217,6 +224,8 @@ impl OpenCursor {
     /// client may not hold that much memory.
     #[must_use]
     pub fn suspend(&mut self, database: &Database) -> bool {
+        self.batches_returned += 1;
+        self.rows_returned += self.control.returned();
         // Spool a large pending row once the query pool is half full, or a few such rows would
         // crowd out all other cursors.
         let threshold = database.config.memory.query_bytes() / 2;
@@ -238,7 +247,7 @@ impl OpenCursor {
         let (scan_bytes, change) = MemoryPool::measure(|| self.control.suspend_scans());
         self.footprint.pooled_bytes = self.footprint.pooled_bytes.saturating_add_signed(change);
         let mut footprint = self.footprint;
-        footprint.other_bytes += scan_bytes;
+        footprint.other_bytes += scan_bytes + self.command_prefix.as_deref().map_or(0, <[u8]>::len);
         footprint.other_bytes += self.pending.as_ref().map_or(0, PendingRow::memory_bytes);
         database
             .cursors

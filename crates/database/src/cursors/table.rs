@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use node::{MemoryBudget, Node};
 use parking_lot::Mutex;
+use query::PlanSummary;
 use query_language::resources::MemoryPool;
 use tokio::sync::Semaphore;
 
@@ -29,6 +30,30 @@ pub struct CursorAge {
     pub namespace: String,
     /// The time since its first batch.
     pub age: Duration,
+}
+
+/// A cursor between two batches, for `$currentOp`.
+pub struct IdleCursor {
+    /// Its id, namespace and age.
+    pub opened: CursorAge,
+    /// The time since its last batch.
+    pub idle: Duration,
+    /// The session that it belongs to.
+    pub session: Option<Vec<u8>>,
+    /// See [`OpenCursor::command_prefix`].
+    pub command_prefix: Option<Arc<[u8]>>,
+    /// The plan of its query.
+    pub plan: Option<PlanSummary>,
+    /// The number of batches so far.
+    pub batches_returned: u64,
+    /// The number of rows in those batches.
+    pub rows_returned: u64,
+    /// Whether it is exempt from the idle timeout.
+    pub no_timeout: bool,
+    /// Whether it stays open after its last row.
+    pub is_tailable: bool,
+    /// Whether its batches wait for rows.
+    pub awaits_data: bool,
 }
 
 /// A cursor checked out by a command. It is closed on drop unless it is returned to the table.
@@ -170,6 +195,32 @@ impl Cursors {
             namespace: namespace.clone(),
             age: self.runtime.since(kept),
         })
+    }
+
+    /// The idle cursors of the owners that `is_wanted` selects, in no particular order.
+    pub fn idle(&self, is_wanted: impl Fn(Option<&Principal>) -> bool) -> Vec<IdleCursor> {
+        let open = self.open.lock();
+        let now = self.runtime.now();
+        let idle = open.slots.iter().filter_map(|(id, slot)| match slot {
+            Slot::Idle(cursor) if is_wanted(slot.owner()) => Some(IdleCursor {
+                opened: CursorAge {
+                    id: *id,
+                    namespace: cursor.namespace.clone(),
+                    age: now.saturating_duration_since(cursor.kept?),
+                },
+                idle: now.saturating_duration_since(cursor.used?),
+                session: cursor.session.clone(),
+                command_prefix: cursor.command_prefix.clone(),
+                plan: cursor.control.plan(),
+                batches_returned: cursor.batches_returned,
+                rows_returned: cursor.rows_returned,
+                no_timeout: cursor.no_timeout,
+                is_tailable: cursor.is_tail(),
+                awaits_data: cursor.accepts_await_time(),
+            }),
+            _ => None,
+        });
+        idle.collect()
     }
 
     /// The bytes in use in the `cursors` part of the memory budget.

@@ -88,6 +88,21 @@ impl Excerpt {
     }
 }
 
+/// The bytes that an open cursor keeps of its command.
+pub(crate) fn prefix_of(command: &RawDocument) -> &[u8] {
+    let bytes = command.as_bytes();
+    &bytes[..bytes.len().min(EXCERPT_BYTES_MAX)]
+}
+
+/// Decodes the result of [`prefix_of`], like [`Excerpt::document`].
+pub(crate) fn command_of(prefix: &[u8]) -> Document {
+    let (mut command, length) = decode_prefix(prefix);
+    if length > prefix.len() {
+        command.insert("$truncated", true);
+    }
+    command
+}
+
 /// The whole command with its document sequences, except inserted documents. Returns an excerpt if
 /// the command is too large or has secrets.
 pub(crate) fn whole_or_excerpt(request: &Request<'_>, has_secrets: bool) -> Document {

@@ -11,6 +11,7 @@ use query::Interrupt;
 use state_machine::Namespace;
 
 use super::invocation::{Answer, Invocation};
+use crate::diagnostics::excerpt;
 use crate::failure::{Code, Failure};
 use crate::limits::FIRST_BATCH_DOCUMENTS_DEFAULT;
 use crate::request::{Request, unknown_field};
@@ -114,6 +115,7 @@ pub(crate) fn first_of(
         }
         let id = if more && !shape.single_batch {
             cursor.control.limit(None);
+            cursor.command_prefix = Some(excerpt::prefix_of(request.body).into());
             // A tailable cursor has a separate time limit for each batch.
             cursor.time_left = match cursor.is_tail() {
                 true => None,

@@ -1,10 +1,12 @@
-//! `currentOp` and the `$currentOp` stage: this member's running commands and idle transactions.
+//! `currentOp` and the `$currentOp` stage: this member's running commands, and its idle
+//! transactions and cursors.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
+use database::cursors::IdleCursor;
 use database::transactions::SessionTransaction;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
@@ -12,6 +14,7 @@ use query_language::filter::Filter;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::{Class, Threads};
+use crate::diagnostics::excerpt;
 use crate::diagnostics::operation::{CommandReport, Report, TransactionName};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -20,7 +23,7 @@ use crate::mongo_wire::server::Server;
 use crate::request::unknown_field;
 use crate::security::actions::Actions;
 use crate::security::privileges::Target;
-use crate::security::{Login, Needs, unauthorized};
+use crate::security::{Login, Needs, Ownership, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
@@ -85,6 +88,8 @@ struct Wanted {
     connections: bool,
     /// Idle sessions with an open transaction.
     sessions: bool,
+    /// Cursors between two batches.
+    cursors: bool,
     /// Other users' operations.
     others: bool,
 }
@@ -94,6 +99,7 @@ impl Default for Wanted {
         Wanted {
             connections: false,
             sessions: true,
+            cursors: false,
             others: true,
         }
     }
@@ -121,22 +127,19 @@ pub(super) fn rows(
         match name.as_str() {
             "idleConnections" => wanted.connections = given()?,
             "idleSessions" => wanted.sessions = given()?,
+            "idleCursors" => wanted.cursors = given()?,
             "allUsers" => wanted.others |= given()?,
             // These options have no effect: every row is local, and long commands are always
             // truncated.
             "localOps" | "truncateOps" => _ = given()?,
-            "idleCursors" | "backtrace" | "targetAllNodes" if !given()? => {}
+            "backtrace" | "targetAllNodes" if !given()? => {}
             "targetAllNodes" => {
                 return Err(Failure::new(
                     Code::FailedToParse,
                     "$currentOp supports targetAllNodes parameter only for sharded clusters",
                 ));
             }
-            option @ ("idleCursors" | "backtrace") => {
-                return Err(Failure::not_supported(format!(
-                    "option '{option}' of $currentOp"
-                )));
-            }
+            "backtrace" => return Err(Failure::not_supported("option 'backtrace' of $currentOp")),
             other => return Err(unknown_field("$currentOp", other)),
         }
     }
@@ -178,7 +181,43 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
             rows.push(idle_session(transaction, server)?);
         }
     }
+    if wanted.cursors {
+        let own = invocation.session.login();
+        let cursors = server.database.cursors();
+        for cursor in
+            cursors.idle(|owner| wanted.others || Ownership::user(owner) == own.as_deref())
+        {
+            rows.push(idle_cursor(&cursor, server)?);
+        }
+    }
     Ok(rows)
+}
+
+fn idle_cursor(cursor: &IdleCursor, server: &Server) -> Result<RawDocumentBuf, Failure> {
+    let now_ms = wall_ms();
+    let mut row = DocumentWriter::new();
+    row.string("type", "idleCursor");
+    row.string("host", &server.settings.advertise);
+    row.string("ns", &cursor.opened.namespace);
+    write_session(cursor.session.as_deref().unwrap_or_default(), &mut row);
+    if let Some(plan) = &cursor.plan {
+        row.string("planSummary", &plan.to_string());
+    }
+    row.open_document("cursor");
+    row.i64("cursorId", cursor.opened.id);
+    row.date("createdDate", now_ms - whole(cursor.opened.age.as_millis()));
+    row.date("lastAccessDate", now_ms - whole(cursor.idle.as_millis()));
+    row.i64("nDocsReturned", whole(cursor.rows_returned.into()));
+    row.i64("nBatchesReturned", whole(cursor.batches_returned.into()));
+    row.bool("noCursorTimeout", cursor.no_timeout);
+    row.bool("tailable", cursor.is_tailable);
+    row.bool("awaitData", cursor.awaits_data);
+    if let Some(prefix) = &cursor.command_prefix {
+        let command = RawDocumentBuf::try_from(&excerpt::command_of(prefix))?;
+        row.document("originatingCommand", &command);
+    }
+    row.close();
+    Ok(row.finish())
 }
 
 fn operation(

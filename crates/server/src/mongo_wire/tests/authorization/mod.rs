@@ -1,6 +1,7 @@
 //! Authorization: MongoDB's recorded decisions (`matrix`), multi-step cases (`scenarios`), and the
 //! resources that a client with few privileges can hold.
 
+mod idle_cursors;
 mod long_names;
 mod matrix;
 mod scenarios;

@@ -7,6 +7,7 @@ use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
@@ -80,7 +81,14 @@ pub trait Executor: Send + Sync {
 
 /// A shared [`Executor`], with the generic operations that a trait object cannot have.
 #[derive(Clone)]
-pub struct Runtime(Arc<dyn Executor>);
+pub struct Runtime(Arc<Shared<dyn Executor>>);
+
+struct Shared<E: ?Sized> {
+    /// `notablescan`. It is here because every operation already holds a runtime, so that only
+    /// those that plan a scan pay for the setting.
+    requires_indexes: AtomicBool,
+    executor: E,
+}
 
 /// The error of an expired timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +97,22 @@ pub struct Elapsed;
 impl Runtime {
     /// Wraps an executor.
     pub fn new(executor: impl Executor + 'static) -> Self {
-        Runtime(Arc::new(executor))
+        Runtime(Arc::new(Shared {
+            requires_indexes: AtomicBool::new(false),
+            executor,
+        }))
+    }
+
+    /// Whether a client's query fails if no index can serve its filter.
+    pub fn requires_indexes(&self) -> bool {
+        self.0.requires_indexes.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Runtime::requires_indexes`].
+    pub fn require_indexes(&self, is_required: bool) {
+        self.0
+            .requires_indexes
+            .store(is_required, Ordering::Relaxed);
     }
 
     /// The time since `start`.
@@ -143,7 +166,7 @@ impl Deref for Runtime {
     type Target = dyn Executor;
 
     fn deref(&self) -> &Self::Target {
-        &*self.0
+        &self.0.executor
     }
 }
 

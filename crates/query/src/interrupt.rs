@@ -56,6 +56,11 @@ pub trait Owner: Send + Sync {
     fn workers(&self) -> Option<Arc<dyn Workers>> {
         None
     }
+
+    /// Whether a filter that no index can serve is an error (`notablescan`).
+    fn requires_indexes(&self) -> bool {
+        false
+    }
 }
 
 /// A scan that can release its storage engine resources while its cursor is idle.
@@ -110,6 +115,10 @@ impl Owner for CountingOwner {
 
     fn opened(&self, scan: Weak<dyn Suspend>) {
         self.owner.opened(scan);
+    }
+
+    fn requires_indexes(&self) -> bool {
+        self.owner.requires_indexes()
     }
 }
 
@@ -191,6 +200,11 @@ impl Interrupt {
             .as_ref()
             .filter(|_| !self.is_for_stage)?
             .workers()
+    }
+
+    /// A stage's reads are exempt, because a join plans a search to learn that it has no index.
+    pub(crate) fn requires_indexes(&self) -> bool {
+        !self.is_for_stage && self.owner.as_ref().is_some_and(|it| it.requires_indexes())
     }
 
     pub(crate) fn search_provider(&self) -> Option<&Arc<dyn SearchProvider>> {

@@ -26,6 +26,8 @@ pub struct MongodSettings {
     pub has_localhost_exception: bool,
     /// `ttlMonitorEnabled`.
     pub is_ttl_enabled: bool,
+    /// `--notablescan`.
+    pub requires_indexes: bool,
     /// `transactionLifetimeLimitSeconds`, if given.
     pub transaction_lifetime: Option<Duration>,
     /// `maxTransactionLockRequestTimeoutMillis`, if given.

@@ -61,6 +61,7 @@ impl RunningServer {
             database
                 .ttl()
                 .set_pace(|pace| pace.enabled = mongod.is_ttl_enabled);
+            database.runtime().require_indexes(mongod.requires_indexes);
             if let Some(lifetime) = mongod.transaction_lifetime {
                 database.transactions().set_lifetime(lifetime);
             }

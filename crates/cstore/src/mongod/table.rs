@@ -159,7 +159,7 @@ pub(super) static ROWS: &[Row] = &[
     row("repairpath", "storage.repairPath", Text, Ignored),
     row("restore=true", "restore", Bool, RECOVERY),
     row("queryableBackupMode=true", "storage.queryableBackupMode", Bool, never("there is no read-only mode")),
-    row("notablescan=true", "notablescan", Bool, never("collection scans cannot be forbidden")),
+    row("notablescan=true", "notablescan", Bool, Mapped("Reject queries whose filter no index can serve")),
 
     row("port", "net.port", Int, Mapped("Client port; 0 picks a free one [default: 27017]")),
     row("bind_ip", "net.bindIp", Text, Mapped("List of addresses, host names and socket paths [default: localhost]")),

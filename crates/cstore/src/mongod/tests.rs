@@ -244,6 +244,10 @@ fn options_are_translated() {
         (false, 0.5)
     );
     assert_eq!(mongod.transaction_lifetime.map(|it| it.as_secs()), Some(7));
+    assert!(!mongod.requires_indexes);
+    for line in ["--notablescan", "--setParameter notablescan=1"] {
+        assert!(translated(line, file).mongod.requires_indexes);
+    }
     assert_eq!(mongod.cursor_timeout_ms, Some(8));
     assert_eq!(mongod.lock_timeout_ms, Some(-1));
     assert_eq!(

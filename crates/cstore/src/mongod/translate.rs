@@ -71,6 +71,8 @@ pub(super) fn translate(given: &Given, argv: Vec<String>) -> Result<Translation,
         requires_client_certificate: !given.is_on("net.tls.allowConnectionsWithoutCertificates"),
         has_localhost_exception: security::has_localhost_exception(given)?,
         is_ttl_enabled: parameters::switch(given, "ttlMonitorEnabled")?.unwrap_or(true),
+        requires_indexes: parameters::switch(given, "notablescan")?
+            .unwrap_or(given.is_on("notablescan")),
         transaction_lifetime: lifetime.map(|seconds| Duration::from_secs(seconds.get().into())),
         lock_timeout_ms: parameters::number(
             given,

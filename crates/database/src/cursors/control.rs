@@ -229,6 +229,10 @@ impl Owner for Control {
         scans.push(scan);
     }
 
+    fn requires_indexes(&self) -> bool {
+        self.runtime.requires_indexes()
+    }
+
     fn workers(&self) -> Option<Arc<dyn Workers>> {
         self.runtime.workers()
     }

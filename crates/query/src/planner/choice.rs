@@ -12,7 +12,7 @@
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
-use super::candidate::{Candidate, dominates, mark_dominated};
+use super::candidate::{Candidate, dominates, is_sound, mark_dominated};
 use super::requirements::Requirements;
 use super::trial_runs::CONTENDERS_MAX;
 use super::union::Unions;
@@ -68,6 +68,12 @@ pub(super) fn best_plan(
         false => rivals.len(),
     };
     if rivals.is_empty() && others.is_empty() {
+        if wanted.interrupt.requires_indexes()
+            && unions.wide.is_empty()
+            && !has_indexed_condition(collection, conjunction)
+        {
+            super::check_scan_is_allowed(collection, wanted)?;
+        }
         others.push(collection_scan(wanted, ScanDirection::Forward));
     }
     others.extend(unions.wide);
@@ -108,6 +114,24 @@ pub(super) fn best_plan(
         });
     }
     Ok(first_of(candidates, wanted))
+}
+
+/// Whether an index begins with a path that has a condition, even one for which the index is never
+/// worth reading, such as `$exists`.
+fn has_indexed_condition(collection: &CollectionEntry, conjunction: &Conjunction<'_>) -> bool {
+    let is_tested = |path: &str| {
+        conjunction.bounds.iter().any(|it| it.path == path)
+            || conjunction.present.iter().any(|it| it.path == path)
+    };
+    collection.ready_indexes().any(|index| {
+        !index.hidden
+            && index.kind.is_ordered()
+            && is_sound(index, conjunction)
+            && index
+                .fields
+                .first()
+                .is_some_and(|it| is_tested(it.0.as_str()))
+    })
 }
 
 fn is_unbeatable(candidate: &Candidate, wanted: &Requirements<'_>) -> bool {

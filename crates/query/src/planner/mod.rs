@@ -37,10 +37,10 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use document::key_encoding::Direction;
-use document::{DocumentError, order};
+use document::{DocumentError, ErrorKind, order};
 use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
-use state_machine::{CommandError, ReadableState};
+use state_machine::{CommandError, INTERNAL_DATABASES, ReadableState};
 
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
@@ -75,7 +75,10 @@ pub(crate) fn choose(
     }
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
     match wanted.hint {
-        Some(Hint::Natural(direction)) => return Ok(collection_scan(wanted, *direction)),
+        Some(Hint::Natural(direction)) => {
+            check_scan_is_allowed(collection, wanted)?;
+            return Ok(collection_scan(wanted, *direction));
+        }
         // An index filter overrides the hint.
         Some(hint) if wanted.allowed_indexes.is_none() => {
             let forms = index_kind::forms(hinted_index(collection, hint)?, &conjunction);
@@ -94,6 +97,7 @@ pub(crate) fn choose(
             Direction::Ascending => ScanDirection::Forward,
             Direction::Descending => ScanDirection::Backward,
         };
+        check_scan_is_allowed(collection, wanted)?;
         return Ok(collection_scan(wanted, direction));
     }
     let plan = choice::best_plan(state, collection, &conjunction, wanted)?;
@@ -189,6 +193,31 @@ fn plan_by_id(wanted: &Requirements<'_>) -> Option<Plan> {
         covering: None,
         rejected: Vec::new(),
     })
+}
+
+/// Enforces `notablescan`, with MongoDB's exemptions, where a scan is the only plan. A scan that is
+/// chosen for its cost is allowed, so that the error does not depend on the data.
+fn check_scan_is_allowed(
+    collection: &CollectionEntry,
+    wanted: &Requirements<'_>,
+) -> Result<(), DocumentError> {
+    let namespace = &collection.namespace;
+    if !wanted.interrupt.requires_indexes()
+        || wanted.filter.is_always_true()
+        || collection.time_series().is_some()
+        || namespace.collection.starts_with("system.")
+        || INTERNAL_DATABASES.contains(&namespace.database.as_str())
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "error processing query: ns={namespace} planner returned error :: caused by :: No indexed \
+         plans available, and running with 'notablescan'"
+    );
+    Err(DocumentError::new(
+        ErrorKind::NoQueryExecutionPlans,
+        message,
+    ))
 }
 
 fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirection) -> Plan {

@@ -17,6 +17,7 @@ mod encryption;
 mod fail_point;
 mod forwarded_jobs;
 mod forwarded_output;
+mod ignored_tuning;
 mod indirect_reads;
 mod invocation;
 pub(crate) mod listener;

@@ -20,6 +20,7 @@ use super::connection_limit::ConnectionLimit;
 use super::encryption::Refusals;
 use super::fail_point::FailPoints;
 use super::forwarded_jobs::ForwardedOutputs;
+use super::ignored_tuning::IgnoredTuning;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::ProgramLog;
 use crate::security::Security;
@@ -41,6 +42,7 @@ pub(crate) struct Server {
     pub(super) concern_defaults: ConcernDefaults,
     /// The `$out` and `$merge` stages that a secondary has handed to its leader.
     pub(super) forwarded_outputs: ForwardedOutputs,
+    pub(super) ignored_tuning: IgnoredTuning,
     /// Logs rejected connections.
     pub(super) refusals: Refusals,
     pub(super) connections: Mutex<BTreeMap<i64, Weak<TcpStream>>>,
@@ -80,6 +82,7 @@ impl Server {
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             concern_defaults: ConcernDefaults::new(),
             forwarded_outputs: ForwardedOutputs::default(),
+            ignored_tuning: IgnoredTuning::new(),
             refusals: Refusals::default(),
             connections: Mutex::new(BTreeMap::new()),
             connection_limit: Mutex::new(ConnectionLimit::new(settings.connections_max)),

@@ -178,6 +178,10 @@ impl Owner for CheckBudget {
     fn opened(&self, scan: Weak<dyn Suspend>) {
         self.owner.opened(scan);
     }
+
+    fn requires_indexes(&self) -> bool {
+        self.owner.requires_indexes()
+    }
 }
 
 /// The candidates that a search found.

@@ -8,6 +8,7 @@ use super::set_parameter::{self, seconds};
 use super::{Command, CommandFuture, log_verbosity};
 use crate::failure::{Code, Failure};
 use crate::mechanisms::X509;
+use crate::mongo_wire::ignored_tuning::IgnoredTuning;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::system_version::{self, CompatibilityVersion};
@@ -37,6 +38,7 @@ const NAMES: &[&str] = &[
     "ttlMonitorSleepSecs",
     set_parameter::CURSOR_TIMEOUT,
     set_parameter::LOCK_TIMEOUT,
+    set_parameter::NO_TABLE_SCAN,
     log_verbosity::LEVEL,
     log_verbosity::VERBOSITY,
 ];
@@ -98,10 +100,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let selection = Selection::parse(request)?;
         let mut fields = DocumentWriter::new();
         let mut found = false;
-        for name in NAMES {
-            let is_wanted = selection.is_all || request.body.get(name)?.is_some();
-            let at_runtime = set_parameter::PARAMETERS.contains(name);
-            let at_startup = AT_STARTUP.contains(name);
+        for name in NAMES.iter().copied().chain(IgnoredTuning::names()) {
+            // A parameter without an effect is reported only to a client that names it.
+            let is_ignored = !NAMES.contains(&name);
+            let is_wanted = selection.is_all && !is_ignored || request.body.get(name)?.is_some();
+            let at_runtime = is_ignored || set_parameter::PARAMETERS.contains(&name);
+            let at_startup = AT_STARTUP.contains(&name);
             let is_settable = match selection.set_at {
                 Some(SetAt::Runtime) => at_runtime,
                 Some(SetAt::Startup) => at_startup,
@@ -135,7 +139,14 @@ fn write(
     key: &str,
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
+    if let Some(value) = server.ignored_tuning.get(name) {
+        fields.value(key, value);
+        return Ok(());
+    }
     match name {
+        set_parameter::NO_TABLE_SCAN => {
+            fields.bool(key, server.database.runtime().requires_indexes())
+        }
         "authSchemaVersion" => fields.i32(key, system_version::SCHEMA),
         "enableTestCommands" => fields.bool(key, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use bson::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
 
 use super::log_verbosity::{self, Changes};
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
+use crate::mongo_wire::ignored_tuning::{IgnoredTuning, Setting};
 use crate::mongo_wire::invocation::Invocation;
 use crate::request::Request;
 use crate::security::{Needs, actions};
@@ -27,7 +29,9 @@ const TTL_ENABLED: &str = "ttlMonitorEnabled";
 const TRANSACTION_LIFETIME: &str = "transactionLifetimeLimitSeconds";
 pub(super) const CURSOR_TIMEOUT: &str = "cursorTimeoutMillis";
 pub(super) const LOCK_TIMEOUT: &str = "maxTransactionLockRequestTimeoutMillis";
-pub(super) const PARAMETERS: [&str; 7] = [
+pub(super) const NO_TABLE_SCAN: &str = "notablescan";
+pub(super) const PARAMETERS: [&str; 8] = [
+    NO_TABLE_SCAN,
     CURSOR_TIMEOUT,
     LOCK_TIMEOUT,
     TTL_PERIOD,
@@ -40,13 +44,9 @@ pub(super) const PARAMETERS: [&str; 7] = [
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        // An unrecognized parameter is `InvalidOptions`, not an unknown field error.
-        if let Some(other) = request.own_fields().find(|name| !PARAMETERS.contains(name)) {
-            return Err(Failure::new(
-                Code::InvalidOptions,
-                format!("attempted to set unrecognized parameter [{other}]"),
-            ));
-        }
+        let ignored = ignored_settings(request)?;
+        let tuning = &invocation.server.ignored_tuning;
+        let runtime = invocation.server.database.runtime();
         let (monitor, transactions) = (
             invocation.server.database.ttl(),
             invocation.server.database.transactions(),
@@ -58,9 +58,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let cursors = invocation.server.database.cursors();
         let cursor_timeout = milliseconds(request, CURSOR_TIMEOUT)?;
         let lock_timeout = milliseconds(request, LOCK_TIMEOUT)?;
-        let enabled = request.field(TTL_ENABLED)?;
-        let enabled = enabled.map(|value| values::boolean(TTL_ENABLED, value));
-        let enabled = enabled.transpose()?;
+        let enabled = switch(request, TTL_ENABLED)?;
+        let requires_indexes = switch(request, NO_TABLE_SCAN)?;
         let level = request.field(log_verbosity::LEVEL)?;
         let level = level.map(Changes::of_level).transpose()?;
         let verbosity = request.field(log_verbosity::VERBOSITY)?;
@@ -81,6 +80,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.i32("was", levels.all().verbosity());
         } else if verbosity.is_some() {
             log_verbosity::write("was", levels, &mut fields);
+        } else if requires_indexes.is_some() {
+            fields.bool("was", runtime.requires_indexes());
+        } else if let Some(was) = ignored.first().and_then(|(name, _)| tuning.get(name)) {
+            fields.value("was", was);
         } else {
             return Err(Failure::new(Code::InvalidOptions, "no option found to set"));
         }
@@ -100,8 +103,38 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if let Some(timeout_ms) = lock_timeout {
             transactions.set_lock_timeout_ms(timeout_ms);
         }
+        if let Some(is_required) = requires_indexes {
+            runtime.require_indexes(is_required);
+        }
+        if !ignored.is_empty() {
+            tuning.set(&ignored);
+            let names: Vec<&str> = ignored.iter().map(|(name, _)| *name).collect();
+            let note = format!("setParameter has no effect for {}", names.join(", "));
+            fields.string("note", &note);
+            let notices = invocation.server.diagnostics.log.notices();
+            notices.warn(node::Part::Command, note);
+        }
         Ok(fields.into())
     })
+}
+
+/// Parses the parameters that are not among `PARAMETERS`.
+fn ignored_settings(request: &Request<'_>) -> Result<Vec<Setting>, Failure> {
+    let parse = |name: &str| {
+        let value = request.field(name)?.unwrap_or(RawBsonRef::Null);
+        // An unrecognized parameter is `InvalidOptions`, not an unknown field error.
+        IgnoredTuning::parse(name, value)?.ok_or_else(|| {
+            let message = format!("attempted to set unrecognized parameter [{name}]");
+            Failure::new(Code::InvalidOptions, message)
+        })
+    };
+    let others = request.own_fields().filter(|it| !PARAMETERS.contains(it));
+    others.map(parse).collect()
+}
+
+fn switch(request: &Request<'_>, name: &str) -> Result<Option<bool>, Failure> {
+    let value = request.field(name)?;
+    Ok(value.map(|it| values::boolean(name, it)).transpose()?)
 }
 
 /// Parses a parameter in milliseconds, dropping any fraction.

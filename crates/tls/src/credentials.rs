@@ -14,6 +14,7 @@ use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 
 use crate::certificate::{Subject, valid_from_s, valid_until_s};
 use crate::explain::unusable;
+use crate::version_1::WithVersion1;
 use crate::{Tell, TlsError, Trust, Watched, presented};
 
 /// A server's certificate, key and CAs, reloaded when their files change.
@@ -142,10 +143,13 @@ fn load(
     };
     // Without revocation lists, building a verifier fails only if there are no roots.
     let no_authority = |_| TlsError::NoAuthority;
-    let of_clients = verifier()
+    let mut of_clients = verifier()
         .allow_unauthenticated()
         .build()
         .map_err(no_authority)?;
+    if let Trust::File(_) = trust {
+        of_clients = Arc::new(WithVersion1::new(of_clients, &authorities.certificates));
+    }
     let of_members = verifier().build().map_err(no_authority)?;
     let tls13 = &[&rustls::version::TLS13];
 

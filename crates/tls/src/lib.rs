@@ -20,6 +20,7 @@ mod pem;
 mod presented;
 mod session;
 mod trust;
+mod version_1;
 mod watched;
 
 #[cfg(test)]

@@ -1,6 +1,11 @@
 //! Certificate setups that come from mongod deployments. Certificates that `rcgen` cannot create
 //! are checked in as fixtures.
 
+use rustls::pki_types::UnixTime;
+use rustls::server::NoClientAuth;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+
 use super::*;
 
 const CA: &str = include_str!("fixtures/ca.pem");
@@ -81,18 +86,18 @@ fn only_the_missing_issuers_are_added() {
 }
 
 #[test]
-fn a_version_1_certificate_can_be_presented_but_not_verified() {
+fn a_rejected_version_1_certificate_is_reported_with_its_remedy() {
     let (files, ca) = (Files::new(), Authority::new("ca"));
     let server = files.standalone(VERSION_1, CA).expect("accepted");
     assert_eq!(server.current().subject.as_str(), "CN=localhost,O=x");
 
-    let other = files.standalone(&ca.issue("CN=db", HOSTS), CA);
+    let other = files.standalone(&ca.issue("CN=db", HOSTS), &ca.pem());
     for error in [
         files.refusal(VERSION_1, CA),
         files.connect(&server, None, CA).expect_err("as a server's"),
         files
             .connect(&other.expect("valid"), Some(VERSION_1), &ca.pem())
-            .expect_err("as a client's"),
+            .expect_err("from another CA"),
     ] {
         assert!(
             error.contains("X.509 version 1") && error.contains("-extfile"),
@@ -103,6 +108,54 @@ fn a_version_1_certificate_can_be_presented_but_not_verified() {
     let (certificate, _) = VERSION_1.split_once("-----BEGIN PRIVATE").expect("a key");
     let foreign = files.standalone(&(certificate.to_owned() + &ca.issue("CN=x", HOSTS)), CA);
     assert!(matches!(foreign, Err(TlsError::ForeignKey { .. })));
+}
+
+#[test]
+fn a_client_with_a_version_1_certificate_needs_its_key_and_its_issuers_signature() {
+    let (files, ca) = (Files::new(), Authority::new("ca"));
+    let server = files
+        .standalone(&ca.issue("CN=db", HOSTS), CA)
+        .expect("valid");
+    let roots = Trust::File(files.write("roots.pem", &ca.pem()))
+        .load()
+        .expect("valid")
+        .roots;
+    let load = |pem: &str| presented::load(&files.write("client.pem", pem), &[]).expect("valid");
+    let own = load(VERSION_1);
+    let stolen = CertifiedKey::new(own.cert.clone(), load(&ca.issue("CN=x", HOSTS)).key);
+    let mut renamed = own.cert[0].to_vec();
+    let name = renamed.windows(9).rposition(|it| it == b"localhost");
+    renamed[name.expect("the subject")] = b'v';
+    let renamed = CertifiedKey::new(vec![renamed.into()], own.key.clone());
+
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let connect = |key: &CertifiedKey| {
+            let config = rustls::ClientConfig::builder_with_provider(credentials::provider())
+                .with_protocol_versions(&[version])
+                .expect("supported")
+                .with_root_certificates(roots.clone())
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
+            let mut client = Session::dial(Arc::new(config), "localhost").expect("a host");
+            let mut server = Session::accept(server.current().clients.clone()).expect("valid");
+            handshake(&mut client, &mut server).map(|()| server.peer().expect("presented"))
+        };
+        assert_eq!(
+            connect(&own).expect("accepted").as_str(),
+            "CN=localhost,O=x"
+        );
+        assert!(connect(&stolen).is_err() && connect(&renamed).is_err());
+    }
+
+    let issuers = pem::read_certificates(&files.write("issuer.pem", CA)).expect("valid");
+    let verifier = version_1::WithVersion1::new(Arc::new(NoClientAuth), &issuers);
+    for seconds in [0, 1 << 40] {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        assert!(
+            verifier
+                .verify_client_cert(&own.cert[0], &[], time)
+                .is_err()
+        );
+    }
 }
 
 #[test]

@@ -18,6 +18,8 @@ def _settings(described: Any) -> Document:
     }
     if "collation" in kept:
         kept["collation"] = {**kept["collation"], "version": None}
+    if kept.get("2dsphereIndexVersion") == 4:
+        kept["2dsphereIndexVersion"] = 3
     if "key" in kept:
         kept["key"] = list(kept["key"].items())
     return kept

@@ -70,6 +70,8 @@ def fill(client: Client, documents: int) -> None:
     kinds["values"].update_many({}, {"$set": {"empty": Timestamp(0, 0)}})
     kinds.validated.insert_one({"_id": 1, "age": "predates the validator"})
     kinds.command("collMod", "validated", validator={"$jsonSchema": {"properties": {"age": {"bsonType": "int"}}}})
+    if client.server_info()["versionArray"] >= [8, 1]:
+        kinds.command("collMod", "validated", validationAction="errorAndLog")
     kinds.create_collection("clustered", clusteredIndex={"key": {"_id": 1}, "unique": True, "name": "by_id"})
     kinds.clustered.insert_many([{"_id": n} for n in (3, 1, 2)])
     kinds.create_collection("images", changeStreamPreAndPostImages={"enabled": True})
@@ -94,6 +96,7 @@ def fill(client: Client, documents: int) -> None:
     kinds.create_collection("air", timeseries={"timeField": "at", "metaField": "m"})
     kinds.air.insert_many([{"at": _now(), "m": {"sensor": n}} for n in range(2)])
     kinds.air.update_many({"m.sensor": 1}, {"$set": {"m.room": 7}})
+    kinds.air.create_index([("place", "2dsphere")])
     client.admin.settings.insert_one({"_id": 1, "n": 0})
 
     legacy = client.legacy

@@ -47,7 +47,9 @@ impl Summary {
                 .any(|key| given.entry(key).is_some()),
             may_listen_remotely: options.insecure
                 || exposure::is_authorization_disabled(&given)
-                || given.text(AUTHORIZATION) == Some("enabled")
+                || given
+                    .text(AUTHORIZATION)
+                    .is_some_and(|it| it.eq_ignore_ascii_case("enabled"))
                 || given.text("security.clusterAuthMode").is_some()
                 || key_file.is_some(),
             key_file,

@@ -100,7 +100,9 @@ pub(super) fn split_key_file(text: &str) -> Result<Vec<String>, String> {
 }
 
 fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
-    let is_enabled = match given.text(AUTHORIZATION) {
+    // mongod also starts with `Enabled`, but then enforces nothing.
+    let value = given.text(AUTHORIZATION).map(str::to_ascii_lowercase);
+    let is_enabled = match value.as_deref() {
         Some("enabled") => true,
         Some("disabled") | None => false,
         Some(_) => {

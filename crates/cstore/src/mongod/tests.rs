@@ -292,6 +292,8 @@ fn flags_override_the_environment_which_overrides_the_file() {
 
 #[test]
 fn security_is_never_weaker_than_in_mongod() {
+    let capitalized = translated("--quiet", "security.authorization: Enabled");
+    assert!(capitalized.options.auth);
     assert!(
         translated("--keyFile k", "security.authorization: disabled")
             .options

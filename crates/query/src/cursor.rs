@@ -27,11 +27,18 @@ pub struct FindCursor {
 }
 
 enum Rows {
+    AtMostOne(Option<Row>),
     Find(SharedRows),
     Pipeline(Box<PipelineRows>),
 }
 
 impl FindCursor {
+    pub(crate) fn of_row(row: Option<Row>) -> FindCursor {
+        FindCursor {
+            rows: Some(Rows::AtMostOne(row)),
+        }
+    }
+
     pub(crate) fn of_find(rows: FindRows) -> FindCursor {
         FindCursor {
             rows: Some(Rows::Find(SharedRows::new(rows))),
@@ -57,6 +64,7 @@ impl Iterator for FindCursor {
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = match self.rows.as_mut()? {
+            Rows::AtMostOne(row) => row.take().map(Ok),
             Rows::Find(rows) => rows.next_row().transpose(),
             Rows::Pipeline(rows) => rows.next(),
         };
@@ -152,7 +160,8 @@ impl Suspend for Mutex<SharedState> {
 
 /// The rows of a find: scanned, sorted if need be, skipped, limited and projected.
 pub(crate) struct FindRows {
-    scan: Scan,
+    /// Boxed, like the orders, because the rows are moved often while a find starts.
+    scan: Box<Scan>,
     order: Order,
     skip: u64,
     /// Rows left until the limit.
@@ -169,8 +178,8 @@ pub(crate) struct FindRows {
 enum Order {
     AsScanned,
     /// Sorted when the first row is requested.
-    Unsorted(SortSpec, QueryResources),
-    Sorted(SortedDocuments),
+    Unsorted(Box<SortSpec>, QueryResources),
+    Sorted(Box<SortedDocuments>),
 }
 
 impl FindRows {
@@ -182,9 +191,9 @@ impl FindRows {
         shaping: RowTransform,
     ) -> FindRows {
         FindRows {
-            scan,
+            scan: Box::new(scan),
             order: sort.map_or(Order::AsScanned, |(sort, resources)| {
-                Order::Unsorted(sort, resources)
+                Order::Unsorted(Box::new(sort), resources)
             }),
             skip,
             remaining: limit,
@@ -257,7 +266,7 @@ impl FindRows {
     fn begin(&mut self, resources: &QueryResources) {
         match (&self.order, self.remaining) {
             (Order::Unsorted(sort, _), Some(limit)) => {
-                let top = (sort, limit.saturating_add(self.skip));
+                let top = (&**sort, limit.saturating_add(self.skip));
                 self.scan.begin_selection(Some(top), resources);
             }
             (_, None) => self.scan.begin_selection(None, resources),
@@ -274,7 +283,7 @@ impl FindRows {
             let needed = self.needed.as_ref();
             let (rows, used_disk) = sorting::sort(&mut self.scan, sort, keep, needed, resources)?;
             self.used_disk = used_disk;
-            self.order = Order::Sorted(rows);
+            self.order = Order::Sorted(Box::new(rows));
         }
         match &mut self.order {
             Order::Sorted(rows) => {

@@ -1,6 +1,7 @@
 //! `find`: parse, choose a plan, and make the cursor that runs it.
 
 mod announcement;
+pub(crate) mod by_id;
 pub(crate) mod express;
 
 use std::collections::BTreeSet;
@@ -398,10 +399,14 @@ pub(crate) fn parse_find(
     state: &dyn ReadableState,
     mut request: FindRequest,
 ) -> Result<ParsedFind, QueryError> {
-    if state.catalog().time_series(&request.namespace).is_some() {
+    let collection = state.catalog().collection(&request.namespace);
+    if collection.is_some_and(|it| it.time_series().is_some()) {
         request.check_on_view()?;
     }
-    request.context = with_default_collation(state, &request.namespace, request.context);
-    request.context = with_text_index_rules(state, &request.namespace, request.context);
+    let mut context = request.context;
+    if !context.is_collation_given() {
+        context = context.with_collation(collection.and_then(|it| it.collation.clone()));
+    }
+    request.context = context.with_text(collection.and_then(|it| it.text_rules()));
     ParsedFind::parse(request)
 }

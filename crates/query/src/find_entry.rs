@@ -6,16 +6,21 @@ use crate::aggregate::aggregate;
 use crate::count::count_matches;
 use crate::cursor::FindCursor;
 use crate::error::QueryError;
-use crate::find::parse_find;
+use crate::find::{by_id, parse_find};
 use crate::plan_summary::PlanSummary;
 use crate::request::{CountRequest, FindRequest};
 
 /// Starts a find. A missing collection reads as empty. An invalid request fails immediately; errors
 /// that depend on the data are returned by the cursor.
 pub fn find(state: &dyn ReadableState, request: FindRequest) -> Result<FindCursor, QueryError> {
-    if state.catalog().is_view(&request.namespace) {
-        request.check_on_view()?;
-        return aggregate(state, request.into_aggregate());
+    if let Some(collection) = state.catalog().collection(&request.namespace) {
+        if collection.is_view() {
+            request.check_on_view()?;
+            return aggregate(state, request.into_aggregate());
+        }
+        if let Some(cursor) = by_id::read(state, collection, &request) {
+            return Ok(cursor);
+        }
     }
     let planned = parse_find(state, request)?.plan(state)?.announced();
     Ok(FindCursor::of_find(planned.rows(state)))

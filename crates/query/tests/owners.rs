@@ -183,3 +183,29 @@ fn a_read_is_invalidated_by_a_rename_or_a_drop_of_its_collection_or_index() {
         assert!(is_told, "{filter}: {found:?}");
     }
 }
+
+#[test]
+fn a_find_by_id_returns_and_reports_the_same_with_and_without_planning() {
+    let database = indexed();
+    for filter in [
+        doc! {"_id": 3},
+        doc! {"_id": 3_i64},
+        doc! {"_id": "3"},
+        doc! {"_id": 400},
+        doc! {"_id": 3, "a": 4},
+        doc! {"_id": {"$lt": 3}},
+    ] {
+        // An empty projection makes the planner run.
+        let [direct, planned] = [None, Some(raw(&doc! {}))].map(|projection| {
+            let owner = Arc::new(RecordingOwner::default());
+            let request = FindRequest {
+                projection,
+                interrupt: Interrupt::of(owner.clone()),
+                ..FindRequest::new(namespace(), raw(&filter))
+            };
+            let found = rows(query::find(&database.reader().snapshot(), request));
+            (found.unwrap(), owner.all())
+        });
+        assert_eq!(direct, planned, "{filter}");
+    }
+}

@@ -259,7 +259,13 @@ impl<'a> Request<'a> {
         exhaust_allowed: bool,
     ) -> Result<Self, Failure> {
         let mut fields = Vec::with_capacity(FIELDS_USUAL);
-        for element in body {
+        let quick = document::raw::each_plain(body.as_bytes(), |name, value, _| {
+            let field = (str::from_utf8(name).ok()?, value.decode()?);
+            (fields.len() < FIELDS_MAX).then(|| fields.push(field))
+        });
+        // The library decodes the rare types, and reports errors.
+        let rest = quick.is_none().then(|| body.iter().skip(fields.len()));
+        for element in rest.into_iter().flatten() {
             let (name, value) = element?;
             if fields.len() == FIELDS_MAX {
                 let text = format!("a command has at most {FIELDS_MAX} fields");

@@ -142,6 +142,25 @@ impl Beam {
     }
 }
 
+/// The loop of [`Graph::measure`], compiled for each kind of code.
+#[inline(always)]
+fn measure_each(
+    nodes: &[u32],
+    prefetch: impl Fn(u32),
+    mut distance: impl FnMut(u32) -> f32,
+    mut found: impl FnMut(Near),
+) {
+    for &node in nodes.iter().take(PREFETCH_DISTANCE) {
+        prefetch(node);
+    }
+    for (i, &node) in nodes.iter().enumerate() {
+        if let Some(&later) = nodes.get(i + PREFETCH_DISTANCE) {
+            prefetch(later);
+        }
+        found(Near::new(distance(node), node));
+    }
+}
+
 impl Graph {
     /// The approximately nearest `wanted` nodes among `allowed`, nearest first, except that surplus
     /// copies of a vector may come last. Returns fewer only if there are no more, and none if the
@@ -253,15 +272,28 @@ impl Graph {
 
     /// Passes the distance of each of `nodes` to `found`.
     #[inline]
-    pub(crate) fn measure(&self, probe: &mut Probe, nodes: &[u32], mut found: impl FnMut(Near)) {
-        for &node in nodes.iter().take(PREFETCH_DISTANCE) {
-            self.vectors.prefetch(node);
-        }
-        for (i, &node) in nodes.iter().enumerate() {
-            if let Some(&later) = nodes.get(i + PREFETCH_DISTANCE) {
-                self.vectors.prefetch(later);
+    pub(crate) fn measure(&self, probe: &mut Probe, nodes: &[u32], found: impl FnMut(Near)) {
+        match &self.vectors {
+            Vectors::Scalar(it) => {
+                let distance = |node| it.distance(&mut probe.scalar, node);
+                measure_each(
+                    nodes,
+                    #[inline(always)]
+                    |node| it.prefetch(node),
+                    distance,
+                    found,
+                );
             }
-            found(Near::new(self.vectors.distance(probe, node), node));
+            Vectors::Binary(it) => {
+                let distance = |node| it.distance(&mut probe.binary, node);
+                measure_each(
+                    nodes,
+                    #[inline(always)]
+                    |node| it.prefetch(node),
+                    distance,
+                    found,
+                );
+            }
         }
     }
 
@@ -324,14 +356,25 @@ impl Graph {
         // Without quantization there is no margin to protect, and no fingerprint.
         let is_quantized = self.vectors.kind() == Kind::Float32 || self.is_binary();
         let counts_copies = is_quantized && wanted.copies_max < wanted.count;
-        let mut copies = BTreeMap::new();
+        let (mut copies, mut uncounted, mut by_distance) = (BTreeMap::new(), Vec::new(), [0; 251]);
         let mut is_surplus = |near: Near| {
-            let fingerprint = self.vectors.fingerprint(near.node());
-            let count = copies
-                .entry((fingerprint, near.distance().to_bits()))
-                .or_insert(0);
-            *count += 1;
-            *count > wanted.copies_max
+            uncounted.push(near);
+            // Copies have equal distances, so most scans never need to count them.
+            let copies_bound =
+                &mut by_distance[near.distance().to_bits() as usize % by_distance.len()];
+            *copies_bound += 1;
+            if *copies_bound <= wanted.copies_max {
+                return false;
+            }
+            let mut last_count = 0;
+            for near in uncounted.drain(..) {
+                let key = (
+                    self.vectors.fingerprint(near.node()),
+                    near.distance().to_bits(),
+                );
+                last_count = *copies.entry(key).and_modify(|it| *it += 1).or_insert(1);
+            }
+            last_count > wanted.copies_max
         };
         let mut nodes = allowed
             .ones()
@@ -343,11 +386,16 @@ impl Graph {
             if batch.is_empty() {
                 return beam.into_sorted().into_iter().map(Near::node).collect();
             }
-            self.measure(probe, &batch, |near| {
-                if !(beam.excludes(near) || counts_copies && is_surplus(near)) {
-                    beam.add(near);
-                }
-            });
+            self.measure(
+                probe,
+                &batch,
+                #[inline(always)]
+                |near| {
+                    if !(beam.excludes(near) || counts_copies && is_surplus(near)) {
+                        beam.add(near);
+                    }
+                },
+            );
         }
     }
 

@@ -111,14 +111,6 @@ impl Vectors {
         }
     }
 
-    #[inline(always)]
-    pub fn prefetch(&self, node: u32) {
-        match self {
-            Vectors::Scalar(it) => it.prefetch(node),
-            Vectors::Binary(it) => it.prefetch(node),
-        }
-    }
-
     /// The distance from `probe` to `node`. Lower is nearer, and it is never NaN.
     #[inline(always)]
     pub fn distance(&self, probe: &mut Probe, node: u32) -> f32 {

@@ -40,6 +40,9 @@ pub fn dimensions(vector: &Vector) -> usize {
 pub fn of_query(value: RawBsonRef<'_>) -> Result<Vector, String> {
     let vector = match value {
         RawBsonRef::Binary(binary) => of_binary(binary)?,
+        RawBsonRef::Array(array) if let Some(elements) = doubles(array, doubles_in(array)) => {
+            Vector::Float32(elements)
+        }
         RawBsonRef::Array(array) => {
             let element = |member| match member {
                 RawBsonRef::Double(double) => Ok(double as f32),
@@ -84,8 +87,11 @@ pub fn of_document(
 pub fn check(vector: &Vector, similarity: Similarity) -> Result<(), &'static str> {
     let is_zero = match vector {
         Vector::Float32(elements) => {
-            // Without an early exit, the compiler vectorizes the loop.
-            if !elements.iter().fold(true, |all, it| all & it.is_finite()) {
+            // Adding one to the highest exponent carries into the sign. Without an early exit, the
+            // compiler vectorizes the loop.
+            let carry =
+                |it: &f32| (it.to_bits() & f32::INFINITY.to_bits()) + f32::MIN_POSITIVE.to_bits();
+            if elements.iter().fold(0, |all, it| all | carry(it)) >> 31 == 1 {
                 return Err("must contain only numbers that are finite as float32");
             }
             elements.iter().all(|element| *element == 0.0)
@@ -159,6 +165,16 @@ fn doubles(array: &RawArray, count: usize) -> Option<Vec<f32>> {
     (bytes == [0]).then_some(elements)
 }
 
+/// The `count` for which [`doubles`] may accept an array of this size.
+fn doubles_in(array: &RawArray) -> usize {
+    let (mut bytes, mut count) = (array.as_bytes().len() - 5, 0);
+    for (stride, end) in [(11, 10), (12, 100), (13, 1000), (14, DIMENSIONS_MAX)] {
+        let more = (bytes / stride).min(end - count);
+        (bytes, count) = (bytes - more * stride, count + more);
+    }
+    count
+}
+
 /// Fills `elements` up to `count` with doubles that take `STRIDE` bytes each, including their type
 /// and name. Returns the remaining bytes.
 fn append_doubles<'b, const STRIDE: usize>(
@@ -194,10 +210,22 @@ mod tests {
     fn the_fast_path_reads_arrays_of_doubles_of_the_expected_length() {
         for count in [1, 9, 10, 11, 100, 101, 999, 1000, 1001, DIMENSIONS_MAX] {
             let array: RawArrayBuf = (0..count).map(|it| it as f64 / 3.0 - 7.0).collect();
+            assert_eq!(doubles_in(&array), count);
             let found = doubles(&array, count).unwrap();
             assert_eq!(Some(found), numbers(&array, count));
             assert_eq!(doubles(&array, count - 1), None);
             assert_eq!(doubles(&array, count + 1), None);
+        }
+    }
+
+    #[test]
+    fn only_finite_elements_can_be_scored() {
+        for element in [0.0, f32::from_bits(1), f32::MAX, f32::INFINITY, f32::NAN] {
+            let vector = Vector::Float32(vec![1.0, -element, 2.0]);
+            assert_eq!(
+                check(&vector, Similarity::Cosine).is_ok(),
+                element.is_finite()
+            );
         }
     }
 

@@ -1,6 +1,6 @@
 //! Identifies the finds that MongoDB 8.0 runs on its "express" path, which bypasses planning.
-//! `explain` reports them under that name, with fewer index details. Here they go through the
-//! normal planner, which chooses the same index.
+//! `explain` reports them under that name, with fewer index details. Except for those in
+//! `by_id`, they go through the normal planner here, which chooses the same index.
 
 use std::sync::Arc;
 

@@ -26,11 +26,11 @@ impl FindRequest {
             return false;
         }
         let mut names = Vec::with_capacity(4);
-        for element in self.filter.iter() {
-            match element {
-                Ok((name, value)) if is_plain(value) => names.push(name.as_str()),
-                _ => return false,
+        for element in document::raw::elements(&self.filter) {
+            if !is_plain(element.value()) {
+                return false;
             }
+            names.push(element.name);
         }
         if names.contains(&"_id") {
             return true;

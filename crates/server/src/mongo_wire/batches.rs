@@ -86,7 +86,7 @@ pub(crate) fn first_of(
         let request = &invocation.request;
         let sequences = request.sequences.iter().flat_map(|it| it.documents());
         let bytes = request.body.as_bytes().len() + sequences.map(<[u8]>::len).sum::<usize>();
-        let name = namespace.to_string();
+        let name = [&namespace.database, ".", &namespace.collection].concat();
         let search = invocation.server.database.search_provider();
         let source = || open(control.interrupt().with_search(search));
         let mut cursor = OpenCursor::open(

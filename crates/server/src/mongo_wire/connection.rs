@@ -313,11 +313,11 @@ impl Connection<'_> {
 /// at once.
 fn threads_of(body: &[u8]) -> Threads {
     let body = bson::RawDocument::from_bytes(body).ok();
-    let Some(Ok((name, target))) = body.and_then(|body| body.iter().next()) else {
+    let Some(first) = body.and_then(|body| document::raw::elements(body).next()) else {
         return Threads::Exempt;
     };
-    match commands::find(name.as_str()).map_or(Threads::Other, |command| command.threads) {
-        Threads::QueryOfCollection if target.as_str().is_none() => Threads::Other,
+    match commands::find(first.name).map_or(Threads::Other, |command| command.threads) {
+        Threads::QueryOfCollection if first.value().as_str().is_none() => Threads::Other,
         threads => threads,
     }
 }

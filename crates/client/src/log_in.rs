@@ -205,7 +205,7 @@ impl LogIn {
 fn sasl_start(mechanism: Mechanism, user: &str) -> (Stage, RawDocumentBuf) {
     let mut nonce = [0; NONCE_BYTES];
     OsEntropy.fill(&mut nonce);
-    let nonce: String = nonce.iter().map(|byte| format!("{byte:02x}")).collect();
+    let nonce: String = hex::encode(nonce);
     let message = FirstMessage::new(mechanism, user, &nonce);
     let command = rawdoc! {
         "saslStart": 1, "mechanism": mechanism.name(), "payload": binary(&message.text()),

@@ -4,9 +4,10 @@ use std::ops::{Range, RangeInclusive};
 
 use bson::spec::ElementType;
 use bson::{DateTime, RawBsonRef, RawDocument};
+use byte_fields::Fields;
 
 use crate::cells::{self, Cells};
-use crate::integers::Input;
+use crate::integers::BlockFields;
 use crate::{COLUMNS_MAX, PLAIN_BYTES_MAX, ROWS_MAX, position};
 
 /// A number, date, Boolean or null; `None` where a row lacks the field.
@@ -43,19 +44,19 @@ impl<B: AsRef<[u8]>> Block<B> {
     /// Reads the header.
     pub fn parse(bytes: B) -> Option<Block<B>> {
         let all = bytes.as_ref();
-        let section = |input: &mut Input<'_>| {
-            let length = input.bytes()?.len();
+        let section = |input: &mut Fields<'_>| {
+            let length = input.counted()?.len();
             let end = all.len() - input.0.len();
             Some(end - length..end)
         };
-        let input = &mut Input(all);
+        let input = &mut Fields(all);
         let rows = input.count(ROWS_MAX).filter(|rows| *rows > 0)?;
         let series = section(input)?;
         let ends = [
             (input.signed()?, input.signed()?),
             (input.signed()?, input.signed()?),
         ];
-        let newest_version = input.number()?;
+        let newest_version = input.varint()?;
         let (times, record_ids, versions) = (section(input)?, section(input)?, section(input)?);
         let (shape_numbers, shapes) = (section(input)?, section(input)?);
         let mut columns = Vec::new();
@@ -70,7 +71,7 @@ impl<B: AsRef<[u8]>> Block<B> {
             };
             if number > 0 {
                 column.count = input.count(rows)?;
-                column.extremes = match input.byte()? {
+                column.extremes = match input.u8()? {
                     0 => None,
                     _ => Some((input.signed()?, input.signed()?)),
                 };
@@ -351,13 +352,13 @@ impl<B: AsRef<[u8]>> Block<B> {
     }
 
     fn list(&self, range: &Range<usize>) -> Option<Vec<i64>> {
-        Input(self.part(range)).list(self.rows)
+        Fields(self.part(range)).list(self.rows)
     }
 
     fn shapes(&self) -> Option<Vec<&[u8]>> {
-        let (mut input, mut shapes) = (Input(self.part(&self.shapes)), Vec::new());
+        let (mut input, mut shapes) = (Fields(self.part(&self.shapes)), Vec::new());
         while !input.0.is_empty() {
-            shapes.push(input.bytes()?);
+            shapes.push(input.counted()?);
         }
         Some(shapes)
     }

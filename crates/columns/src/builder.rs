@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::spec::ElementType;
+use byte_fields::put_varint;
 
-use crate::integers::{put, put_bytes, put_list, put_signed};
+use crate::integers::{put_bytes, put_list, put_signed};
 use crate::{COLUMNS_MAX, PLAIN_BYTES_MAX, POSITION_BYTES, ROWS_MAX, cells};
 use crate::{series_of, split_position};
 
@@ -111,13 +112,13 @@ impl Builder {
         }
 
         let mut out = Vec::new();
-        put(&mut out, self.rows.len() as u64);
+        put_varint(&mut out, self.rows.len() as u64);
         put_bytes(&mut out, &self.bytes[..self.key_bytes - POSITION_BYTES]);
         for row in [0, self.rows.len() - 1] {
             put_signed(&mut out, times[row]);
             put_signed(&mut out, record_ids[row]);
         }
-        put(&mut out, self.rows.iter().map(|row| row.0).max()?);
+        put_varint(&mut out, self.rows.iter().map(|row| row.0).max()?);
         for list in [&times, &record_ids, &versions, &table.shape_numbers] {
             let mut encoded = Vec::new();
             put_list(&mut encoded, list);
@@ -194,11 +195,11 @@ impl<'a> Table<'a> {
             .iter()
             .for_each(|(shape, _)| put_bytes(&mut encoded, shape));
         put_bytes(out, &encoded);
-        put(out, self.columns.len() as u64);
+        put_varint(out, self.columns.len() as u64);
         put_bytes(out, self.columns[0].head);
         for Column { head, kind, cells } in &self.columns[1..] {
             put_bytes(out, head);
-            put(out, cells.len() as u64);
+            put_varint(out, cells.len() as u64);
             let extremes = cells::extremes(*kind, cells);
             out.push(u8::from(extremes.is_some()));
             if let Some((least, greatest)) = extremes {

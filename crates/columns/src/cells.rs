@@ -2,8 +2,9 @@
 //! names.
 
 use bson::spec::ElementType;
+use byte_fields::Fields;
 
-use crate::integers::{Input, put_list};
+use crate::integers::{BlockFields, put_list};
 
 /// The encodings of a column. The first byte of a column's data is one of these.
 const CONSTANT: u8 = 0;
@@ -134,17 +135,17 @@ pub(crate) enum Cells<'a> {
     Constant(&'a [u8]),
     Words(std::vec::IntoIter<i64>, usize),
     ObjectIds(std::iter::Zip<std::vec::IntoIter<i64>, std::vec::IntoIter<i64>>),
-    Bytes(std::vec::IntoIter<i64>, Input<'a>),
+    Bytes(std::vec::IntoIter<i64>, Fields<'a>),
 }
 
 impl<'a> Cells<'a> {
     pub fn decode(kind: ElementType, count: usize, data: &'a [u8]) -> Option<Cells<'a>> {
-        let mut input = Input(data);
-        Some(match input.byte()? {
+        let mut input = Fields(data);
+        Some(match input.u8()? {
             CONSTANT => Cells::Constant(input.0),
             INTEGERS => Cells::Words(input.list(count)?.into_iter(), word_bytes(kind)?),
             DECIMALS => {
-                let factor = *POWERS_OF_TEN.get(usize::from(input.byte()?))?;
+                let factor = *POWERS_OF_TEN.get(usize::from(input.u8()?))?;
                 let mut words = input.list(count)?;
                 words.iter_mut().for_each(|it| *it = unscale(*it, factor));
                 Cells::Words(words.into_iter(), 8)
@@ -171,7 +172,7 @@ impl<'a> Cells<'a> {
                 out.extend(rest.to_be_bytes());
             }
             Cells::Bytes(lengths, input) => {
-                out.extend_from_slice(input.take(usize::try_from(lengths.next()?).ok()?)?);
+                out.extend_from_slice(input.bytes(usize::try_from(lengths.next()?).ok()?)?);
             }
         }
         Some(())
@@ -184,9 +185,9 @@ impl<'a> Cells<'a> {
             Cells::Constant(_) => Some(()),
             Cells::Words(words, _) => words.next().map(drop),
             Cells::ObjectIds(ids) => ids.next().map(drop),
-            Cells::Bytes(lengths, input) => {
-                input.take(usize::try_from(lengths.next()?).ok()?).map(drop)
-            }
+            Cells::Bytes(lengths, input) => input
+                .bytes(usize::try_from(lengths.next()?).ok()?)
+                .map(drop),
         }
     }
 

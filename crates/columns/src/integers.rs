@@ -8,23 +8,16 @@
 //!
 //! Arithmetic wraps, so any values can be encoded.
 
+use byte_fields::{Fields, put_varint};
+
 const GROUP_VALUES: usize = 128;
 
-/// Appends a LEB128 varint.
-pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 pub(crate) fn put_signed(out: &mut Vec<u8>, number: i64) {
-    put(out, ((number << 1) ^ (number >> 63)).cast_unsigned());
+    put_varint(out, ((number << 1) ^ (number >> 63)).cast_unsigned());
 }
 
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put(out, bytes.len() as u64);
+    put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
@@ -68,49 +61,28 @@ fn frame(group: &[i64]) -> (i64, u32) {
     (least, 64 - greatest.abs_diff(least).leading_zeros())
 }
 
-/// A reader over the bytes that remain to be decoded.
-pub(crate) struct Input<'a>(pub &'a [u8]);
+/// The fields that only column blocks have.
+pub(crate) trait BlockFields {
+    fn signed(&mut self) -> Option<i64>;
+    fn count(&mut self, most: usize) -> Option<usize>;
+    fn list(&mut self, count: usize) -> Option<Vec<i64>>;
+}
 
-impl<'a> Input<'a> {
-    pub fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
-    }
-
-    pub fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
-    }
-
-    pub fn number(&mut self) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
-    }
-
-    pub fn signed(&mut self) -> Option<i64> {
-        let number = self.number()?;
+impl BlockFields for Fields<'_> {
+    fn signed(&mut self) -> Option<i64> {
+        let number = self.varint()?;
         Some((number >> 1).cast_signed() ^ -(number & 1).cast_signed())
     }
 
-    pub fn count(&mut self, most: usize) -> Option<usize> {
-        usize::try_from(self.number()?)
+    fn count(&mut self, most: usize) -> Option<usize> {
+        usize::try_from(self.varint()?)
             .ok()
             .filter(|it| *it <= most)
     }
 
-    pub fn bytes(&mut self) -> Option<&'a [u8]> {
-        let count = self.count(usize::MAX)?;
-        self.take(count)
-    }
-
-    pub fn list(&mut self, count: usize) -> Option<Vec<i64>> {
+    fn list(&mut self, count: usize) -> Option<Vec<i64>> {
         let mut values = Vec::with_capacity(count);
-        let is_differenced = self.byte()? == 1;
+        let is_differenced = self.u8()? == 1;
         if is_differenced {
             values.push(self.signed()?);
         }
@@ -120,10 +92,10 @@ impl<'a> Input<'a> {
         while values.len() < count {
             let (least, width) = (
                 self.signed()?,
-                usize::from(self.byte().filter(|it| *it <= 64)?),
+                usize::from(self.u8().filter(|it| *it <= 64)?),
             );
             let length = GROUP_VALUES.min(count - values.len());
-            let packed = self.take((length * width).div_ceil(8))?;
+            let packed = self.bytes((length * width).div_ceil(8))?;
             padded[..packed.len()].copy_from_slice(packed);
             let mask = ((1_u128 << width) - 1) as u64;
             values.extend((0..length).map(|at| {

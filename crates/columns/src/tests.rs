@@ -1,5 +1,6 @@
 use bson::oid::ObjectId;
 use bson::{Bson, DateTime, Document, RawDocument, RawDocumentBuf, bson, doc};
+use byte_fields::Fields;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
@@ -64,7 +65,7 @@ proptest! {
         for values in [sums.collect(), values] {
             let mut encoded = Vec::new();
             integers::put_list(&mut encoded, &values);
-            prop_assert_eq!(integers::Input(&encoded).list(values.len()), Some(values));
+            prop_assert_eq!(integers::BlockFields::list(&mut Fields(&encoded), values.len()), Some(values));
         }
     }
 

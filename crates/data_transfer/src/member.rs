@@ -9,7 +9,7 @@ use std::time::Duration;
 use bson::raw::cstr;
 use bson::{RawDocument, RawDocumentBuf, Timestamp, rawdoc};
 use client::{Access, Backoff, Client, ClientError, Connection, ReadMode, ReadPreference, integer};
-use flate2::Crc;
+use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::TransferError;
 
@@ -192,19 +192,20 @@ impl Member {
         mut take: impl FnMut(&[u8]) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
         let changed = || TransferError::Interrupted("the results have changed since".to_owned());
-        let (mut delivered_bytes, mut delivered_sum) = (0, Crc::new().sum());
-        let (mut read_bytes, mut checksum) = (0, Crc::new());
+        let empty = || Digest::new(CrcAlgorithm::Crc64Xz);
+        let (mut delivered_bytes, mut delivered_sum) = (0, empty().finalize());
+        let (mut read_bytes, mut checksum) = (0, empty());
         loop {
             let repeated_bytes = results.batch.len().min(delivered_bytes - read_bytes);
             let (repeated, new) = results.batch.split_at(repeated_bytes);
             checksum.update(repeated);
             read_bytes += results.batch.len();
-            if read_bytes >= delivered_bytes && checksum.sum() != delivered_sum {
+            if read_bytes >= delivered_bytes && checksum.finalize() != delivered_sum {
                 return Err(changed());
             }
             if !new.is_empty() {
                 checksum.update(new);
-                (delivered_bytes, delivered_sum) = (read_bytes, checksum.sum());
+                (delivered_bytes, delivered_sum) = (read_bytes, checksum.finalize());
                 self.outage = None;
                 take(new)?;
             }
@@ -220,7 +221,7 @@ impl Member {
                     reopening(member)?;
                     member.open(&results.cursor.database, results.command.clone())
                 })?;
-                (read_bytes, checksum) = (0, Crc::new());
+                (read_bytes, checksum) = (0, empty());
             }
         }
     }

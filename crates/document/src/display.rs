@@ -46,7 +46,7 @@ pub fn value(value: RawBsonRef<'_>) -> String {
             }
         }
         RawBsonRef::Binary(binary) => {
-            let hexadecimal: String = binary.bytes.iter().map(|b| format!("{b:02X}")).collect();
+            let hexadecimal = hex::encode_upper(binary.bytes);
             format!("BinData({}, {hexadecimal})", u8::from(binary.subtype))
         }
         RawBsonRef::Undefined => "undefined".to_owned(),

@@ -26,8 +26,6 @@ pub mod order;
 pub mod path;
 pub mod raw;
 pub mod steps;
-#[cfg(test)]
-mod testing;
 pub mod text;
 pub mod types;
 pub mod validate;
@@ -38,3 +36,6 @@ mod writer;
 pub use collation::Collation;
 pub use edition::Edition;
 pub use error::{DocumentError, ErrorKind};
+
+#[cfg(test)]
+use test_values as testing;

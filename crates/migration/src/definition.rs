@@ -135,7 +135,7 @@ impl Definition {
                 uuid: uuid.ok().map(|uuid| uuid.bytes.to_vec()),
                 shape,
                 is_followed: is_followed(shape),
-                fixed_options: fixed.iter().map(|byte| format!("{byte:02x}")).collect(),
+                fixed_options: hex::encode(fixed),
             },
             unsupported: unsupported.iter().map(named).collect(),
             namespace,

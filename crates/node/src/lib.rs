@@ -45,6 +45,7 @@ extern crate self as node;
 #[cfg(test)]
 mod tests;
 
+pub use self::hex::{hex, unhex};
 pub use archive::{
     Archive, ArchiveError, ArchiveFile, ArchiveStatus, ArchivedEntry, Plan, ReplayDecision,
     TimeTarget, Until,
@@ -86,7 +87,6 @@ pub use handle::backup_source::{
     BackupContent, BackupSource, BackupSourceError, BackupStatus, StateChecksum,
 };
 pub use handle::{Node, ProposalKind};
-pub use hex::{hex, unhex};
 pub use idle_scan::scan_on_idle_cores;
 pub use membership::configured::Configured;
 pub use membership::member_context::{MemberContext, configured_record, reannounced};

@@ -8,6 +8,8 @@
 mod backup;
 mod disaster_recovery;
 
+// The unit tests of `node` need these helpers compiled against their own copy of that crate, so
+// the helpers cannot be a library.
 #[cfg(test)]
 #[path = "../../node/src/tests/helpers.rs"]
 #[allow(dead_code, reason = "the tests of `node` use the rest")]

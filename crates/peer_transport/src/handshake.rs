@@ -230,9 +230,5 @@ fn foreign_cluster(address: &PeerAddress, theirs: &[u8], ours: &[u8]) -> String 
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .take(16)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&bytes[..bytes.len().min(16)])
 }

@@ -48,9 +48,6 @@ pub mod search;
 pub mod sort;
 pub mod spill;
 #[cfg(test)]
-#[path = "../../document/src/testing.rs"]
-mod testing;
-#[cfg(test)]
 mod tests;
 pub mod update;
 mod vocabulary;
@@ -59,3 +56,6 @@ mod wanted;
 pub use crate::context::{Comparison, Context};
 pub use crate::field_path::check_path;
 pub use crate::vocabulary::Vocabulary;
+
+#[cfg(test)]
+use test_values as testing;

@@ -25,11 +25,7 @@ const UPDATING: UpdateContext<'_> = UpdateContext {
 };
 
 fn fingerprint(digest: Md5) -> String {
-    digest
-        .finalize()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(digest.finalize())
 }
 
 fn evaluate(expression: RawDocumentBuf, edition: Edition) -> Option<f64> {

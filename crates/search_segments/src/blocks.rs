@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::{OptionsBuilder, Weighter};
 
-use crate::encoding::{Reader, push_varint};
+use crate::encoding::{Reader, put_varint};
 
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 /// The memory of a cache entry besides its block.
@@ -138,8 +138,8 @@ impl Hasher for Multiply {
 
 impl Address {
     pub fn write(self, out: &mut Vec<u8>) {
-        push_varint(out, self.offset);
-        push_varint(out, self.len);
+        put_varint(out, self.offset);
+        put_varint(out, self.len);
     }
 
     #[inline]

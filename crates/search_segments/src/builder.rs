@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::ops::Range;
 
-use crate::encoding::push_varint;
+use crate::encoding::put_varint;
 use crate::postings::encode_length;
 use crate::segment::{Detail, Document, Layout};
 use crate::strings::{StringSet, Strings};
@@ -210,7 +210,7 @@ impl FieldBuffer {
             let overlaps = row.overlaps * u32::from(detail != Detail::Documents);
             norms.push((row.number, encode_length(length - overlaps)));
             encoded.clear();
-            push_varint(&mut encoded, length);
+            put_varint(&mut encoded, length);
             writer.row(row.number, [&encoded[..]]);
         }
         self.tokens = Vec::new();
@@ -219,7 +219,7 @@ impl FieldBuffer {
             for tokens in inverted[start as usize..end as usize].chunk_by(|a, b| a.0 == b.0) {
                 if detail == Detail::Positions {
                     tokens.iter().fold(0, |previous, (_, position)| {
-                        push_varint(&mut writer.postings.positions, position - previous);
+                        put_varint(&mut writer.postings.positions, position - previous);
                         *position
                     });
                 }

@@ -3,17 +3,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+pub(crate) use byte_fields::put_varint;
 use bytes::Bytes;
-
-#[inline]
-pub(crate) fn push_varint(out: &mut Vec<u8>, value: impl Into<u64>) {
-    let mut value = value.into();
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
 
 /// The first eight bytes as an integer, padded with zeros.
 #[inline]
@@ -64,14 +55,7 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub fn varint(&mut self) -> u64 {
-        let mut byte = self.byte();
-        let (mut value, mut shift) = (u64::from(byte & 0x7f), 7);
-        while byte >= 0x80 && shift < 64 {
-            byte = self.byte();
-            value |= u64::from(byte & 0x7f) << shift;
-            shift += 7;
-        }
-        value
+        byte_fields::read_varint(|| Some(self.byte())).unwrap_or(0)
     }
 
     #[inline]
@@ -122,11 +106,11 @@ pub(crate) struct Integers {
 impl Integers {
     pub fn write(out: &mut Vec<u8>, values: &[u32]) {
         let base = values.iter().copied().min().unwrap_or(0);
-        push_varint(out, base);
+        put_varint(out, base);
         let step = values.get(1).map_or(0, |second| second - base);
         if (values.windows(2)).all(|it| it[1].checked_sub(it[0]) == Some(step)) {
             out.push(0);
-            return push_varint(out, step);
+            return put_varint(out, step);
         }
         let offsets = values.iter().map(|it| it - base);
         match offsets.clone().max().unwrap_or(0) {

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::blocks::invalid;
 use crate::column::Column;
-use crate::encoding::{Reader, push_varint};
+use crate::encoding::{Reader, put_varint};
 use crate::postings::{PACK, Postings};
 use crate::segment::{Document, Field, Segment, Totals};
 
@@ -188,11 +188,11 @@ impl Part {
     /// Encodes the segment's identity and the removed rows.
     pub fn removals(&self) -> Vec<u8> {
         let (mut out, mut next) = (Vec::new(), 0);
-        push_varint(&mut out, self.segment().footer.digest);
-        push_varint(&mut out, self.removed_documents);
-        push_varint(&mut out, self.removed_weight);
+        put_varint(&mut out, self.segment().footer.digest);
+        put_varint(&mut out, self.removed_documents);
+        put_varint(&mut out, self.removed_weight);
         for number in self.removed.ones() {
-            push_varint(&mut out, (number - next) as u64);
+            put_varint(&mut out, (number - next) as u64);
             next = number + 1;
         }
         out

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::blocks::{Address, Blocks, CHECKSUM_BYTES, Cache, ReadAt, Source, invalid};
 use crate::column::Column;
-use crate::encoding::{Reader, prefix, push_varint};
+use crate::encoding::{Reader, prefix, put_varint};
 use crate::postings::Postings;
 use crate::table::{Root, TableCursor};
 
@@ -200,7 +200,7 @@ impl Footer {
         let mut out = MAGIC.to_vec();
         let counts = [self.digest, self.rows, self.documents].map(u64::from);
         for number in counts.into_iter().chain([self.weight, self.lists]) {
-            push_varint(&mut out, number);
+            put_varint(&mut out, number);
         }
         for root in [self.keys, self.fields, self.terms, self.columns] {
             root.write(&mut out);
@@ -230,7 +230,7 @@ impl Footer {
 impl Document {
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         for number in [self.rows.start, self.rows.len() as u32, self.weight] {
-            push_varint(out, number);
+            put_varint(out, number);
         }
         out.extend(self.fingerprint.to_be_bytes());
     }
@@ -274,10 +274,10 @@ impl FieldEntry {
     pub fn write(&self, out: &mut Vec<u8>) {
         let layout = LAYOUTS.iter().position(|it| *it == self.layout);
         out.push(layout.expect("all are listed") as u8);
-        push_varint(out, self.ordinal);
-        push_varint(out, self.rows);
-        push_varint(out, self.totals.documents);
-        push_varint(out, self.totals.terms);
+        put_varint(out, self.ordinal);
+        put_varint(out, self.rows);
+        put_varint(out, self.totals.documents);
+        put_varint(out, self.totals.terms);
     }
 
     fn read(reader: &mut Reader<'_>) -> Option<FieldEntry> {

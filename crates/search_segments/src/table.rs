@@ -14,7 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::blocks::{Address, BlockWriter, Blocks};
-use crate::encoding::{Reader, compare, partition_point, push_varint};
+use crate::encoding::{Reader, compare, partition_point, put_varint};
 
 const BLOCK_BYTES: usize = 3_900;
 const RESTART_INTERVAL: usize = 12;
@@ -121,7 +121,7 @@ impl OpenBlock {
         let pairs = self.last_key.iter().zip(key);
         let shared = pairs.take_while(|(a, b)| a == b).count();
         for length in [shared, key.len() - shared, value.len()] {
-            push_varint(&mut self.bytes, length as u64);
+            put_varint(&mut self.bytes, length as u64);
         }
         self.bytes.extend_from_slice(&key[shared..]);
         self.bytes.extend_from_slice(value);

@@ -156,12 +156,9 @@ impl<'a> Input<'a> {
         count: usize,
         field: &'static str,
     ) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(count)
-            .ok_or(DecodeError::Truncated(field))?;
-        self.rest = rest;
-        Ok(taken)
+        self.rest
+            .split_off(..count)
+            .ok_or(DecodeError::Truncated(field))
     }
 
     fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], DecodeError> {

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
+pub(crate) use byte_fields::Fields;
 use platform::{DirEntry, Disk, DiskFile, OpenOptions};
 
 use crate::Slice;
@@ -115,62 +116,6 @@ pub(crate) fn in_file(path: &Path, error: io::Error) -> io::Error {
         return error;
     }
     corrupt(format!("{}: {error}", path.display()))
-}
-
-/// Reads little-endian fields; `None` if the bytes end first.
-pub(crate) struct Fields<'a>(pub &'a [u8]);
-
-impl<'a> Fields<'a> {
-    #[inline]
-    pub fn bytes(&mut self, count: usize) -> Option<&'a [u8]> {
-        self.0.split_off(..count)
-    }
-
-    #[inline]
-    pub fn u8(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
-    }
-
-    pub fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    pub fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub fn u128(&mut self) -> Option<u128> {
-        self.array().map(u128::from_le_bytes)
-    }
-
-    /// A byte string with a `u16` length prefix.
-    pub fn key(&mut self) -> Option<&'a [u8]> {
-        let length = self.u16()?;
-        self.bytes(usize::from(length))
-    }
-
-    /// A LEB128 number.
-    #[inline]
-    pub fn varint(&mut self) -> Option<u64> {
-        let (mut number, mut shift) = (0, 0);
-        while shift < u64::BITS {
-            let byte = self.u8()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-            shift += 7;
-        }
-        None
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.bytes(N)?.try_into().ok()
-    }
 }
 
 /// The inverse of [`Fields::key`].

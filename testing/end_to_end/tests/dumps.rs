@@ -49,10 +49,7 @@ async fn contents(database: &Database, name: &str) -> (i64, String) {
         hash.update(document.as_bytes());
     }
     let hash = hash.finalize();
-    (
-        count,
-        hash.iter().map(|byte| format!("{byte:02x}")).collect(),
-    )
+    (count, hex::encode(hash))
 }
 
 /// Every collection: what is in it, its options, the names of its indexes, and its search indexes.

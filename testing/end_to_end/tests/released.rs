@@ -52,7 +52,7 @@ async fn contents(database: &Database, collection: &str) -> (u64, String) {
         count += 1;
     }
     let digest = hash.finalize();
-    let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest: String = hex::encode(digest);
     (count, digest)
 }
 

@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use node::directory::entry_codec::decode_entry;
 use node::{Archive, ArchiveError, Until};
 use platform::{Disk, SimulatedDisk};
 
 use crate::applied::{NOW_MS, TERM, applied};
-use crate::entry_codec::decode_entry;
 use crate::files::{seal, split, u32_at, u64_at, write};
 use crate::stored::put;
 

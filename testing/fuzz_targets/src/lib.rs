@@ -22,11 +22,6 @@ mod wire;
 
 pub use mutate::Mutator;
 
-/// Codecs of the node's records, as they stand in its crate.
-#[path = "../../../crates/node/src/directory/entry_codec.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod entry_codec;
-
 /// One decoder.
 pub struct Target {
     /// The name of its binary in `fuzz/`.

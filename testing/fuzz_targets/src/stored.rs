@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bson::raw::RawDocument;
 use bson::{Document, RawDocumentBuf, rawdoc};
 use consensus::{HardState, LogIndex, Member, Membership, NodeId, Payload, Term};
+use node::directory::entry_codec;
 use node::{Addresses, MemberContext};
 use offline_tools::examine_directory;
 use platform::{Disk, DiskFile, OpenOptions, SimulatedDisk};
@@ -17,8 +18,6 @@ use state_machine::{
     TransactionCommit, WriteSet, chunk_bytes,
 };
 use storage_engine::{BulkLoad, Engine, MemoryEngine, StorageFault, Version};
-
-use crate::entry_codec;
 
 /// The state that seeds are taken from is as of this index.
 const INDEX: u64 = 9;

@@ -23,7 +23,7 @@ fn asked(name: &str, default: u64) -> u64 {
 }
 
 fn run(target: &Target, data: &[u8]) -> bool {
-    let digits = || -> String { data.iter().map(|byte| format!("{byte:02x}")).collect() };
+    let digits = || -> String { hex::encode(data) };
     let mut accepted = None;
     let allocated = allocation_counter::measure(|| {
         accepted = std::panic::catch_unwind(|| (target.run)(data)).ok();

@@ -184,12 +184,7 @@ fn metadata(
         indexes: Vec::new(),
         search_indexes: Vec::new(),
         uuid: match row.get_document("info").map(|info| info.get("uuid")) {
-            Ok(Some(Bson::Binary(uuid))) => Some(
-                uuid.bytes
-                    .iter()
-                    .map(|byte| format!("{byte:02x}"))
-                    .collect(),
-            ),
+            Ok(Some(Bson::Binary(uuid))) => Some(hex::encode(&uuid.bytes)),
             _ => None,
         },
     };

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 
 use bson::raw::RawDocument;
 use bson::{RawDocumentBuf, rawdoc};
-use crc::{CRC_64_XZ, Crc, Table};
+use crc_fast::{CrcAlgorithm, Digest};
 
 use super::documents::{Damage, Documents};
 
@@ -15,10 +15,10 @@ pub(crate) const MAGIC: u32 = 0x8199_e26d;
 const TERMINATOR: u32 = u32::MAX;
 const FORMAT_VERSION: &str = "0.1";
 
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
+const CRC: CrcAlgorithm = CrcAlgorithm::Crc64Xz;
 
 /// The checksum of all documents of a collection, stored in the collection's end marker.
-type Checksum = crc::Digest<'static, u64, Table<16>>;
+type Checksum = Digest;
 
 /// One collection's entry in the archive header.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -153,11 +153,14 @@ impl<R: Read> ArchiveReader<R> {
         let name = (entry.database, entry.collection);
         self.current = Some(name.clone());
         if !head.get_bool("EOF").unwrap_or(false) {
-            self.open.entry(name).or_insert_with(|| CRC.digest());
+            self.open.entry(name).or_insert_with(|| Checksum::new(CRC));
             return Ok(false);
         }
         let expected = head.get_i64("CRC").unwrap_or_default().cast_unsigned();
-        let found = self.open.remove(&name).unwrap_or_else(|| CRC.digest());
+        let found = self
+            .open
+            .remove(&name)
+            .unwrap_or_else(|| Checksum::new(CRC));
         if found.finalize() != expected {
             let reason = format!("checksum mismatch in {}.{}", name.0, name.1);
             return Err(self.input.damaged(reason));
@@ -183,7 +186,7 @@ pub(crate) struct ArchiveWriter {
 impl ArchiveWriter {
     pub fn new(entries: Vec<ArchiveEntry>) -> ArchiveWriter {
         ArchiveWriter {
-            checksums: entries.iter().map(|_| CRC.digest()).collect(),
+            checksums: entries.iter().map(|_| Checksum::new(CRC)).collect(),
             entries,
         }
     }
@@ -220,7 +223,7 @@ impl ArchiveWriter {
 
     /// Writes the end marker of the collection at index `place`.
     pub fn end(&mut self, place: usize, out: &mut impl Write) -> io::Result<()> {
-        let checksum = std::mem::replace(&mut self.checksums[place], CRC.digest());
+        let checksum = std::mem::replace(&mut self.checksums[place], Checksum::new(CRC));
         self.name(place, Some(checksum.finalize()), out)?;
         out.write_all(&TERMINATOR.to_le_bytes())
     }

@@ -167,12 +167,7 @@ impl BinaryText {
                 b'2'..=b'7' => Some(byte - b'2' + 26),
                 _ => None,
             }),
-            BinaryText::Hexadecimal if text.len().is_multiple_of(2) => bits(text, 4, |byte| {
-                char::from(byte)
-                    .to_digit(16)
-                    .and_then(|digit| u8::try_from(digit).ok())
-            }),
-            BinaryText::Hexadecimal => None,
+            BinaryText::Hexadecimal => hex::decode(text).ok(),
         }
     }
 }

@@ -98,7 +98,7 @@ impl Token {
 
     pub(super) fn parse(document: &RawDocument) -> Result<Token, Error> {
         let data = match document.get("_data")? {
-            Some(RawBsonRef::String(data)) => unhex(data),
+            Some(RawBsonRef::String(data)) => hex::decode(data).ok(),
             _ => None,
         };
         let (time, rest) = match data.as_deref().unwrap_or_default() {
@@ -134,13 +134,6 @@ impl Token {
 /// The log index in a resume token, for tests that compare events with the log.
 pub fn log_index_of(token: &RawDocument) -> Option<u64> {
     Some(Token::parse(token).ok()?.position.index)
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes().chunks(2);
-    digits
-        .map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok())
-        .collect()
 }
 
 #[cfg(test)]

@@ -220,7 +220,7 @@ mod tests {
             let words = WordSet::mongo(code).words.into_iter();
             let words: Vec<_> = words.filter(|it| !it.contains(['.', '-'])).collect();
             let found = Md5::digest(words.join(" "));
-            let found: String = found[..4].iter().map(|it| format!("{it:02x}")).collect();
+            let found: String = hex::encode(&found[..4]);
             assert_eq!((words.len(), &*found), (count, digest), "{code}");
         }
     }

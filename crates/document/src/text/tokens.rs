@@ -225,9 +225,6 @@ pub fn key_of(term: &str) -> String {
         return term.to_owned();
     };
     debug_assert!(end < term.len(), "there are more characters");
-    let mut key: String = term.chars().take(KEPT_CHARACTERS).collect();
-    for byte in Md5::digest(term.as_bytes()) {
-        key.push_str(&format!("{byte:02x}"));
-    }
-    key
+    let start: String = term.chars().take(KEPT_CHARACTERS).collect();
+    start + &hex::encode(Md5::digest(term.as_bytes()))
 }

@@ -281,17 +281,13 @@ fn decode(line: &str) -> Option<(NodeId, u64, AppliedPosition)> {
     let mut words = line.split(' ');
     let mut number = || words.next()?.parse::<u64>().ok();
     let (to, generation, index, term) = (number()?, number()?, number()?, number()?);
-    let digits = words.next()?.as_bytes();
-    let bytes = digits.chunks(2).map(|pair| {
-        let pair = std::str::from_utf8(pair).ok()?;
-        u8::from_str_radix(pair, 16).ok()
-    });
+    let membership = hex::decode(words.next()?).ok()?;
     let checksum = words.next().map(|word| u64::from_str_radix(word, 16));
     let applied = AppliedPosition {
         checksum: checksum.transpose().ok()?.map(Checksum),
         index,
         term,
-        membership: bytes.collect::<Option<_>>()?,
+        membership,
     };
     Some((NodeId(to), generation, applied))
 }

@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use byte_fields::Fields;
 use consensus::{
     DEFAULT_PRIORITY, Entry, EntryKind, HardState, LogIndex, LogPosition, Member, Membership,
     NodeId, Payload, Term,
 };
 use write_ahead_log::Start;
+
+use CodecError::Short;
 
 const VERSION: u8 = 1;
 const KIND_NOOP: u8 = 0;
@@ -52,14 +55,13 @@ pub fn is_command(bytes: &[u8]) -> bool {
 
 /// Decodes the entry at `index`.
 pub fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, CodecError> {
-    let mut reader = Reader { bytes };
-    reader.version()?;
-    let kind = reader.u8()?;
-    let term = Term(reader.u64()?);
+    let mut reader = fields_of(bytes)?;
+    let kind = reader.u8().ok_or(Short)?;
+    let term = Term(reader.u64().ok_or(Short)?);
     let kind = match kind {
         KIND_NOOP => EntryKind::Noop,
-        KIND_COMMAND => EntryKind::Command(Payload::from(reader.bytes)),
-        KIND_MEMBERSHIP => EntryKind::Membership(decode_membership(reader.bytes)?),
+        KIND_COMMAND => EntryKind::Command(Payload::from(reader.0)),
+        KIND_MEMBERSHIP => EntryKind::Membership(decode_membership(reader.0)?),
         other => return Err(CodecError::Kind(other)),
     };
     Ok(Entry {
@@ -99,27 +101,29 @@ fn put_priorities(out: &mut Vec<u8>, membership: &Membership) {
 
 /// Decodes the output of [`encode_membership`]. Empty input is the empty membership.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
-    let mut reader = Reader { bytes };
     if bytes.is_empty() {
         return Ok(empty_membership());
     }
-    reader.version()?;
-    let next_node_id = reader.u64()?;
+    let mut reader = fields_of(bytes)?;
+    let next_node_id = reader.u64().ok_or(Short)?;
     let mut members = BTreeMap::new();
-    for _ in 0..reader.u32()? {
-        let id = NodeId(reader.u64()?);
-        let length = reader.u32()? as usize;
-        members.insert(id, Member::new(Payload::from(reader.take(length)?)));
+    for _ in 0..reader.u32().ok_or(Short)? {
+        let id = NodeId(reader.u64().ok_or(Short)?);
+        let length = reader.u32().ok_or(Short)? as usize;
+        members.insert(
+            id,
+            Member::new(Payload::from(reader.bytes(length).ok_or(Short)?)),
+        );
     }
-    let voters = reader.ids()?;
-    let outgoing = if reader.u8()? == 1 {
-        Some(reader.ids()?)
+    let voters = read_ids(&mut reader)?;
+    let outgoing = if reader.u8().ok_or(Short)? == 1 {
+        Some(read_ids(&mut reader)?)
     } else {
         None
     };
-    if !reader.bytes.is_empty() {
+    if !reader.0.is_empty() {
         for member in members.values_mut() {
-            member.priority = reader.u32()?;
+            member.priority = reader.u32().ok_or(Short)?;
         }
     }
     Ok(Membership {
@@ -151,17 +155,16 @@ pub fn encode_hard_state(state: &HardState) -> Vec<u8> {
 
 /// Reads what [`encode_hard_state`] wrote.
 pub fn decode_hard_state(bytes: &[u8]) -> Result<HardState, CodecError> {
-    let mut reader = Reader { bytes };
-    reader.version()?;
-    let term = Term(reader.u64()?);
-    let vote = match reader.u64()? {
+    let mut reader = fields_of(bytes)?;
+    let term = Term(reader.u64().ok_or(Short)?);
+    let vote = match reader.u64().ok_or(Short)? {
         0 => None,
         id => Some(NodeId(id)),
     };
     Ok(HardState {
         term,
         vote,
-        commit: LogIndex(reader.u64()?),
+        commit: LogIndex(reader.u64().ok_or(Short)?),
     })
 }
 
@@ -177,44 +180,19 @@ fn put_ids(out: &mut Vec<u8>, ids: &BTreeSet<NodeId>) {
     }
 }
 
-struct Reader<'a> {
-    bytes: &'a [u8],
+/// The fields after a record's version byte.
+fn fields_of(record: &[u8]) -> Result<Fields<'_>, CodecError> {
+    match record {
+        [VERSION, rest @ ..] => Ok(Fields(rest)),
+        [other, ..] => Err(CodecError::Version(*other)),
+        [] => Err(Short),
+    }
 }
 
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], CodecError> {
-        let (head, rest) = self
-            .bytes
-            .split_at_checked(count)
-            .ok_or(CodecError::Short)?;
-        self.bytes = rest;
-        Ok(head)
-    }
-
-    fn version(&mut self) -> Result<(), CodecError> {
-        match self.u8()? {
-            VERSION => Ok(()),
-            other => Err(CodecError::Version(other)),
-        }
-    }
-
-    fn u8(&mut self) -> Result<u8, CodecError> {
-        Ok(self.take(1)?[0])
-    }
-
-    fn u32(&mut self) -> Result<u32, CodecError> {
-        let bytes = self.take(4)?.try_into().expect("four bytes were taken");
-        Ok(u32::from_le_bytes(bytes))
-    }
-
-    fn u64(&mut self) -> Result<u64, CodecError> {
-        let bytes = self.take(8)?.try_into().expect("eight bytes were taken");
-        Ok(u64::from_le_bytes(bytes))
-    }
-
-    fn ids(&mut self) -> Result<BTreeSet<NodeId>, CodecError> {
-        (0..self.u32()?).map(|_| Ok(NodeId(self.u64()?))).collect()
-    }
+fn read_ids(reader: &mut Fields<'_>) -> Result<BTreeSet<NodeId>, CodecError> {
+    (0..reader.u32().ok_or(Short)?)
+        .map(|_| Ok(NodeId(reader.u64().ok_or(Short)?)))
+        .collect()
 }
 
 /// Converts a position to the WAL's representation: an index and an opaque tag, which holds the

@@ -1,5 +1,6 @@
 //! The format of a backup's header and trailer. `state_machine` defines the chunks between them.
 
+use byte_fields::Fields;
 use node::POSITION_MAX;
 use state_machine::{CHUNK_VERSION, CollectionCounts, CollectionSummary, Namespace};
 
@@ -187,7 +188,7 @@ impl BackupSummary {
                 documents: rest.u64()?,
                 bytes: rest.u64()?,
             };
-            let hash = rest.take(16)?.try_into().ok()?;
+            let hash = rest.array()?;
             collections.push(CollectionSummary {
                 namespace,
                 counts,
@@ -205,29 +206,6 @@ impl BackupSummary {
 fn put_length(out: &mut Vec<u8>, length: usize) {
     let length = u32::try_from(length).expect("names and their number are far below 4 GiB");
     out.extend_from_slice(&length.to_le_bytes());
-}
-
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn u32(&mut self) -> Option<u32> {
-        Some(u32_at(self.take(4)?, 0))
-    }
-
-    fn u64(&mut self) -> Option<u64> {
-        Some(u64_at(self.take(8)?, 0))
-    }
-
-    fn text(&mut self) -> Option<&'a str> {
-        let length = self.u32()? as usize;
-        std::str::from_utf8(self.take(length)?).ok()
-    }
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {

@@ -2,7 +2,7 @@
 
 use super::directory_key;
 use crate::blocks::BlockWriter;
-use crate::encoding::{Integers, prefix, push_varint};
+use crate::encoding::{Integers, prefix, put_varint};
 use crate::strings::Strings;
 use crate::table::TableWriter;
 
@@ -61,7 +61,7 @@ impl ColumnWriter {
         let extremes = prefixes.fold([u64::MAX, 0], |all, it| [all[0].min(it), all[1].max(it)]);
         let mut entry = vec![0];
         for count in [rows, ordinals.len() as u32, values.len()] {
-            push_varint(&mut entry, count);
+            put_varint(&mut entry, count);
         }
         self.ends.insert(0, 0);
         values.ends.insert(0, 0);
@@ -72,7 +72,7 @@ impl ColumnWriter {
         if entry.len() > INLINE_BYTES_MAX {
             let address = out.write(&entry[1..]);
             entry = vec![1];
-            push_varint(&mut entry, rows);
+            put_varint(&mut entry, rows);
             entry.extend(extremes.into_iter().flat_map(u64::to_be_bytes));
             address.write(&mut entry);
         }

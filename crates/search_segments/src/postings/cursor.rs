@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{IMPACT_FREQUENCIES, Impacts, PACK, Postings};
 use crate::blocks::Address;
-use crate::encoding::{Reader, prefix, push_varint};
+use crate::encoding::{Reader, prefix, put_varint};
 
 /// Reads postings in ascending order of row, a pack at a time. A tail counts as a short pack.
 pub struct Cursor<'a> {
@@ -187,7 +187,7 @@ impl<'a> Cursor<'a> {
     /// Appends the positions of the pack's posting `at` as varints. It must ascend between calls.
     #[inline]
     pub(crate) fn copy_positions(&mut self, at: usize, out: &mut Vec<u8>) {
-        self.each_gap(at, |gap| push_varint(out, gap));
+        self.each_gap(at, |gap| put_varint(out, gap));
     }
 
     #[inline]

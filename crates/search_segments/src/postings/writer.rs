@@ -4,7 +4,7 @@ use bitpacking::{BitPacker, BitPacker4x};
 
 use super::{IMPACT_FREQUENCIES, PACK};
 use crate::blocks::BlockWriter;
-use crate::encoding::{Reader, push_varint};
+use crate::encoding::{Reader, put_varint};
 
 const INLINE_BYTES_MAX: usize = 96;
 /// A chunk ends with the pack that takes its postings and positions to this size.
@@ -78,14 +78,14 @@ impl PostingsWriter {
             && count < PACK as u64
             && self.chunk.len() + self.positions.len() <= INLINE_BYTES_MAX
         {
-            push_varint(value, count << 1);
+            put_varint(value, count << 1);
             value.append(&mut self.chunk);
             value.append(&mut self.positions);
         } else {
             if self.chunk_count > 0 {
                 self.write_chunk(out);
             }
-            push_varint(value, count << 1 | 1);
+            put_varint(value, count << 1 | 1);
             value.append(&mut self.directory);
         }
         (self.count, self.chunk_count) = (0, 0);
@@ -109,8 +109,8 @@ impl PostingsWriter {
         ];
         let position_width = self.pack_positions();
         let (chunk, end) = (&mut self.chunk, self.numbers[PACK - 1] + 1);
-        push_varint(chunk, end - self.next_row);
-        push_varint(chunk, (self.positions.len() - self.packed_positions) as u64);
+        put_varint(chunk, end - self.next_row);
+        put_varint(chunk, (self.positions.len() - self.packed_positions) as u64);
         chunk.extend(
             widths
                 .into_iter()
@@ -161,9 +161,9 @@ impl PostingsWriter {
         for at in 0..self.pending {
             let (number, frequency) = (self.numbers[at], self.frequencies[at]);
             let gap = u64::from(number - self.next_row);
-            push_varint(&mut self.chunk, gap << 1 | u64::from(frequency == 1));
+            put_varint(&mut self.chunk, gap << 1 | u64::from(frequency == 1));
             if frequency != 1 {
-                push_varint(&mut self.chunk, frequency);
+                put_varint(&mut self.chunk, frequency);
             }
             self.chunk.push(self.norms[at] as u8);
             self.next_row = number + 1;
@@ -172,10 +172,10 @@ impl PostingsWriter {
     }
 
     fn write_chunk(&mut self, out: &mut BlockWriter<'_>) {
-        push_varint(&mut self.directory, self.next_row - self.chunk_start);
-        push_varint(&mut self.directory, self.chunk_count);
+        put_varint(&mut self.directory, self.next_row - self.chunk_start);
+        put_varint(&mut self.directory, self.chunk_count);
         out.write(&self.chunk).write(&mut self.directory);
-        push_varint(&mut self.directory, self.positions.len() as u64);
+        put_varint(&mut self.directory, self.positions.len() as u64);
         if !self.positions.is_empty() {
             out.write(&self.positions);
         }

@@ -74,7 +74,7 @@ impl Snapshot {
             let place = format!(
                 "the document with _id {} {kind}: {error}; it is stored under key {}",
                 id_of(document),
-                to_hex(key)
+                hex::encode(key)
             );
             return Ok(Some((kind, place)));
         }
@@ -103,7 +103,7 @@ impl Snapshot {
             format!("the document with _id {}", id_of(document))
         });
         let kind = "is stored under the wrong key";
-        Ok(Some((kind, format!("{what} {kind}: {}", to_hex(key)))))
+        Ok(Some((kind, format!("{what} {kind}: {}", hex::encode(key)))))
     }
 
     /// Lists the entries of an index that match no document.
@@ -137,13 +137,13 @@ impl Snapshot {
         value: &[u8],
     ) -> Result<Option<String>, StorageFault> {
         let Some(parts) = keyspace::index_entry_parts(index.unique, key, value) else {
-            return Ok(Some(format!("that cannot be read: {}", to_hex(key))));
+            return Ok(Some(format!("that cannot be read: {}", hex::encode(key))));
         };
         let document_key = keyspace::document_key_from_id_part(collection.id, parts.id);
         let Some(bytes) = self.get_key(&document_key)? else {
             return Ok(Some(format!(
                 "for a missing document whose key is {}",
-                to_hex(parts.id)
+                hex::encode(parts.id)
             )));
         };
         let document = RawDocument::from_bytes(&bytes).ok();
@@ -213,8 +213,4 @@ impl Snapshot {
             from = Bound::Included([&[space][..], &next.to_be_bytes()].concat());
         }
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

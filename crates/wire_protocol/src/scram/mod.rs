@@ -52,7 +52,7 @@ impl Mechanism {
         match self {
             Mechanism::Sha1 => {
                 let digest = Md5::digest(format!("{user}:mongo:{password}"));
-                Some(digest.iter().map(|byte| format!("{byte:02x}")).collect())
+                Some(hex::encode(digest))
             }
             Mechanism::Sha256 => Some(stringprep::saslprep(password).ok()?.into_owned()),
         }

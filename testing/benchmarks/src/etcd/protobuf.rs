@@ -3,6 +3,8 @@
 //! Field numbers: PutRequest key=1 value=2; RangeRequest key=1 (serializable=7 left out, so false: linearizable);
 //! RangeResponse kvs=2; KeyValue key=1 value=5; StatusResponse header=1 version=2 leader=4; ResponseHeader member_id=2.
 
+use byte_fields::put_varint;
+
 const LENGTH_DELIMITED: u64 = 2;
 
 /// Appends a PutRequest.
@@ -68,17 +70,9 @@ impl Status {
 }
 
 fn bytes_field(buffer: &mut Vec<u8>, number: u64, bytes: &[u8]) {
-    varint(buffer, number << 3 | LENGTH_DELIMITED);
-    varint(buffer, bytes.len() as u64);
+    put_varint(buffer, number << 3 | LENGTH_DELIMITED);
+    put_varint(buffer, bytes.len() as u64);
     buffer.extend_from_slice(bytes);
-}
-
-pub(super) fn varint(buffer: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        buffer.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    buffer.push(value as u8);
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -109,40 +103,19 @@ impl<'a> Iterator for Fields<'a> {
     type Item = Field<'a>;
 
     fn next(&mut self) -> Option<Field<'a>> {
-        let tag = self.take_varint()?;
+        let mut rest = byte_fields::Fields(self.0);
+        let tag = rest.varint()?;
         let value = match tag & 7 {
-            0 => Value::Number(self.take_varint()?),
-            1 => Value::Bytes(self.take(8)?),
-            2 => {
-                let length = usize::try_from(self.take_varint()?).ok()?;
-                Value::Bytes(self.take(length)?)
-            }
-            5 => Value::Bytes(self.take(4)?),
+            0 => Value::Number(rest.varint()?),
+            1 => Value::Bytes(rest.bytes(8)?),
+            2 => Value::Bytes(rest.counted()?),
+            5 => Value::Bytes(rest.bytes(4)?),
             _ => return None,
         };
+        self.0 = rest.0;
         Some(Field {
             number: tag >> 3,
             value,
         })
-    }
-}
-
-impl<'a> Fields<'a> {
-    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn take_varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = *self.take(1)? else { return None };
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Some(value);
-            }
-        }
-        None
     }
 }

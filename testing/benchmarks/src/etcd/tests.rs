@@ -1,11 +1,12 @@
 //! Encodings against bytes worked out by hand from the protobuf and gRPC specifications, and calls against a server
 //! that speaks HTTP/2 through the same library.
 
+use byte_fields::put_varint;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response};
 
 use super::grpc::{self, check_status, unframe};
-use super::protobuf::{self, Field, Fields, Status, Value, varint};
+use super::protobuf::{self, Field, Fields, Status, Value};
 use crate::load::LoadError;
 
 #[test]
@@ -34,7 +35,7 @@ fn a_range_request_is_linearizable_by_leaving_serializable_out() {
 fn varints_round_trip() {
     for value in [0, 1, 127, 128, 300, u64::from(u32::MAX), u64::MAX] {
         let mut buffer = vec![0x08];
-        varint(&mut buffer, value);
+        put_varint(&mut buffer, value);
         let fields: Vec<Field<'_>> = Fields(&buffer).collect();
         let expected = Field {
             number: 1,
@@ -61,10 +62,10 @@ fn range_response(pairs: &[(&[u8], &[u8])]) -> Vec<u8> {
         let mut pair = vec![0x0a, key.len() as u8];
         pair.extend_from_slice(key);
         pair.extend_from_slice(&[0x10, 9, 0x2a]);
-        varint(&mut pair, value.len() as u64);
+        put_varint(&mut pair, value.len() as u64);
         pair.extend_from_slice(value);
         response.push(0x12);
-        varint(&mut response, pair.len() as u64);
+        put_varint(&mut response, pair.len() as u64);
         response.extend_from_slice(&pair);
     }
     response

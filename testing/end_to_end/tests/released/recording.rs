@@ -132,7 +132,7 @@ async fn verify_query(client: &Client, query: &Value, limit: usize) {
         hash.update(document.as_bytes());
     }
     let digest = hash.finalize();
-    let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest: String = hex::encode(digest);
     assert_eq!(digest, query["sha256"], "{query}");
 }
 

@@ -3,6 +3,7 @@
 /// Which of our crates each crate may use (`ARCHITECTURE.md` has the picture). Arrows go down only.
 pub const MAY_USE: &[(&str, &[&str])] = &[
     ("splitmix", &[]),
+    ("byte_fields", &[]),
     ("shared_features", &["platform"]),
     ("consensus", &["splitmix"]),
     ("platform", &["splitmix"]),
@@ -11,8 +12,8 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("document", &["error_codes"]),
     ("geometry", &["document"]),
     ("query_language", &["document", "geometry", "splitmix"]),
-    ("columns", &[]),
-    ("storage_engine", &["columns", "platform"]),
+    ("columns", &["byte_fields"]),
+    ("storage_engine", &["byte_fields", "columns", "platform"]),
     (
         "state_machine",
         &["document", "geometry", "query_language", "storage_engine"],
@@ -27,7 +28,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "state_machine",
         ],
     ),
-    ("search_segments", &[]),
+    ("search_segments", &["byte_fields"]),
     ("vector_index", &["splitmix"]),
     ("search_syntax", &["document"]),
     (
@@ -67,6 +68,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "byte_fields",
             "consensus",
             "platform",
             "write_ahead_log",
@@ -80,6 +82,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     (
         "offline_tools",
         &[
+            "byte_fields",
             "consensus",
             "node",
             "platform",
@@ -226,6 +229,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     (
         "benchmarks",
         &[
+            "byte_fields",
             "client",
             "collection_store",
             "end_to_end",
@@ -282,6 +286,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("loopback_ports", &[]),
     ("tls", &[]),
+    ("test_values", &[]),
     ("test_certificates", &[]),
     ("test_support", &["loopback_ports"]),
 ];
@@ -289,12 +294,14 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
 /// Third-party crates of the deterministic parts; nothing else may come in.
 pub const THIRD_PARTY: &[(&str, &[&str])] = &[
     ("splitmix", &[]),
+    ("byte_fields", &[]),
     ("consensus", &[]),
     ("columns", &["bson"]),
     (
         "document",
         &[
             "bson",
+            "hex",
             "icu_collator",
             "icu_collections",
             "icu_locale_core",
@@ -316,6 +323,7 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
             "bson",
             "fancy-regex",
             "fearless_simd",
+            "hex",
             "jiff",
             "libm",
             "md-5",
@@ -342,6 +350,7 @@ pub const THIRD_PARTY: &[(&str, &[&str])] = &[
             "sha2",
             "crc32c",
             "lz4_flex",
+            "hex",
             "memchr",
             "xxhash-rust",
         ],

@@ -83,12 +83,7 @@ impl Format {
             (Format::Uuid, None) => Err("BinData does not represent a valid UUID"),
             (Format::Auto | Format::Base64, _) => Ok(BASE64.encode(bytes)),
             (Format::Base64Url, _) => Ok(BASE64_URL.encode(bytes)),
-            (Format::Hex, _) => {
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                Ok(digits
-                    .map(|digit| char::from(b"0123456789ABCDEF"[usize::from(digit)]))
-                    .collect())
-            }
+            (Format::Hex, _) => Ok(hex::encode_upper(bytes)),
             (Format::Utf8, _) => String::from_utf8(bytes.to_vec())
                 .map_err(|_| "BinData does not represent a valid UTF-8 string"),
         }
@@ -103,7 +98,7 @@ impl Format {
             Format::Auto => Err("Invalid format 'auto'"),
             Format::Base64 => BASE64.decode(text).map_err(|_| "invalid base64"),
             Format::Base64Url => BASE64_URL.decode(text).map_err(|_| "invalid base64"),
-            Format::Hex => from_hex(text).ok_or("invalid hexadecimal digits"),
+            Format::Hex => hex::decode(text).map_err(|_| "invalid hexadecimal digits"),
             Format::Utf8 => Ok(text.as_bytes().to_vec()),
             Format::Uuid => match Uuid::parse_str(text) {
                 Ok(uuid) if text.len() == UUID_TEXT_BYTES => Ok(uuid.bytes().to_vec()),
@@ -112,10 +107,4 @@ impl Format {
         }?;
         Ok(Binary { subtype, bytes })
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from((digit(pair.first()?)? << 4) | digit(pair.get(1)?)?).ok();
-    text.as_bytes().chunks(2).map(byte).collect()
 }

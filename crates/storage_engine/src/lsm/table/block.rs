@@ -523,6 +523,7 @@ fn read_u32(bytes: &[u8], at: usize) -> usize {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]) as usize
 }
 
+/// Unlike [`Fields::varint`], relies on the block having been checked. Every scan runs this.
 #[inline(always)]
 fn read_varint(bytes: &[u8], at: &mut usize) -> u64 {
     let (mut number, mut shift) = (0, 0);

@@ -1,5 +1,7 @@
 //! Writes the index and data blocks that [`super::block`] describes.
 
+use byte_fields::put_varint;
+
 use super::block::{DELTA_TYPE, END_OF_ENTRIES, TRAILER_BYTES};
 use super::{BlockKind, Handle};
 use crate::engine::Version;
@@ -147,13 +149,4 @@ fn common_prefix_bytes(left: &[u8], right: &[u8]) -> usize {
     }
     let rest = left[shared..].iter().zip(&right[shared..]);
     shared + rest.take_while(|(own, other)| own == other).count()
-}
-
-#[inline]
-pub(super) fn put_varint(bytes: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number as u8);
 }

@@ -11,7 +11,8 @@
 
 use std::ops::Range;
 
-use super::block_builder::put_varint;
+use byte_fields::put_varint;
+
 use crate::Slice;
 use crate::files::Fields;
 

@@ -1,5 +1,6 @@
 //! Random BSON for property tests. Values are built from few distinct parts, so that they are often
 //! equal or share long prefixes.
+#![forbid(unsafe_code)]
 
 use bson::oid::ObjectId;
 use bson::raw::{
@@ -10,17 +11,17 @@ use bson::{Binary, DateTime, Decimal128, Regex, Timestamp};
 use proptest::prelude::*;
 
 /// Encodes a document as raw BSON.
-pub(crate) fn raw(document: bson::Document) -> RawDocumentBuf {
+pub fn raw(document: bson::Document) -> RawDocumentBuf {
     RawDocumentBuf::try_from(&document).expect("test documents have valid names")
 }
 
 /// Encodes a value as raw BSON.
-pub(crate) fn raw_value(value: bson::Bson) -> RawBson {
+pub fn raw_value(value: bson::Bson) -> RawBson {
     RawBson::try_from(value).expect("test values have valid names")
 }
 
 /// Builds a decimal128 from its sign, coefficient and exponent.
-pub(crate) fn decimal(negative: bool, coefficient: u128, exponent: i32) -> Decimal128 {
+pub fn decimal(negative: bool, coefficient: u128, exponent: i32) -> Decimal128 {
     assert!(coefficient < 1 << 113);
     let biased = u128::try_from(exponent + 6176).expect("exponent in range");
     Decimal128::from_bytes(
@@ -28,12 +29,12 @@ pub(crate) fn decimal(negative: bool, coefficient: u128, exponent: i32) -> Decim
     )
 }
 
-pub(crate) fn decimal_text(text: &str) -> RawBson {
+pub fn decimal_text(text: &str) -> RawBson {
     RawBson::Decimal128(text.parse().expect("a decimal"))
 }
 
 /// Builds a DBPointer from bytes, because the `bson` library has no constructor for it.
-pub(crate) fn db_pointer(namespace: &str, id: [u8; 12]) -> RawBson {
+pub fn db_pointer(namespace: &str, id: [u8; 12]) -> RawBson {
     let mut element = vec![0x0c, 0];
     element.extend_from_slice(&(namespace.len() as i32 + 1).to_le_bytes());
     element.extend_from_slice(namespace.as_bytes());
@@ -50,7 +51,7 @@ pub(crate) fn db_pointer(namespace: &str, id: [u8; 12]) -> RawBson {
         .into()
 }
 
-pub(crate) fn any_decimal() -> impl Strategy<Value = Decimal128> {
+pub fn any_decimal() -> impl Strategy<Value = Decimal128> {
     prop_oneof![
         (any::<bool>(), 0u128..30, -3i32..4).prop_map(|(n, c, e)| decimal(n, c, e)),
         (any::<bool>(), any::<u64>(), -25i32..4).prop_map(|(n, c, e)| decimal(n, c.into(), e)),
@@ -78,7 +79,7 @@ fn near(double: f64, step: i128) -> Decimal128 {
     )
 }
 
-pub(crate) fn any_double() -> impl Strategy<Value = f64> {
+pub fn any_double() -> impl Strategy<Value = f64> {
     prop_oneof![
         (-6i32..6).prop_map(|halves| f64::from(halves) / 2.0),
         any::<f64>(),
@@ -101,7 +102,7 @@ pub(crate) fn any_double() -> impl Strategy<Value = f64> {
     ]
 }
 
-pub(crate) fn any_integer() -> impl Strategy<Value = i64> {
+pub fn any_integer() -> impl Strategy<Value = i64> {
     const EXACT: i64 = 1 << 53;
     prop_oneof![
         -4i64..5,
@@ -114,7 +115,7 @@ pub(crate) fn any_integer() -> impl Strategy<Value = i64> {
     ]
 }
 
-pub(crate) fn any_number() -> impl Strategy<Value = RawBson> {
+pub fn any_number() -> impl Strategy<Value = RawBson> {
     prop_oneof![
         any_integer().prop_map(|integer| RawBson::Int32(integer as i32)),
         any_integer().prop_map(RawBson::Int64),
@@ -167,7 +168,7 @@ fn any_binary() -> impl Strategy<Value = RawBson> {
         })
 }
 
-pub(crate) fn any_scalar() -> impl Strategy<Value = RawBson> {
+pub fn any_scalar() -> impl Strategy<Value = RawBson> {
     let edges = proptest::sample::select(vec![i64::MIN, -1, 0, 1, i64::MAX]);
     let counts = proptest::sample::select(vec![0u32, 1, 0x8000_0000, u32::MAX]);
     prop_oneof![
@@ -195,7 +196,7 @@ fn document_of(fields: Vec<(CString, RawBson)>) -> RawDocumentBuf {
 }
 
 /// A value of any type.
-pub(crate) fn any_value() -> impl Strategy<Value = RawBson> {
+pub fn any_value() -> impl Strategy<Value = RawBson> {
     any_scalar().prop_recursive(3, 16, 4, |inner| {
         let fields = proptest::collection::vec((any_name(), inner.clone()), 0..4).boxed();
         prop_oneof![
@@ -215,6 +216,6 @@ pub(crate) fn any_value() -> impl Strategy<Value = RawBson> {
 }
 
 /// A document with values of any type.
-pub(crate) fn any_document() -> impl Strategy<Value = RawDocumentBuf> {
+pub fn any_document() -> impl Strategy<Value = RawDocumentBuf> {
     proptest::collection::vec((any_name(), any_value()), 0..5).prop_map(document_of)
 }

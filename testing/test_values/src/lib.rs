@@ -29,6 +29,7 @@ pub fn decimal(negative: bool, coefficient: u128, exponent: i32) -> Decimal128 {
     )
 }
 
+/// Parses a decimal128.
 pub fn decimal_text(text: &str) -> RawBson {
     RawBson::Decimal128(text.parse().expect("a decimal"))
 }
@@ -51,6 +52,7 @@ pub fn db_pointer(namespace: &str, id: [u8; 12]) -> RawBson {
         .into()
 }
 
+/// A decimal128, often at the edge of a range.
 pub fn any_decimal() -> impl Strategy<Value = Decimal128> {
     prop_oneof![
         (any::<bool>(), 0u128..30, -3i32..4).prop_map(|(n, c, e)| decimal(n, c, e)),
@@ -79,6 +81,7 @@ fn near(double: f64, step: i128) -> Decimal128 {
     )
 }
 
+/// A double, often at the edge of a range.
 pub fn any_double() -> impl Strategy<Value = f64> {
     prop_oneof![
         (-6i32..6).prop_map(|halves| f64::from(halves) / 2.0),
@@ -102,6 +105,7 @@ pub fn any_double() -> impl Strategy<Value = f64> {
     ]
 }
 
+/// An integer, often at the edge of a range.
 pub fn any_integer() -> impl Strategy<Value = i64> {
     const EXACT: i64 = 1 << 53;
     prop_oneof![
@@ -115,6 +119,7 @@ pub fn any_integer() -> impl Strategy<Value = i64> {
     ]
 }
 
+/// A number of any type.
 pub fn any_number() -> impl Strategy<Value = RawBson> {
     prop_oneof![
         any_integer().prop_map(|integer| RawBson::Int32(integer as i32)),
@@ -168,6 +173,7 @@ fn any_binary() -> impl Strategy<Value = RawBson> {
         })
 }
 
+/// A value that is neither a document nor an array.
 pub fn any_scalar() -> impl Strategy<Value = RawBson> {
     let edges = proptest::sample::select(vec![i64::MIN, -1, 0, 1, i64::MAX]);
     let counts = proptest::sample::select(vec![0u32, 1, 0x8000_0000, u32::MAX]);

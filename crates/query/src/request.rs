@@ -85,7 +85,8 @@ pub struct FindRequest {
     /// Adds `$recordId`, the id under which the document is stored. In a clustered collection that
     /// is its `_id`.
     pub show_record_id: bool,
-    /// Whether the client specified a batch size. This only affects the stage name in `explain`.
+    /// Whether the client specified a batch size. The cursor may then stay open before its first row,
+    /// so even a find by `_id` is planned; `explain` names another stage.
     pub is_in_batches: bool,
     /// Whether this find selects the documents for a write.
     pub is_of_write: bool,

@@ -67,9 +67,7 @@ pub fn run(
         ));
     }
     let mut plan = Plan::new(&source.entries, dump)?;
-    plan.targets
-        .iter()
-        .try_for_each(|it| dump.check_drop(&it.database))?;
+
     if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
         let error = TransferError::file(from, "no collection in the dump matches the selection");
         if !dump.mongo_tool {

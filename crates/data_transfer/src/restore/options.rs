@@ -169,14 +169,12 @@ impl RestoreOptions {
     /// Fails if `--drop` would apply to a dump of another database than the connection string's. That one
     /// may be meant as the target, as a selection or only for the login, and a wrong guess loses data.
     pub(crate) fn check_drop(&self, dumped: &str) -> Result<(), crate::TransferError> {
-        let patterns = [&self.ns_include, &self.ns_exclude, &self.ns_from];
-        let is_chosen =
-            self.db.is_some() || self.oplog_replay || patterns.iter().any(|it| !it.is_empty());
+        let is_chosen = self.db.is_some() || !self.ns_include.is_empty();
         match &self.default_db {
             Some(named) if self.drop && !is_chosen && named != dumped => {
                 Err(crate::TransferError::Failed(format!(
                     "--drop is ambiguous: the connection string names the database {named}, but the dump has {dumped}; \
-                 add --db {named} to change only that, or --nsInclude '*' to restore everything under its own name"
+                 add --db {named} to change only that, or remove it from the string to restore everything under its own name"
                 )))
             }
             _ => Ok(()),

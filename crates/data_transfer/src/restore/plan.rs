@@ -125,7 +125,11 @@ impl Plan {
                 plan.left_out.push(format!("{name}: {reason}"));
                 continue;
             }
-            let renamed = renaming.of(&name).unwrap_or_else(|| name.clone());
+            let renamed = renaming.of(&name);
+            if renamed.is_none() {
+                args.check_drop(&entry.database)?;
+            }
+            let renamed = renamed.unwrap_or_else(|| name.clone());
             let Some((database, collection)) = renamed.split_once('.') else {
                 return Err(TransferError::Failed(format!(
                     "cannot rename {name} to {renamed}: expected DATABASE.COLLECTION"

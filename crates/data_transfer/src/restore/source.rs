@@ -450,7 +450,10 @@ fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
         let own = absolute
             .file_name()
             .map(|name| name.to_string_lossy().into_owned());
-        args.check_drop(own.as_deref().unwrap_or_default())?;
+        // The plan sees only the new name.
+        if args.database_for_directory().is_some() {
+            args.check_drop(own.as_deref().unwrap_or_default())?;
+        }
         let database = args.database_for_directory().or(own).unwrap_or_default();
         add_database(&mut source, path, &database, args.gzip)?;
         return Ok(source);

@@ -39,6 +39,19 @@ def healthy_cluster_and_few_privileges(cluster: Cluster) -> None:
     cluster.sh('cstore doctor --quiet --uri "$ADMIN"', "NOT CHECKED", code=3)
 
 
+@covers()
+def index_advice(cluster: Cluster) -> None:
+    visits = cluster.client().site.visits
+    visits.insert_many({"page": number % 1000} for number in range(5000))
+    for page in range(20):
+        assert len(list(visits.find({"page": page}))) == 5
+    cluster.is_healthy()
+    [advice] = cluster.doctor()["advice"]
+    cluster.js(advice["remedy"])
+    assert [it["key"] for it in visits.list_indexes()] == [{"_id": 1}, {"page": 1}]
+    assert cluster.doctor()["advice"] == []
+
+
 @covers("no_backup", "backup_partial", "backup_failing", "not_restorable", "backup_overdue", "archive_failing")
 def backups(cluster: Cluster) -> None:
     cluster.reconfigure(backup_interval="3s")

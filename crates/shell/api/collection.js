@@ -435,7 +435,10 @@ export class Collection {
   stats(options) {
     const { scale, indexDetails, indexDetailsKey, indexDetailsName } = typeof options === 'number' ? { scale: options } : (options ?? {});
     if (__host.legacy) return this.runCommand('collStats', { scale: scale ?? 1 });
-    const stats = scaledStats(this.runCommand('collStats'), Number(scale || 1));
+    const reply = this.runCommand('collStats');
+    const stats = scaledStats(reply, Number(scale || 1));
+    // Scripts can read the fields that mongosh does not list.
+    for (const [name, value] of Object.entries(reply)) if (!(name in stats)) Object.defineProperty(stats, name, { value, writable: true });
     const hasKey = (/** @type {Doc} */ index) => JSON.stringify(index.key) === JSON.stringify(indexDetailsKey);
     const name = indexDetailsName ?? (indexDetailsKey && this.getIndexes().find(hasKey)?.name);
     if (!indexDetails) delete stats.indexDetails;

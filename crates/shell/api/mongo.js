@@ -22,9 +22,15 @@ import { Long, SHOWN, UUID } from './types.js';
 const READ_PREFERENCES = ['primary', 'primaryPreferred', 'secondary', 'secondaryPreferred', 'nearest'];
 /** With these in its connection string, mongosh reads or stores other values. */
 const VALUE_OPTIONS = { ignoreUndefined: 'true', promoteValues: 'false', promoteBuffers: 'true', bsonRegExp: 'true', raw: 'true' };
-const DATA_COMMANDS = ['aggregate', 'count', 'delete', 'distinct', 'find', 'findAndModify', 'insert', 'update'];
+const READING_COMMANDS = ['aggregate', 'distinct', 'find', 'findAndModify'];
 const TRANSACTION_RETRY_MILLISECONDS = 120_000;
 const MAX_TIME_EXPIRED = 50;
+
+/** @type {(value: any) => boolean} */
+function hasUndefined(value) {
+  if (Object(value) !== value || value._bsontype || ArrayBuffer.isView(value)) return value === undefined;
+  return (value instanceof Map ? [...value.values()] : Object.values(value)).some(hasUndefined);
+}
 
 /**
  * Gives a failed login the code that scripts test for.
@@ -44,8 +50,8 @@ export class Mongo {
   #readPreference;
   /** @type {Doc | undefined} The fields that declare a version of the Stable API. */
   #api;
-  /** One of `VALUE_OPTIONS`. Only commands on data fail, so that a health check can use an application's connection string. */
-  #valueOption;
+  /** Those of `VALUE_OPTIONS` that are set. Only the commands that they would affect fail. */
+  #valueOptions;
   /** The session of retryable writes outside explicit sessions. */
   #session = new Session(this);
   /** @type {boolean | undefined} */
@@ -65,7 +71,7 @@ export class Mongo {
     if (declared.apiVersion) this.#api = pick(declared, ['apiVersion', 'apiStrict', 'apiDeprecationErrors']);
     const link = (this.#link = authenticating(() => __host.connect(address)));
     if (link.option('readPreferenceTags')) throw unsupported('readPreferenceTags');
-    if (!__host.legacy) this.#valueOption = Object.entries(VALUE_OPTIONS).find(([name, value]) => link.option(name) === value)?.[0];
+    this.#valueOptions = Object.entries(VALUE_OPTIONS).filter(([name, value]) => !__host.legacy && link.option(name) === value);
     this.#readPreference = link.option('readPreference') ?? 'primary';
     const [w, journal, wtimeout, level] = ['w', 'journal', 'wtimeoutMS', 'readConcernLevel'].map(name => link.option(name));
     const concern = pick(
@@ -108,8 +114,11 @@ export class Mongo {
   /** @type {(database: string, command: Doc, route: Route) => Doc} */
   _send(database, command, { preference, member, isRead, retryable, options, batch, session }) {
     const fields = new Map(command instanceof Map ? command : Object.entries(command));
-    if (this.#valueOption && DATA_COMMANDS.some(name => fields.has(name)))
-      throw unsupported(`the connection string option ${this.#valueOption}`);
+    for (const [option] of this.#valueOptions) {
+      const sent = [fields, batch?.start === 0 && batch.items];
+      const isAffected = option === 'ignoreUndefined' ? hasUndefined(sent) : READING_COMMANDS.some(name => fields.has(name));
+      if (isAffected) throw unsupported(`the connection string option ${option}`);
+    }
     const inTransaction = session?._inTransaction() ?? false;
     const isNumbered = !inTransaction && Boolean(retryable) && this.#retriesWrites();
     const readPreference = inTransaction ? 'primary' : (member ?? preference ?? 'primary');

@@ -44,8 +44,9 @@ const printError = (...values) => __host.write(`${values.map(value => textOf(val
 /** @type {(data: any, columns?: string[]) => void} */
 function printTable(data, columns) {
   if (data === null || typeof data !== 'object' || data[SHOWN] || data instanceof Map || data instanceof Set) return print(data);
+  const hasFields = (/** @type {any} */ row) => Object(row) === row && !row._bsontype && !(row instanceof Date);
   /** @type {[string, Doc][]} */
-  const entries = Object.entries(data).map(([index, row]) => [index, Object(row) === row ? row : { Values: row }]);
+  const entries = Object.entries(data).map(([index, row]) => [index, hasFields(row) ? row : { Values: row }]);
   const names = columns ?? [...new Set(entries.flatMap(([, row]) => Object.keys(row)))];
   /** @type {(row: Doc) => string[]} */
   const cells = row => names.map(name => (Object.hasOwn(row, name) ? inspect(row[name]).replace(/\n */g, ' ') : ''));

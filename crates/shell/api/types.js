@@ -53,7 +53,7 @@ export class ObjectId {
   }
   /** @param {any} other */
   equals(other) {
-    return this.#hex === (other instanceof ObjectId ? other.#hex : typeof other === 'string' && other.toLowerCase());
+    return this.#hex === (other instanceof ObjectId ? other.#hex : (typeof other === 'string' ? other : other?.toHexString?.())?.toLowerCase());
   }
   getTimestamp() {
     return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000);

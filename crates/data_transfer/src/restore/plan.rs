@@ -105,6 +105,9 @@ impl Plan {
                 continue;
             }
             if let Some(target) = access_target(entry, place, args) {
+                if target.is_some() {
+                    args.check_drop(&entry.database)?;
+                }
                 plan.targets.extend(target);
                 continue;
             }

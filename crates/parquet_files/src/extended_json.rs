@@ -100,7 +100,27 @@ pub(crate) fn parse(text: &str) -> serde_json::Result<Bson> {
     if text.len() > VALUES_MAX && count_values(text) > VALUES_MAX {
         return Err(Error::custom("the value exceeds the limit of 16 MiB"));
     }
-    serde_json::from_str(text).map(|Parsed(value)| value)
+    let parsed = serde_json::from_str(text).or_else(|error| {
+        // Documents nest more deeply than the library allows.
+        if depth(text) > document::validate::REQUEST_NESTING_MAX {
+            return Err(error);
+        }
+        let mut parser = serde_json::Deserializer::from_str(text);
+        parser.disable_recursion_limit();
+        Parsed::deserialize(&mut parser).and_then(|it| parser.end().map(|()| it))
+    });
+    parsed.map(|Parsed(value)| value)
+}
+
+/// The greatest number of open brackets outside strings.
+fn depth(text: &str) -> usize {
+    let (mut is_syntax, mut open) = (outside_strings(), 0_usize);
+    let levels = text.chars().filter(|&c| is_syntax(c)).map(|c| {
+        open += usize::from(matches!(c, '[' | '{'));
+        open = open.saturating_sub(matches!(c, ']' | '}').into());
+        open
+    });
+    levels.max().unwrap_or(0)
 }
 
 /// Whether `text` has an integer beyond 64 bits, which [`parse`] silently rounds to a double.

@@ -103,7 +103,7 @@ impl Metadata {
     /// Parses the file, including older formats. `collection` is the name derived from the file
     /// name.
     pub fn parse(text: &str, collection: &str) -> Result<Metadata, String> {
-        let mut reader = serde_json::Deserializer::from_str(text);
+        let mut reader = Json::parser(serde_json::Deserializer::from_str(text));
         let document = match Json::deserialize(&mut reader).and_then(|read| {
             reader.end()?;
             Ok(read)

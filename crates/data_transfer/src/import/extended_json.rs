@@ -9,7 +9,8 @@ use bson::oid::ObjectId;
 use bson::raw::CString;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, Regex, Timestamp, Uuid};
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use document::validate::REQUEST_NESTING_MAX;
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::date_layout::iso_8601;
 
@@ -18,11 +19,45 @@ pub(crate) struct Json(pub Bson);
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json, D::Error> {
-        deserializer.deserialize_any(AnyValue).map(Json)
+        AnyValue { depth: 0 }.deserialize(deserializer).map(Json)
     }
 }
 
-struct AnyValue;
+impl Json {
+    /// A parser for [`Json`], whose limit of the nesting replaces the library's lower one.
+    pub(crate) fn parser<'de, R: serde_json::de::Read<'de>>(
+        mut parser: serde_json::Deserializer<R>,
+    ) -> serde_json::Deserializer<R> {
+        parser.disable_recursion_limit();
+        parser
+    }
+}
+
+/// The levels that a type wrapper adds at most.
+const WRAPPER_LEVELS: usize = 4;
+
+struct AnyValue {
+    depth: usize,
+}
+
+impl AnyValue {
+    fn inner(&self) -> AnyValue {
+        AnyValue {
+            depth: self.depth + 1,
+        }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for AnyValue {
+    type Value = Bson;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Bson, D::Error> {
+        if self.depth > REQUEST_NESTING_MAX + WRAPPER_LEVELS {
+            return Err(D::Error::custom("the document is nested too deeply"));
+        }
+        deserializer.deserialize_any(self)
+    }
+}
 
 impl<'de> Visitor<'de> for AnyValue {
     type Value = Bson;
@@ -65,7 +100,7 @@ impl<'de> Visitor<'de> for AnyValue {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Bson, A::Error> {
         let mut array = Vec::new();
-        while let Some(Json(element)) = elements.next_element()? {
+        while let Some(element) = elements.next_element_seed(self.inner())? {
             array.push(element);
         }
         Ok(Bson::Array(array))
@@ -78,7 +113,7 @@ impl<'de> Visitor<'de> for AnyValue {
                 let reason = format!("field name {name:?} contains a NUL byte");
                 return Err(A::Error::custom(reason));
             }
-            let Json(value) = fields.next_value()?;
+            let value = fields.next_value_seed(self.inner())?;
             if document.contains_key(&name) {
                 let reason = format!("duplicate field {name:?} in one object");
                 return Err(A::Error::custom(reason));

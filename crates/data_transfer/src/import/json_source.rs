@@ -36,7 +36,9 @@ pub(super) fn read(input: &mut impl BufRead, take: Take<'_>) -> Result<Vec<Strin
     match is_array {
         true => read_array(input, &mut take)?,
         false => {
-            for value in serde_json::Deserializer::from_reader(input).into_iter::<Json>() {
+            for value in
+                Json::parser(serde_json::Deserializer::from_reader(input)).into_iter::<Json>()
+            {
                 take(value.map_err(|error| malformed(&error))?)?;
             }
         }
@@ -48,7 +50,7 @@ type TakeJson<'a> = &'a mut dyn FnMut(Json) -> Result<(), SourceError>;
 
 fn read_array(input: impl Read, take: TakeJson<'_>) -> Result<(), SourceError> {
     let mut failure = None;
-    let mut deserializer = serde_json::Deserializer::from_reader(input);
+    let mut deserializer = Json::parser(serde_json::Deserializer::from_reader(input));
     let read = deserializer.deserialize_seq(Elements {
         take,
         failure: &mut failure,

@@ -110,15 +110,7 @@ impl Scan<'_> {
     }
 
     fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(value);
-            }
-        }
-        None
+        byte_fields::read_varint(|| self.byte())
     }
 
     fn byte(&mut self) -> Option<u8> {

@@ -284,3 +284,12 @@ fn malformed_or_stale_metadata_never_fails_an_import() {
         }
     }
 }
+
+#[test]
+fn json_nests_as_deeply_as_a_stored_document() {
+    let parse =
+        |levels| crate::extended_json::parse(&("[".repeat(levels) + "1" + &"]".repeat(levels)));
+    let expected = (0..179).fold(Bson::Int32(1), |inner, _| vec![inner].into());
+    assert_eq!(parse(179).ok(), Some(expected));
+    assert!(parse(100_000).is_err());
+}

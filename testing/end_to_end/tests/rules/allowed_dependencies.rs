@@ -92,7 +92,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("object_storage", &["platform"]),
-    ("parquet_files", &["document", "platform"]),
+    ("parquet_files", &["byte_fields", "document", "platform"]),
     (
         "continuous_backup",
         &[

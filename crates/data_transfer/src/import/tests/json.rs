@@ -188,3 +188,19 @@ fn integers_beyond_64_bits_cause_one_warning() {
         "{warnings:?}"
     );
 }
+
+#[test]
+fn json_nests_as_deeply_as_a_stored_document() {
+    let nested =
+        |levels| r#"{"a":"#.repeat(levels) + r#"{"$numberLong":"1"}"# + &"}".repeat(levels);
+    let expected = [(1..180).fold(doc! { "a": 1_i64 }, |inner, _| doc! { "a": inner })];
+    for text in [nested(180), format!("[{}]", nested(180))] {
+        assert_eq!(documents("x.json", text.as_bytes(), &[]), expected);
+    }
+    refused(
+        "x.json",
+        nested(100_000).as_bytes(),
+        &[],
+        &["nested too deeply"],
+    );
+}

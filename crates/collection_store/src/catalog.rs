@@ -152,6 +152,17 @@ impl<T> Collection<T> {
     /// Renames the collection atomically, within its database or into another one. Fails if the new
     /// name is taken. This handle keeps the old name. Not valid in a transaction.
     pub fn rename(&self, database: &str, name: &str) -> Result<()> {
+        // Apply renames a time series too, which only `$out` may do.
+        let snapshot = self.run(async |context| {
+            read_point::leader_snapshot(context.database)
+                .await
+                .translate()
+        })?;
+        if snapshot.catalog().time_series(&self.namespace).is_some() {
+            return Err(Error::Rejected(
+                "a time series cannot be renamed".to_owned(),
+            ));
+        }
         self.change_outside_transaction(&Command::RenameCollection {
             from: self.namespace.clone(),
             to: Namespace::new(database, name),
@@ -191,7 +202,7 @@ impl<T> Collection<T> {
 
     fn change_outside_transaction(&self, command: &Command) -> Result<()> {
         if self.transaction.is_some() {
-            let message = "collections and indexes cannot be dropped in a transaction";
+            let message = "collections and indexes cannot be dropped or renamed in a transaction";
             return Err(Error::Rejected(message.to_owned()));
         }
         self.run(async |context| {

@@ -70,7 +70,7 @@ pub(super) fn best_plan(
     if rivals.is_empty() && others.is_empty() {
         if wanted.interrupt.requires_indexes()
             && unions.wide.is_empty()
-            && !has_indexed_condition(collection, conjunction)
+            && !has_indexed_condition(collection, conjunction, wanted.filter_document)
         {
             super::check_scan_is_allowed(collection, wanted)?;
         }
@@ -118,19 +118,37 @@ pub(super) fn best_plan(
 
 /// Whether an index begins with a path that has a condition, even one for which the index is never
 /// worth reading, such as `$exists`.
-fn has_indexed_condition(collection: &CollectionEntry, conjunction: &Conjunction<'_>) -> bool {
-    let is_tested = |path: &str| {
-        conjunction.bounds.iter().any(|it| it.path == path)
-            || conjunction.present.iter().any(|it| it.path == path)
+fn has_indexed_condition(
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+    filter: &bson::RawDocument,
+) -> bool {
+    let is_indexed = |path: &str| {
+        collection.ready_indexes().any(|index| {
+            !index.hidden
+                && index.kind.is_ordered()
+                && is_sound(index, conjunction)
+                && index.fields.first().is_some_and(|it| it.0.as_str() == path)
+        })
     };
-    collection.ready_indexes().any(|index| {
-        !index.hidden
-            && index.kind.is_ordered()
-            && is_sound(index, conjunction)
-            && index
-                .fields
-                .first()
-                .is_some_and(|it| is_tested(it.0.as_str()))
+    conjunction.bounds.iter().any(|it| is_indexed(&it.path)) || tests_any(filter, &is_indexed)
+}
+
+/// Whether every branch of the filter has a condition on one of these paths, or matches nothing.
+fn tests_any(filter: &bson::RawDocument, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+    document::raw::elements(filter).any(|condition| {
+        let clauses = condition
+            .value()
+            .as_array()
+            .into_iter()
+            .flat_map(document::raw::members);
+        let mut tested =
+            clauses.map(|it| it.as_document().is_some_and(|it| tests_any(it, is_wanted)));
+        match condition.name {
+            "$and" | "$nor" => tested.any(|it| it),
+            "$or" => tested.all(|it| it),
+            name => name == "$alwaysFalse" || is_wanted(name),
+        }
     })
 }
 

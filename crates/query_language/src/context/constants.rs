@@ -89,6 +89,11 @@ impl RandomSequence {
         splitmix::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Draws a number, and returns the seed and the number's position instead.
+    pub fn next_position(&self) -> (u64, u64) {
+        (self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
+    }
+
     /// How many numbers have been drawn.
     pub fn drawn(&self) -> u64 {
         self.drawn.load(Ordering::Relaxed)

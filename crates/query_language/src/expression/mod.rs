@@ -36,7 +36,9 @@ use document::DocumentError;
 
 use crate::context::Context;
 pub(crate) use budget::{bytes_of, check_depth};
-pub(crate) use operators::{TimeUnit, is_operator, later_in_utc, operator_names, payload, positive_n};
+pub(crate) use operators::{
+    TimeUnit, is_operator, later_in_utc, operator_names, payload, positive_n,
+};
 pub(crate) use scope::Scope;
 pub use tree::Expression;
 pub(crate) use tree::follow;

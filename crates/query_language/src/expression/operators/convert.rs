@@ -249,10 +249,7 @@ fn convert<'a>(
         let order = option(byte_order, environment, ByteOrder::parse)?;
         // Where MongoDB 8.0 answers with `onError`, so does this, unless the request can only be
         // meant for a later version.
-        let is_recent = on_error.is_absent()
-            || !base.is_absent()
-            || !byte_order.is_absent()
-            || target.kind.is_some_and(raw::is_container);
+        let is_recent = on_error.is_absent() || !base.is_absent() || !byte_order.is_absent();
         target.recent = is_recent.then_some(order.unwrap_or(ByteOrder::Little));
     }
     let result = match radix.zip(target.kind) {

@@ -234,7 +234,13 @@ fn unwrapped(key: &str, content: RawBsonRef<'_>) -> Option<RawBson> {
         ("$code", Of::String(text)) => RawBson::JavaScriptCode(text.to_owned()),
         ("$uuid", Of::String(text)) => Format::Uuid.decode(text, BinarySubtype::Uuid).ok()?.into(),
         ("$date", Of::String(text)) if text >= "1970" => {
-            DateTime::from_millis(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).into()
+            // The library's timestamps end a day before the year 9999 does.
+            let time = text
+                .parse()
+                .map(|it| DateTime::from_millis(jiff::Timestamp::as_millisecond(it)));
+            time.or_else(|_| DateTime::parse_rfc3339_str(text))
+                .ok()?
+                .into()
         }
         ("$date", Of::Document(fields)) => {
             let [millis] = exactly(fields, ["$numberLong"])?;

@@ -37,14 +37,19 @@ pub(super) fn precompiled(
     else {
         return Ok(None);
     };
+    let pattern = match compile(
+        name,
+        regex.pattern.as_str(),
+        regex.options.as_str(),
+        Edition::CURRENT,
+    ) {
+        // `$split` of null is null, whatever the pattern.
+        Err(error) if name == "$split" && error.kind.code() == 51111 => return Ok(None),
+        pattern => pattern?,
+    };
     let operator = Precompiled {
         name,
-        pattern: compile(
-            name,
-            regex.pattern.as_str(),
-            regex.options.as_str(),
-            Edition::CURRENT,
-        )?,
+        pattern,
         operands: std::mem::take(operands),
         comparer: Comparer::default(),
     };

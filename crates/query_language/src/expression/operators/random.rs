@@ -119,14 +119,18 @@ impl Compute for Random {
 
 impl Compute for Identifier {
     fn compute(&self, environment: Environment<'_>) -> Computation {
+        // As in MongoDB, the ObjectIds of one query ascend.
+        let (bits, position) = match &self.random {
+            Random::Sequence(draws) if !self.is_uuid => draws.next_position(),
+            random => (random.bits(environment)?, 0),
+        };
         // A sequence has only 64 bits of state, so the time keeps operations apart.
-        let inputs = [
-            self.random.bits(environment)?.to_le_bytes(),
-            self.now_ms.to_le_bytes(),
-        ];
+        let inputs = [bits.to_le_bytes(), self.now_ms.to_le_bytes()];
         let digest = Sha256::digest(inputs.as_flattened());
         if !self.is_uuid {
-            let mut bytes: [u8; 12] = std::array::from_fn(|at| digest[at]);
+            let first = u64::from_be_bytes(std::array::from_fn(|at| digest[4 + at]));
+            let mut bytes = [0; 12];
+            bytes[4..].copy_from_slice(&first.wrapping_add(position).to_be_bytes());
             bytes[..4].copy_from_slice(&((self.now_ms / 1000) as u32).to_be_bytes());
             return Ok(Some(ObjectId::from_bytes(bytes).into()));
         }

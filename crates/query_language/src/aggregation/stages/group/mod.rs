@@ -176,7 +176,12 @@ impl RunStage for Group {
         for field in self.inner.fields.iter().map(|it| &it.specification) {
             // `sortBy` reads the document. And a batch feeds one accumulator after another, which
             // would change the order of errors.
-            if field.sort().is_some() || field.name() == "$mergeObjects" {
+            if field.sort().is_some()
+                || matches!(
+                    field.name(),
+                    "$mergeObjects" | "$concatArrays" | "$setUnion"
+                )
+            {
                 return None;
             }
             expressions.push(field.argument());

@@ -438,6 +438,7 @@ export class Collection {
     const reply = this.runCommand('collStats');
     const stats = scaledStats(reply, Number(scale || 1));
     // Scripts can read the fields that mongosh does not list.
+    if ('freeStorageSize' in reply) reply.freeStorageSize = Number(reply.freeStorageSize) / stats.scaleFactor;
     for (const [name, value] of Object.entries(reply)) if (!(name in stats)) Object.defineProperty(stats, name, { value, writable: true });
     const hasKey = (/** @type {Doc} */ index) => JSON.stringify(index.key) === JSON.stringify(indexDetailsKey);
     const name = indexDetailsName ?? (indexDetailsKey && this.getIndexes().find(hasKey)?.name);

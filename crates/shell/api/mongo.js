@@ -111,14 +111,18 @@ export class Mongo {
     return this.#isReplicated ?? false;
   }
 
+  /** @param {Map<string, any>} fields Of a command. */
+  _checkValueOptions(fields) {
+    for (const [option] of this.#valueOptions) {
+      const isAffected = option === 'ignoreUndefined' ? hasUndefined(fields) : READING_COMMANDS.some(name => fields.has(name));
+      if (isAffected) throw unsupported(`the connection string option ${option}`);
+    }
+  }
+
   /** @type {(database: string, command: Doc, route: Route) => Doc} */
   _send(database, command, { preference, member, isRead, retryable, options, batch, session }) {
     const fields = new Map(command instanceof Map ? command : Object.entries(command));
-    for (const [option] of this.#valueOptions) {
-      const sent = [fields, batch?.start === 0 && batch.items];
-      const isAffected = option === 'ignoreUndefined' ? hasUndefined(sent) : READING_COMMANDS.some(name => fields.has(name));
-      if (isAffected) throw unsupported(`the connection string option ${option}`);
-    }
+    this._checkValueOptions(fields);
     const inTransaction = session?._inTransaction() ?? false;
     const isNumbered = !inTransaction && Boolean(retryable) && this.#retriesWrites();
     const readPreference = inTransaction ? 'primary' : (member ?? preference ?? 'primary');

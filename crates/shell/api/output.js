@@ -44,7 +44,7 @@ const printError = (...values) => __host.write(`${values.map(value => textOf(val
 /** @type {(data: any, columns?: string[]) => void} */
 function printTable(data, columns) {
   if (data === null || typeof data !== 'object' || data[SHOWN] || data instanceof Map || data instanceof Set) return print(data);
-  const hasFields = (/** @type {any} */ row) => Object(row) === row && !row._bsontype && !(row instanceof Date);
+  const hasFields = (/** @type {any} */ row) => Object(row) === row && !row._bsontype && !(row instanceof Date || row instanceof RegExp);
   /** @type {[string, Doc][]} */
   const entries = Object.entries(data).map(([index, row]) => [index, hasFields(row) ? row : { Values: row }]);
   const names = columns ?? [...new Set(entries.flatMap(([, row]) => Object.keys(row)))];

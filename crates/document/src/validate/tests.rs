@@ -136,11 +136,8 @@ fn array_regex_and_undefined_ids_are_rejected() {
 
 #[test]
 fn nesting_is_bounded_without_recursion() {
-    let deepest = (0..)
-        .map(nested)
-        .take_while(|d| depth(d) <= NESTING_MAX)
-        .last()
-        .unwrap();
+    let mixed = nested(NESTING_MAX / 2);
+    let deepest = (depth(&mixed)..NESTING_MAX).fold(mixed, |inner, _| bson::rawdoc! { "a": inner });
     assert_eq!(depth(&deepest), NESTING_MAX);
     assert_eq!(document(&deepest), Ok(()));
     let wrapped = {

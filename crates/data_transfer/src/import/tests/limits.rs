@@ -54,11 +54,11 @@ fn an_endless_record_is_rejected() {
 #[test]
 fn a_column_name_nests_no_deeper_than_a_document() {
     let text = |depth| format!("{}\n1\n", vec!["a"; depth].join("."));
-    assert_eq!(documents("x.csv", text(100).as_bytes(), &[]).len(), 1);
+    assert_eq!(documents("x.csv", text(179).as_bytes(), &[]).len(), 1);
     refused(
         "x.csv",
         text(100_000).as_bytes(),
         &[],
-        &["the limit is 100"],
+        &["the limit is 179"],
     );
 }

@@ -100,7 +100,7 @@ pub(super) fn sigmoid(operands: &Operands<'_>) -> Computation {
             let power = decimal_math::exp(decimal::multiply(value, Decimal::from_integer(-1)));
             Numeric::Decimal(decimal::add(Decimal::from_integer(1), power))
         }
-        None => Numeric::Double(1.0 + operands.math().exp(-value.as_double())),
+        None => Numeric::Double(1.0 + Math::exp(operands.math(), -value.as_double())),
     };
     operands.result(Numeric::Int32(1).divide(denominator))
 }

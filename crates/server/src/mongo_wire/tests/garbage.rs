@@ -131,7 +131,7 @@ fn deep_insert(levels: usize) -> Vec<u8> {
 async fn deep_nesting_is_refused() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    for levels in [150, 200, 1_000, 10_000] {
+    for levels in [181, 200, 1_000, 10_000] {
         client.send(&deep_insert(levels)).await;
         let reply = client
             .reply()
@@ -142,7 +142,7 @@ async fn deep_nesting_is_refused() {
         assert!(refused, "{levels} levels: {reply}");
         assert!(client.is_served().await);
     }
-    client.send(&deep_insert(90)).await;
+    client.send(&deep_insert(178)).await;
     let reply = client.reply().await.expect("a reply");
     assert_eq!(reply.get_i32("n").ok(), Some(1), "{reply}");
     server.stop().await;

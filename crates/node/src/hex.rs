@@ -5,7 +5,7 @@ pub fn hex(bytes: &[u8]) -> String {
     hex::encode(bytes)
 }
 
-/// Parses the output of [`hex`].
+/// Parses the output of [`hex()`].
 pub fn unhex(text: &str) -> Option<[u8; 16]> {
     hex::FromHex::from_hex(text).ok()
 }

@@ -96,15 +96,14 @@ const promotedLong = text => (BigInt(text) >= -(2n ** 53n) && BigInt(text) <= 2n
 
 /**
  * The conversions that an operation's options ask for in place of the default ones.
- * @type {(options: Doc) => Conversions | undefined}
+ * @type {(options: Doc) => Conversions}
  */
 export function conversionsOf(options) {
   const { promoteValues, promoteLongs, promoteBuffers, useBigInt64, bsonRegExp, serializeFunctions } = options;
-  if (
-    __host.legacy ||
-    (promoteValues ?? promoteLongs ?? promoteBuffers ?? useBigInt64 ?? bsonRegExp ?? serializeFunctions) == null
-  )
-    return undefined;
+  if (__host.legacy) return {};
+  /** @type {Conversions} */
+  const conversions = options.ignoreUndefined ? { omitsUndefined: true } : {};
+  if ((promoteValues ?? promoteLongs ?? promoteBuffers ?? useBigInt64 ?? bsonRegExp ?? serializeFunctions) == null) return conversions;
   const promotes = promoteValues ?? true;
   if (useBigInt64 && !(promotes && promoteLongs)) throw bsonError('useBigInt64 requires promoteLongs and promoteValues');
   /** @type {Revivers} */
@@ -113,8 +112,6 @@ export function conversionsOf(options) {
     ...(promotes && promoteBuffers && { 5: adopted }),
     ...(bsonRegExp && { 11: exactRegex }),
   };
-  /** @type {Conversions} */
-  const conversions = {};
   if (Object.keys(revivers).length > 0)
     conversions.revive = (type, first, second) => (revivers[type] ?? REVIVERS[type])(first, second);
   // A symbol is omitted.

@@ -145,11 +145,10 @@ export class Collection {
   /** @type {(filter?: Doc, options?: Doc) => number} */
   countDocuments(filter, options) {
     // With these, mongosh returns 0 or a plan instead of the count.
-    rejectOptions(mongoshOnly(options), 'explain', 'raw', ...(typeof options?.out === 'string' ? ['out'] : []));
+    rejectOptions(mongoshOnly(options), 'explain', ...(typeof options?.out === 'string' ? ['out'] : []));
     const limits = Object.entries(pick(options, ['skip', 'limit'])).map(([name, value]) => ({ [`$${name}`]: value }));
-    return Number(
-      this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0,
-    );
+    const pipeline = [{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }];
+    return Number(this.aggregate(pipeline, { ...options, raw: false }).next()?.n ?? 0);
   }
   /** @type {(filter?: Doc, options?: Doc) => Doc} */
   _count(filter, options) {
@@ -157,7 +156,7 @@ export class Collection {
   }
   /** @type {(filter?: Doc, options?: Doc) => number} */
   count(filter, options) {
-    return Number(this._db._read(this._count(filter, options), options).n);
+    return Number(this._db._read(this._count(filter, options), this.getMongo()._inherited(options)).n);
   }
   /** @param {Doc} [options] */
   estimatedDocumentCount(options) {
@@ -169,7 +168,7 @@ export class Collection {
   }
   /** @type {(key: string, filter?: Doc, options?: Doc) => any[]} */
   distinct(key, filter, options) {
-    return this._db._read(this._distinct(key, filter, options), options).values;
+    return this._db._read(this._distinct(key, filter, options), this.getMongo()._inherited(options)).values;
   }
   /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
   watch(pipeline, options) {
@@ -288,8 +287,9 @@ export class Collection {
   }
   /** @type {(options: Doc) => Doc | null} */
   findAndModify(options) {
-    const { value } = checked(this._db._write(this._findAndModify(options), options, { retryable: true }));
-    return withoutRaw({ value }, options).value;
+    const inherited = this.getMongo()._inherited(options);
+    const { value } = checked(this._db._write(this._findAndModify(options), inherited, { retryable: true }));
+    return withoutRaw({ value }, inherited).value;
   }
   /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
   _findOneAnd(filter, change, options) {
@@ -335,7 +335,7 @@ export class Collection {
   }
   /** @returns {Doc[]} */
   getIndexes() {
-    return __host.legacy && !this.exists() ? [] : new Cursor(this._db, { listIndexes: this._name }).toArray();
+    return __host.legacy && !this.exists() ? [] : new Cursor(this._db, { listIndexes: this._name }, { raw: false }).toArray();
   }
   getIndexSpecs() {
     return this.getIndexes();

@@ -5,7 +5,7 @@ import { AggregationCursor, FindCursor } from './cursor.js';
 import { Database } from './database.js';
 import { SHOW, memberNames, scope } from './globals.js';
 
-const SAMPLE = { limit: -50, maxTimeMS: 1000 };
+const SAMPLE = { limit: -50, maxTimeMS: 1000, raw: false };
 /** Bounds the work for documents with long arrays or with data in their field names. */
 const SAMPLE_VALUES_MAX = 20_000;
 

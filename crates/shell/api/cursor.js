@@ -39,7 +39,7 @@ export class Cursor {
     /** @type {Doc} */
     this._options = __host.legacy
       ? pick(options, ['readPreference', 'readConcern', 'writeConcern', 'batchSize', 'maxAwaitTimeMS'])
-      : { ...options };
+      : { ...db._mongo._inherited(options) };
     /** @type {string | undefined} Set by `collection.explain()`. */
     this._verbosity = undefined;
   }
@@ -365,7 +365,7 @@ export class ChangeStreamCursor extends Cursor {
       super._fetch();
     } catch (/** @type {any} */ error) {
       const isResumable =
-        error.name === 'MongoNetworkError' || error.code === 43 || error.hasErrorLabel?.('ResumableChangeStreamError');
+        error.name === 'MongoNetworkError' || Number(error.code) === 43 || error.hasErrorLabel?.('ResumableChangeStreamError');
       if (!isResumable || !this.#token) throw error;
       const [{ $changeStream }] = this._command.pipeline;
       for (const name of STREAM_STARTS) delete $changeStream[name];

@@ -106,9 +106,15 @@ export class Database {
     if (options) this._rejectOtherDatabase(command, options);
     checkKeys(command, options);
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
+    // The connection string's other conversions would change only counts and error codes.
+    const ignoreUndefined = this._mongo._inherited(options)?.ignoreUndefined;
     return this._send(
       { ...command, ...(writeConcern && { writeConcern }) },
-      { ...route, options, retryable: route?.retryable && writeConcern?.w !== 0 },
+      {
+        ...route,
+        options: ignoreUndefined ? { ...options, ignoreUndefined } : options,
+        retryable: route?.retryable && writeConcern?.w !== 0,
+      },
     );
   }
   /** @type {(command: Doc, options?: Doc) => Doc} A change of the catalog. */
@@ -118,7 +124,8 @@ export class Database {
   /** @type {(command: Doc, verbosity?: any, options?: Doc) => Doc} */
   _explain(command, verbosity, options) {
     const level = typeof verbosity === 'string' ? verbosity : verbosity ? 'allPlansExecution' : 'queryPlanner';
-    return this._run({ explain: command, verbosity: level }, { preference: this._mongo._preference(options) });
+    const route = { preference: this._mongo._preference(options), options: this._mongo._inherited(options) };
+    return this._run({ explain: command, verbosity: level }, route);
   }
   /** @type {(target: string | 1, values: any[], verbosity?: any) => any} */
   _aggregate(target, values, verbosity) {
@@ -189,7 +196,7 @@ export class Database {
   getCollectionInfos(filter = {}, nameOnly = false, authorizedCollections = false) {
     const flags =
       typeof nameOnly === 'object' ? pick(nameOnly, ['nameOnly', 'authorizedCollections']) : { nameOnly, authorizedCollections };
-    return new Cursor(this, { listCollections: 1, filter, ...flags }).toArray();
+    return new Cursor(this, { listCollections: 1, filter, ...flags }, { raw: false }).toArray();
   }
   getCollectionNames() {
     return this.getCollectionInfos({}, true, true)
@@ -323,7 +330,7 @@ export class Database {
 
   getReplicationInfo() {
     const oplog = this.getSiblingDB('local').getCollection('oplog.rs');
-    const [first, last] = [1, -1].map($natural => oplog.findOne({}, { ts: 1 }, { sort: { $natural } })?.ts.t);
+    const [first, last] = [1, -1].map($natural => oplog.findOne({}, { ts: 1 }, { sort: { $natural }, raw: false })?.ts.t);
     if (first === undefined) throw invalid('the oplog is empty, or this server is not a member of a replica set');
     const { maxSize, size } = oplog.stats();
     const timeDiff = last - first;

@@ -91,9 +91,7 @@ export function rejectOptions(options, ...others) {
   if (options == null) return;
   if (options.session) throw invalid('the option session is not supported; use session.getDatabase()');
   // mongosh explains an operation instead of running it even for `explain: false`.
-  const name = options.ignoreUndefined
-    ? 'ignoreUndefined'
-    : others.find(it => (it === 'explain' && !__host.legacy ? options[it] != null : options[it]));
+  const name = others.find(it => (it === 'explain' && !__host.legacy ? options[it] != null : options[it]));
   if (name) throw unsupported(`the option ${name}`);
 }
 

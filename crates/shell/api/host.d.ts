@@ -6,7 +6,7 @@ type Doc = Record<string, any>;
 type Batch = { field: string; items: Doc[]; start: number; end?: number };
 
 /** Replacements for the functions of `__host` with these names. This `revive` also receives int32 and double values. */
-type Conversions = Partial<Pick<typeof __host, 'describe' | 'revive'>>;
+type Conversions = Partial<Pick<typeof __host, 'describe' | 'revive'>> & { omitsUndefined?: boolean };
 
 /** The connections of one `Mongo` object. */
 interface Link {

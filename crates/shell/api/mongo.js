@@ -20,17 +20,10 @@ import { Long, SHOWN, UUID } from './types.js';
  */
 
 const READ_PREFERENCES = ['primary', 'primaryPreferred', 'secondary', 'secondaryPreferred', 'nearest'];
-/** With these in its connection string, mongosh reads or stores other values. */
-const VALUE_OPTIONS = { ignoreUndefined: 'true', promoteValues: 'false', promoteBuffers: 'true', bsonRegExp: 'true', raw: 'true' };
-const READING_COMMANDS = ['aggregate', 'distinct', 'find', 'findAndModify'];
+/** The options of a connection string that change how mongosh reads or stores values, and the setting that does. */
+const VALUE_OPTIONS = { ignoreUndefined: true, promoteValues: false, promoteBuffers: true, bsonRegExp: true, raw: true };
 const TRANSACTION_RETRY_MILLISECONDS = 120_000;
 const MAX_TIME_EXPIRED = 50;
-
-/** @type {(value: any) => boolean} */
-function hasUndefined(value) {
-  if (Object(value) !== value || value._bsontype || ArrayBuffer.isView(value)) return value === undefined;
-  return (value instanceof Map ? [...value.values()] : Object.values(value)).some(hasUndefined);
-}
 
 /**
  * Gives a failed login the code that scripts test for.
@@ -50,7 +43,7 @@ export class Mongo {
   #readPreference;
   /** @type {Doc | undefined} The fields that declare a version of the Stable API. */
   #api;
-  /** Those of `VALUE_OPTIONS` that are set. Only the commands that they would affect fail. */
+  /** Those of `VALUE_OPTIONS` that are set. */
   #valueOptions;
   /** The session of retryable writes outside explicit sessions. */
   #session = new Session(this);
@@ -71,7 +64,7 @@ export class Mongo {
     if (declared.apiVersion) this.#api = pick(declared, ['apiVersion', 'apiStrict', 'apiDeprecationErrors']);
     const link = (this.#link = authenticating(() => __host.connect(address)));
     if (link.option('readPreferenceTags')) throw unsupported('readPreferenceTags');
-    this.#valueOptions = Object.entries(VALUE_OPTIONS).filter(([name, value]) => !__host.legacy && link.option(name) === value);
+    this.#valueOptions = Object.entries(VALUE_OPTIONS).filter(([name, value]) => !__host.legacy && link.option(name) === `${value}`);
     this.#readPreference = link.option('readPreference') ?? 'primary';
     const [w, journal, wtimeout, level] = ['w', 'journal', 'wtimeoutMS', 'readConcernLevel'].map(name => link.option(name));
     const concern = pick(
@@ -111,18 +104,18 @@ export class Mongo {
     return this.#isReplicated ?? false;
   }
 
-  /** @param {Map<string, any>} fields Of a command. */
-  _checkValueOptions(fields) {
-    for (const [option] of this.#valueOptions) {
-      const isAffected = option === 'ignoreUndefined' ? hasUndefined(fields) : READING_COMMANDS.some(name => fields.has(name));
-      if (isAffected) throw unsupported(`the connection string option ${option}`);
-    }
+  /**
+   * An operation's options, with those of the connection string as defaults. As in mongosh, `runCommand` does not inherit them.
+   * @type {(options?: Doc) => Doc | undefined}
+   */
+  _inherited(options) {
+    if (this.#valueOptions.length === 0) return options;
+    return { ...options, ...Object.fromEntries(this.#valueOptions.filter(([name]) => options?.[name] == null)) };
   }
 
   /** @type {(database: string, command: Doc, route: Route) => Doc} */
   _send(database, command, { preference, member, isRead, retryable, options, batch, session }) {
     const fields = new Map(command instanceof Map ? command : Object.entries(command));
-    this._checkValueOptions(fields);
     const inTransaction = session?._inTransaction() ?? false;
     const isNumbered = !inTransaction && Boolean(retryable) && this.#retriesWrites();
     const readPreference = inTransaction ? 'primary' : (member ?? preference ?? 'primary');

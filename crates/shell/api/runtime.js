@@ -245,7 +245,8 @@ const MODULES = {
     fail: (/** @type {any} */ message) => assert(false, message),
     match: comparison((text, pattern) => pattern.test(text), 'to match'),
     eq: comparison((a, b) => a == b || isDeepEqual(a, b), 'to equal'),
-    deepEqual: comparison((a, b) => isDeepEqual(a, b, isEqual), 'to equal'),
+    // Unlike in mongosh, a `Long` or another BSON value equals its number or text, because scripts for earlier releases rely on it.
+    deepEqual: comparison((a, b) => ((a?._bsontype || b?._bsontype) && a == b) || isDeepEqual(a, b, isEqual), 'to equal'),
     deepStrictEqual: comparison(isDeepEqual, 'to equal'),
     equal: comparison(isEqual, '=='),
     strictEqual: comparison(Object.is, '==='),

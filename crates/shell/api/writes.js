@@ -205,8 +205,6 @@ export function execute(collection, operations, options) {
   const db = collection.getDB();
   const ordered = __host.legacy ? (options?.ordered ?? true) : options?.ordered !== false;
   if (options?.checkKeys) for (const { item } of operations) checkKeys(item, options);
-  // Before the first batch, so that a rejected bulk writes nothing.
-  db.getMongo()._checkValueOptions(new Map([['ops', operations.map(it => it.item)]]));
   const outcome = new Outcome();
   outcome.result.acknowledged = db._writeConcern(options)?.w !== 0;
   for (const positions of groups(operations, ordered)) {

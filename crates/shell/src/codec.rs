@@ -35,6 +35,8 @@ pub(crate) struct Codec<'js> {
     revive: Function<'js>,
     /// Whether `revive` also receives int32 and double values.
     revives_numbers: bool,
+    /// Whether a document's `undefined` fields are left out, as by the option `ignoreUndefined`.
+    omits_undefined: bool,
     plain_prototype: Option<Object<'js>>,
     is_legacy: bool,
     /// The name of a script that contained invalid UTF-8, if any; see `intact`.
@@ -48,13 +50,14 @@ impl<'js> Codec<'js> {
             describe: host.get("describe")?,
             revive: host.get("revive")?,
             revives_numbers: false,
+            omits_undefined: false,
             plain_prototype: host.get_prototype(),
             is_legacy: host.get("legacy")?,
             invalid_input: host.get("invalidInput")?,
         })
     }
 
-    /// Applies the `describe` and `revive` of a request, if it has its own.
+    /// Applies the conversions of a request, if it has its own.
     pub fn with_conversions(mut self, request: &Object<'js>) -> Result<Self> {
         if let Some(describe) = request.get("describe")? {
             self.describe = describe;
@@ -62,6 +65,7 @@ impl<'js> Codec<'js> {
         if let Some(revive) = request.get("revive")? {
             (self.revive, self.revives_numbers) = (revive, true);
         }
+        self.omits_undefined = request.get::<_, Option<bool>>("omitsUndefined")? == Some(true);
         Ok(self)
     }
 
@@ -139,6 +143,7 @@ impl<'js> Codec<'js> {
             let name = text(&name)?;
             let value = match value.as_number() {
                 Some(value) if int32_fields.contains(&name) => Some(number(value)),
+                None if self.omits_undefined && value.is_undefined() => None,
                 _ => self.encode_value(value, depth + 1)?,
             };
             if let Some(value) = value {

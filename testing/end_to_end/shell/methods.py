@@ -38,7 +38,7 @@ OPTIONS = re.compile(r"OPTIONS\(([\w ]+)\)")
 # The driver inherits these from the package bson.
 BSON_OPTIONS = "bsonRegExp checkKeys fieldsAsRaw ignoreUndefined promoteBuffers promoteLongs promoteValues serializeFunctions useBigInt64"
 INTERNAL_OPTIONS = {"willRetryWrite"}
-USES_SERVER = re.compile(r"\b(c|db|rs|sh|bulk|capped|changed|connected|inSession|show|connect|Mongo)[.(]")
+USES_SERVER = re.compile(r"\b(c|db|rs|sh|bulk|capped|changed|connected|converted|inSession|show|connect|Mongo)[.(]")
 # The outcomes of a case, by the name of the value or option.
 Outcomes = dict[str, Document]
 

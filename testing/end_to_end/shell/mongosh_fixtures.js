@@ -1,7 +1,7 @@
 // What the cases of `methods.py` can use, and the functions that run them. The same text runs in both shells.
 /* global Binary, BinData, BSONRegExp, Code, DBRef, Decimal128, Double, Int32, Long, MinKey, Timestamp, fs */
 /* exported SET, SEARCH, USER, ROLE, LONGS, DATES, PATHS, ENCODINGS */
-/* exported fields, pairs, bulk, file, capped, changed, connected, inSession, holds, run */
+/* exported fields, pairs, bulk, file, capped, changed, connected, converted, inUri, inSession, holds, run */
 
 const ADDRESS = process.env.ADDRESS;
 const test = db;
@@ -148,6 +148,14 @@ function changed(action) {
 function connected(action, query = '') {
   const mongo = new Mongo(`${ADDRESS}/?${query}`);
   return finishing(() => action(mongo), () => mongo.close());
+}
+
+const inUri = option => Object.entries(option)[0].join('=');
+
+/** Reads values that the driver's options convert, through a connection whose URI has one such option. */
+function converted(action, option) {
+  c.insertMany([8, 9].map(_id => ({ _id, v: [/a/i, BINARY, 1.5, Long(2)] })));
+  return connected(mongo => action(mongo.getDB('test')), inUri(option));
 }
 
 function inSession(action, settings) {

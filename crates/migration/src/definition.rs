@@ -48,6 +48,8 @@ pub(crate) struct Definition {
     pub search_indexes: Vec<Document>,
     /// The features that were omitted, each with the reason.
     pub unsupported: Vec<String>,
+    /// The features that are copied, but behave differently on the target.
+    pub notes: Vec<String>,
 }
 
 /// Identifies the collection behind a name. If the identity changes, the name belongs to another
@@ -98,6 +100,7 @@ impl Definition {
         for described in indexes.iter_mut().chain([&mut options]) {
             adapt_collation(described);
         }
+        let notes: Vec<_> = indexes.iter().filter_map(note_on_index).collect();
         let mut unsupported = Vec::new();
         let supported = match validate_namespace(&namespace) {
             Ok(()) => Supported::part_of(
@@ -138,6 +141,7 @@ impl Definition {
                 fixed_options: hex::encode(fixed),
             },
             unsupported: unsupported.iter().map(named).collect(),
+            notes: notes.iter().map(named).collect(),
             namespace,
             options,
             indexes,
@@ -360,6 +364,19 @@ fn bytes(document: &Document) -> Vec<u8> {
     document.to_vec().expect("it was decoded from BSON")
 }
 
+/// Describes how the target's index will differ from the source's, if it will.
+fn note_on_index(index: &Document) -> Option<String> {
+    let version = index.get("2dsphereIndexVersion")?;
+    let is_4 = matches!(version, Bson::Int32(4) | Bson::Int64(4) | Bson::Double(4.0));
+    is_4.then(|| {
+        format!(
+            "the index {} becomes 2dsphere version 3, which reads a GeoJSON object whose first \
+             field is a number as a legacy point; put \"type\" first in such objects",
+            index.get_str("name").unwrap_or_default()
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use bson::rawdoc;
@@ -391,6 +408,20 @@ mod tests {
             doc! { "name": "k", "key": { "a": 1 }, "prepareUnique": true, "hidden": true };
         let listed = defined(rawdoc! {}, prepared.clone());
         assert!(is_equivalent(&listed, &prepared), "{listed}");
+    }
+
+    #[test]
+    fn a_geospatial_index_of_a_newer_version_gets_a_note() {
+        let notes = |version: i32| {
+            let key = doc! { "g": "2dsphere" };
+            let index = doc! { "name": "k", "key": key, "2dsphereIndexVersion": version };
+            let (namespace, row) = (Namespace::new("d", "c"), rawdoc! { "options": {} });
+            let it = Definition::new(namespace, &row, vec![index], &[], |_| true).expect("valid");
+            assert_eq!((it.indexes.len(), it.unsupported.len()), (1, 0));
+            it.notes
+        };
+        assert!(notes(3).is_empty());
+        assert!(notes(4)[0].starts_with("d.c: the index k becomes 2dsphere version 3"));
     }
 
     #[test]

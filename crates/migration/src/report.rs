@@ -78,6 +78,7 @@ impl Report {
             ..
         } = definition;
         self.unsupported.extend_from_slice(&definition.unsupported);
+        self.notes.extend_from_slice(&definition.notes);
         self.indexes += definition.indexes.len() + definition.search_indexes.len();
         self.views += usize::from(identity.shape == Shape::View);
         self.collections += usize::from(definition.has_documents());

@@ -244,6 +244,7 @@ impl Source for ModelSource {
                 indexes: collection.has_index.then(|| doc! {}).into_iter().collect(),
                 search_indexes: Vec::new(),
                 unsupported: Vec::new(),
+                notes: Vec::new(),
             })
         };
         Ok(names

@@ -123,8 +123,8 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
     pub connections_max: usize,
-    /// Minimum election timeout; the maximum is twice this value [default: automatic, 150 plus the
-    /// measured round trip].
+    /// Minimum election timeout; the maximum is twice this value [default: automatic, 150 plus 1.25
+    /// round trips].
     #[arg(long, value_name = "MS")]
     #[arg(help_heading = "Replication")]
     pub election_timeout_ms: Option<u64>,

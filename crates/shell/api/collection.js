@@ -320,7 +320,8 @@ export class Collection {
   /** @type {(keys: Doc[], options?: Doc, commitQuorum?: any) => any} */
   createIndexes(keys, options, commitQuorum = mongoshOnly(options)?.commitQuorum) {
     const indexes = keys.map(key => indexOf(key, options));
-    const reply = this._db._change({ createIndexes: this._name, indexes, ...pick({ commitQuorum }, ['commitQuorum']) }, options);
+    const command = { createIndexes: this._name, indexes, ...pick({ commitQuorum }, ['commitQuorum']) };
+    const reply = this._db._change(command, this.getMongo()._inheritedByWrites(options));
     return __host.legacy ? reply : indexes.map(index => index.name);
   }
   /** @type {(keys: Doc, options?: Doc, commitQuorum?: any) => any} */
@@ -494,18 +495,18 @@ const removeMode = options => ((typeof options === 'object' ? options?.justOne :
  */
 function explainable(collection, verbosity) {
   const [db, name] = [collection.getDB(), collection.getName()];
-  /** @type {(command: Doc) => Doc} */
-  const explain = command => db._explain(command, verbosity);
+  /** @type {(command: Doc, options?: Doc) => Doc} */
+  const explain = (command, options) => db._explain(command, verbosity, pick(options, ['ignoreUndefined']));
   /** @type {Record<string, (...values: any[]) => any>} */
   const methods = {
     find: (...values) => Object.assign(collection.find(...values), { _verbosity: verbosity }),
     aggregate: (...values) => db._aggregate(name, values, verbosity),
-    count: (filter, options) => explain(collection._count(filter, options)),
-    distinct: (key, filter, options) => explain(collection._distinct(key, filter, options)),
-    findAndModify: options => explain(collection._findAndModify(options)),
+    count: (filter, options) => explain(collection._count(filter, options), { ignoreUndefined: false }),
+    distinct: (key, filter, options) => explain(collection._distinct(key, filter, options), options),
+    findAndModify: options => explain(collection._findAndModify(options), options),
     update: (filter, update, options) =>
-      explain({ update: name, updates: [legacyUpdate(filter, update, legacyUpdateOptions(options)).item] }),
-    remove: (filter, options) => explain({ delete: name, deletes: [deletion(filter, options, removeMode(options)).item] }),
+      explain({ update: name, updates: [legacyUpdate(filter, update, legacyUpdateOptions(options)).item] }, options),
+    remove: (filter, options) => explain({ delete: name, deletes: [deletion(filter, options, removeMode(options)).item] }, options),
   };
   lacks(methods, 'explain().', 'findOneAndDelete findOneAndReplace findOneAndUpdate mapReduce');
   return { ...methods, [SHOWN]: () => `Explainable(${collection})` };

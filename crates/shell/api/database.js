@@ -21,6 +21,7 @@ const NOT_COLLECTION_OPTIONS = [
   'readConcern',
   'autoIndexId',
   'strict',
+  'ignoreUndefined',
 ];
 /** The read commands that accept a read concern. */
 const CONCERNED = ['find', 'aggregate', 'count', 'distinct'];
@@ -106,15 +107,9 @@ export class Database {
     if (options) this._rejectOtherDatabase(command, options);
     checkKeys(command, options);
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
-    // The connection string's other conversions would change only counts and error codes.
-    const ignoreUndefined = this._mongo._inherited(options)?.ignoreUndefined;
     return this._send(
       { ...command, ...(writeConcern && { writeConcern }) },
-      {
-        ...route,
-        options: ignoreUndefined ? { ...options, ignoreUndefined } : options,
-        retryable: route?.retryable && writeConcern?.w !== 0,
-      },
+      { ...route, options, retryable: route?.retryable && writeConcern?.w !== 0 },
     );
   }
   /** @type {(command: Doc, options?: Doc) => Doc} A change of the catalog. */
@@ -211,7 +206,8 @@ export class Database {
       given,
       Object.keys(given).filter(option => !NOT_COLLECTION_OPTIONS.includes(option)),
     );
-    return pick(this._change({ create: name, ...fields }, given), ['ok', 'errmsg', 'code', 'codeName']);
+    const reply = this._change({ create: name, ...fields }, this._mongo._inheritedByWrites(given));
+    return pick(reply, ['ok', 'errmsg', 'code', 'codeName']);
   }
   /** @type {(name: string, viewOn: string, pipeline: Doc[], options?: Doc) => Doc} */
   createView(name, viewOn, pipeline, options) {

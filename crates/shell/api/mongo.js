@@ -65,6 +65,9 @@ export class Mongo {
     const link = (this.#link = authenticating(() => __host.connect(address)));
     if (link.option('readPreferenceTags')) throw unsupported('readPreferenceTags');
     this.#valueOptions = Object.entries(VALUE_OPTIONS).filter(([name, value]) => !__host.legacy && link.option(name) === `${value}`);
+    // Any other text would store nulls that the user did not want.
+    if (!__host.legacy && !['true', 'false'].includes(link.option('ignoreUndefined') ?? 'false'))
+      throw named('MongoParseError', 'ignoreUndefined must be either "true" or "false"');
     this.#readPreference = link.option('readPreference') ?? 'primary';
     const [w, journal, wtimeout, level] = ['w', 'journal', 'wtimeoutMS', 'readConcernLevel'].map(name => link.option(name));
     const concern = pick(
@@ -111,6 +114,14 @@ export class Mongo {
   _inherited(options) {
     if (this.#valueOptions.length === 0) return options;
     return { ...options, ...Object.fromEntries(this.#valueOptions.filter(([name]) => options?.[name] == null)) };
+  }
+
+  /**
+   * Like `_inherited`, but without the conversions of the reply, so that its counts and error codes stay numbers.
+   * @type {(options?: Doc) => Doc | undefined}
+   */
+  _inheritedByWrites(options) {
+    return this._inherited(options)?.ignoreUndefined ? { ...options, ignoreUndefined: true } : options;
   }
 
   /** @type {(database: string, command: Doc, route: Route) => Doc} */

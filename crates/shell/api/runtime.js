@@ -231,6 +231,17 @@ function isDeepEqual(a, b, isSame = Object.is) {
 }
 noteUnknownNames(assert);
 
+/**
+ * Whether a BSON value is exactly a number or text. mongosh's `deepEqual` denies that, but scripts for earlier releases rely on it.
+ * @type {(value: any, plain: any) => boolean}
+ */
+function standsFor(value, plain) {
+  if (!value?._bsontype || !['number', 'bigint', 'string'].includes(typeof plain) || value != plain) return false;
+  // `==` rounds both to doubles. A decimal may have trailing zeros.
+  const text = String(value).replace(/\.0*$|(\.\d*[1-9])0+$/, '$1');
+  return typeof plain === 'string' ? plain !== '[object Object]' : text === String(plain);
+}
+
 /** @type {Doc} */
 const MODULES = {
   fs: strict('fs', fs),
@@ -245,8 +256,7 @@ const MODULES = {
     fail: (/** @type {any} */ message) => assert(false, message),
     match: comparison((text, pattern) => pattern.test(text), 'to match'),
     eq: comparison((a, b) => a == b || isDeepEqual(a, b), 'to equal'),
-    // Unlike in mongosh, a `Long` or another BSON value equals its number or text, because scripts for earlier releases rely on it.
-    deepEqual: comparison((a, b) => ((a?._bsontype || b?._bsontype) && a == b) || isDeepEqual(a, b, isEqual), 'to equal'),
+    deepEqual: comparison((a, b) => standsFor(a, b) || standsFor(b, a) || isDeepEqual(a, b, isEqual), 'to equal'),
     deepStrictEqual: comparison(isDeepEqual, 'to equal'),
     equal: comparison(isEqual, '=='),
     strictEqual: comparison(Object.is, '==='),

@@ -205,6 +205,7 @@ export function execute(collection, operations, options) {
   const db = collection.getDB();
   const ordered = __host.legacy ? (options?.ordered ?? true) : options?.ordered !== false;
   if (options?.checkKeys) for (const { item } of operations) checkKeys(item, options);
+  const inherited = db.getMongo()._inheritedByWrites(options);
   const outcome = new Outcome();
   outcome.result.acknowledged = db._writeConcern(options)?.w !== 0;
   for (const positions of groups(operations, ordered)) {
@@ -220,7 +221,7 @@ export function execute(collection, operations, options) {
     /** @type {Batch} */
     const batch = { field: BATCH_FIELDS[kind], items, start: 0 };
     for (; batch.start < items.length; batch.start = batch.end ?? items.length) {
-      const reply = db._write({ [kind]: collection.getName(), ordered, ...fields }, options, { batch, retryable });
+      const reply = db._write({ [kind]: collection.getName(), ordered, ...fields }, inherited, { batch, retryable });
       if (!Number(reply.ok)) throw serverError(reply);
       outcome.add(reply, operations, positions.slice(batch.start, batch.end), ordered);
       if (ordered && outcome.writeErrors.length > 0) return outcome;

@@ -124,6 +124,21 @@ impl<'js> Codec<'js> {
         }))
     }
 
+    /// Like `encode_value`, but also returns `None` for `undefined`, even as the result of `toBSON`.
+    fn encode_defined(&self, value: Value<'js>, depth: usize) -> Result<Option<RawBson>> {
+        match value.as_object() {
+            None if value.is_undefined() => Ok(None),
+            Some(object) if depth <= DEPTH_MAX && object.contains_key("toBSON")? => {
+                let parts: Array = self.describe.call((value,))?;
+                match parts.get::<u8>(0)? {
+                    0 => self.encode_defined(parts.get(1)?, depth + 1),
+                    _ => self.encode_described(&parts, depth),
+                }
+            }
+            _ => self.encode_value(value, depth),
+        }
+    }
+
     fn is_plain(&self, object: &Object<'js>) -> Result<bool> {
         Ok(object.type_of() == Type::Object
             && object.get_prototype() == self.plain_prototype
@@ -143,7 +158,7 @@ impl<'js> Codec<'js> {
             let name = text(&name)?;
             let value = match value.as_number() {
                 Some(value) if int32_fields.contains(&name) => Some(number(value)),
-                None if self.omits_undefined && value.is_undefined() => None,
+                None if self.omits_undefined => self.encode_defined(value, depth + 1)?,
                 _ => self.encode_value(value, depth + 1)?,
             };
             if let Some(value) = value {

@@ -15,7 +15,7 @@ use state_machine::{
 
 use super::view_definition::ViewDefinition;
 use crate::failure::{Code, Failure};
-use crate::request::{Request, unknown_field};
+use crate::request::{Request, says_nothing, unknown_field};
 
 /// The option that enables pre-images and post-images for change streams.
 pub const IMAGES: &str = "changeStreamPreAndPostImages";
@@ -58,7 +58,11 @@ pub fn read(
         }
     }
     if let Some(images) = request.document(IMAGES)? {
-        append(&mut options, IMAGES, &*read_images(request, images)?);
+        let images = read_images(request, images)?;
+        // A view rejects collection options, but this one only restates the default.
+        if view.is_none() || !says_nothing(RawBsonRef::Document(&images)) {
+            append(&mut options, IMAGES, &*images);
+        }
     }
     read_view(request, view, snapshot, changed, &mut options)?;
     if let Some(own) = request.document(OWN_OPTIONS)? {

@@ -89,13 +89,25 @@ pub fn plan(
         options = with_validation_defaults(&options);
     }
     // A repeated `create` must also succeed if it differs from the stored options only in explicit
-    // validation defaults.
+    // defaults.
     if let Some(existing) = snapshot.collection(&namespace)
-        && with_validation_defaults(&existing.options) == with_validation_defaults(&options)
+        && comparable(&existing.options)? == comparable(&options)?
     {
         options = existing.options.clone();
     }
     Ok(Replicated::CreateCollection { namespace, options })
+}
+
+/// The options in a form that is the same whether or not their defaults were given.
+fn comparable(options: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    let mut kept = RawDocumentBuf::new();
+    for option in options {
+        let (name, value) = option?;
+        if name.as_str() != IMAGES || !says_nothing(value) {
+            kept.append(name, value);
+        }
+    }
+    Ok(with_validation_defaults(&kept))
 }
 
 fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {

@@ -317,7 +317,8 @@ pub(crate) fn of_documents_by(
     let namespace = Namespace::new(invocation.request.database, collection);
     let shape = Shape {
         batch_size,
-        limit: None,
+        // The cursor then closes with the last document, even if that fills a batch.
+        limit: Some(documents.len() as u64),
         single_batch: false,
         no_timeout: false,
         may_be_long: false,

@@ -8,7 +8,7 @@ use requests::definitions::collation::CollationTarget;
 use state_machine::{Namespace, check_index_specs};
 
 use super::count::write_count;
-use super::{Command, CommandFuture};
+use super::{Command, CommandFuture, list_indexes};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -56,15 +56,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let ignores_unknown = request.boolean("ignoreUnknownIndexOptions")?;
         let specs = check_index_specs(&specs, ignores_unknown)?;
         let quorum = CommitQuorum::of(invocation)?;
+        let uncounted = list_indexes::uncounted(&invocation.context.database.catalog(), &namespace);
         let created = index_build::create_indexes(&invocation.context, namespace, specs).await?;
         if let Some(quorum) = &quorum {
             quorum.wait(invocation).await?;
         }
         let mut fields = DocumentWriter::new();
-        write_count(&mut fields, "numIndexesBefore", u64::from(created.before));
-        write_count(&mut fields, "numIndexesAfter", u64::from(created.after));
-        if created.created_collection {
-            fields.bool("createdCollectionAutomatically", true);
+        let counted = |indexes: u32| u64::from(indexes.saturating_sub(uncounted));
+        write_count(&mut fields, "numIndexesBefore", counted(created.before));
+        write_count(&mut fields, "numIndexesAfter", counted(created.after));
+        if created.created_collection || created.before != created.after {
+            fields.bool("createdCollectionAutomatically", created.created_collection);
         }
         if let Some(quorum) = quorum {
             fields.value("commitQuorum", quorum.given);

@@ -5,7 +5,7 @@ use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, CommandError, Namespace, Reply};
 
 use super::count::write_count;
-use super::{Command, CommandFuture};
+use super::{Command, CommandFuture, list_indexes};
 use crate::command_entry::Access;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections;
@@ -46,11 +46,21 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
             return Ok(fields.into());
         }
+        let (is_view, uncounted) = {
+            let catalog = invocation.context.database.catalog();
+            (
+                catalog.is_view(&namespace),
+                list_indexes::uncounted(&catalog, &namespace),
+            )
+        };
         let command = Replicated::DropCollection { namespace };
         match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::Dropped { indexes }) => {
                 let mut fields = DocumentWriter::new();
-                write_count(&mut fields, "nIndexesWas", u64::from(indexes));
+                if !is_view {
+                    let counted = indexes.saturating_sub(uncounted);
+                    write_count(&mut fields, "nIndexesWas", u64::from(counted));
+                }
                 fields.string("ns", &name);
                 Ok(fields.into())
             }

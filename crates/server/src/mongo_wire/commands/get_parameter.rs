@@ -27,6 +27,7 @@ pub(super) static COMMAND: Command = Command {
 
 /// The supported parameters.
 const NAMES: &[&str] = &[
+    "allowDiskUseByDefault",
     "authSchemaVersion",
     "enableTestCommands",
     "featureCompatibilityVersion",
@@ -147,6 +148,7 @@ fn write(
         set_parameter::NO_TABLE_SCAN => {
             fields.bool(key, server.database.runtime().requires_indexes())
         }
+        "allowDiskUseByDefault" => fields.bool(key, true),
         "authSchemaVersion" => fields.i32(key, system_version::SCHEMA),
         "enableTestCommands" => fields.bool(key, server.settings.enable_test_commands),
         "featureCompatibilityVersion" => {

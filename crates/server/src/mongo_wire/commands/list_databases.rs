@@ -93,7 +93,11 @@ fn row(name: &str, size: &Size, name_only: bool) -> Result<RawDocumentBuf, Failu
     row.string("name", name);
     if !name_only {
         row.i64("sizeOnDisk", size.bytes);
-        row.bool("empty", size.collections == 0);
+        // `admin` and `local` always have generated collections, which are not in the catalog.
+        row.bool(
+            "empty",
+            size.collections == 0 && !matches!(name, "admin" | "local"),
+        );
     }
     Ok(row.finish())
 }

@@ -271,14 +271,14 @@ impl Table {
         Ok(end.saturating_sub(cursor.offset_of(self, prefix)?))
     }
 
-    /// Whether any key starts with `prefix`.
-    pub fn has_prefix(&self, prefix: &[u8]) -> io::Result<bool> {
+    /// The first key at or after `start`.
+    pub fn key_from(&self, start: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let (mut cursor, mut key) = (self.cursor()?, Vec::new());
-        if !cursor.seek(self, Target::start_of(prefix), &mut Allowance::bypass())? {
-            return Ok(false);
+        if !cursor.seek(self, Target::start_of(start), &mut Allowance::bypass())? {
+            return Ok(None);
         }
         cursor.entry.copy_key(&mut key);
-        Ok(key.starts_with(prefix))
+        Ok(Some(key))
     }
 
     #[inline]

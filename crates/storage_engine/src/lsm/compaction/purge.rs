@@ -1,5 +1,6 @@
 //! Finds the keys of deleted prefixes that remain in tables, once no reader predates the deletion.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,6 +24,9 @@ pub(super) struct Remains {
 pub(super) fn remains(list: &TableList, through: Version) -> io::Result<Remains> {
     let (mut remains, mut clean, mut dirty) = (Remains::default(), Vec::new(), Vec::new());
     let mut newest = 0;
+    // The key that the last seek in each table found. Prefixes ascend, so it also answers for those
+    // up to it. A seek for each could read one large block thousands of times.
+    let mut found: BTreeMap<_, Vec<u8>> = BTreeMap::new();
     for (prefix, version) in list.deleted.iter() {
         let mut is_needed = version > through;
         for run in list.runs.iter().filter(|_| version <= through) {
@@ -33,7 +37,13 @@ pub(super) fn remains(list: &TableList, through: Version) -> io::Result<Remains>
                 }
                 if dirty.contains(&table.id()) {
                     is_needed = true;
-                } else if table.has_prefix(&prefix)? {
+                    continue;
+                }
+                let key = match found.remove(&table.id()) {
+                    Some(key) if key[..] >= prefix[..] => Some(key),
+                    _ => table.key_from(&prefix)?,
+                };
+                if key.as_ref().is_some_and(|key| key.starts_with(&prefix)) {
                     is_needed = true;
                     dirty.push(table.id());
                     remains
@@ -41,6 +51,7 @@ pub(super) fn remains(list: &TableList, through: Version) -> io::Result<Remains>
                         .push(Compaction::rewrite(run, std::slice::from_ref(table)));
                 } else {
                     clean.push(table);
+                    found.extend(key.map(|key| (table.id(), key)));
                 }
             }
         }

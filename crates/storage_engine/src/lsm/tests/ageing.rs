@@ -237,6 +237,31 @@ fn a_repeated_scan_displaces_cold_blocks_and_deleted_tables_leave_the_cache() {
 }
 
 #[test]
+fn many_deleted_prefixes_share_their_reads_of_a_table() {
+    const LAST: u64 = 2_000;
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, TABLE_BYTES);
+    for kind in [0, LAST - 1, LAST] {
+        put(
+            &*engine,
+            1,
+            &key(kind, 0),
+            &long_noise(kind, FILE_BYTES / 2),
+        );
+    }
+    settle(&engine);
+    (1..LAST).for_each(|kind| engine.delete_prefix(1 + kind, &key(kind, 0)[..5]));
+    engine.set_oldest_reader(LAST);
+    // A read for each prefix would exceed this.
+    disk.fail_read_after(200);
+    settle(&engine);
+    engine.reclaim(Reclaim::Busy);
+    settle(&engine);
+    let is_stored = |kind| engine.get(&key(kind, 0), LAST).unwrap().is_some();
+    assert_eq!([0, LAST - 1, LAST].map(is_stored), [true, false, true]);
+}
+
+#[test]
 fn the_size_of_a_prefix_is_its_part_of_the_files() {
     let engine = with_small_documents(&SimulatedDisk::new(0));
     load_files(&engine, 2, 1, 10);

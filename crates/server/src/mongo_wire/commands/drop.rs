@@ -46,21 +46,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
             return Ok(fields.into());
         }
-        let (is_view, uncounted) = {
-            let catalog = invocation.context.database.catalog();
-            (
-                catalog.is_view(&namespace),
-                list_indexes::uncounted(&catalog, &namespace),
-            )
-        };
+        let uncounted = list_indexes::uncounted(&invocation.context.database.catalog(), &namespace);
         let command = Replicated::DropCollection { namespace };
         match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::Dropped { indexes }) => {
                 let mut fields = DocumentWriter::new();
-                if !is_view {
-                    let counted = indexes.saturating_sub(uncounted);
-                    write_count(&mut fields, "nIndexesWas", u64::from(counted));
-                }
+                let counted = indexes.saturating_sub(uncounted);
+                write_count(&mut fields, "nIndexesWas", u64::from(counted));
                 fields.string("ns", &name);
                 Ok(fields.into())
             }

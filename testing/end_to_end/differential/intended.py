@@ -211,6 +211,23 @@ def _moves_id(difference: Difference) -> bool:
     return _uses(difference, "$replaceWith", "$project") and '"_id"' in render(changes)
 
 
+def _sorts_empty_array(difference: Difference) -> bool:
+    def is_bare_sort(it: Any) -> bool:
+        return isinstance(it, dict) and "$sort" in it and it.get("$each") == []
+
+    def without_empty(value: Any) -> Any:
+        return {name: it for name, it in value.items() if it not in ([], {})} if isinstance(value, dict) else value
+
+    is_candidate = difference.family.name in ("events", "oplog") and any(map(is_bare_sort, walk(difference.case.request)))
+    return is_candidate and _equal_after(difference, without_empty)
+
+
+def _with_last_of_repeated(value: Any) -> Any:
+    if not isinstance(value, dict):
+        return value
+    return {name.removesuffix(" (repeated)"): it for name, it in value.items() if f"{name} (repeated)" not in value}
+
+
 def _as_replacement(value: Any) -> Any:
     if not isinstance(value, dict) or value.get("operationType") != "update":
         return value
@@ -339,6 +356,14 @@ RULES = [
         "An update that moves or drops _id is reported as stored: with _id first, as a replacement if nothing else changed. "
         "MongoDB reports the update's output.",
         _moves_id,
+    ),
+    Rule(
+        "An empty array that $push only sorts is not reported as updated. MongoDB reports it if another field changes.",
+        _sorts_empty_array,
+    ),
+    Rule(
+        "A pipeline that removes a field and sets it again stores it once. MongoDB 8.0 can keep the old value too, under the same name.",
+        lambda it: _uses(it, "$unset") and _equal_after(it, _with_last_of_repeated),
     ),
     Rule(
         "$expMovingAvg starts each partition afresh. MongoDB keeps returning decimals after a partition that had one.",

@@ -237,9 +237,10 @@ noteUnknownNames(assert);
  */
 function standsFor(value, plain) {
   if (!value?._bsontype || !['number', 'bigint', 'string'].includes(typeof plain) || value != plain) return false;
-  // `==` rounds both to doubles. A decimal may have trailing zeros.
-  const text = String(value).replace(/\.0*$|(\.\d*[1-9])0+$/, '$1');
-  return typeof plain === 'string' ? plain !== '[object Object]' : text === String(plain);
+  if (typeof plain === 'string') return plain !== '[object Object]';
+  // `==` has compared the sign and the magnitude, but rounded both values to doubles.
+  const digitsOf = (/** @type {any} */ number) => String(number).replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
+  return [plain, Number.isInteger(plain) ? BigInt(plain) : plain].map(digitsOf).includes(digitsOf(value));
 }
 
 /** @type {Doc} */

@@ -5,6 +5,7 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Context
+from functools import reduce
 from typing import Any
 
 from bson import Decimal128, Int64
@@ -212,20 +213,37 @@ def _moves_id(difference: Difference) -> bool:
 
 
 def _sorts_empty_array(difference: Difference) -> bool:
-    def is_bare_sort(it: Any) -> bool:
-        return isinstance(it, dict) and "$sort" in it and it.get("$each") == []
+    pushes = (it["$push"] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get("$push"), dict))
+    paths = [path for push in pushes for path, it in push.items() if isinstance(it, dict) and "$sort" in it and it.get("$each") == []]
 
-    def without_empty(value: Any) -> Any:
-        return {name: it for name, it in value.items() if it not in ([], {})} if isinstance(value, dict) else value
+    def without(diff: Document, path: str) -> Document:
+        """An oplog diff that does not set `path` to an empty array."""
+        name, _, rest = path.partition(".")
+        if rest:
+            changed = {f"s{name}": without(diff.get(f"s{name}", {}), rest)}
+        else:
+            changed = {"u": {field: it for field, it in diff.get("u", {}).items() if (field, it) != (name, [])}}
+        return {section: it for section, it in (diff | changed).items() if it}
 
-    is_candidate = difference.family.name in ("events", "oplog") and any(map(is_bare_sort, walk(difference.case.request)))
-    return is_candidate and _equal_after(difference, without_empty)
+    def as_ours(row: Document) -> Document:
+        if "updateDescription" in row:
+            description = row["updateDescription"]
+            fields = {path: it for path, it in description["updatedFields"].items() if it != [] or path not in paths}
+            return row | {"updateDescription": description | {"updatedFields": fields}}
+        return row | {"o": row["o"] | {"diff": reduce(without, paths, row["o"]["diff"])}} if "diff" in row.get("o", {}) else row
+
+    if difference.family.name not in ("events", "oplog") or not paths or not isinstance(difference.expected, list):
+        return False
+    return render([as_ours(row) for row in difference.expected]) == render(difference.actual)
 
 
-def _with_last_of_repeated(value: Any) -> Any:
-    if not isinstance(value, dict):
-        return value
-    return {name.removesuffix(" (repeated)"): it for name, it in value.items() if f"{name} (repeated)" not in value}
+def _mongod_repeats_field(difference: Difference) -> bool:
+    def with_last(value: Any) -> Any:
+        if not isinstance(value, dict):
+            return value
+        return {name.removesuffix(" (repeated)"): it for name, it in value.items() if f"{name} (repeated)" not in value}
+
+    return _uses(difference, "$unset") and " (repeated)" not in render(difference.actual) and _equal_after(difference, with_last)
 
 
 def _as_replacement(value: Any) -> Any:
@@ -363,7 +381,7 @@ RULES = [
     ),
     Rule(
         "A pipeline that removes a field and sets it again stores it once. MongoDB 8.0 can keep the old value too, under the same name.",
-        lambda it: _uses(it, "$unset") and _equal_after(it, _with_last_of_repeated),
+        _mongod_repeats_field,
     ),
     Rule(
         "$expMovingAvg starts each partition afresh. MongoDB keeps returning decimals after a partition that had one.",

@@ -62,11 +62,19 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             quorum.wait(invocation).await?;
         }
         let mut fields = DocumentWriter::new();
+        // A concurrent drop may have removed the clustered collection that the catalog showed.
+        let uncounted = if created.created_collection {
+            0
+        } else {
+            uncounted
+        };
         let counted = |indexes: u32| u64::from(indexes.saturating_sub(uncounted));
         write_count(&mut fields, "numIndexesBefore", counted(created.before));
         write_count(&mut fields, "numIndexesAfter", counted(created.after));
         if created.created_collection || created.before != created.after {
-            fields.bool("createdCollectionAutomatically", created.created_collection);
+            // A transaction can index only a collection that it created, which MongoDB reports as automatic.
+            let is_new = created.created_collection || invocation.context.transaction.is_some();
+            fields.bool("createdCollectionAutomatically", is_new);
         }
         if let Some(quorum) = quorum {
             fields.value("commitQuorum", quorum.given);

@@ -18,8 +18,13 @@ use crate::security::{Needs, actions};
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
         // These options have no effect: validation never blocks writes, and is always complete.
-        known: &["full", "background", "scandata", "checkBSONConformance"],
-        refused: &["repair", "metadata", "enforceFastCount"],
+        known: &["full", "background", "scandata"],
+        refused: &[
+            "repair",
+            "metadata",
+            "checkBSONConformance",
+            "enforceFastCount",
+        ],
     }),
     access: Access::Read,
     ..Command::new(

@@ -423,6 +423,11 @@ fn replay_into(
     assert!(replay.first <= applied + 1, "the replay leaves no gap");
     let mut last_ms = None;
     for (archived, index) in replay.entries.zip(replay.first..) {
+        if matches!(archived, Err(RestoreError::Source(_))) && machine.applied().index > applied {
+            // The resumed restore then does not download the replayed entries again.
+            machine.before_rotate();
+            engine.flush_all()?;
+        }
         let archived = archived?;
         last_ms = Some(archived.time_ms);
         if index <= applied {

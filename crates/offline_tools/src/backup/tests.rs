@@ -395,17 +395,17 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
         directory
             .resume("own".into(), |it| it == "own")
             .expect("readable"),
-        Some(5)
+        Some(6)
     );
     let restored = run(
         &directory,
         Base::Resumed(head(&machine)),
-        vec![entry(4), entry(5)],
+        vec![entry(4), entry(5), entry(6)],
     )
     .expect("restored");
     assert_eq!(
         (restored.index, restored.collections[0].1.documents),
-        (6, 6)
+        (7, 7)
     );
     drop(directory);
     assert!(matches!(take(), Err(RestoreError::NotEmpty { .. })));

@@ -198,10 +198,12 @@ fn check_seed(seed: u64) -> u64 {
                 "{case}"
             );
             assert_eq!(rows.len(), expected.len(), "{case}");
+            // A count of all documents comes from the collection's counter, without a scan.
+            let examined = if read == 0 { 0 } else { examined };
             // Rows are read ahead of a stage that fails.
             assert!(
                 counted == examined || expected.iter().any(Result::is_err),
-                "{case}"
+                "{case}: {counted} examined instead of {examined}"
             );
             cached_queries += u64::from(round == "hot" && read == PROBED_ENTRIES);
         }

@@ -238,6 +238,8 @@ noteUnknownNames(assert);
 function standsFor(value, plain) {
   if (!value?._bsontype || !['number', 'bigint', 'string'].includes(typeof plain) || value != plain) return false;
   if (typeof plain === 'string') return plain !== '[object Object]';
+  if (value._bsontype === 'Long') return value.toBigInt() === BigInt(plain);
+  if (!['Int32', 'Double', 'Decimal128', 'Timestamp'].includes(value._bsontype)) return false;
   // `==` has compared the sign and the magnitude, but rounded both values to doubles.
   const digitsOf = (/** @type {any} */ number) => String(number).replace(/e.*|\D/gi, '').replace(/^0+|0+$/g, '');
   return [plain, Number.isInteger(plain) ? BigInt(plain) : plain].map(digitsOf).includes(digitsOf(value));

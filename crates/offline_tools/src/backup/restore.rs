@@ -424,9 +424,10 @@ fn replay_into(
     let mut last_ms = None;
     for (archived, index) in replay.entries.zip(replay.first..) {
         if matches!(archived, Err(RestoreError::Source(_))) && machine.applied().index > applied {
-            // The resumed restore then does not download the replayed entries again.
+            // The resumed restore then does not download the replayed entries again. If the
+            // flush fails, it starts earlier, and the source's error is the one to report.
             machine.before_rotate();
-            engine.flush_all()?;
+            drop(engine.flush_all());
         }
         let archived = archived?;
         last_ms = Some(archived.time_ms);

@@ -124,6 +124,11 @@ fn interpreted(mut stages: Vec<Document>, mut group: Document) -> Query {
     Query::Aggregate(stages)
 }
 
+/// Whether a pipeline ends in a `$group` that reads no field.
+fn only_counts(query: &Query) -> bool {
+    matches!(query, Query::Aggregate(stages) if stages.last().is_some_and(|it| !it.to_string().contains(": \"$")))
+}
+
 fn sums() -> Document {
     doc! { "_id": "$k", "sum": { "$sum": { "$multiply": ["$v", 0.1] } }, "last": { "$last": "$v" } }
 }
@@ -198,8 +203,12 @@ fn check_seed(seed: u64) -> u64 {
                 "{case}"
             );
             assert_eq!(rows.len(), expected.len(), "{case}");
-            // A count of all documents comes from the collection's counter, without a scan.
-            let examined = if read == 0 { 0 } else { examined };
+            // A mere count can read keys alone, which the oracle's extra accumulator prevents.
+            let examined = if counted == 0 && only_counts(&query) {
+                0
+            } else {
+                examined
+            };
             // Rows are read ahead of a stage that fails.
             assert!(
                 counted == examined || expected.iter().any(Result::is_err),

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use bson::{Document, RawBson, doc};
+use bson::{Bson, Document, RawBson, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{InterruptReason, QueryError, ReadableState};
 use splitmix::Random;
@@ -126,7 +126,15 @@ fn interpreted(mut stages: Vec<Document>, mut group: Document) -> Query {
 
 /// Whether a pipeline ends in a `$group` that reads no field.
 fn only_counts(query: &Query) -> bool {
-    matches!(query, Query::Aggregate(stages) if stages.last().is_some_and(|it| !it.to_string().contains(": \"$")))
+    fn has_path(value: &Bson) -> bool {
+        match value {
+            Bson::String(text) => text.starts_with('$'),
+            Bson::Array(values) => values.iter().any(has_path),
+            Bson::Document(fields) => fields.values().any(has_path),
+            _ => false,
+        }
+    }
+    matches!(query, Query::Aggregate(stages) if stages.last().is_some_and(|it| !it.values().any(has_path)))
 }
 
 fn sums() -> Document {

@@ -78,9 +78,12 @@ impl Scaler {
             self.number(at, partition)
                 .map(|it| Extremes { min: it, max: it })
         };
+        // Equal numbers can differ in type. MongoDB takes the last maximum only if the window slides.
+        let only_grows = self.bounds.only_grows();
+        let replaces = |max, later| is_less(max, later) || !(only_grows || is_less(later, max));
         let join = |a: &Extremes, b: &Extremes| Extremes {
             min: if is_less(b.min, a.min) { b.min } else { a.min },
-            max: if is_less(a.max, b.max) { b.max } else { a.max },
+            max: if replaces(a.max, b.max) { b.max } else { a.max },
         };
         let scaled = match extremes.over(window, of, join)? {
             Some(Extremes { min, max }) if is_less(min, max) => {

@@ -5,7 +5,6 @@ import math
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Context
-from functools import reduce
 from typing import Any
 
 from bson import Decimal128, Int64
@@ -216,25 +215,36 @@ def _sorts_empty_array(difference: Difference) -> bool:
     pushes = (it["$push"] for it in walk(difference.case.request) if isinstance(it, dict) and isinstance(it.get("$push"), dict))
     paths = [path for push in pushes for path, it in push.items() if isinstance(it, dict) and "$sort" in it and it.get("$each") == []]
 
-    def without(diff: Document, path: str) -> Document:
-        """An oplog diff that does not set `path` to an empty array."""
-        name, _, rest = path.partition(".")
-        if rest:
-            changed = {f"s{name}": without(diff.get(f"s{name}", {}), rest)}
-        else:
-            changed = {"u": {field: it for field, it in diff.get("u", {}).items() if (field, it) != (name, [])}}
-        return {section: it for section, it in (diff | changed).items() if it}
+    def is_named(pattern: str, name: str) -> bool:
+        return name == pattern or (pattern.startswith("$") and name.isdigit())
 
-    def as_ours(row: Document) -> Document:
+    def is_sorted(path: str) -> bool:
+        return any(it.count(".") == path.count(".") and all(map(is_named, it.split("."), path.split("."))) for it in paths)
+
+    def without_sorted(fields: Document, prefix: str) -> Document:
+        return {name: it for name, it in fields.items() if it != [] or not is_sorted(prefix + name)}
+
+    def of_diff(diff: Document, prefix: str) -> Document:
+        """An oplog diff has updated fields in `u`, updated array elements in `uINDEX`, and nested diffs in `sNAME`."""
+        kept = {}
+        for section, it in diff.items():
+            if section == "u" or section.startswith("s"):
+                rest = without_sorted(it, prefix) if section == "u" else of_diff(it, f"{prefix}{section[1:]}.")
+                kept |= {} if rest in ({}, {"a": True}) else {section: rest}
+            elif not (section.startswith("u") and it == [] and is_sorted(prefix + section[1:])):
+                kept[section] = it
+        return kept
+
+    def without_empty_arrays(row: Document) -> Document:
         if "updateDescription" in row:
             description = row["updateDescription"]
-            fields = {path: it for path, it in description["updatedFields"].items() if it != [] or path not in paths}
-            return row | {"updateDescription": description | {"updatedFields": fields}}
-        return row | {"o": row["o"] | {"diff": reduce(without, paths, row["o"]["diff"])}} if "diff" in row.get("o", {}) else row
+            return row | {"updateDescription": description | {"updatedFields": without_sorted(description["updatedFields"], "")}}
+        return row | {"o": row["o"] | {"diff": of_diff(row["o"]["diff"], "")}} if "diff" in row.get("o", {}) else row
 
-    if difference.family.name not in ("events", "oplog") or not paths or not isinstance(difference.expected, list):
+    expected, actual = difference.expected, difference.actual
+    if difference.family.name not in ("events", "oplog") or not paths or not isinstance(expected, list) or not isinstance(actual, list):
         return False
-    return render([as_ours(row) for row in difference.expected]) == render(difference.actual)
+    return render([without_empty_arrays(row) for row in expected]) == render([without_empty_arrays(row) for row in actual])
 
 
 def _mongod_repeats_field(difference: Difference) -> bool:

@@ -2,6 +2,7 @@
 matched against the shrunk case."""
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Context
@@ -218,33 +219,40 @@ def _sorts_empty_array(difference: Difference) -> bool:
     def is_named(pattern: str, name: str) -> bool:
         return name == pattern or (pattern.startswith("$") and name.isdigit())
 
-    def is_sorted(path: str) -> bool:
-        return any(it.count(".") == path.count(".") and all(map(is_named, it.split("."), path.split("."))) for it in paths)
+    def is_removed(path: str, value: Any) -> bool:
+        """Whether `value` is an empty array that the request sorts. Records the path in `removed`."""
+        if value != [] or not any(it.count(".") == path.count(".") and all(map(is_named, it.split("."), path.split("."))) for it in paths):
+            return False
+        removed[path] += 1
+        return True
 
-    def without_sorted(fields: Document, prefix: str) -> Document:
-        return {name: it for name, it in fields.items() if it != [] or not is_sorted(prefix + name)}
+    def of_fields(fields: Document, prefix: str) -> Document:
+        return {name: it for name, it in fields.items() if not is_removed(prefix + name, it)}
 
     def of_diff(diff: Document, prefix: str) -> Document:
         """An oplog diff has updated fields in `u`, updated array elements in `uINDEX`, and nested diffs in `sNAME`."""
-        kept = {}
+        kept: Document = {}
         for section, it in diff.items():
             if section == "u" or section.startswith("s"):
-                rest = without_sorted(it, prefix) if section == "u" else of_diff(it, f"{prefix}{section[1:]}.")
+                rest = of_fields(it, prefix) if section == "u" else of_diff(it, f"{prefix}{section[1:]}.")
                 kept |= {} if rest in ({}, {"a": True}) else {section: rest}
-            elif not (section.startswith("u") and it == [] and is_sorted(prefix + section[1:])):
+            elif not (section.startswith("u") and is_removed(prefix + section[1:], it)):
                 kept[section] = it
         return kept
 
-    def without_empty_arrays(row: Document) -> Document:
+    def of_row(row: Document) -> Document:
         if "updateDescription" in row:
             description = row["updateDescription"]
-            return row | {"updateDescription": description | {"updatedFields": without_sorted(description["updatedFields"], "")}}
+            return row | {"updateDescription": description | {"updatedFields": of_fields(description["updatedFields"], "")}}
         return row | {"o": row["o"] | {"diff": of_diff(row["o"]["diff"], "")}} if "diff" in row.get("o", {}) else row
 
     expected, actual = difference.expected, difference.actual
     if difference.family.name not in ("events", "oplog") or not paths or not isinstance(expected, list) or not isinstance(actual, list):
         return False
-    return render([without_empty_arrays(row) for row in expected]) == render([without_empty_arrays(row) for row in actual])
+    removed: Counter[str] = Counter()
+    theirs = render([of_row(row) for row in expected])
+    from_theirs, removed = removed, Counter()
+    return theirs == render([of_row(row) for row in actual]) and removed < from_theirs
 
 
 def _mongod_repeats_field(difference: Difference) -> bool:

@@ -22,7 +22,7 @@ use crate::catalog::{self, catalog_reply};
 use crate::proposals::{ended_before, propose, unexpected};
 use crate::{Database, Error, ErrorKind, OperationContext};
 
-/// The result of [`create_indexes`].
+/// The result of [`create_indexes`]. The counts omit the key of a clustered collection.
 #[derive(Debug, Clone, Copy)]
 pub struct IndexesCreated {
     /// Whether the collection was created implicitly.
@@ -39,7 +39,7 @@ pub struct IndexesCreated {
 pub async fn create_indexes(
     context: &OperationContext<'_>,
     namespace: Namespace,
-    specs: Vec<RawDocumentBuf>,
+    mut specs: Vec<RawDocumentBuf>,
 ) -> Result<IndexesCreated, Error> {
     let specs: Vec<_> = {
         let catalog = context.database.catalog();
@@ -48,6 +48,7 @@ pub async fn create_indexes(
             Ok(given) if catalog::stores_collation_as_given(given, level) => Ok(spec),
             _ => catalog.resolve_index_collation(&namespace, spec, level),
         };
+        catalog.adopt_partial_filters(&namespace, &mut specs);
         specs.into_iter().map(resolved).collect::<Result<_, _>>()?
     };
     let reservations = &context.database.index_reservations;

@@ -175,7 +175,7 @@ pub struct IndexBefore {
     pub expire_after_seconds: Option<i32>,
 }
 
-/// Results of catalog commands.
+/// Results of catalog commands. Counts of indexes omit the key of a clustered collection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogReply {
     /// The collection exists now.

@@ -7,7 +7,7 @@ use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use query::Row;
 use query_language::Context;
-use query_language::aggregation::Pipeline;
+use query_language::aggregation::{Pipeline, fills_with_values};
 use state_machine::{Change, ChangeKind, CommandError, Namespace, is_wall_time, timestamp_of};
 use tokio::sync::watch;
 
@@ -391,7 +391,7 @@ fn pipeline(stages: &[&RawDocument], evaluation: &Context) -> Result<Option<Pipe
     for stage in stages {
         if let Some(first) = stage.iter().next() {
             let name = first?.0;
-            if !STAGES.contains(&name.as_str()) {
+            if !STAGES.contains(&name.as_str()) && !fills_with_values(stage) {
                 return Err(Error::numbered(
                     ILLEGAL_OPERATION,
                     format!("{name} is not permitted in a $changeStream pipeline"),

@@ -49,6 +49,7 @@ pub use per_document::{PerDocumentSplit, per_document_stages};
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
+pub use stages::fill::fills_with_values;
 pub use stages::placement::{needs_database, ranked_source};
 pub(crate) use stages::stage_names;
 pub use statistics::{Meter, StageStatistics, Stopwatch};

@@ -5,7 +5,7 @@ use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, elements};
 use document::{DocumentError, Edition, ErrorKind, display, order, validate};
 
-use crate::aggregation::Pipeline;
+use crate::aggregation::{Pipeline, fills_with_values};
 use crate::context::Context;
 
 /// The stages allowed in an update.
@@ -33,23 +33,29 @@ const REQUEST_LEVEL_STAGES: &[&str] = &[
 ];
 
 pub(super) fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, DocumentError> {
-    let named = raw::members(stages).filter_map(RawBsonRef::as_document);
-    let names = named.filter_map(|stage| elements(stage).next().map(|field| field.name));
-    let names: Vec<&str> = names.collect();
-    check(&names, |name| !REQUEST_LEVEL_STAGES.contains(&name))?;
+    check(stages, |name, _| !REQUEST_LEVEL_STAGES.contains(&name))?;
     let pipeline = Pipeline::parse(stages, context)?;
-    check(&names, |name| STAGES.contains(&name))?;
+    check(stages, |name, stage| {
+        STAGES.contains(&name) || context.edition() >= Edition::Fourth && fills_with_values(stage)
+    })?;
     Ok(pipeline)
 }
 
-fn check(names: &[&str], is_allowed: impl Fn(&str) -> bool) -> Result<(), DocumentError> {
-    match names.iter().find(|name| !is_allowed(name)) {
-        None => Ok(()),
-        Some(name) => Err(DocumentError::new(
-            ErrorKind::InvalidOptions,
-            format!("{name} is not allowed to be used within an update"),
-        )),
+fn check(
+    stages: &RawArray,
+    is_allowed: impl Fn(&str, &RawDocument) -> bool,
+) -> Result<(), DocumentError> {
+    for stage in raw::members(stages).filter_map(RawBsonRef::as_document) {
+        if let Some(name) = elements(stage).next().map(|field| field.name)
+            && !is_allowed(name, stage)
+        {
+            return Err(DocumentError::new(
+                ErrorKind::InvalidOptions,
+                format!("{name} is not allowed to be used within an update"),
+            ));
+        }
     }
+    Ok(())
 }
 
 /// The updated document, or `None` for a no-op. From the third edition on, stages that only drop or

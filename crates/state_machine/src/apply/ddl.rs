@@ -286,7 +286,7 @@ pub(super) fn drop_collection(
     overlay.drop_collection(&collection);
     overlay.changes.drop_collection(&collection);
     Ok(CatalogReply::Dropped {
-        indexes: collection.indexes.len() as u32,
+        indexes: collection.reported_index_count(),
     })
 }
 
@@ -421,7 +421,7 @@ pub(super) fn create_indexes(
         }
         .into());
     }
-    let indexes_before = collection.indexes.len() as u32;
+    let indexes_before = collection.reported_index_count();
     let empty = created_collection || is_empty(overlay, &collection)?;
     let (mut building, mut started, mut ready) = (Vec::new(), Vec::new(), Vec::new());
     for request in requests {
@@ -453,7 +453,7 @@ pub(super) fn create_indexes(
     Ok(CatalogReply::IndexesCreated {
         created_collection,
         indexes_before,
-        indexes_after: collection.indexes.len() as u32,
+        indexes_after: collection.reported_index_count(),
         building,
         started,
     })
@@ -524,7 +524,7 @@ pub(super) fn drop_indexes(
     selection: &IndexSelection,
 ) -> Result<CatalogReply, Stop> {
     let mut collection = existing_collection(overlay, namespace)?;
-    let indexes_before = collection.indexes.len() as u32;
+    let indexes_before = collection.reported_index_count();
     let mut gone = Vec::new();
     for id in selected(&collection, selection)? {
         // An index of an unfinished build has had no `createIndexes` event, so it gets no

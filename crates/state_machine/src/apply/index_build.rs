@@ -39,7 +39,7 @@ pub(super) fn start(
         let is_building = |id: &u32| collection.index_by_id(*id).is_some_and(|it| !it.is_ready());
         let building: Vec<u32> = existing.filter(is_building).collect();
         if !building.is_empty() {
-            let indexes = collection.indexes.len() as u32;
+            let indexes = collection.reported_index_count();
             return Ok(CatalogReply::IndexesCreated {
                 created_collection: false,
                 indexes_before: indexes,

@@ -30,6 +30,7 @@ mod names;
 mod option_versions;
 mod options;
 mod partial;
+mod partial_equivalence;
 mod record;
 mod search_indexes;
 mod shadow;
@@ -239,6 +240,13 @@ impl CollectionEntry {
     /// Indexes queries may use.
     pub fn ready_indexes(&self) -> impl Iterator<Item = &Arc<IndexEntry>> {
         self.indexes.iter().filter(|index| index.is_ready())
+    }
+
+    /// The number of indexes in the replies of `createIndexes`, `dropIndexes` and `drop`. MongoDB
+    /// lists the key of a clustered collection as an index, but does not count it.
+    pub(crate) fn reported_index_count(&self) -> u32 {
+        let has_clustered_key = self.options.get_document("clusteredIndex").is_ok();
+        (self.indexes.len() as u32).saturating_sub(u32::from(has_clustered_key))
     }
 }
 

@@ -196,6 +196,12 @@ fn check_operators(
     Ok(())
 }
 
+/// Whether the condition on a field begins with an operator. Any other document is a literal.
+pub(super) fn has_operators(condition: &RawDocument) -> bool {
+    let first = raw::elements(condition).next();
+    first.is_some_and(|it| it.name.starts_with('$'))
+}
+
 /// Whether apply accepts `value` as the operand of `$exists`.
 fn is_plain_true(value: RawBsonRef<'_>) -> bool {
     matches!(
@@ -221,12 +227,7 @@ pub(super) fn with_plain_exists(conditions: &RawDocument) -> RawDocumentBuf {
                 });
                 rewritten.append(name, RawBsonRef::Array(&clauses.collect::<RawArrayBuf>()));
             }
-            // A document that does not begin with an operator is a literal.
-            (path, RawBsonRef::Document(operators))
-                if raw::elements(operators)
-                    .next()
-                    .is_some_and(|it| it.name.starts_with('$')) =>
-            {
+            (path, RawBsonRef::Document(operators)) if has_operators(operators) => {
                 rewritten.open_document(path);
                 for operator in raw::elements(operators) {
                     let value = operator.value();

@@ -119,6 +119,19 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     })))
 }
 
+/// Whether a valid stage is a `$fill` without a `method`. Such a stage is an `$addFields`, and is
+/// allowed where stages must process one document at a time.
+pub fn fills_with_values(stage: &RawDocument) -> bool {
+    let output = stage.get_document("$fill");
+    let output = output.and_then(|options| options.get_document("output"));
+    output.is_ok_and(|output| {
+        raw::elements(output).all(|field| {
+            let how = field.value().as_document();
+            how.is_some_and(|how| raw::elements(how).all(|it| it.name == "value"))
+        })
+    })
+}
+
 fn write_if_null(out: &mut DocumentWriter, name: &str, path: &str, value: RawBsonRef<'_>) {
     let field = out.begin_document(name);
     let operands = out.begin_array("$ifNull");

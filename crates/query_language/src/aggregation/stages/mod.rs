@@ -7,7 +7,7 @@ mod count;
 mod densify;
 mod documents;
 mod facet;
-mod fill;
+pub(super) mod fill;
 mod foreign;
 mod fusion;
 mod geo_near;

@@ -8,7 +8,7 @@ use requests::definitions::collation::CollationTarget;
 use state_machine::{Namespace, check_index_specs};
 
 use super::count::write_count;
-use super::{Command, CommandFuture, list_indexes};
+use super::{Command, CommandFuture};
 use crate::command_entry::{Access, InTransaction};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -56,21 +56,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let ignores_unknown = request.boolean("ignoreUnknownIndexOptions")?;
         let specs = check_index_specs(&specs, ignores_unknown)?;
         let quorum = CommitQuorum::of(invocation)?;
-        let uncounted = list_indexes::uncounted(&invocation.context.database.catalog(), &namespace);
         let created = index_build::create_indexes(&invocation.context, namespace, specs).await?;
         if let Some(quorum) = &quorum {
             quorum.wait(invocation).await?;
         }
         let mut fields = DocumentWriter::new();
-        // A concurrent drop may have removed the clustered collection that the catalog showed.
-        let uncounted = if created.created_collection {
-            0
-        } else {
-            uncounted
-        };
-        let counted = |indexes: u32| u64::from(indexes.saturating_sub(uncounted));
-        write_count(&mut fields, "numIndexesBefore", counted(created.before));
-        write_count(&mut fields, "numIndexesAfter", counted(created.after));
+        write_count(&mut fields, "numIndexesBefore", u64::from(created.before));
+        write_count(&mut fields, "numIndexesAfter", u64::from(created.after));
         if created.created_collection || created.before != created.after {
             // A transaction can index only a collection that it created, which MongoDB reports as automatic.
             let is_new = created.created_collection || invocation.context.transaction.is_some();

@@ -5,7 +5,7 @@ use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, CommandError, Namespace, Reply};
 
 use super::count::write_count;
-use super::{Command, CommandFuture, list_indexes};
+use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections;
@@ -46,13 +46,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
             return Ok(fields.into());
         }
-        let uncounted = list_indexes::uncounted(&invocation.context.database.catalog(), &namespace);
         let command = Replicated::DropCollection { namespace };
         match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::Dropped { indexes }) => {
                 let mut fields = DocumentWriter::new();
-                let counted = indexes.saturating_sub(uncounted);
-                write_count(&mut fields, "nIndexesWas", u64::from(counted));
+                write_count(&mut fields, "nIndexesWas", u64::from(indexes));
                 fields.string("ns", &name);
                 Ok(fields.into())
             }

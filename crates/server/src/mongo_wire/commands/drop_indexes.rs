@@ -6,7 +6,7 @@ use document::raw::DocumentWriter;
 use state_machine::{CatalogReply, Command as Replicated, IndexSelection, Namespace, Reply};
 
 use super::count::write_count;
-use super::{Command, CommandFuture, list_indexes};
+use super::{Command, CommandFuture};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -47,13 +47,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let missing = format!("ns not found {namespace}");
         let all = indexes == IndexSelection::All;
-        let uncounted = list_indexes::uncounted(&invocation.context.database.catalog(), &namespace);
         let command = Replicated::DropIndexes { namespace, indexes };
         match write_path::propose_for(&invocation.context, &command).await? {
             Reply::Catalog(CatalogReply::IndexesDropped { indexes_before }) => {
                 let mut fields = DocumentWriter::new();
-                let counted = indexes_before.saturating_sub(uncounted);
-                write_count(&mut fields, "nIndexesWas", u64::from(counted));
+                write_count(&mut fields, "nIndexesWas", u64::from(indexes_before));
                 if all {
                     fields.string("msg", "non-_id indexes dropped for collection");
                 }

@@ -3,7 +3,7 @@
 use bson::RawDocumentBuf;
 use bson::raw::cstr;
 use requests::definitions::storage_options;
-use state_machine::{Catalog, CollectionEntry, CommandError, IndexEntry, Namespace};
+use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace};
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
@@ -65,13 +65,6 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             .collect();
         batches::of_documents(invocation, name, specs)
     })
-}
-
-/// How many of a collection's indexes the replies of `createIndexes`, `dropIndexes` and `drop` leave
-/// out: MongoDB lists the key of a clustered collection as an index, but does not count it.
-pub(super) fn uncounted(catalog: &Catalog, namespace: &Namespace) -> u32 {
-    let collection = catalog.collection(namespace);
-    u32::from(collection.is_some_and(|it| storage_options::clustered_index(it).is_some()))
 }
 
 /// An index's specification as `listIndexes` shows it. As in MongoDB, the `_id` index shows its

@@ -97,7 +97,7 @@ impl ParsedFind {
         let sort = sort
             .map(|sort| SortSpec::parse_in(sort, &context))
             .transpose()?;
-        let sort = sort.map(|sort| sort.with_collation(collation.as_ref()));
+        let sort = sort.map(|sort| sort.with_collation(collation.as_ref()).with_whole_id());
         let projection = request
             .projection
             .as_deref()

@@ -100,7 +100,7 @@ pub(crate) fn multikey_bounds(
     // A sparse index has no null key for an array element that lacks the field, so it could return
     // that document out of order.
     let has_positions = index.fields.iter().any(|(path, _)| path.has_positions());
-    if !index.kind.is_ordered() || index.sparse || has_positions {
+    if !index.kind.is_ordered() || index.sparse || has_positions || sort.compares_whole_arrays() {
         return None;
     }
     let sorted = sort.fields();

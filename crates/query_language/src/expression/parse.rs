@@ -71,13 +71,16 @@ fn folded(items: Vec<Expression>) -> Node {
     }
 }
 
-fn is_constant(expression: &Expression) -> bool {
-    match &expression.node {
-        Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
-        Node::Path(_) | Node::RootPath(_) | Node::Variable { .. } | Node::Prepared(_) => false,
-        Node::Object(fields) => fields.iter().all(|(_, value)| is_constant(value)),
-        Node::Array(items) => items.iter().all(is_constant),
-        Node::Operator { folded, .. } => folded.is_some(),
+impl Expression {
+    /// Whether parsing has found the value to be the same for every document.
+    pub(crate) fn is_constant(&self) -> bool {
+        match &self.node {
+            Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
+            Node::Path(_) | Node::RootPath(_) | Node::Variable { .. } | Node::Prepared(_) => false,
+            Node::Object(fields) => fields.iter().all(|(_, value)| value.is_constant()),
+            Node::Array(items) => items.iter().all(Expression::is_constant),
+            Node::Operator { folded, .. } => folded.is_some(),
+        }
     }
 }
 
@@ -112,7 +115,7 @@ fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, Docum
                 operands, folded, ..
             } = &mut node
                 && scope.context().edition() > Edition::LAST_FROZEN
-                && operands.iter().all(is_constant)
+                && operands.iter().all(Expression::is_constant)
             {
                 *folded = Some(Arc::default());
             }

@@ -2,7 +2,8 @@
 //!
 //! An array sorts by its lowest member in an ascending sort, and by its highest in a descending
 //! one. A missing field sorts as null, and an empty array below null. The sort key is thus the
-//! first key that the document would have in an index on the same fields.
+//! first key that the document would have in an index on the same fields. The exception is
+//! [`SortSpec::with_whole_id`].
 
 mod positions;
 mod sorter;
@@ -52,6 +53,7 @@ pub struct SortSpec {
     /// The source of the value of each field that has [`SortField::by_score`] set.
     scores: Vec<Score>,
     edition: Edition,
+    compares_whole_arrays: bool,
 }
 
 /// The value that a field with `$meta` sorts by.
@@ -134,6 +136,7 @@ impl SortSpec {
             collation: None,
             scores,
             edition: context.edition(),
+            compares_whole_arrays: false,
         })
     }
 
@@ -151,6 +154,7 @@ impl SortSpec {
             collation: None,
             scores: vec![Score::Distance(Some(Arc::clone(near)))],
             edition: Edition::CURRENT,
+            compares_whole_arrays: false,
         }
     }
 
@@ -172,6 +176,20 @@ impl SortSpec {
     pub fn in_edition(mut self, edition: Edition) -> SortSpec {
         self.edition = edition;
         self
+    }
+
+    /// Makes a sort by `_id` alone compare an array as a whole, as MongoDB does when it sorts a
+    /// stream of documents, but not in accumulators or ranks. Group keys, computed `_id`s and those
+    /// of a time series can be arrays.
+    pub fn with_whole_id(mut self) -> SortSpec {
+        self.compares_whole_arrays = self.edition > Edition::LAST_FROZEN
+            && matches!(&self.fields[..], [only] if only.path == "_id" && !only.by_score);
+        self
+    }
+
+    /// Whether arrays are in an order that no multikey index provides.
+    pub fn compares_whole_arrays(&self) -> bool {
+        self.compares_whole_arrays
     }
 
     /// The fields, most significant first.
@@ -210,7 +228,11 @@ impl SortSpec {
                     let value = collated(self.collation.as_ref(), value);
                     key_encoding::encode(value.as_ref(), field.direction, key);
                 }
-                PathEnd::Array => {
+                PathEnd::Array(array) if self.compares_whole_arrays => {
+                    let array = collated(self.collation.as_ref(), array);
+                    key_encoding::encode(array.as_ref(), field.direction, key);
+                }
+                PathEnd::Array(_) => {
                     key.truncate(start);
                     return self.encode_array_key(document, key);
                 }
@@ -421,7 +443,7 @@ enum PathEnd<'a> {
     /// A value that is not an array; null when missing.
     Value(RawBsonRef<'a>),
     /// An array lies on the path or at its end.
-    Array,
+    Array(RawBsonRef<'a>),
 }
 
 fn follow<'a>(document: &'a RawDocument, path: &str) -> PathEnd<'a> {
@@ -433,7 +455,7 @@ fn follow<'a>(document: &'a RawDocument, path: &str) -> PathEnd<'a> {
             return PathEnd::Value(RawBsonRef::Null);
         };
         match (value, below) {
-            (RawBsonRef::Array(_), _) => return PathEnd::Array,
+            (RawBsonRef::Array(_), _) => return PathEnd::Array(value),
             (value, None) => return PathEnd::Value(value),
             (RawBsonRef::Document(embedded), Some(below)) => {
                 current = embedded;

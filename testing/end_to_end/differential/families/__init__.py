@@ -1,6 +1,19 @@
 """The families of cases. A family generates cases and observes their results on one server."""
 
-from families import aggregations, capped, changes, conversions, geo, natural_order, near, reads, time_series, transactions, writes
+from families import (
+    aggregations,
+    capped,
+    changes,
+    computed_ids,
+    conversions,
+    geo,
+    natural_order,
+    near,
+    reads,
+    time_series,
+    transactions,
+    writes,
+)
 
 FAMILIES = [
     capped.CAPPED,
@@ -11,4 +24,5 @@ FAMILIES = [
     conversions.CONVERSIONS,
     natural_order.NATURAL_ORDER,
     time_series.TIME_SERIES,
+    computed_ids.COMPUTED_IDS,
 ]

@@ -30,7 +30,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             "$sort stage must have at least one sort key",
         ));
     }
-    Ok(Stage::Sort(sort))
+    Ok(Stage::Sort(sort.with_whole_id()))
 }
 
 pub(super) fn run(

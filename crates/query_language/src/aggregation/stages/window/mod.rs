@@ -53,7 +53,10 @@ struct Inner {
     /// See [`crate::Context::bound_current`]. The documents are still sorted by their own fields,
     /// but the functions read `sortBy` in this one.
     current: Option<RawDocumentBuf>,
+    /// `sortBy` as the functions read it, for example to find ties.
     sort: Option<SortSpec>,
+    /// `sortBy` as it orders each partition.
+    input_order: Option<SortSpec>,
     /// Maps each output field to its index in `functions`.
     targets: Assignments<usize>,
     functions: Vec<Function>,
@@ -99,7 +102,7 @@ impl RunStage for SetWindowFields {
     }
 
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
-        let sort = self.inner.sort.clone()?;
+        let sort = self.inner.input_order.clone()?;
         let stage = Box::new(SetWindowFields {
             inner: Arc::clone(&self.inner),
             is_input_sorted: true,
@@ -204,7 +207,7 @@ impl Inner {
             }
             self.order.encode(value, &mut key);
         }
-        if let Some(sort) = &self.sort {
+        if let Some(sort) = &self.input_order {
             sort.encode_key(document, &mut key)?;
         }
         Ok(key)

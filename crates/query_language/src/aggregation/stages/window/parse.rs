@@ -64,12 +64,19 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     // MongoDB looks for a computed partition value in `CURRENT`, so it never changes if that is bound.
     let separates = |it: &Expression| !context.binds_current() || it.as_path().is_some();
     let is_partitioned = partition_by.as_ref().is_some_and(separates);
+    // A partition value that varies is the first field of the sort, so `_id` is then not alone.
+    let input_order = if partition_by.as_ref().is_none_or(Expression::is_constant) {
+        sort.clone().map(SortSpec::with_whole_id)
+    } else {
+        sort.clone()
+    };
     Ok(Stage::Other(Box::new(SetWindowFields {
         inner: Arc::new(Inner {
             partition_by,
             is_partitioned,
             current: context.bound_current(),
             sort,
+            input_order,
             targets,
             functions,
             order: context.value_order(),

@@ -37,6 +37,8 @@ pub struct PeerProgress {
     pub match_index: Option<LogIndex>,
     /// The next index to send.
     pub next_index: LogIndex,
+    /// Whether the follower lacks only a few entries, or those of about one election timeout.
+    pub caught_up: bool,
     /// Whether the follower was heard from within the maximum election timeout.
     pub recently_active: bool,
     /// Ticks since the follower's last message; `None` if this leader has never heard from it.
@@ -629,6 +631,7 @@ impl Replica {
             let peer = PeerProgress {
                 match_index: progress.match_index(),
                 next_index: progress.next_index(),
+                caught_up: progress.is_caught_up(self.log.last_index()),
                 recently_active: progress.is_recently_active(&self.config),
                 heard_ticks_ago: progress.heard_ticks_ago(),
                 disk_full: progress.disk_full == Some(true),

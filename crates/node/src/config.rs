@@ -145,8 +145,6 @@ const _: () = assert!(
 
 /// Maximum number of proposals and reads queued for the core thread.
 pub const INBOX_ITEMS_MAX: usize = 16_384;
-/// Entries a learner may lack and still count as caught up.
-pub const LEARNER_LAG_MAX: u64 = 200;
 /// Maximum number of append requests in flight to one follower.
 pub const INFLIGHT_MESSAGES_MAX: usize = 64;
 

@@ -259,6 +259,7 @@ impl Replica {
         for (id, progress) in &mut leader.progress {
             progress.round_trip = self.round_trips.to(*id);
             progress.tick();
+            progress.tick_catch_up(self.log.last_index(), &self.config);
         }
         let (commit, config) = (self.commit, &self.config);
         leader

@@ -13,6 +13,19 @@ use crate::position::{LogIndex, LogPosition};
 /// How long a follower may take to install a delivered snapshot, in multiples of the maximum
 /// election timeout.
 const INSTALL_ELECTION_TIMEOUTS: u32 = 10;
+/// A follower that lacks no more entries than this has caught up, however long it takes for them.
+const CAUGHT_UP_LAG_ENTRIES: u64 = 200;
+
+/// Measures a follower's lag in time (Raft dissertation §4.2.1). Under load, a follower that keeps
+/// pace still lacks all the entries of one round trip.
+#[derive(Clone, Copy, Debug, Hash)]
+struct CatchUpRound {
+    /// The end of the leader's log when the round began. The round ends once the follower has it.
+    end: LogIndex,
+    ticks: u32,
+    /// Whether the previous round ended within an election timeout, and this one still can.
+    keeps_pace: bool,
+}
 
 /// Append requests in flight.
 #[derive(Clone, Debug, Default, Hash)]
@@ -74,6 +87,8 @@ pub(crate) struct Progress {
     match_index: Option<LogIndex>,
     next_index: LogIndex,
     state: State,
+    /// `None` while the follower lacks few entries.
+    catch_up: Option<CatchUpRound>,
     /// How long the leader has waited for a request or a snapshot to make progress.
     waiting_ticks: u32,
     /// Ticks since the follower's last message, or since its first reply could have arrived.
@@ -111,6 +126,7 @@ impl Progress {
             match_index: None,
             next_index,
             state: State::Probe { outstanding: false },
+            catch_up: None,
             waiting_ticks: 0,
             silent_ticks: 0,
             heard: false,
@@ -128,6 +144,34 @@ impl Progress {
 
     pub(crate) fn next_index(&self) -> LogIndex {
         self.next_index
+    }
+
+    /// Whether the follower lacks only few or recent entries of a log that ends at `last`.
+    pub(crate) fn is_caught_up(&self, last: LogIndex) -> bool {
+        self.is_near(last) || self.catch_up.is_some_and(|round| round.keeps_pace)
+    }
+
+    fn is_near(&self, last: LogIndex) -> bool {
+        self.match_index
+            .is_some_and(|index| index.0 + CAUGHT_UP_LAG_ENTRIES >= last.0)
+    }
+
+    /// Advances the current catch-up round by one tick, or begins the next.
+    pub(crate) fn tick_catch_up(&mut self, last: LogIndex, config: &Config) {
+        let ticks_max = config.election_ticks_min.saturating_add(self.round_trip);
+        self.catch_up = match self.catch_up {
+            _ if self.match_index.is_none() || self.is_near(last) => None,
+            Some(round) if self.match_index < Some(round.end) => Some(CatchUpRound {
+                end: round.end,
+                ticks: round.ticks.saturating_add(1),
+                keeps_pace: round.keeps_pace && round.ticks < ticks_max,
+            }),
+            ended => Some(CatchUpRound {
+                end: last,
+                ticks: 0,
+                keeps_pace: ended.is_some_and(|round| round.ticks < ticks_max),
+            }),
+        };
     }
 
     /// Records a message from the follower.

@@ -9,7 +9,7 @@ use crate::position::{EntryKind, LogIndex, LogPosition, NodeId, ProposalId};
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// A learner that lacks more entries than this is not promoted.
+/// A learner that lacks more entries than this is promoted only if it keeps pace with the leader.
 const PROMOTION_LAG_ENTRIES_MAX: u64 = 1_000;
 
 impl Replica {
@@ -66,8 +66,11 @@ impl Replica {
         };
         let needed = LogIndex(self.commit.0.saturating_sub(PROMOTION_LAG_ENTRIES_MAX));
         for id in promoted {
-            let reached = leader.progress.get(id).and_then(Progress::match_index);
-            if reached.is_none_or(|reached| reached < needed) {
+            let is_ready = |progress: &Progress| {
+                progress.match_index() >= Some(needed)
+                    || progress.is_caught_up(self.log.last_index())
+            };
+            if !leader.progress.get(id).is_some_and(is_ready) {
                 return Err(MembershipRefusal::NotCaughtUp(*id));
             }
         }

@@ -1,19 +1,21 @@
-//! Decides when a new non-voting member has caught up for the first time and may serve reads.
+//! Decides when a new member has caught up for the first time and may serve reads.
 //!
-//! A new voter is known to have caught up, because it was promoted. A non-voting member is never
-//! promoted, and its own commit index does not show its lag, because that index never passes the
-//! end of its log. It therefore uses the leader's commit index, which append requests carry.
+//! It must have applied the entry that added it, which follows every write from before it joined.
+//! A vote does not show that, because the leader promotes a member for its log, not its state.
+//!
+//! It also applies what the leader had committed by the time that entry arrived, as far as append
+//! requests have announced it. That target then stays fixed, so that continuing writes cannot keep
+//! a distant member from reaching it.
 
 use consensus::{Envelope, LogIndex, Message, Replica};
 
-/// The catch-up progress of a node that started without being listed in its own copy of the
+/// The catch-up progress of a node that started without being listed in its committed
 /// membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InitialSync {
     /// Receiving entries; holds the leader's commit index as last announced.
     Copying(Option<LogIndex>),
-    /// The log has caught up with the leader's commit index; the entries up to this index remain to
-    /// be applied.
+    /// Its addition is committed; the entries up to this index remain to be applied.
     Applying(LogIndex),
     Done,
 }
@@ -37,18 +39,19 @@ impl InitialSync {
 
     pub fn advance(&mut self, replica: &Replica) {
         if let InitialSync::Copying(target) = *self
-            && target.is_none_or(|target| replica.commit() >= target)
             && is_member(replica)
         {
-            *self = InitialSync::Applying(replica.commit());
+            *self = InitialSync::Applying(replica.commit().max(target.unwrap_or_default()));
         }
-        let has_vote = *self != InitialSync::Done && replica.membership().is_voter(replica.id());
-        if has_vote || matches!(*self, InitialSync::Applying(end) if replica.applied() >= end) {
+        if matches!(*self, InitialSync::Applying(end) if replica.applied() >= end) {
             *self = InitialSync::Done;
         }
     }
 }
 
 fn is_member(replica: &Replica) -> bool {
-    replica.membership().members.contains_key(&replica.id())
+    replica
+        .committed_membership()
+        .members
+        .contains_key(&replica.id())
 }

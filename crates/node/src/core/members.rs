@@ -16,7 +16,7 @@ use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 use super::{Core, Outputs};
 use crate::config::{
     FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP,
-    FEATURE_LEVEL_NON_VOTING, LEARNER_LAG_MAX,
+    FEATURE_LEVEL_NON_VOTING,
 };
 use crate::events::waiter::Waiter;
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
@@ -430,13 +430,10 @@ impl Core {
         if nothing_to_do || !self.settled() || !self.pending_changes.is_empty() {
             return;
         }
-        let last = self.replica.last().index.0;
         let caught_up = self.replica.progress().into_iter().find(|(id, progress)| {
             membership.is_learner(*id)
                 && progress.recently_active
-                && progress
-                    .match_index
-                    .is_some_and(|index| index.0 + LEARNER_LAG_MAX >= last)
+                && progress.caught_up
                 && !is_non_voting(membership, *id)
         });
         if let Some((learner, _)) = caught_up {

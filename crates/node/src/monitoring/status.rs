@@ -39,7 +39,7 @@ pub struct NodeStatus {
     pub settled: bool,
     /// Whether this member has applied every entry that it may have known to be committed before it
     /// restarted. Until then it must not serve reads, because clients may already have seen newer
-    /// state on it.
+    /// state on it. A new member must also have applied the writes from before it joined.
     pub caught_up: bool,
     /// This member was removed from the cluster, and can only stop.
     pub removed: bool,

@@ -214,3 +214,24 @@ fn probes_of_a_follower_that_lost_acknowledged_entries_are_throttled() {
     progress.alive(&config);
     assert_eq!(progress.next(&log, &config), Next::Append);
 }
+
+#[test]
+fn a_follower_has_caught_up_while_its_lag_is_short_in_time() {
+    const ENTRIES_PER_TICK: u64 = 5_000;
+    let config = config();
+    let timeout = u64::from(config.election_ticks_min);
+    for (lag_ticks, expected) in [(1, true), (timeout, true), (timeout + 1, false)] {
+        let mut progress = Progress::new(LogIndex(1));
+        let mut last = LogIndex(0);
+        for tick in 0..3 * timeout {
+            last = LogIndex((tick + lag_ticks) * ENTRIES_PER_TICK);
+            progress.match_index = Some(LogIndex(tick * ENTRIES_PER_TICK));
+            progress.tick_catch_up(last, &config);
+        }
+        assert_eq!(progress.is_caught_up(last), expected, "{lag_ticks}");
+        for _ in 0..=timeout {
+            progress.tick_catch_up(last, &config);
+        }
+        assert!(!progress.is_caught_up(last), "it has stalled");
+    }
+}

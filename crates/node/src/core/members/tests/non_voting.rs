@@ -129,29 +129,36 @@ fn a_replacement_keeps_the_role_of_the_member_that_it_replaces() {
 }
 
 #[test]
-fn a_new_non_voting_member_serves_reads_once_it_has_applied_the_leaders_commit_index() {
-    let mut core = core_with(1, Membership::default());
-    let mut membership = members(2, &[non_voting(context(1, "a:1")), context(2, "b:1")]);
-    membership.voters.remove(&OWN);
-    let mut append = |index: u64, kind| {
-        let (index, term) = (LogIndex(index), Term(1));
-        let message = Message::AppendRequest {
-            previous: LogPosition {
-                index: index.previous(),
-                term,
-            },
-            entries: vec![Entry { index, term, kind }],
-            commit: LogIndex(3),
+fn a_new_member_serves_reads_once_it_has_applied_the_commit_index_of_its_arrival() {
+    for votes in [false, true] {
+        let mut core = core_with(1, Membership::default());
+        let own = MemberContext {
+            non_voting: !votes,
+            ..context(1, "a:1")
         };
-        let event = from_other(&core, message);
-        step(&mut core, event, 0);
-        let before_apply = core.caught_up();
-        step(&mut core, Event::Applied(index), 0);
-        (before_apply, core.caught_up())
-    };
-    assert_eq!(append(2, EntryKind::Membership(membership)), (false, false));
-    let command = EntryKind::Command(b"write"[..].into());
-    assert_eq!(append(3, command), (false, true));
+        let mut membership = members(2, &[own, context(2, "b:1")]);
+        membership.voters.retain(|id| votes || *id != OWN);
+        let mut append = |index: u64, kind| {
+            let (index, term) = (LogIndex(index), Term(1));
+            let message = Message::AppendRequest {
+                previous: LogPosition {
+                    index: index.previous(),
+                    term,
+                },
+                entries: vec![Entry { index, term, kind }],
+                // The leader is always ahead.
+                commit: index.next(),
+            };
+            let event = from_other(&core, message);
+            step(&mut core, event, 0);
+            let before_apply = core.caught_up();
+            step(&mut core, Event::Applied(index), 0);
+            (before_apply, core.caught_up())
+        };
+        assert_eq!(append(2, EntryKind::Membership(membership)), (false, false));
+        let command = EntryKind::Command(b"write"[..].into());
+        assert_eq!(append(3, command), (false, true));
+    }
 }
 
 #[test]

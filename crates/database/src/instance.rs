@@ -24,6 +24,7 @@ use crate::proposals::{CatalogGate, ClaimQueues, RandomSeeds};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
+use crate::snapshot_leases::LeaseRequests;
 use crate::spill::Spill;
 use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
@@ -81,6 +82,7 @@ pub struct Database {
     pub(crate) index_reservations: IndexReservations,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) large_entries: LargeEntries,
+    pub(crate) lease_requests: LeaseRequests,
     pub(crate) images: Images,
     pub(crate) random_seeds: RandomSeeds,
     pub(crate) search: Arc<SearchService>,
@@ -127,6 +129,7 @@ impl Database {
             pending_writes: PendingWrites::default(),
             images: Images::new(crate::proposals::pending_bytes_max(config.memory)),
             large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
+            lease_requests: LeaseRequests::default(),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices, &runtime)),
             overdraft: Arc::new(OverdraftQueue::new(query_memory.clone(), runtime.clone())),

@@ -37,6 +37,7 @@ pub mod read_point;
 mod runtime;
 pub mod search;
 pub mod search_definitions;
+pub mod snapshot_leases;
 pub mod spill;
 pub mod spool;
 mod temporary;

@@ -16,7 +16,7 @@ use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
 use crate::cluster_time::is_reached;
 use crate::runtime::ask;
 use crate::topology::{ELECTION_PATIENCE, Kind, View};
-use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource};
+use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, snapshot_leases};
 
 /// How long a read without a deadline waits for a leader.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -128,7 +128,16 @@ async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Resul
     };
     // Keep this version readable for a while, because a snapshot session requests the same time in
     // its later reads.
-    snapshot.lease();
+    let index = snapshot.as_of();
+    snapshot_leases::lease(database, index);
+    // A time between those of two entries is found again only if both are readable.
+    match context.read_concern.at_time {
+        Some(time) if time < snapshot.cluster_time() => {
+            snapshot_leases::lease(database, index.saturating_sub(1))
+        }
+        Some(time) if time > snapshot.cluster_time() => snapshot_leases::lease(database, index + 1),
+        _ => {}
+    }
     Ok(snapshot)
 }
 

@@ -79,7 +79,7 @@ pub const CLAIM_EXAMINED_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const READABLE_WINDOW: u64 = 10_000;
 /// How long the readable window may still include versions from before a drop.
 pub const DROPPED_DATA_READABLE: Duration = Duration::from_secs(30);
-/// How long the version of a snapshot read stays readable even if the readable window is shortened.
+/// How long the version of a snapshot read stays readable even outside the readable window.
 /// Equals MongoDB's default `minSnapshotHistoryWindowInSeconds`.
 pub const SNAPSHOT_LEASE: Duration = Duration::from_secs(300);
 /// Bytes of entries after which an exported chunk is full, before it is compressed.

@@ -101,6 +101,7 @@ impl SpaceKeeper {
             if self.shortage == Shortage::Reserve {
                 reader.end_leases();
             }
+            reader.end_old_leases();
             // The last period stays, for the operations that have only just chosen their version.
             reader.shorten_window(self.applied.back().map_or(0, |(_, index)| *index));
         }

@@ -28,8 +28,8 @@ use std::time::Instant;
 
 use database::Database;
 use database::change_streams::transfer;
-use database::cluster_time;
 use database::transactions::{Client, SessionTransaction};
+use database::{cluster_time, snapshot_leases};
 use node::{Node, Notices};
 
 use crate::program_log::ProgramLog;
@@ -126,6 +126,7 @@ impl Diagnostics {
             workload::WORKLOAD => Ok(workload::answer(self, body)),
             transfer::CHANGES => transfer::answer(&self.node, body),
             cluster_time::WALL_CLOCK => Ok(cluster_time::answer(database::wall_ms())),
+            snapshot_leases::LEASE_VERSIONS => snapshot_leases::answer(&self.node, body),
             activity::ACTIVITY => activity::answer(self, body),
             checkup::CHECKUP => checkup::answer(self),
             _ => Err(format!("{} {kind}", checkup::UNKNOWN_REQUEST)),

@@ -44,6 +44,7 @@ use crate::checksum::Checksum;
 use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 use crate::error::CommandError;
+use crate::limits::READABLE_WINDOW;
 
 /// Provides snapshots. Cheap to clone; lives independently of the [`crate::StateMachine`].
 #[derive(Clone)]
@@ -143,9 +144,21 @@ impl Reader {
         self.shared.release(|versions| versions.shorten(start));
     }
 
+    /// Keeps the state as of `index` readable for [`crate::limits::SNAPSHOT_LEASE`], unless it has
+    /// left the window. It need not be applied yet. Returns whether it now stays for longer.
+    pub fn lease(&self, index: u64) -> bool {
+        self.shared.versions.lock().lease(index)
+    }
+
+    /// Like [`Reader::end_leases`], for versions that are over [`READABLE_WINDOW`] entries old.
+    pub fn end_old_leases(&self) {
+        let end = self.applied_index().saturating_sub(READABLE_WINDOW);
+        self.shared.versions.lock().end_leases_below(end);
+    }
+
     /// Lets the versions that snapshot reads have leased leave the window like any other.
     pub fn end_leases(&self) {
-        self.shared.versions.lock().end_leases();
+        self.shared.versions.lock().end_leases_below(u64::MAX);
     }
 
     /// Releases every old version that no snapshot holds, even if a snapshot read has leased it.

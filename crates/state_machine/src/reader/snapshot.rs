@@ -231,14 +231,6 @@ impl Snapshot {
         }
     }
 
-    /// Keeps this version readable for [`crate::limits::SNAPSHOT_LEASE`], so that a client can
-    /// request it again even if a drop or an idle period shortens the window of readable versions.
-    /// The lease ends early once the version is `READABLE_WINDOW` log entries old.
-    pub fn lease(&self) {
-        let shared = &self.pinned.registration.shared;
-        shared.versions.lock().lease(self.as_of());
-    }
-
     /// Keeps this version until the engine is closed, so that it is still there for
     /// [`super::Reader::retain`] after a restart.
     pub fn keep_until_closed(&self) {

@@ -14,6 +14,15 @@ use storage_engine::{Engine, Readers};
 
 use crate::limits::{DROPPED_DATA_READABLE, READABLE_WINDOW, SNAPSHOT_LEASE};
 
+/// The memory of all leases. Beyond it the oldest end early, since their versions cost the most.
+const LEASES_BYTES_MAX: usize = 4 << 20;
+/// The memory of one lease, here and in the engine.
+const LEASE_BYTES: usize = 64;
+/// Reporting the readable versions takes time for each lease. So leases expire in batches, and the
+/// window moves in steps of at least one entry for this many leases.
+const LEASE_EXPIRY_PERIOD: Duration = Duration::from_secs(1);
+const LEASES_PER_ENTRY: usize = 8;
+
 /// Whether a registration keeps one version readable, or also all later ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Extent {
@@ -32,8 +41,9 @@ pub(crate) struct Versions {
     singles: BTreeMap<u64, usize>,
     /// Registrations of [`Extent::AndLater`] per version.
     ranges: BTreeMap<u64, usize>,
-    /// The versions that snapshot reads may request again, and when each lease expires.
-    leases: BTreeMap<u64, Duration>,
+    /// The versions that snapshot reads may request again, and when each lease expires. That is
+    /// `None` until [`Versions::expire`] supplies the time.
+    leases: BTreeMap<u64, Option<Duration>>,
     /// The log index of the last prefix deletion since [`Versions::expire`] was called.
     new_deletion: Option<u64>,
     /// For each earlier deletion, the time at which the window moves past it, and its log index.
@@ -42,7 +52,7 @@ pub(crate) struct Versions {
     /// The first cluster time of each readable entry that has filled in timestamps. Such an entry
     /// can skip times, and the stored clock has only its last one.
     first_times: BTreeMap<u64, Timestamp>,
-    now: Duration,
+    next_lease_expiry: Duration,
     /// Whether the current set of readable versions has been reported to the engine.
     is_declared: bool,
 }
@@ -85,20 +95,22 @@ impl Versions {
         *count -= 1;
         if *count == 0 {
             counts.remove(&version);
-            self.is_declared &= version >= self.since;
+            self.is_declared &= version >= self.since || self.leases.contains_key(&version);
         }
     }
 
     /// Starts or renews a lease, but only inside the window. Otherwise a client could keep dropped
-    /// data forever by renewing.
-    pub(super) fn lease(&mut self, version: u64) {
-        if version >= self.window {
-            self.leases.insert(version, self.now + SNAPSHOT_LEASE);
+    /// data forever by renewing. Returns whether the lease now lasts longer.
+    pub(super) fn lease(&mut self, version: u64) -> bool {
+        if version < self.window {
+            return false;
         }
-    }
-
-    pub(super) fn end_leases(&mut self) {
-        self.end_leases_below(u64::MAX);
+        let previous = self.leases.insert(version, None);
+        if self.leases.len() > LEASES_BYTES_MAX / LEASE_BYTES {
+            // The engine learns of this when the window next moves.
+            self.leases.pop_first();
+        }
+        previous != Some(None)
     }
 
     /// Notes that the entry at `index` has deleted key prefixes. Their disk space is freed only
@@ -119,8 +131,9 @@ impl Versions {
     /// Moves the window along with the log.
     pub(super) fn slide(&mut self, applied: u64) {
         let start = applied.saturating_sub(READABLE_WINDOW);
-        self.end_leases_below(start);
-        self.shorten(start);
+        if start >= self.window + (self.leases.len() / LEASES_PER_ENTRY) as u64 {
+            self.shorten(start);
+        }
     }
 
     /// Moves the window's start forward to `start`, which must be applied.
@@ -130,17 +143,19 @@ impl Versions {
 
     /// Ends expired leases, and moves the window past deletions that are old enough.
     pub(super) fn expire(&mut self, now: Duration) {
-        self.now = now;
         let due = now + DROPPED_DATA_READABLE;
         let new = self.new_deletion.take();
         self.deletions.extend(new.map(|index| (due, index)));
         while let Some((_, index)) = self.deletions.pop_front_if(|(due, _)| *due <= now) {
             self.shorten(index);
         }
-        // Expired leases inside the window may stay: their versions are readable anyway.
-        let outside = ..self.window;
-        let expired = self.leases.extract_if(outside, |_, end| *end <= now);
-        self.is_declared &= expired.count() == 0;
+        if now >= self.next_lease_expiry {
+            self.next_lease_expiry = now + LEASE_EXPIRY_PERIOD;
+            let before = self.leases.len();
+            self.leases
+                .retain(|_, end| now < *end.get_or_insert(now + SNAPSHOT_LEASE));
+            self.is_declared &= self.leases.len() == before;
+        }
     }
 
     /// Reports the readable versions to the engine, if they have changed.
@@ -160,7 +175,7 @@ impl Versions {
         engine.set_readers(Readers::new(since, singles.chain(leased)));
     }
 
-    fn end_leases_below(&mut self, end: u64) {
+    pub(super) fn end_leases_below(&mut self, end: u64) {
         for (version, _) in self.leases.extract_if(..end, |_, _| true) {
             self.is_declared &= version >= self.since;
         }

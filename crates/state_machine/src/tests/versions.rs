@@ -8,7 +8,7 @@ use document::Edition;
 use storage_engine::{MemoryEngine, TableFormat};
 
 use super::host::{Host, create_index, documents, insert, places};
-use crate::limits::{DROPPED_DATA_READABLE, SNAPSHOT_LEASE};
+use crate::limits::{DROPPED_DATA_READABLE, READABLE_WINDOW, SNAPSHOT_LEASE};
 use crate::{Command, Reply, Transaction};
 
 fn fill(host: &mut Host, ids: std::ops::Range<i32>) {
@@ -49,7 +49,7 @@ fn versions_before_a_drop_are_released_after_a_delay_unless_leased() {
     let mut host = Host::new();
     let reader = host.machine.reader();
     fill(&mut host, 0..2);
-    host.snapshot().lease();
+    assert!(reader.lease(2));
     fill(&mut host, 2..4);
     drop_places(&mut host);
     host.apply(&Command::Reclaim { limit: 100 });
@@ -62,10 +62,51 @@ fn versions_before_a_drop_are_released_after_a_delay_unless_leased() {
     assert_eq!(readable, [2, 6, 7, 8]);
     let leased = reader.snapshot_at(2).expect("no fault").expect("leased");
     assert_eq!(documents(&leased, &places()).len(), 2);
-    leased.lease();
+    assert!(!reader.lease(2));
     drop(leased);
     reader.expire_versions(SNAPSHOT_LEASE);
     assert_eq!(reader.readable_since(), (0, 6));
+}
+
+#[test]
+fn a_lease_outlasts_the_window_until_it_expires_or_space_is_short() {
+    let start = 10 * SNAPSHOT_LEASE;
+    for is_space_short in [false, true] {
+        let mut host = Host::new();
+        let reader = host.machine.reader();
+        reader.lease(2);
+        fill(&mut host, 0..4);
+        reader.expire_versions(start);
+        for index in 5..2 * READABLE_WINDOW {
+            host.machine.apply_noop(index, 1);
+        }
+        reader.expire_versions(start + SNAPSHOT_LEASE - Duration::from_secs(1));
+        assert_eq!(
+            Vec::from_iter((0..9).filter(|it| is_readable(&host, *it))),
+            [2]
+        );
+        let leased = reader.snapshot_at(2).expect("no fault").expect("leased");
+        assert_eq!(documents(&leased, &places()).len(), 2);
+        drop(leased);
+        if is_space_short {
+            reader.end_old_leases();
+        } else {
+            reader.expire_versions(start + SNAPSHOT_LEASE);
+        }
+        assert!(!is_readable(&host, 2));
+    }
+}
+
+#[test]
+fn the_oldest_leases_end_at_the_memory_limit() {
+    let mut host = Host::new();
+    let reader = host.machine.reader();
+    fill(&mut host, 0..9);
+    for index in 0..65_536 + 3 {
+        reader.lease(index);
+    }
+    reader.close_window();
+    assert_eq!(reader.readable_since(), (0, 3));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! pause delays it until it times out, and a reset or the donor's death fails it at once.
 
 use database::change_streams::transfer;
-use database::cluster_time;
+use database::{cluster_time, snapshot_leases};
 use platform::Clock;
 
 use super::{CheckResult, Death, Event, World};
@@ -72,6 +72,9 @@ impl World {
                 request.body = match request.kind {
                     transfer::CHANGES => transfer::answer_within(node, &request.body, part_bytes)?,
                     cluster_time::WALL_CLOCK => cluster_time::answer(machine.clock.wall_ms()),
+                    snapshot_leases::LEASE_VERSIONS => {
+                        snapshot_leases::answer(node, &request.body)?
+                    }
                     other => return Err(format!("unknown peer request {other}")),
                 };
                 self.trace.say(self.now, || {

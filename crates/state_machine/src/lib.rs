@@ -47,7 +47,9 @@ mod transaction;
 mod write_journal;
 
 pub use applied_position::AppliedPosition;
-pub use apply::{ValidationWarning, Workers, is_statement_recorded, plan_comparison};
+pub use apply::{
+    ComparisonScope, ValidationWarning, Workers, is_statement_recorded, plan_comparison,
+};
 pub use catalog::{
     Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout,
     FEATURE_LEVEL_COLLATIONS, FEATURE_LEVEL_ENTRY_TYPES, IdKey, IndexEntry, IndexKind, IndexState,

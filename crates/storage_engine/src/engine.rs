@@ -142,6 +142,18 @@ pub trait Engine: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Like [`Engine::measure_scan`], but also stops at the first key that has not been written since
+    /// `version`, which need not be readable. May stop earlier.
+    fn skip_newer(
+        &self,
+        from: &[u8],
+        _to: Bound<&[u8]>,
+        _version: Version,
+        _budget_bytes: &mut u64,
+    ) -> Result<Option<Slice>, StorageFault> {
+        Ok(Some(Slice::from(from)))
+    }
+
     /// The entries between the bounds as of a version. Bounds may be longer than any stored key.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator;
 

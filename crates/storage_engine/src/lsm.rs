@@ -437,7 +437,18 @@ impl Engine for LsmEngine {
         to: Bound<&[u8]>,
         budget_bytes: &mut u64,
     ) -> Result<Option<Slice>, StorageFault> {
-        MergeScan::between(&self.shared, from, to, Version::MAX, 0).measure(budget_bytes)
+        MergeScan::between(&self.shared, from, to, Version::MAX, 0).measure(None, budget_bytes)
+    }
+
+    fn skip_newer(
+        &self,
+        from: &[u8],
+        to: Bound<&[u8]>,
+        version: Version,
+        budget_bytes: &mut u64,
+    ) -> Result<Option<Slice>, StorageFault> {
+        MergeScan::between(&self.shared, Bound::Included(from), to, Version::MAX, 0)
+            .measure(Some(version), budget_bytes)
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use state_machine::{Command, ComparedSlice};
+use state_machine::{Command, ComparedSlice, ComparisonScope};
 
 /// The rate limit of a pass.
 const BYTES_PER_SECOND: u64 = 1 << 20;
@@ -20,6 +20,8 @@ const PLAN_AHEAD: Duration = Duration::from_millis(100);
 pub(crate) struct DataComparison {
     /// The first key of the next slice; empty between passes.
     from: Vec<u8>,
+    /// Fixed when this member first plans a slice of a pass that has begun.
+    scope: Option<ComparisonScope>,
     /// The pause after the last slice, until `tick` turns it into `due`. Apply has no clock.
     pause: Option<Duration>,
     due: Duration,
@@ -38,11 +40,23 @@ enum Plan {
 impl DataComparison {
     pub fn applied(&mut self, slice: &ComparedSlice) {
         self.plan = Plan::Missing;
+        self.scope.take_if(|_| slice.is_first);
         self.from = slice.next.clone().unwrap_or_default();
         self.pause = Some(match slice.next {
             Some(_) => Duration::from_millis(slice.bytes * 1_000 / BYTES_PER_SECOND),
             None => PASS_PAUSE,
         });
+    }
+
+    /// Must be called when a snapshot replaces the state, because another pass may have begun.
+    pub fn forget_scope(&mut self) {
+        self.scope = None;
+        self.plan = Plan::Missing;
+    }
+
+    /// The scope of the current pass, if it is fixed.
+    pub fn scope(&self) -> Option<ComparisonScope> {
+        self.scope
     }
 
     /// Must be called regularly on every member, with the monotonic time.
@@ -62,9 +76,9 @@ impl DataComparison {
     }
 
     /// Ignores a plan that an applied slice has made obsolete.
-    pub fn planned(&mut self, command: Command) {
-        let is_next = matches!(&command, Command::CompareData { from, .. } if *from == self.from);
-        if self.plan == Plan::Requested && is_next {
+    pub fn planned(&mut self, from: &[u8], scope: ComparisonScope, command: Command) {
+        if self.plan == Plan::Requested && from == self.from {
+            self.scope = Some(scope);
             self.plan = Plan::Ready(Box::new(command));
         }
     }
@@ -106,8 +120,11 @@ mod tests {
             now += pause;
             assert_eq!(comparison.request_plan(now), Some(from.clone()));
             assert_eq!(comparison.request_plan(now), None);
-            let command = Command::CompareData { from, last: None };
-            comparison.planned(command.clone());
+            let command = Command::CompareData {
+                from: from.clone(),
+                last: None,
+            };
+            comparison.planned(&from, ComparisonScope::default(), command.clone());
             assert_eq!(comparison.next(now - Duration::from_millis(1)), None);
             assert_eq!(comparison.next(now), Some(command));
         }

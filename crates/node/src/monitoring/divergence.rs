@@ -148,6 +148,7 @@ impl Comparison {
         self.status.mismatches.retain(|id, _| Some(*id) != source);
         self.own.checkpoints.clear();
         self.recent.clear();
+        self.data.forget_scope();
         let applied = machine.applied();
         let position = LogPosition {
             index: LogIndex(applied.index),

@@ -106,8 +106,12 @@ impl<D: Disk> BackgroundWorker<D> {
             BackgroundWork::ReleaseVersions => self.reader.read().close_window(),
             BackgroundWork::PlanComparison(from) => {
                 let reader = self.reader.read().clone();
-                let command = state_machine::plan_comparison(&reader, from)?;
-                self.gauges.checksums.lock().data.planned(command);
+                let scope = self.gauges.checksums.lock().data.scope();
+                let scope =
+                    scope.unwrap_or_else(|| state_machine::ComparisonScope::current(&reader));
+                let command = state_machine::plan_comparison(&reader, scope, from.clone())?;
+                let mut checksums = self.gauges.checksums.lock();
+                checksums.data.planned(&from, scope, command);
             }
             // If the file stays, the copy is confirmed again after the next start.
             BackgroundWork::ForgetSnapshotSource => {

@@ -7,6 +7,10 @@
 //!
 //! Apply cannot count the tombstones that it passes, because they depend on each member's
 //! compactions. The leader therefore measures the slice beforehand, and names its last key.
+//!
+//! The leader also chooses where a slice starts. A pass would never get past a place at which
+//! clients insert faster than it reads, so the leader skips what lies outside its
+//! [`ComparisonScope`]. The running checksum covers those writes, and the next pass reads them.
 
 use std::ops::Bound;
 
@@ -17,7 +21,7 @@ use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{Catalog, Layout};
 use crate::command::Command;
-use crate::keyspace::{self, PREFIX_BYTES};
+use crate::keyspace::{self, DOCUMENTS, INDEX_ENTRIES, PREFIX_BYTES};
 use crate::reader::Reader;
 use crate::reply::ComparedSlice;
 
@@ -26,9 +30,71 @@ const SLICE_BYTES: u64 = 256 << 10;
 /// Added to the size for each key and each key range, which take time however small they are.
 const KEY_BYTES: u64 = 128;
 const RANGE_BYTES: u64 = 4 << 10;
+/// A shorter run of new keys is compared, because one slice gets past it.
+const SKIP_BYTES_MIN: u64 = SLICE_BYTES / 4;
+/// The most that the leader reads to find the end of a run of new keys, for one slice.
+const SKIP_BYTES_MAX: u64 = 64 << 20;
 
-/// The command that compares the slice which starts at `from`. Reads that slice from disk.
-pub fn plan_comparison(reader: &Reader, from: Vec<u8>) -> Result<Command, StorageFault> {
+/// The data that a pass must compare: the keys that existed at one log index and are unchanged.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ComparisonScope {
+    index: u64,
+    /// The key prefixes of the newest collection and the newest index; ids only grow.
+    last_documents: [u8; PREFIX_BYTES],
+    last_entries: [u8; PREFIX_BYTES],
+}
+
+impl ComparisonScope {
+    /// The data that exists now.
+    pub fn current(reader: &Reader) -> ComparisonScope {
+        let snapshot = reader.snapshot();
+        let ranges = ranges(snapshot.catalog(), &[]);
+        let last_in = |space| {
+            let mut prefixes = ranges.iter().map(|(prefix, _)| *prefix);
+            prefixes
+                .rfind(|prefix| prefix[0] == space)
+                .unwrap_or_default()
+        };
+        ComparisonScope {
+            index: snapshot.as_of(),
+            last_documents: last_in(DOCUMENTS),
+            last_entries: last_in(INDEX_ENTRIES),
+        }
+    }
+
+    /// Moves `from` past the new collections, indexes or keys that directly follow it.
+    fn skip_new_data(&self, reader: &Reader, from: Vec<u8>) -> Result<Vec<u8>, StorageFault> {
+        let Some((prefix, rest)) = from.split_first_chunk::<PREFIX_BYTES>() else {
+            return Ok(from);
+        };
+        match prefix[0] {
+            DOCUMENTS if *prefix > self.last_documents => return Ok(vec![INDEX_ENTRIES]),
+            INDEX_ENTRIES if *prefix > self.last_entries => return Ok(vec![INDEX_ENTRIES + 1]),
+            // The definition of the range is not hashed yet.
+            _ if rest.is_empty() => return Ok(from),
+            _ => {}
+        }
+        let Bound::Excluded(end) = keyspace::prefix_end(prefix) else {
+            return Ok(from);
+        };
+        let mut budget_bytes = SKIP_BYTES_MAX;
+        let engine = reader.engine();
+        let stop =
+            engine.skip_newer(&from, Bound::Excluded(&end), self.index, &mut budget_bytes)?;
+        if SKIP_BYTES_MAX - budget_bytes < SKIP_BYTES_MIN {
+            return Ok(from);
+        }
+        Ok(stop.map_or(end, |key| key.to_vec()))
+    }
+}
+
+/// The command that compares the next slice of `scope` from `from` on. Reads that slice from disk.
+pub fn plan_comparison(
+    reader: &Reader,
+    scope: ComparisonScope,
+    from: Vec<u8>,
+) -> Result<Command, StorageFault> {
+    let from = scope.skip_new_data(reader, from)?;
     let (catalog, mut budget_bytes, mut last) = (reader.catalog(), SLICE_BYTES, None);
     for (prefix, _) in ranges(&catalog, &from) {
         let (start, end) = (

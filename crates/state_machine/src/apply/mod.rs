@@ -54,7 +54,7 @@ use crate::reply::Reply;
 
 pub(crate) use ceilings::KeyCeilings;
 pub(crate) use commit_parts::join as join_commit_parts;
-pub use compare_data::plan_comparison;
+pub use compare_data::{ComparisonScope, plan_comparison};
 pub(crate) use differences::{Differences, KnownDifferences};
 pub(crate) use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;

@@ -88,8 +88,12 @@ impl MergeScan {
     }
 
     /// See [`crate::Engine::measure_scan`]. Ignores the cache of dead ranges, which the scan may
-    /// not have.
-    pub fn measure(self, budget_bytes: &mut u64) -> Result<Option<Slice>, StorageFault> {
+    /// not have. Also stops at an entry that is not `newer_than` a version.
+    pub fn measure(
+        self,
+        newer_than: Option<Version>,
+        budget_bytes: &mut u64,
+    ) -> Result<Option<Slice>, StorageFault> {
         if self.has_ended {
             return Ok(None);
         }
@@ -98,13 +102,20 @@ impl MergeScan {
         let mut merge = Merge::new(origin, &self.range, Direction::Forward, self.as_of);
         while merge.next_key(&origin.view).map_err(report)? {
             let mut bytes = std::mem::take(&mut merge.context.skipped) * MEASURED_ENTRY_BYTES;
+            let mut is_old = false;
             for (_, source) in &mut merge.sources[..merge.on_key] {
-                let value = source.visible.take().and_then(|it| it.value);
+                let entry = source.visible.take();
+                is_old |= entry
+                    .as_ref()
+                    .is_some_and(|it| Some(it.version) <= newer_than);
+                let value = entry.and_then(|it| it.value);
                 let length = source.key.len() + value.map_or(0, |it| it.len());
                 bytes += length as u64 + MEASURED_ENTRY_BYTES;
             }
-            *budget_bytes = budget_bytes.saturating_sub(bytes);
-            if *budget_bytes == 0 {
+            if !is_old {
+                *budget_bytes = budget_bytes.saturating_sub(bytes);
+            }
+            if is_old || *budget_bytes == 0 {
                 return Ok(Some(Slice::from(merge.key())));
             }
         }

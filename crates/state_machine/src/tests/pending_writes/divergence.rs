@@ -3,7 +3,7 @@
 use storage_engine::{LsmEngine, Options};
 
 use super::*;
-use crate::{ComparedSlice, keyspace, plan_comparison};
+use crate::{ComparedSlice, ComparisonScope, keyspace, plan_comparison};
 
 fn member() -> Leader {
     Leader::with([1, 2, 3].map(|id| doc! {"_id": id, "n": 0, "text": "a"}))
@@ -150,14 +150,22 @@ fn the_retry_of_a_skipped_write_is_executed() {
 }
 
 fn compare_all(host: &mut Host) -> Vec<ComparedSlice> {
+    compare_beside(host, |_, _| {})
+}
+
+/// Runs a pass, and calls `write` with the number of each slice after it.
+fn compare_beside(host: &mut Host, write: impl Fn(&mut Host, i32)) -> Vec<ComparedSlice> {
+    let scope = ComparisonScope::current(&host.machine.reader());
     let (mut slices, mut next) = (Vec::new(), Some(Vec::new()));
     while let Some(from) = next {
-        let command = plan_comparison(&host.machine.reader(), from).expect("no fault");
+        let command = plan_comparison(&host.machine.reader(), scope, from).expect("no fault");
         let Reply::DataCompared(slice) = host.apply(&command) else {
             panic!("a comparison cannot fail");
         };
         next = slice.next.clone();
         slices.push(slice);
+        assert!(slices.len() < 20, "the pass does not end");
+        write(host, slices.len() as i32);
     }
     slices
 }
@@ -180,6 +188,55 @@ fn a_comparison_finds_a_difference_in_any_document_or_index_entry() {
             assert_ne!(checksum_after(&change), sound, "key {position}");
         }
     }
+}
+
+#[test]
+fn a_pass_ends_beside_faster_inserts_and_compares_all_older_documents() {
+    let insert_at = |host: &mut Host, id: i32| {
+        host.one(insert(doc! {"_id": id, "text": "x".repeat(140_000)}));
+    };
+    // The collection grows in the middle or at its end.
+    for first_new_id in [2_000, 9_000] {
+        let hashes = |altered: Option<usize>| {
+            let directory = tempfile::tempdir().expect("writable");
+            let engine = LsmEngine::open(directory.path(), Options::default());
+            let mut host = Host::on(engine.expect("opens"));
+            let options = bson::rawdoc! {"clusteredIndex": {"v": 2, "key": {"_id": 1}, "name": "_id_", "unique": true}};
+            host.apply(&Command::CreateCollection {
+                namespace: places(),
+                options,
+            });
+            (0..5).for_each(|id| insert_at(&mut host, id * 1_000));
+            if let Some(position) = altered {
+                alter(&host, keyspace::DOCUMENTS, position, Some(vec![1; 140_000]));
+            }
+            let slices = compare_beside(&mut host, |host, slice| {
+                (0..3).for_each(|id| insert_at(host, first_new_id + 3 * slice + id));
+            });
+            Vec::from_iter(slices.iter().map(|slice| slice.hash))
+        };
+        let sound = hashes(None);
+        assert_eq!(hashes(None), sound);
+        for position in 2..5 {
+            assert_ne!(hashes(Some(position)), sound, "{first_new_id} {position}");
+        }
+    }
+}
+
+#[test]
+fn a_pass_ends_although_collections_are_created_faster() {
+    let create = |host: &mut Host, round: i32| {
+        for number in 0..70 {
+            host.apply(&Command::CreateCollection {
+                namespace: crate::Namespace::new("test", format!("c{round}_{number}").as_str()),
+                options: bson::rawdoc! {},
+            });
+        }
+    };
+    let mut host = Host::new();
+    create(&mut host, 0);
+    let slices = compare_beside(&mut host, create);
+    assert!((2..=5).contains(&slices.len()), "{slices:?}");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //! To add a checker: a type that implements [`Checker`], and a line in [`all`].
 
 mod changes;
+mod joins;
 mod log;
 mod maintenance;
 mod memberships;
@@ -27,6 +28,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(memberships::Memberships::default()),
         Box::new(states::States::default()),
         Box::new(shown::ShownStates::default()),
+        Box::new(joins::Joins::default()),
         Box::new(changes::Changes::default()),
     ]
 }

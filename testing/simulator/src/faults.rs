@@ -623,7 +623,7 @@ impl Injector {
     }
 }
 
-fn separate_regions(world: &mut World, round_trip: Micros) {
+pub(crate) fn separate_regions(world: &mut World, round_trip: Micros) {
     for a in 0..MACHINES_MAX {
         for b in (0..a).filter(|b| b % 3 != a % 3) {
             world.network.set_round_trip(a, b, round_trip);

@@ -17,7 +17,7 @@ cargo sim prove [--within N] [--build-only] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
-  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence` or `cost`, instead of one after the other
+  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost` or `background`
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -49,6 +49,7 @@ fn parse() -> Result<Arguments, String> {
             ("search", Workload::Search),
             ("divergence", Workload::Divergence),
             ("cost", Workload::Cost),
+            ("background", Workload::Background),
         ],
         settings: Settings::default(),
         keep_going: false,
@@ -77,7 +78,7 @@ fn parse() -> Result<Arguments, String> {
                 arguments.workloads.retain(|(name, _)| *name == wanted);
                 if arguments.workloads.is_empty() {
                     return Err(format!(
-                        "--workload is fixed, replay, search, divergence or cost, not {wanted}"
+                        "--workload is fixed, replay, search, divergence, cost or background, not {wanted}"
                     ));
                 }
             }

@@ -1,5 +1,6 @@
 //! One run: a cluster forms, is used while things go wrong, heals, must make progress, comes to rest, and is judged.
 
+mod background;
 mod costs;
 mod divergence;
 
@@ -40,6 +41,8 @@ pub enum Workload {
     Divergence,
     /// Large and small writes of the same documents, whose costs are counted.
     Cost,
+    /// The fixed activities and a load that never pauses, beside which background work must finish.
+    Background,
 }
 
 /// What to run.
@@ -94,6 +97,7 @@ pub fn run_planned(
         Workload::Search => random = random.split("search"),
         Workload::Divergence => random = random.split("divergence"),
         Workload::Cost => random = random.split("cost"),
+        Workload::Background => random = random.split("background"),
     }
     let mut planning = random.split("plan");
     let mut plan = Plan::draw(&mut planning, settings.members);
@@ -122,6 +126,9 @@ pub fn run_planned(
     if settings.workload == Workload::Cost {
         costs::adapt(&mut plan, seed);
     }
+    if settings.workload == Workload::Background {
+        background::adapt(&mut plan);
+    }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
     let mut draw = random.split("clients");
@@ -130,7 +137,7 @@ pub fn run_planned(
         .unwrap_or_else(|| draw.within(100..700) as u32);
     let mut workloads = random.split("workloads");
     let (workload, clients) = match settings.workload {
-        Workload::Fixed => (Mixed::new(&mut workloads, operations), 2..8),
+        Workload::Fixed | Workload::Background => (Mixed::new(&mut workloads, operations), 2..8),
         Workload::Replay => (Mixed::replay(&mut workloads, operations), 4..12),
         Workload::Search => (Mixed::searches(&mut workloads, operations), 2..6),
         Workload::Divergence => (
@@ -149,6 +156,7 @@ pub fn run_planned(
     let finding = match settings.workload {
         Workload::Divergence => divergence::stages(&mut world, &plan, &mut faults).err(),
         Workload::Cost => costs::stages(&mut world, &plan, seed, &mut faults).err(),
+        Workload::Background => background::stages(&mut world, &plan, &mut faults).err(),
         _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
     };
     Report {
@@ -190,6 +198,11 @@ fn stages(world: &mut World, injector: &mut Injector) -> CheckResult {
             positions(world)
         ));
     }
+    judge_at_rest(world)
+}
+
+/// Stops the clients, and checks the final state and their histories.
+fn judge_at_rest(world: &mut World) -> CheckResult {
     world.clients.stopped = true;
     let rests = world.run(world.now + REST_MAX, is_at_rest, nothing)?;
     if !rests {

@@ -380,7 +380,7 @@ impl World {
                 (true, Worker::Log) => {
                     (self.now + self.pace.within(50..600)).max(host.stalled_until)
                 }
-                (true, Worker::Apply) => self.now + self.pace.within(2..60),
+                (true, Worker::Apply) => self.now + host.apply_delay + self.pace.within(2..60),
                 (true, Worker::Background) => self.now + self.pace.within(20..300),
                 (true, Worker::Tasks) => self.now + self.pace.within(1..40),
                 (false, Worker::Tasks) if let Some(timer) = timer => timer.max(self.now + 1),

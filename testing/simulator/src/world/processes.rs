@@ -53,6 +53,8 @@ pub struct Host {
     pub sync_may_fail: bool,
     /// No sync ends before this time.
     pub stalled_until: Micros,
+    /// The apply worker waits this much longer for each of its turns.
+    pub apply_delay: Micros,
     /// The newest formats of the program that is installed.
     pub feature_level: u32,
     /// Who leads if it can.
@@ -131,6 +133,7 @@ impl World {
             disk_full: false,
             sync_may_fail: false,
             stalled_until: 0,
+            apply_delay: 0,
             feature_level,
             priority: 1,
             non_voting: false,

@@ -347,7 +347,8 @@ impl<D: Disk> DisasterRecovery<D> {
             cluster_id: random_id(entropy),
             ..self.identity.clone()
         };
-        identity.store(&self.disk, &self.data_dir)?;
+        self.identity
+            .replace_with(&identity, &self.disk, &self.data_dir)?;
         done.push(format!(
             "cluster {} is now cluster {}, with member {} as its only member",
             self.cluster_id(),
@@ -401,6 +402,9 @@ impl<D: Disk> DisasterRecovery<D> {
             // The WAL does not continue from the engine's state. Applied entries were committed, so
             // keep the state and restart the WAL after it.
             log.reset(GROUP.0, start_of(applied))?;
+            if last.index > applied.index {
+                done.push(format!("discarded: the WAL up to entry {}, which does not continue from the stored state", last.index));
+            }
             last = applied;
         }
         let known = before.term.max(last.term).max(applied.term);

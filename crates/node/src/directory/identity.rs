@@ -128,6 +128,22 @@ impl Identity {
         small_file::replace(disk, data_dir, FILE, &self.render())
     }
 
+    /// Replaces this stored identity with another. An interruption leaves one of the two, whereas
+    /// [`Identity::store`] alone could leave files that disagree, which no command accepts.
+    pub fn replace_with<D: Disk>(
+        &self,
+        new: &Identity,
+        disk: &D,
+        data_dir: &Path,
+    ) -> Result<(), StartError> {
+        // The copy may be missing or corrupt, and is about to be the only file.
+        small_file::replace(disk, data_dir, COPY, &self.render())?;
+        small_file::remove(disk, &data_dir.join(FILE))?;
+        disk.sync_dir(data_dir)
+            .map_err(|source| StartError::io("sync", data_dir, source))?;
+        new.store(disk, data_dir)
+    }
+
     /// Stores `level` as the feature floor, unless the floor is that high already.
     pub fn raise_floor<D: Disk>(
         &mut self,

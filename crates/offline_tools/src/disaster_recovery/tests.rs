@@ -82,6 +82,20 @@ fn one_of_three_members_is_recovered_as_a_new_cluster() {
 }
 
 #[test]
+fn a_recovery_that_fails_to_write_either_identity_file_can_be_repeated() {
+    let (_directories, configs) = stopped(1);
+    for name in ["identity.new", "identity.copy.new", "identity.new"] {
+        let obstacle = configs[0].data_dir.join(name);
+        std::fs::create_dir(&obstacle).expect("writable");
+        let error = recover(&configs[0], FORCE).expect_err("the file cannot be written");
+        assert!(error.to_string().contains(name), "{error}");
+        std::fs::remove_dir(&obstacle).expect("empty");
+    }
+    recover(&configs[0], FORCE).expect("one identity is left");
+    check_serves(&configs[0], 30).stop();
+}
+
+#[test]
 fn a_recovered_hidden_non_voting_member_becomes_the_leader() {
     let (_directories, configs) = stopped(1);
     let leader = check_serves(&configs[0], 30);

@@ -4,9 +4,9 @@
 //! Each chunk is verified on arrival, and the trailer holds the hash of every collection. The
 //! output is written to `FILE.part` and renamed once it is complete and synced.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, BufReader, Read, Write};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -126,15 +126,23 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     part.push(".part");
     let part = PathBuf::from(part);
     let failed = |error: io::Error| file_error(&part, error.to_string());
-    // Reusing a leftover file would give the backup that file's mode.
-    std::fs::remove_file(&part).ok();
+    let claimed = claim(&part).map_err(failed)?;
+    let identity = |metadata: std::fs::Metadata| (metadata.dev(), metadata.ino());
+    // A file system may lack locks, and two backups may start at the same moment.
+    let is_ours = || part.metadata().map(identity).ok() == claimed.metadata().map(identity).ok();
     let file = InSyncedPieces {
-        file: File::create_new(&part).map_err(failed)?,
+        file: claimed.try_clone().map_err(failed)?,
         unsynced_bytes: 0,
     };
     let taken = take(args, Destination::File, |_, _| Ok(file)).and_then(
         |(InSyncedPieces { file, .. }, text)| {
             file.sync_all().map_err(failed)?;
+            if !is_ours() {
+                return Err(file_error(
+                    &part,
+                    "another process has removed or replaced this file".to_owned(),
+                ));
+            }
             std::fs::rename(&part, out).map_err(failed)?;
             let directory = match out.parent() {
                 Some(parent) if !parent.as_os_str().is_empty() => parent,
@@ -149,10 +157,27 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
         Ok(text) => super::print(&format!("{}: {text}", out.display())),
         Err(error) => {
             // Best effort: a leftover file is recognizable by its `.part` suffix.
-            std::fs::remove_file(&part).ok();
+            if is_ours() {
+                std::fs::remove_file(&part).ok();
+            }
             Err(error)
         }
     }
+}
+
+/// Creates and locks the unfinished file, in place of one that a killed backup has left.
+fn claim(part: &Path) -> io::Result<File> {
+    let leftover = File::options().read(true).write(true).open(part);
+    if leftover.is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock))) {
+        return Err(io::Error::other(
+            "another backup is writing this file; wait for it, or choose another name",
+        ));
+    }
+    // Reusing a leftover file would give the backup that file's mode.
+    std::fs::remove_file(part).ok();
+    let file = File::create_new(part)?;
+    file.try_lock().ok();
+    Ok(file)
 }
 
 /// Writes to a device or a named pipe, which a rename would replace.
@@ -459,6 +484,19 @@ mod tests {
         let alone = vec![member("leader:1", "leader", 0)];
         assert_eq!(choose(alone).expect("it is there"), "leader:1");
         choose(Vec::new()).expect_err("nobody");
+    }
+
+    #[test]
+    fn an_unfinished_file_is_replaced_only_once_its_writer_has_gone() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let part = directory.path().join("nightly.part");
+        let mut first = claim(&part).expect("it is free");
+        first.write_all(b"first").expect("writable");
+        claim(&part).expect_err("it is in use");
+        assert_eq!(std::fs::read(&part).expect("it exists"), b"first");
+        first.unlock().expect("it was locked");
+        claim(&part).expect("it is abandoned");
+        assert_eq!(std::fs::read(&part).expect("it exists"), b"");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! is overwritten from the complete temporary file.
 
 use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, BufWriter, Stdout, Write};
+use std::io::{self, BufWriter, Read, Seek, SeekFrom, Stdout, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
@@ -86,7 +86,7 @@ impl Output {
             .sync_all()
             .map_err(|error| TransferError::file(&path, error))?;
         match file.persist(&path) {
-            Ok(_) => Ok(()),
+            Ok(_) => sync_name(&path).map_err(|error| TransferError::file(&path, error)),
             Err(failure) if forbids_rename(&failure.error) => File::options()
                 .write(true)
                 .open(&path)
@@ -115,8 +115,8 @@ fn overwrite(mut target: File, complete: &Path) -> io::Result<()> {
     let kept = complete.with_file_name(name.replace(partial::PREFIX, "cstore-complete-"));
     let mut source = File::open(complete)?;
     fs::rename(complete, &kept)?;
-    let copied = File::open(partial::parent(&kept))
-        .and_then(|directory| directory.sync_all())
+    let copied = sync_name(&kept)
+        .and_then(|()| check_room(&mut target, source.metadata()?.len()))
         .and_then(|()| target.set_len(0))
         .and_then(|()| io::copy(&mut source, &mut target))
         .and_then(|_| target.sync_all());
@@ -127,6 +127,27 @@ fn overwrite(mut target: File, complete: &Path) -> io::Result<()> {
         ))
     })?;
     fs::remove_file(kept)
+}
+
+/// Grows `file` to `length` bytes and shrinks it again, so that a full disk is noticed while the
+/// file still has its contents.
+fn check_room(file: &mut File, length: u64) -> io::Result<()> {
+    let old_length = file.seek(SeekFrom::End(0))?;
+    let mut growth = io::repeat(0).take(length.saturating_sub(old_length));
+    let grown = io::copy(&mut growth, file).and_then(|_| file.sync_data());
+    file.set_len(old_length)?;
+    grown.and_then(|()| file.rewind())
+}
+
+/// Makes a rename to `path` durable, unless its directory is write-only or cannot be synced.
+fn sync_name(path: &Path) -> io::Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    match File::open(partial::parent(path)).and_then(|directory| directory.sync_all()) {
+        Err(error) if [InvalidInput, PermissionDenied, Unsupported].contains(&error.kind()) => {
+            Ok(())
+        }
+        synced => synced,
+    }
 }
 
 /// Copies the owner, group and mode as far as the user and the file system allow. After a failure,

@@ -19,11 +19,13 @@ mod remote;
 pub mod restore;
 pub mod search_indexes;
 mod senders;
+mod server_state;
 mod supported;
 
 use std::path::Path;
 
 pub use dump_format::{Pattern, Selection};
+pub use server_state::{SERVER_DATABASES, is_server_state};
 pub use supported::Supported;
 
 /// A failed transfer.

@@ -102,7 +102,10 @@ impl CutOver<'_> {
         let definitions = source.list(&Scope::All)?;
         let accounts = Accounts::read(self.source, Some(self.target.pool))?;
         let report = Report::new(self.source, &definitions, &accounts)?;
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome {
+            notes: self.source.omissions()?,
+            ..Outcome::default()
+        };
         if outcome.fails(
             Verdict::SourceActive,
             self.writes_since(since, &definitions)?,

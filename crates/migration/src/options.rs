@@ -97,6 +97,20 @@ impl Patterns {
         Ok(())
     }
 
+    /// Describes a restricted selection, which may come from the flags of an earlier process.
+    pub fn note(&self) -> Option<String> {
+        let included = self
+            .included
+            .iter()
+            .map(|it| format!("--ns-include '{it}'"));
+        let excluded = self
+            .excluded
+            .iter()
+            .map(|it| format!("--ns-exclude '{it}'"));
+        let flags = included.chain(excluded).collect::<Vec<_>>().join(" ");
+        (!flags.is_empty()).then(|| format!("the migration is limited by {flags}"))
+    }
+
     pub fn selection(&self) -> Result<Selection> {
         let parse = |texts: &[String]| -> Result<Vec<Pattern>> {
             let parsed = texts.iter().map(|text| text.parse().map_err(Error::Failed));

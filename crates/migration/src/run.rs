@@ -14,6 +14,7 @@ use crate::cut_over::CutOver;
 use crate::definition::Definition;
 use crate::endpoints::{CopyState, Record, Scope, Source, Target};
 use crate::follow::Follower;
+use crate::options::Patterns;
 use crate::progress::{Notice, Phase, Progress};
 use crate::source::driver::Driver;
 use crate::source::{Deployment, Topology};
@@ -92,7 +93,7 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         format: checkpoint::FORMAT,
         owner: lease.owner,
         source: source.address.clone(),
-        patterns,
+        patterns: patterns.clone(),
         position: unfinished.map_or(start, |it| it.position.clone()),
         completed: None,
     };
@@ -101,6 +102,7 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         target: &Cluster::new(&pool, &lease, &progress),
         progress: &progress,
         options,
+        patterns,
     };
     // A failed renewal is ignored here, because `Lease::check` reports it before the next write.
     let result = with_heartbeat([&|| drop(lease.renew()), &|| progress.emit()], || {
@@ -156,6 +158,7 @@ struct Migration<'a> {
     target: &'a Cluster<'a>,
     progress: &'a Progress<'a>,
     options: &'a MigrateOptions,
+    patterns: Patterns,
 }
 
 impl Migration<'_> {
@@ -250,7 +253,8 @@ impl Migration<'_> {
             options,
         };
         let request = lease.request();
-        let outcome = cut_over.run(&mut follower)?;
+        let mut outcome = cut_over.run(&mut follower)?;
+        outcome.notes.extend(self.patterns.note());
         if options.cut_over {
             self.conclude(&outcome, lease.request())?;
         } else if request.is_some() && request == lease.request() {
@@ -310,7 +314,8 @@ fn survey(
     // The report's reads use the source's default read concern. If that is `majority`, they could
     // block indefinitely, whereas this wait is bounded.
     source.await_majority()?;
-    let report = Report::new(source, &definitions, &Accounts::read(source, target)?)?;
+    let mut report = Report::new(source, &definitions, &Accounts::read(source, target)?)?;
+    report.notes.extend(source.omissions()?);
     progress.report(&report);
     if !report.unsupported.is_empty() && !options.skip_unsupported {
         return Err(Error::Unsupported);

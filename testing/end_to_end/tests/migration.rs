@@ -310,3 +310,37 @@ async fn search_indexes_are_copied_and_the_cut_over_applies_later_changes() {
     assert_eq!(copied.remove(1).get_str("name").ok(), Some("dropped"));
     assert_eq!(copied, search_indexes(&old).await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_over_and_a_full_dump_name_what_they_leave_out() {
+    let (source, target) = tokio::join!(Cluster::start(1), Cluster::start(1));
+    let (old, from) = (source.client().await, source.uri());
+    for (database, name) in [
+        ("config", "flags"),
+        ("config", "unwanted"),
+        ("admin", "tempusers"),
+    ] {
+        run_all(
+            &old.database(database),
+            [doc! { "insert": name, "documents": [{}] }],
+        )
+        .await;
+    }
+    let flags = ["--cut-over", "--quiet-period=0", "--ns-exclude=*.unwanted"];
+    let limit = "limited by --ns-exclude '*.unwanted'";
+    let printed = expect_exit(migrate(&from, &target, &flags), 0, limit).await;
+    // Once in the report, and once in the result.
+    let counts = [
+        "config.flags",
+        "admin.tempusers",
+        "config.unwanted",
+        "local.",
+    ]
+    .map(|name| printed.matches(name).count());
+    assert_eq!(counts, [2, 2, 0, 0], "{printed}");
+
+    let mut dump = Command::new(cstore());
+    dump.args(["dump", "--uri", &from, "--archive"]);
+    let printed = expect_exit(dump, 0, "config.flags is not dumped").await;
+    assert!(!printed.contains("oplog.rs"), "{printed}");
+}

@@ -4,10 +4,10 @@ use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{ClientError, integer};
 
 use super::options::DumpOptions;
-use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION, database_fault};
 use crate::member::Member;
 use crate::search_indexes::{NO_SEARCH_CODES, list_command, models};
+use crate::{SERVER_DATABASES, TransferError, is_server_state};
 
 const ADMIN: &str = "admin";
 const NAMESPACE_NOT_FOUND: i32 = 26;
@@ -32,7 +32,7 @@ pub(super) struct Source {
 }
 
 /// Returns the collections and views that the flags select, sorted by name, and a warning for each
-/// collection whose search indexes could not be listed.
+/// part of the selection that is left out.
 pub(super) fn read(
     member: &mut Member,
     args: &DumpOptions,
@@ -40,13 +40,18 @@ pub(super) fn read(
     let filter = args.filter()?;
     let mut found = Vec::new();
     let only = args.database()?;
-    for database in databases(member, only.as_deref())? {
+    let mut warnings = Vec::new();
+    for database in databases(member, only.as_deref(), &mut warnings)? {
+        if only.is_none() && SERVER_DATABASES.contains(&&*database) {
+            warnings.extend(omissions(member, &database)?);
+            continue;
+        }
         let listed = member.all(&database, rawdoc! { "listCollections": 1 })?;
         for row in listed {
             let row = decoded(&row)?;
             let name = row.get_str("name").unwrap_or_default();
             let is_view = row.get_str("type").is_ok_and(|kind| kind == "view");
-            if is_internal(&database, name, only.is_some())
+            if is_internal(&database, name)
                 || args.excludes(name)
                 || args.views_as_collections && !is_view
             {
@@ -72,8 +77,37 @@ pub(super) fn read(
         }
     }
     found.sort_by(|a, b| (&a.database, &a.name).cmp(&(&b.database, &b.name)));
-    let warnings = add_search_indexes(member, &mut found)?;
+    warnings.extend(add_search_indexes(member, &mut found)?);
     Ok((found, warnings))
+}
+
+/// The warnings for an application's collections in a database that a full dump leaves out.
+fn omissions(member: &mut Member, database: &str) -> Result<Vec<String>, TransferError> {
+    let rows = match member.all(database, rawdoc! { "listCollections": 1, "nameOnly": true }) {
+        Err(TransferError::Client(error)) if is_rejection(&error) => {
+            return Ok(vec![format!(
+                "the database {database} is not dumped, and this login cannot list its collections"
+            )]);
+        }
+        rows => rows?,
+    };
+    let names = rows.iter().filter_map(|row| row.get_str("name").ok());
+    Ok(names
+        .filter(|name| !is_server_state(database, name))
+        .map(|name| format!("{database}.{name} is not dumped; select it with --db {database}"))
+        .collect())
+}
+
+/// Whether the server has rejected a command, and would do so again.
+fn is_rejection(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Unauthorized { .. }
+            | ClientError::Command {
+                retryable: false,
+                ..
+            }
+    )
 }
 
 /// Adds each collection's search indexes to its metadata. If the server refuses to list them, only
@@ -103,14 +137,9 @@ fn add_search_indexes(
                     ))
                 })?;
             }
-            Err(TransferError::Client(
-                error @ ClientError::Command {
-                    code,
-                    retryable: false,
-                    ..
-                },
-            )) => {
-                if NO_SEARCH_CODES.contains(&code) {
+            Err(TransferError::Client(error)) if is_rejection(&error) => {
+                if matches!(error, ClientError::Command { code, .. } if NO_SEARCH_CODES.contains(&code))
+                {
                     break;
                 }
                 warnings.push(format!("{database}.{name}: search indexes are not dumped, because listing them failed: {error}"));
@@ -121,31 +150,45 @@ fn add_search_indexes(
     Ok(warnings)
 }
 
-fn databases(member: &mut Member, only: Option<&str>) -> Result<Vec<String>, TransferError> {
+fn databases(
+    member: &mut Member,
+    only: Option<&str>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, TransferError> {
     if let Some(only) = only {
         return match database_fault(only) {
             Some(fault) => Err(TransferError::Failed(fault)),
             None => Ok(vec![only.to_owned()]),
         };
     }
-    let reply = member.run(ADMIN, rawdoc! { "listDatabases": 1, "nameOnly": true })?;
+    // By default, the server silently leaves out the databases that the user has no role in.
+    let all = rawdoc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
+    let reply = match member.run(ADMIN, all) {
+        Err(TransferError::Client(error)) if is_rejection(&error) => {
+            warnings.push(
+                "this login cannot list all databases, so only those in which it has a role are \
+                 dumped; a full dump needs the role backup"
+                    .to_owned(),
+            );
+            member.run(ADMIN, rawdoc! { "listDatabases": 1, "nameOnly": true })?
+        }
+        reply => reply?,
+    };
     let listed = decoded(&reply)?;
     let listed = listed.get_array("databases").cloned().unwrap_or_default();
     let names = listed
         .iter()
         .filter_map(|row| row.as_document()?.get_str("name").ok());
-    // These databases hold the internal state of a member or a cluster.
-    let names = names.filter(|name| !matches!(*name, "local" | "config"));
     Ok(names.map(str::to_owned).collect())
 }
 
-/// Whether a collection is internal to the server, and so is not dumped. `is_named` means that the
-/// user selected its database explicitly.
-fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
+/// Whether a collection is internal to the server, and so is not dumped.
+fn is_internal(database: &str, name: &str) -> bool {
     match database {
         ADMIN => name == "system.keys",
-        "local" | "config" => !is_named,
-        _ => name.starts_with("system.") && name != "system.js",
+        // These are read only if the user names them.
+        _ if SERVER_DATABASES.contains(&database) => false,
+        _ => is_server_state(database, name),
     }
 }
 
@@ -240,10 +283,10 @@ mod tests {
             ("shop", "system.profile", true),
             ("admin", "system.users", false),
             ("admin", "system.keys", true),
-            ("local", "oplog.rs", true),
+            ("local", "oplog.rs", false),
         ] {
-            assert_eq!(is_internal(database, name, false), expected, "{name}");
+            assert_eq!(is_internal(database, name), expected, "{name}");
         }
-        assert!(!is_internal("config", "settings", true));
+        assert!(!is_internal("config", "settings"));
     }
 }

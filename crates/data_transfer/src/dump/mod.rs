@@ -78,6 +78,8 @@ fn attempt(
         return Err(TransferError::Failed(format!(
             "collection {only} does not exist in the database"
         )));
+    } else if collections.is_empty() {
+        warn("no collection matches the selection, so the dump is empty");
     }
     let origin = Origin {
         server_version: about.get_str("version").unwrap_or_default().to_owned(),

@@ -4,16 +4,17 @@
 mod connect;
 pub(crate) mod driver;
 mod majority;
+mod omissions;
 mod stream;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use bson::raw::cstr;
 use bson::{Document, RawDocumentBuf, Timestamp, rawdoc};
-use data_transfer::{Selection, search_indexes};
+use data_transfer::{SERVER_DATABASES, Selection, search_indexes};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state_machine::Namespace;
@@ -61,6 +62,8 @@ pub(crate) struct Deployment<'a> {
     stall_warned: Mutex<Option<Instant>>,
     /// Whether the source has replied that it does not support search.
     lacks_search: AtomicBool,
+    /// The warning for each collection whose search indexes could not be listed the last time.
+    unlisted_search: Mutex<BTreeMap<Namespace, String>>,
     progress: &'a Progress<'a>,
 }
 
@@ -124,6 +127,7 @@ impl<'a> Deployment<'a> {
             retry_for,
             stall_warned: Mutex::default(),
             lacks_search: AtomicBool::new(false),
+            unlisted_search: Mutex::default(),
             progress,
         })
     }
@@ -185,25 +189,23 @@ impl<'a> Deployment<'a> {
         let reply = self.driver.run("admin", list)?;
         let rows = reply.get_array("databases")?.iter();
         let names = rows.filter_map(|row| row.as_document()?.get_str("name").ok());
-        let is_included = |name: &str| {
-            let included = &self.selection.included;
-            included.is_empty()
-                || included
-                    .iter()
-                    .any(|it| it.database().is_none_or(|it| it == name))
-        };
+        let is_wanted = |name: &&str| !SERVER_DATABASES.contains(name) && self.may_select(name);
+        Ok(names.filter(is_wanted).map(str::to_owned).collect())
+    }
+
+    /// Whether the patterns can select a collection of this database.
+    fn may_select(&self, database: &str) -> bool {
+        let Selection { included, excluded } = &self.selection;
+        let is_included = included.is_empty()
+            || included
+                .iter()
+                .any(|it| it.database().is_none_or(|it| it == database));
         // No collection name contains a NUL, so only a pattern that excludes the whole database
         // matches this test name.
-        let is_excluded = |name: &str| {
-            self.selection
-                .excluded
+        is_included
+            && !excluded
                 .iter()
-                .any(|it| it.matches(&format!("{name}.\0")))
-        };
-        let is_wanted = |name: &&str| {
-            !matches!(*name, "config" | "local") && is_included(name) && !is_excluded(name)
-        };
-        Ok(names.filter(is_wanted).map(str::to_owned).collect())
+                .any(|it| it.matches(&format!("{database}.\0")))
     }
 
     fn is_followed(&self, namespace: &Namespace, shape: Shape) -> bool {
@@ -221,6 +223,7 @@ impl<'a> Deployment<'a> {
         if self.lacks_search.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
+        self.unlisted_search.lock().remove(namespace);
         let list = search_indexes::list_command(&namespace.collection);
         let failure = match self.driver.all(&namespace.database, list) {
             Ok(rows) => return Ok(search_indexes::models(&rows)?),
@@ -231,9 +234,15 @@ impl<'a> Deployment<'a> {
             (Some(code), _) if search_indexes::NO_SEARCH_CODES.contains(&code) => {
                 self.lacks_search.store(true, Ordering::Relaxed);
             }
-            (_, Error::Failed(reason)) => self.progress.warn_once(&format!(
-                "{namespace}: search indexes are not copied, because listing them failed: {reason}"
-            )),
+            (_, Error::Failed(reason)) => {
+                let warning = format!(
+                    "{namespace}: search indexes are not copied, because listing them failed: {reason}"
+                );
+                self.progress.warn_once(&warning);
+                self.unlisted_search
+                    .lock()
+                    .insert(namespace.clone(), warning);
+            }
             (_, error) => return Err(error),
         }
         Ok(Vec::new())

@@ -164,7 +164,12 @@ spec:
             - name: secrets
               mountPath: /etc/cstore
               readOnly: true
+            # For the tools that run in this container, such as an import from a pipe.
+            - name: tmp
+              mountPath: /tmp
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: secrets
           secret:
             secretName: cstore

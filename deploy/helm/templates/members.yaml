@@ -98,6 +98,9 @@ spec:
             - {name: scratch, mountPath: /scratch}
             - {name: datadir, mountPath: /scratch/{{ $name }}-0-pending}
       {{- end }}
+      {{- /* Values that set their own TMPDIR, or use this path, would otherwise get duplicate entries. */}}
+      {{- $extras := toJson (list .Values.extraEnvVars .Values.extraVolumeMounts) }}
+      {{- $hasScratch := or $isDiagnostic (not (regexMatch `\bTMPDIR\b|["' ]/scratch["'\\]` $extras)) }}
       containers:
         - name: cstore
           {{- include "cstore.container" . | nindent 10 }}
@@ -153,7 +156,7 @@ spec:
             - {name: MONGO_INITDB_ROOT_USERNAME, value: {{ quote .Values.auth.rootUser }}}
             - {name: MONGO_INITDB_ROOT_PASSWORD_FILE, value: /etc/cstore/root.password}
             {{- end }}
-            {{- if $isDiagnostic }}
+            {{- if $hasScratch }}
             - {name: TMPDIR, value: /scratch}
             {{- end }}
             {{- include "cstore.items" (list . .Values.extraEnvVars) | nindent 12 }}
@@ -189,8 +192,8 @@ spec:
           volumeMounts:
             - {name: datadir, mountPath: /var/lib/cstore}
             - {name: secrets, mountPath: /etc/cstore, readOnly: true}
-            {{- if $isDiagnostic }}
-            # `cstore check` and `cstore recover` need a temporary directory. /tmp is left to extraVolumeMounts.
+            {{- if $hasScratch }}
+            # The tools that run in this container need a temporary directory. /tmp is left to extraVolumeMounts.
             - {name: scratch, mountPath: /scratch}
             {{- end }}
             {{- include "cstore.items" (list . .Values.extraVolumeMounts) | nindent 12 }}

@@ -16,14 +16,18 @@ mod member;
 mod partial;
 pub mod progress;
 mod remote;
+mod replacement;
 pub mod restore;
 pub mod search_indexes;
 mod senders;
+mod server_state;
 mod supported;
+mod target_catalog;
 
 use std::path::Path;
 
 pub use dump_format::{Pattern, Selection};
+pub use server_state::{SERVER_DATABASES, is_server_state};
 pub use supported::Supported;
 
 /// A failed transfer.
@@ -38,6 +42,9 @@ pub enum TransferError {
     /// An object store failed, or its settings are invalid.
     #[error(transparent)]
     Storage(#[from] object_storage::Error),
+    /// A step for the named collection failed.
+    #[error("{0}: {1}")]
+    Collection(String, Box<TransferError>),
     /// A reply lacks a field.
     #[error(
         "the reply from {0} lacks the field {1:?}; it may be running a different version of cstore"

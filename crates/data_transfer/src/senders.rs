@@ -11,8 +11,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
 use bson::{RawDocument, RawDocumentBuf};
-use client::{Client, integer};
+use client::{Client, ClientError, integer};
 use parking_lot::{Condvar, Mutex};
+use requests::failure::Code;
 
 use crate::TransferError;
 
@@ -47,6 +48,8 @@ pub(super) struct Destination {
     /// The maximum number of batches in flight. Only a limit of 1 preserves their order.
     in_flight_max: usize,
     batches_queued: AtomicUsize,
+    /// The batches that were answered and did not stop their thread.
+    batches_acknowledged: AtomicUsize,
     batches_finished: Mutex<usize>,
     on_finish: Condvar,
 }
@@ -66,6 +69,7 @@ impl Destination {
             totals: Mutex::default(),
             in_flight_max,
             batches_queued: AtomicUsize::new(0),
+            batches_acknowledged: AtomicUsize::new(0),
             batches_finished: Mutex::new(0),
             on_finish: Condvar::new(),
         })
@@ -115,9 +119,9 @@ impl Drop for Batch {
 /// The pool of sending threads.
 pub(super) struct Senders {
     queue: Option<SyncSender<Batch>>,
-    threads: Vec<JoinHandle<Result<(), TransferError>>>,
+    threads: Vec<JoinHandle<()>>,
     /// The first error of any sending thread. The queue closes once all threads have exited.
-    failure: Arc<Mutex<Option<TransferError>>>,
+    failure: Arc<Mutex<Option<ClientError>>>,
 }
 
 impl Senders {
@@ -131,13 +135,7 @@ impl Senders {
             .chain(others)
             .map(|client| {
                 let (waiting, failure) = (Arc::clone(&waiting), Arc::clone(&failure));
-                std::thread::spawn(move || {
-                    send_all(client, &waiting).map_err(|error| {
-                        let text = error.to_string();
-                        failure.lock().get_or_insert(error);
-                        TransferError::Failed(text)
-                    })
-                })
+                std::thread::spawn(move || send_all(client, &waiting, &failure))
             })
             .collect();
         Senders {
@@ -154,49 +152,104 @@ impl Senders {
         statements: Vec<RawDocumentBuf>,
     ) -> Result<(), TransferError> {
         let queue = self.queue.as_ref().expect("open until finish");
-        if let Some(error) = self.failure.lock().take() {
-            return Err(error);
+        self.check()?;
+        queue
+            .send(Batch::new(to, statements))
+            .or_else(|_| self.stopped())
+    }
+
+    /// Fails if a batch has failed.
+    pub fn check(&self) -> Result<(), TransferError> {
+        self.failure
+            .lock()
+            .clone()
+            .map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Waits for the queued batches of one destination, and fails unless all were acknowledged.
+    pub fn wait_for(&self, to: &Destination) -> Result<(), TransferError> {
+        let queued = to.batches_queued.load(Ordering::Relaxed);
+        to.on_finish
+            .wait_while(&mut to.batches_finished.lock(), |finished| {
+                *finished < queued
+            });
+        if to.batches_acknowledged.load(Ordering::Relaxed) < queued {
+            return self.stopped();
         }
-        queue.send(Batch::new(to, statements)).map_err(|_| {
-            // The last connection may have failed while this call waited for the queue.
-            let cause = self.failure.lock().take();
-            cause.unwrap_or_else(|| {
-                TransferError::Failed("stopped at a rejected document".to_owned())
-            })
-        })
+        Ok(())
     }
 
     /// Waits until all queued batches have been sent and acknowledged.
     pub fn finish(mut self) -> Result<(), TransferError> {
         self.queue = None;
-        let mut outcome = Ok(());
-        for thread in self.threads.drain(..) {
-            let broke = |_| Err(TransferError::Failed("a worker thread panicked".to_owned()));
-            let done = thread.join().unwrap_or_else(broke);
-            if done.is_err() {
-                outcome = done;
-            }
+        let panics = self
+            .threads
+            .drain(..)
+            .filter_map(|thread| thread.join().err());
+        if panics.count() > 0 {
+            return Err(TransferError::Failed("a worker thread panicked".to_owned()));
         }
-        outcome
+        self.check()
+    }
+
+    /// The reason why a batch was not sent.
+    fn stopped(&self) -> Result<(), TransferError> {
+        self.check()?;
+        Err(TransferError::Failed(
+            "stopped at a rejected document".to_owned(),
+        ))
     }
 }
 
-fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), TransferError> {
+fn send_all(
+    mut client: Client,
+    waiting: &Mutex<Receiver<Batch>>,
+    failure: &Mutex<Option<ClientError>>,
+) {
     loop {
         let next = waiting.lock().recv();
-        let Ok(batch) = next else {
-            return Ok(());
-        };
+        let Ok(batch) = next else { return };
         batch.wait_for_turn();
-        let to = &batch.to;
-        let sequence = Some((to.sequence, batch.statements.as_slice()));
-        let reply = client.write(&to.database, &to.command, sequence)?;
-        let totals = totals_of_reply(&reply);
-        let ends = to.stops && totals.failed > 0;
-        to.totals.lock().add(totals);
-        if ends {
-            return Ok(());
+        if failure.lock().is_some() {
+            return;
         }
+        let totals = match send(&mut client, &batch) {
+            Ok(totals) => totals,
+            Err(error) => {
+                // Recorded before the batch is dropped, which wakes the threads that wait for it.
+                failure.lock().get_or_insert(error);
+                return;
+            }
+        };
+        let ends = batch.to.stops && totals.failed > 0;
+        batch.to.totals.lock().add(totals);
+        if ends {
+            return;
+        }
+        batch
+            .to
+            .batches_acknowledged
+            .fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+fn send(client: &mut Client, batch: &Batch) -> Result<Totals, ClientError> {
+    let to = &batch.to;
+    let sequence = Some((to.sequence, batch.statements.as_slice()));
+    let reply = client.write(&to.database, &to.command, sequence)?;
+    // A full disk is no fault of one document, and going on could drop further collections.
+    let errors = reply
+        .get_array("writeErrors")
+        .into_iter()
+        .flatten()
+        .flatten();
+    let is_full =
+        |error: &&RawDocument| integer(error, "code") == Some(Code::OutOfDiskSpace.number().into());
+    let full = errors.filter_map(|error| error.as_document()).find(is_full);
+    let address = client.primary()?.address();
+    match full.and_then(|error| client::reply_error(address, error)) {
+        Some(error) => Err(error),
+        None => Ok(totals_of_reply(&reply)),
     }
 }
 

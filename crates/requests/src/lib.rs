@@ -14,3 +14,6 @@ pub mod request;
 pub use database::time_series::buckets::unpack as unpack_bucket;
 pub use definitions::create::{RefusedOption, refused_options};
 pub use dry_run::{DryRunCollection, DryRunError, dry_run_account};
+
+/// The start of the names under which restore and import fill a collection before they rename it.
+pub const STAGING_PREFIX: &str = "tmp.restore.";

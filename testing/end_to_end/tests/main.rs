@@ -39,6 +39,7 @@ mod recovery;
 #[cfg(target_os = "linux")]
 mod regions;
 mod released;
+mod replacements;
 mod replica_set;
 mod restrictions;
 mod rules;

@@ -51,6 +51,11 @@ impl Record {
         })
     }
 
+    /// Whether a quoted value contains a line break.
+    pub fn spans_lines(&self) -> bool {
+        self.any_quoted && (self.bytes.contains(&b'\n') || self.bytes.contains(&b'\r'))
+    }
+
     pub fn len(&self) -> usize {
         self.ends.len()
     }

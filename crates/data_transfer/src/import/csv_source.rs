@@ -12,7 +12,7 @@ use super::column_types::{self, ColumnType};
 use super::csv_records::{Dialect, Quotes, Record, Records};
 use super::inference::{Notation, infer};
 use super::position::Position;
-use super::{ImportOptions, ParseGrace, SourceError, Take, delimiter};
+use super::{Format, ImportOptions, ParseGrace, SourceError, Take, delimiter, quoted_rows};
 use crate::formula;
 
 /// A column of the table.
@@ -35,6 +35,8 @@ pub(super) struct CsvSource<'a> {
     notation: Notation,
     /// The first line with an escaped formula.
     formula_line: Option<u64>,
+    /// The first line at which `--parse-grace` skips something, and how often it does.
+    skipped: Option<(u64, u64)>,
 }
 
 impl<'a> CsvSource<'a> {
@@ -48,6 +50,7 @@ impl<'a> CsvSource<'a> {
             columns: None,
             notation: given_notation(args),
             formula_line: None,
+            skipped: None,
         })
     }
 
@@ -61,8 +64,19 @@ impl<'a> CsvSource<'a> {
         let (dialect, start) = self.dialect(input, !first_line_is_head)?;
         let mut records = Records::new(input, dialect, start);
         let mut record = Record::default();
+        let is_quoting_stated =
+            self.args.format == Some(Format::Csv) && self.args.delimiter.is_some();
+        let doubts_quotes = dialect.quotes == Quotes::AtStart && !is_quoting_stated;
+        let mut quoting_notice = None;
+        let mut advance = |record: &mut Record| -> Result<bool, SourceError> {
+            let has_record = next(&mut records, record)?;
+            if has_record && doubts_quotes && record.spans_lines() {
+                quoting_notice.get_or_insert(quoted_rows::check(record)?);
+            }
+            Ok(has_record)
+        };
         let mut names = self.fields.clone();
-        if first_line_is_head && next(&mut records, &mut record)? && names.is_empty() {
+        if first_line_is_head && advance(&mut record)? && names.is_empty() {
             let name = |cell| self.unescaped(cell, record.line).trim().to_owned();
             names = record.cells().map(name).collect();
         }
@@ -71,7 +85,7 @@ impl<'a> CsvSource<'a> {
             Some(columns) => columns,
             None => self.named(&names, record.line.max(1))?,
         };
-        while next(&mut records, &mut record)? {
+        while advance(&mut record)? {
             if let Some(document) = self.document(&mut columns, &record, surveyed)? {
                 take(document).map_err(|error| match error {
                     SourceError::Input(reason) => {
@@ -84,6 +98,7 @@ impl<'a> CsvSource<'a> {
         let mut notices = Vec::new();
         if !surveyed {
             notices = self.decide(&mut columns, dialect.delimiter);
+            notices.extend(quoting_notice);
         }
         self.columns = Some(columns);
         Ok(notices)
@@ -112,6 +127,14 @@ impl<'a> CsvSource<'a> {
                 "line {line}: the apostrophe before a formula is removed, here and in later \
                  lines; use --raw-formulas to keep it"
             )
+        }));
+        notices.extend(self.skipped.map(|(line, count)| {
+            let what = if self.args.parse_grace == ParseGrace::SkipRow {
+                "row"
+            } else {
+                "value"
+            };
+            format!("line {line}: --parse-grace skips a {what}; {count} in total")
         }));
         for column in columns.iter_mut().filter(|it| it.kind == ColumnType::Auto) {
             let decision = column.sight.decide(&column.path.join("."), separator);
@@ -161,6 +184,7 @@ impl<'a> CsvSource<'a> {
         }
         let delimiter = match delimiter {
             Some(delimiter) => delimiter,
+            None if self.args.mongo_tool && self.args.format == Some(Format::Tsv) => b'\t',
             None => {
                 let columns = without_head.then_some(self.fields.len());
                 let found = match self.tabs && has_tab(start) {
@@ -174,6 +198,7 @@ impl<'a> CsvSource<'a> {
         input.consume(above);
         let quotes = match delimiter {
             _ if self.args.no_quotes => Quotes::Ordinary,
+            b'\t' if self.args.mongo_tool && self.tabs => Quotes::Ordinary,
             b'\t' => Quotes::AtStart,
             _ => Quotes::Strict,
         };
@@ -249,8 +274,13 @@ impl<'a> CsvSource<'a> {
                 given => match (given.read(text, notation), self.args.parse_grace) {
                     (Some(value), _) => value,
                     (None, ParseGrace::AutoCast) => infer(text, notation).1,
-                    (None, ParseGrace::SkipField) => continue,
-                    (None, ParseGrace::SkipRow) => return Ok(None),
+                    (None, grace @ (ParseGrace::SkipField | ParseGrace::SkipRow)) => {
+                        self.skipped.get_or_insert((line, 0)).1 += 1;
+                        if grace == ParseGrace::SkipRow {
+                            return Ok(None);
+                        }
+                        continue;
+                    }
                     (None, ParseGrace::Stop) => {
                         return Err(SourceError::Input(format!(
                             "line {line}: column {:?}: {text:?} is not a valid {}; use \

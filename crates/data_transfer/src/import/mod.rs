@@ -1,10 +1,11 @@
 //! Imports JSON, CSV, TSV or Parquet into a collection.
 //!
 //! The input is read twice. The first pass only validates it: a parse error aborts the import with
-//! its line, column and cause, before a collection is dropped or a document written. In the second
-//! pass one thread parses and another sends batches, in file order unless the user asks for several
+//! its line, column and cause, before anything changes. In the second pass
+//! one thread parses and another sends batches, in file order unless the user asks for several
 //! connections. A batch is retried after a failover and takes effect once. Documents that the
-//! server rejects are counted and the first few are shown; the others are written.
+//! server rejects are counted and the first few are shown; the others are written. With `--drop`, an
+//! existing collection is replaced only by an import that succeeds (`crate::replacement`).
 
 mod column_names;
 mod column_summary;
@@ -26,6 +27,7 @@ mod parquet_source;
 #[cfg(feature = "parquet")]
 mod partition_values;
 mod position;
+mod quoted_rows;
 mod shell_syntax;
 mod statements;
 mod text;
@@ -35,30 +37,32 @@ mod tests;
 #[cfg(test)]
 pub(crate) use {document_size::lower_bound, tests::read_back};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bson::{Document, RawDocumentBuf, rawdoc};
-use client::{Client, ClientError};
+use client::Client;
+use state_machine::Namespace;
 
 use crate::progress::TransferProgress;
+use crate::replacement::{Contents, Replacements, Settings};
 use crate::senders::{Destination, Senders};
+use crate::target_catalog::{drop_collection, visible};
 use crate::{Connect, TransferError};
 use csv_source::CsvSource;
 pub(crate) use extended_json::Json;
 use input::Input;
 pub use options::ImportOptions;
-use options::{Format, ParseGrace};
+use options::{Format, Mode, ParseGrace};
 pub(crate) use shell_syntax::ShellSyntax;
 use statements::{Statement, Statements};
 
 /// A batch is sent when it reaches this size or `--batch-size` documents. The server accepts up to
 /// 100,000 documents and 48 MB.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-const NAMESPACE_NOT_FOUND: i32 = 26;
 
 /// The callback that receives each document of a file.
 type Take<'a> = &'a mut dyn FnMut(Document) -> Result<(), SourceError>;
@@ -104,17 +108,20 @@ pub fn run(
     connect: Connect<'_>,
     warn: &dyn Fn(&str),
 ) -> Result<Imported, TransferError> {
-    let collection = collection(args)?;
+    let target = Namespace::new(database, collection(args)?);
     let access = connect()?;
     let statements = Statements::new(args)?;
     let input = Input::open(args)?;
-    let outcome = format!("{} {database}.{collection}", statements.done());
+    let outcome = format!("{} {target}", statements.done());
     let mut client = Client::new(&access);
     // Scripts reimport the exports of empty collections too, which is safe if nothing is lost.
     if args.mongo_tool && args.drop && input.length == 0 {
-        let counted = client.run(database, &rawdoc! { "count": &*collection, "limit": 1 })?;
+        let counted = client.run(
+            database,
+            &rawdoc! { "count": &*target.collection, "limit": 1 },
+        )?;
         if client::integer(&counted, "n") == Some(0) {
-            drop_collection(&mut client, database, &collection)?;
+            drop_collection(&mut client, &target)?;
             return Ok(Imported {
                 outcome,
                 ..Imported::default()
@@ -123,8 +130,9 @@ pub fn run(
     }
     let progress = TransferProgress::new(Some(2 * input.length), args.quiet).logged(args.quiet);
     progress.say("checking");
+    let mut bytes = 0;
     let checked = File::new(args, &input, &progress).and_then(|mut file| {
-        let warnings = file.read(&mut |document| check(&document))?;
+        let warnings = file.read(&mut |document| check(&document).map(|size| bytes += size))?;
         Ok((file, warnings))
     });
     let (mut file, warnings) = named(checked, args.file()).inspect_err(|_| progress.finish())?;
@@ -134,24 +142,87 @@ pub fn run(
     progress.say("sending");
     let started = Instant::now();
     client.primary()?;
-    if args.drop {
-        drop_collection(&mut client, database, &collection)?;
-    }
+    let write = |collection: &str| statements.command(collection);
+    let warn = |line: &str| progress.aside(|| warn(line));
+    let mut replacements = Replacements::new(Settings {
+        access: &access,
+        connections: 1,
+        drop_first: args.drop_first,
+        write: &write,
+        warn: &warn,
+    });
+    let mut load = || -> Result<Imported, TransferError> {
+        if args.drop && (bytes == 0 || args.mode == Some(Mode::Delete)) {
+            // The result has no documents, so the drop is the whole replacement.
+            drop_collection(&mut client, &target)?;
+            return Ok(Imported::default());
+        }
+        if args.drop {
+            let existing = visible(&mut client, database)?;
+            let contents = Contents {
+                bytes: Some(bytes),
+                ..Contents::default()
+            };
+            replacements.prepare(
+                &mut client,
+                BTreeMap::from([(target.clone(), contents)]),
+                &existing,
+            )?;
+            replacements.begin(&mut client, &target)?;
+        }
+        let stored = replacements.stored(&target);
+        // The sender takes over the connection, and `client` opens another only if it needs one.
+        let spare = client.sibling();
+        let mut done = send(
+            std::mem::replace(&mut client, spare),
+            &mut file,
+            &statements,
+            &stored,
+        )?;
+        for error in &mut done.errors {
+            *error = replacements.reworded(&target, error);
+        }
+        let is_accepted = done.rejected == 0 || (args.mongo_tool && done.is_tolerable);
+        if is_accepted && done.interruption.is_none() {
+            replacements.publish(&mut client, std::slice::from_ref(&target))?;
+        } else if replacements.is_staged(&target) {
+            done.documents = 0;
+        }
+        Ok(done)
+    };
+    let done = load();
+    replacements.finish(&mut client, done.as_ref().err());
+    progress.finish();
+    Ok(Imported {
+        outcome,
+        seconds: started.elapsed().as_secs_f64(),
+        ..done?
+    })
+}
+
+/// The second pass: writes the documents to the collection `stored`.
+fn send(
+    client: Client,
+    file: &mut File<'_>,
+    statements: &Statements,
+    stored: &Namespace,
+) -> Result<Imported, TransferError> {
+    let args = file.args;
     let connections = match statements.is_sequential() {
         true => 1,
         false => usize::from(args.connections),
     };
     let senders = Senders::start(client, connections);
     let destination = Destination::new(
-        database,
-        statements.command(&collection),
+        &stored.database,
+        statements.command(&stored.collection),
         statements.ordered,
         connections,
     );
     let mut batcher = Batcher {
         senders: &senders,
         destination: &destination,
-        statements: &statements,
+        statements,
         batch: Vec::new(),
         keys: BTreeSet::new(),
         bytes: 0,
@@ -159,19 +230,15 @@ pub fn run(
     };
     let sent = file.read(&mut |document| batcher.push(document));
     let flushed = batcher.flush();
-    let finished = senders.finish();
-    progress.finish();
-    let seconds = started.elapsed().as_secs_f64();
-    finished?;
+    senders.finish()?;
     let totals = destination.totals();
     Ok(Imported {
         documents: totals.written,
-        outcome,
-        seconds,
         rejected: totals.failed,
         is_tolerable: !statements.ordered && totals.violations == totals.failed,
         errors: totals.failures,
         interruption: named(sent, args.file()).and(flushed).err(),
+        ..Imported::default()
     })
 }
 
@@ -285,26 +352,12 @@ fn format_of_text(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceEr
     }
 }
 
-/// Checks that a document is valid for storage in any collection.
-fn check(document: &Document) -> Result<(), SourceError> {
+/// Checks that a document is valid for storage in any collection, and returns its size.
+fn check(document: &Document) -> Result<u64, SourceError> {
     let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
     let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
-    document::validate::document(&raw).map_err(|error| invalid(error.to_string()))
-}
-
-fn drop_collection(
-    client: &mut Client,
-    database: &str,
-    collection: &str,
-) -> Result<(), TransferError> {
-    match client.run(database, &rawdoc! { "drop": collection }) {
-        Ok(_) => Ok(()),
-        Err(ClientError::Command {
-            code: NAMESPACE_NOT_FOUND,
-            ..
-        }) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
+    document::validate::document(&raw).map_err(|error| invalid(error.to_string()))?;
+    Ok(raw.as_bytes().len() as u64)
 }
 
 /// Adds the file name to input errors.

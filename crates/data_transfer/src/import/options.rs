@@ -88,9 +88,13 @@ pub struct ImportOptions {
     /// CSV: omit empty fields; Parquet: omit null fields
     #[arg(long, alias = "ignoreBlanks")]
     pub(crate) ignore_blanks: bool,
-    /// Drop the collection before importing, after the input has been validated
+    /// Replace the collection, with its indexes and options, once the import is complete
     #[arg(long)]
     pub(crate) drop: bool,
+    /// With --drop, drop the old collection before loading: needs no room for a second copy, but a
+    /// failure leaves the collection incomplete
+    #[arg(long, requires = "drop")]
+    pub(crate) drop_first: bool,
     /// Write mode [default: insert, or upsert if --upsert-fields is given]
     #[arg(long, value_name = "MODE", ignore_case = true)]
     pub(crate) mode: Option<Mode>,

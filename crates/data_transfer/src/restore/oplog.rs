@@ -12,7 +12,7 @@ use std::io::{BufReader, Seek};
 
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument, cstr};
 use bson::{Document, RawDocumentBuf, doc, rawdoc};
-use client::Client;
+use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::deferred_accounts::DeferredAccounts;
@@ -53,7 +53,7 @@ pub(super) struct Replayed {
 
 /// Applies the oplog entries in a file.
 pub(super) fn replay(
-    client: &mut Client,
+    server: &mut dyn Server,
     mut entries: File,
     indexes: &mut DeferredIndexes,
     series: &mut TimeSeries,
@@ -65,7 +65,7 @@ pub(super) fn replay(
     let entries = CountingReader::new(entries, progress.clone());
     let mut documents = Documents::new(BufReader::new(entries));
     let mut replay = Replay {
-        server: client,
+        server,
         indexes,
         accounts,
         series,
@@ -99,15 +99,17 @@ pub(super) fn replay(
 }
 
 /// The receiver of replayed commands.
-trait Server {
+pub(super) trait Server {
     fn run(&mut self, database: &str, command: &RawDocument) -> Result<(), TransferError>;
-}
 
-impl Server for Client {
-    fn run(&mut self, database: &str, command: &RawDocument) -> Result<(), TransferError> {
-        Client::run(self, database, command)?;
-        Ok(())
-    }
+    /// Whether the dump's collection of this name is being restored.
+    fn restores(&self, name: &Namespace) -> bool;
+
+    /// The collection that takes the operations on `name`: its staging collection, if it has one.
+    fn stored(&self, name: Namespace) -> Namespace;
+
+    /// Publishes staging collections early, before a command that changes which names exist.
+    fn unstage(&mut self, is_affected: &dyn Fn(&Namespace) -> bool) -> Result<(), TransferError>;
 }
 
 struct Replay<'a> {
@@ -214,8 +216,9 @@ impl Replay<'_> {
         {
             return Ok(());
         }
+        let stored = self.server.stored(Namespace::new(database, collection));
         // The collection UUID (`ui`) is omitted, because the restored collections have new UUIDs.
-        let mut sent = rawdoc! { "op": kind, "ns": namespace };
+        let mut sent = rawdoc! { "op": kind, "ns": stored.to_string() };
         sent.append(cstr!("o"), object);
         if kind == "u" {
             sent.append(cstr!("o2"), named);
@@ -297,7 +300,21 @@ impl Replay<'_> {
     }
 
     fn send_command(&mut self, database: &str, command: &Document) -> Result<(), TransferError> {
-        self.send(rawdoc! { "op": "c", "ns": format!("{database}.$cmd"), "o": raw(command)? })
+        let verb = command.keys().next().map_or("", String::as_str);
+        let field = |name| command.get_str(name).unwrap_or_default();
+        let target = Namespace::new(database, field(verb));
+        let mut sent = command.clone();
+        if matches!(verb, "drop" | "dropDatabase" | "renameCollection") {
+            self.flush()?;
+            self.server.unstage(&|name| match verb {
+                "drop" => *name == target,
+                "dropDatabase" => name.database == database,
+                _ => [field(verb), field("to")].contains(&&*name.to_string()),
+            })?;
+        } else if !target.collection.is_empty() {
+            sent.insert(verb, self.server.stored(target).collection);
+        }
+        self.send(rawdoc! { "op": "c", "ns": format!("{database}.$cmd"), "o": raw(&sent)? })
     }
 
     /// Whether an operation on this namespace is left out, in which case it is reported.
@@ -308,7 +325,12 @@ impl Replay<'_> {
         let reason = match namespace.split_once('.') {
             None => Some("not a collection"),
             Some(("admin", USERS | ROLES)) => None,
-            Some((database, VIEWS)) => skip_reason(database, ""),
+            // MongoDB's versions differ in the state that they log there.
+            Some((database @ ("config" | "local"), name)) => {
+                let is_restored = self.server.restores(&Namespace::new(database, name));
+                (!is_restored).then_some("internal to the source cluster")
+            }
+            Some((_, VIEWS)) => None,
             Some((database, name)) => {
                 skip_reason(database, name.trim_start_matches(BUCKETS_PREFIX))
             }
@@ -382,6 +404,18 @@ mod tests {
     struct Log(Vec<String>);
 
     impl Server for Log {
+        fn restores(&self, _: &Namespace) -> bool {
+            false
+        }
+
+        fn stored(&self, name: Namespace) -> Namespace {
+            name
+        }
+
+        fn unstage(&mut self, _: &dyn Fn(&Namespace) -> bool) -> Result<(), TransferError> {
+            Ok(())
+        }
+
         fn run(&mut self, _: &str, command: &RawDocument) -> Result<(), TransferError> {
             assert!(command.as_bytes().len() <= 16 << 20);
             let (name, value) = command.iter().next().expect("a command").expect("sound");

@@ -45,9 +45,13 @@ pub struct RestoreOptions {
     /// New name for the namespaces matched by --ns-from, for example new_shop.*
     #[arg(long, alias = "nsTo", value_name = "DB.COLL", requires = "ns_from")]
     ns_to: Vec<Pattern>,
-    /// Drop each target collection before restoring it
+    /// Replace each existing collection, once its new contents are complete
     #[arg(long)]
     pub(crate) drop: bool,
+    /// With --drop, drop the old collection before loading: needs no room for a second copy, but a
+    /// failure leaves the collection incomplete
+    #[arg(long, requires = "drop")]
+    pub(crate) drop_first: bool,
     /// Validate the dump without connecting to the cluster; does not check privileges, duplicate
     /// keys, conflicts with existing data or the effects of the oplog
     #[arg(long, alias = "dryRun")]
@@ -185,6 +189,15 @@ impl RestoreOptions {
     pub fn archive_in(&self, path: &Path) -> Option<PathBuf> {
         let candidates = [self.gzip, !self.gzip].map(|gzip| archive_path(path, gzip));
         candidates.into_iter().find(|it| it.is_file())
+    }
+
+    /// Whether the flags select a database by its name.
+    pub(crate) fn names_database(&self, database: &str) -> bool {
+        self.db.as_deref() == Some(database)
+            || self
+                .ns_include
+                .iter()
+                .any(|it| it.database() == Some(database))
     }
 
     /// Whether the flags exclude a collection by name.

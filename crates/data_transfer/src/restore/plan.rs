@@ -7,12 +7,14 @@ use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::catalog::validate_namespace;
 
+use super::deferred_indexes::DeferredIndexes;
 use super::legacy_indexes::converted;
 use super::options::RestoreOptions;
 use super::source::Entry;
 use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
 use crate::supported::{Supported, raw};
+use crate::target_catalog::Definition;
 
 const ADMIN: &str = "admin";
 /// The temporary collections from which the server merges users and roles, as in mongorestore.
@@ -30,6 +32,8 @@ pub(super) struct Target {
     pub indexes: Vec<Document>,
     pub search_indexes: Vec<Document>,
     pub is_view: bool,
+    /// Whether the dump has a file or an archive section for the documents, even an empty one.
+    pub has_documents: bool,
 }
 
 impl Target {
@@ -39,6 +43,22 @@ impl Target {
 
     pub fn name(&self) -> String {
         format!("{}.{}", self.database, self.collection)
+    }
+
+    /// The options, and the indexes that are created before the documents.
+    pub fn definition(&self, args: &RestoreOptions) -> Definition {
+        let indexes = self.indexes.iter().filter(|it| !is_deferred(it, args));
+        Definition {
+            options: self.options.clone(),
+            indexes: indexes.cloned().collect(),
+        }
+    }
+
+    /// Adds the indexes that [`Target::definition`] leaves out.
+    pub fn defer_indexes(&self, args: &RestoreOptions, deferred: &mut DeferredIndexes) {
+        for index in self.indexes.iter().filter(|it| is_deferred(it, args)) {
+            deferred.add(&self.database, &self.collection, index.clone());
+        }
     }
 
     /// Creates the collection and its indexes in memory; fails where the server would.
@@ -60,13 +80,28 @@ impl Target {
 /// The targets and the oplog of one restore.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
+    /// In the order of their entries.
     pub targets: Vec<Target>,
+    /// Whether the dump consists of metadata files only.
+    pub is_schema: bool,
     pub oplog: Option<usize>,
     /// The skipped parts, each with its reason.
     pub left_out: Vec<String>,
 }
 
 impl Plan {
+    /// The number of the target for the entry at `place`.
+    pub fn target_of(&self, place: usize) -> Option<usize> {
+        self.targets
+            .binary_search_by_key(&place, |it| it.place)
+            .ok()
+    }
+
+    /// Whether the restore needs the documents of the entry at `place`.
+    pub fn reads(&self, place: usize, args: &RestoreOptions) -> bool {
+        self.target_of(place).is_some() || (args.oplog_replay && self.oplog == Some(place))
+    }
+
     /// Removes this server's collation versions if the target is MongoDB, which rejects them.
     pub fn adapt_collations(&mut self, client: &mut Client) -> Result<(), TransferError> {
         let targets = self.targets.iter_mut();
@@ -87,7 +122,10 @@ impl Plan {
     /// Plans every entry. All unsupported features are reported together in one error.
     pub fn new(entries: &[Entry], args: &RestoreOptions) -> Result<Plan, TransferError> {
         let (selection, renaming) = (args.selection(), args.renaming()?);
-        let mut plan = Plan::default();
+        let mut plan = Plan {
+            is_schema: !entries.iter().any(|it| it.has_documents),
+            ..Plan::default()
+        };
         let mut problems = Vec::new();
         for (place, entry) in entries.iter().enumerate() {
             if entry.is_oplog() {
@@ -107,6 +145,15 @@ impl Plan {
             if let Some(target) = access_target(entry, place, args) {
                 if target.is_some() {
                     args.check_drop(&entry.database)?;
+                } else if args.collection.is_none() && !name.ends_with(VERSION) {
+                    let verb = if args.restore_db_users_and_roles {
+                        "omit"
+                    } else {
+                        "add"
+                    };
+                    plan.left_out.push(format!(
+                        "{name}: {verb} --restore-db-users-and-roles to restore it"
+                    ));
                 }
                 plan.targets.extend(target);
                 continue;
@@ -124,11 +171,28 @@ impl Plan {
                 list.push(format!("{name}: {problem}"));
                 continue;
             }
-            if let Some(reason) = skip_reason(&entry.database, &entry.collection) {
+            let renamed = renaming.of(&name);
+            // In another database, a collection of `config` is ordinary data.
+            let moved = renamed.as_ref().and_then(|it| it.split_once('.'));
+            let database = moved.map_or(&*entry.database, |(database, _)| database);
+            if let Some(reason) = skip_reason(database, &entry.collection) {
                 plan.left_out.push(format!("{name}: {reason}"));
                 continue;
             }
-            let renamed = renaming.of(&name);
+            if is_specific_to_source(database, &entry.collection)
+                && renamed.is_none()
+                && !args.names_database(database)
+            {
+                plan.left_out.push(format!(
+                    "{name}: specific to the source cluster; restore it with --db {database}"
+                ));
+                continue;
+            }
+            if !entry.has_documents && !entry.is_view() && !plan.is_schema {
+                plan.left_out.push(format!(
+                    "the documents of {name}: the dump has no .bson file for them"
+                ));
+            }
             if renamed.is_none() {
                 args.check_drop(&entry.database)?;
             }
@@ -146,6 +210,7 @@ impl Plan {
                 indexes: Vec::new(),
                 search_indexes: Vec::new(),
                 is_view: entry.is_view(),
+                has_documents: entry.has_documents,
             };
             if let Err(fault) = validate_namespace(&Namespace::new(database, collection)) {
                 problems.push(fault.to_string());
@@ -177,6 +242,12 @@ impl Plan {
     }
 }
 
+/// Whether an index is built after the documents are restored. An index with `prepareUnique` is
+/// always deferred: it may contain duplicates, but would reject them on insert.
+fn is_deferred(index: &Document, args: &RestoreOptions) -> bool {
+    args.oplog_replay || index.contains_key("prepareUnique")
+}
+
 /// Maps users and roles to their temporary collections. Returns `None` for any other entry, and
 /// `Some(None)` for skipped users or roles, and for the auth schema version.
 fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
@@ -202,16 +273,41 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
         indexes: Vec::new(),
         search_indexes: Vec::new(),
         is_view: false,
+        has_documents: entry.has_documents,
     }))
 }
 
 /// The reason why a collection is skipped, if any.
 pub(super) fn skip_reason(database: &str, collection: &str) -> Option<&'static str> {
     match (database, collection) {
-        ("config" | "local", _) => Some("internal to the source cluster"),
         (_, "system.js") => Some("server-side JavaScript is not supported"),
-        (_, name) if name.starts_with("system.") => Some("internal to the source server"),
+        _ if crate::is_server_state(database, collection) => Some("internal to the source server"),
         _ => None,
+    }
+}
+
+/// Whether a collection has one member's data, or a cluster's settings or sharding metadata.
+fn is_specific_to_source(database: &str, collection: &str) -> bool {
+    const NAMES: [&str; 15] = [
+        "actionlog",
+        "changelog",
+        "chunks",
+        "clusterParameters",
+        "collections",
+        "databases",
+        "lockpings",
+        "locks",
+        "migrations",
+        "mongos",
+        "rangeDeletions",
+        "settings",
+        "shards",
+        "tags",
+        "version",
+    ];
+    match database {
+        "config" => NAMES.contains(&collection) || collection.starts_with("cache."),
+        _ => database == "local",
     }
 }
 

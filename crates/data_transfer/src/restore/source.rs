@@ -10,13 +10,13 @@ use flate2::bufread::MultiGzDecoder;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::content::{Content, kind_of};
+use super::directory::{folder, one_file};
 use super::options::RestoreOptions;
 use crate::TransferError;
 use crate::dump_format::{
-    ArchiveItem, ArchiveReader, DOCUMENTS, Damage, Documents, GZIP_MAGIC, METADATA, Metadata,
-    OF_DATABASE, OPLOG, unescaped,
+    ArchiveItem, ArchiveReader, Damage, Documents, GZIP_MAGIC, Metadata, OPLOG,
 };
-use crate::partial::{self, MIXED_MARKER};
+use crate::partial;
 use crate::progress::{CountingReader, TransferProgress};
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -24,7 +24,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 const TURN_BYTES: usize = 64 << 10;
 /// Bytes needed to detect the format.
 const DETECTION_BYTES: usize = 512;
-const UNFINISHED: &str = "the dump was killed or is still running";
+pub(super) const UNFINISHED: &str = "the dump was killed or is still running";
 
 /// One collection or view of a dump.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Entry {
     /// Options and indexes; `None` if the dump has no metadata for the collection.
     pub metadata: Option<Metadata>,
     /// The collection's `.bson` file; `None` in an archive, or if the entry has only metadata.
-    file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     pub has_documents: bool,
 }
 
@@ -91,11 +91,11 @@ pub(super) struct Source {
     pub bytes: u64,
     /// How many files of a dump directory are read in an interleaved fashion; at least 1.
     pub parallel_files: usize,
-    /// Files that are ignored because they exist both compressed and uncompressed.
-    pub ambiguous: Vec<PathBuf>,
+    /// The files and directories that are ignored, each with a clause that says why.
+    pub skipped: Vec<(PathBuf, &'static str)>,
 }
 
-enum Kind {
+pub(super) enum Kind {
     Folder,
     Archive,
     /// An archive from a pipe. Its header has been read, and the rest can be read only once.
@@ -110,14 +110,14 @@ pub(super) type Take<'a> =
     &'a mut dyn FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError>;
 
 impl Source {
-    fn new(path: &Path, entries: Vec<Entry>, kind: Kind) -> Source {
+    pub fn new(path: &Path, entries: Vec<Entry>, kind: Kind) -> Source {
         Source {
             path: path.to_owned(),
             entries,
             kind,
             bytes: 0,
             parallel_files: 1,
-            ambiguous: Vec::new(),
+            skipped: Vec::new(),
         }
     }
 
@@ -278,6 +278,16 @@ fn read_files<'a>(
     let mut open = VecDeque::new();
     loop {
         for (place, path) in files.by_ref().take(parallel - open.len()) {
+            // Even an empty collection has a gzip header.
+            if path.extension().is_some_and(|it| it == "gz")
+                && fs::metadata(path).is_ok_and(|it| it.len() == 0)
+            {
+                let damage = Damage::CutOff {
+                    at: 0,
+                    what: "compressed data",
+                };
+                return Err(named(path, damage.to_string()));
+            }
             open.push_back((place, path, Documents::new(reader(path, progress)?)));
         }
         let Some((place, path, mut documents)) = open.pop_front() else {
@@ -314,6 +324,7 @@ fn read_archive<R: Read>(
         .enumerate()
         .map(|(place, entry)| ((&*entry.database, &*entry.collection), place))
         .collect();
+    let mut has_ended = vec![false; entries.len()];
     while let Some(item) = archive
         .next()
         .map_err(|damage| named(path, damage.to_string()))?
@@ -327,7 +338,15 @@ fn read_archive<R: Read>(
         let series = series.and_then(|name| places.get(&(database, name)));
         let series = series.filter(|place| entries[**place].has_buckets());
         match series.or_else(|| places.get(&(database, collection))) {
-            Some(place) if is_wanted(*place) => take(*place, document)?,
+            // The collection may have been published already.
+            Some(place) if has_ended[*place] && document.is_some() => {
+                let reason = format!("the archive continues {database}.{collection} after its end");
+                return Err(named(path, reason));
+            }
+            Some(place) if is_wanted(*place) => {
+                has_ended[*place] = document.is_none();
+                take(*place, document)?;
+            }
             Some(_) => {}
             None => {
                 let reason = format!(
@@ -342,7 +361,10 @@ fn read_archive<R: Read>(
 }
 
 /// Opens a file, and decompresses it if necessary.
-fn reader(path: &Path, progress: &TransferProgress) -> Result<Box<dyn Read>, TransferError> {
+pub(super) fn reader(
+    path: &Path,
+    progress: &TransferProgress,
+) -> Result<Box<dyn Read>, TransferError> {
     let file = File::open(path).map_err(|error| named(path, error.to_string()))?;
     let counted = CountingReader::new(file, progress.clone());
     decompressed(Box::new(counted)).map_err(|error| named(path, error.to_string()))
@@ -428,196 +450,6 @@ fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String>
     Ok(entries)
 }
 
-/// Opens a dump directory, or the directory of one database.
-fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
-    let mut source = Source::new(path, Vec::new(), Kind::Folder);
-    let listed = listed(path)?;
-    let has = |name: &str| listed.iter().any(|(found, _)| found == name);
-    if has("WiredTiger") {
-        let reason = "this is a mongod data directory; start mongod on it and run mongodump";
-        return Err(named(path, reason.to_owned()));
-    }
-    if has("identity") && has("wal") {
-        let reason = "this is a cstore data directory; start it with cstore serve --data-dir";
-        return Err(named(path, reason.to_owned()));
-    }
-    let is_oplog = |name: &str| without_gz(name) == format!("{OPLOG}{DOCUMENTS}");
-    let is_database = listed
-        .iter()
-        .any(|(name, is_folder)| !is_folder && !is_oplog(name) && is_of_collection(name));
-    if is_database {
-        let absolute = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let own = absolute
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned());
-        // The plan sees only the new name.
-        if args.database_for_directory().is_some() {
-            args.check_drop(own.as_deref().unwrap_or_default())?;
-        }
-        let database = args.database_for_directory().or(own).unwrap_or_default();
-        add_database(&mut source, path, &database, args.gzip)?;
-        return Ok(source);
-    }
-    for (name, is_folder) in &listed {
-        // Only root can read this directory of a volume.
-        let is_reserved = name == "lost+found" && fs::read_dir(path.join(name)).is_err();
-        if *is_folder && !is_reserved && !name.starts_with(partial::PREFIX) {
-            add_database(&mut source, &path.join(name), name, args.gzip)?;
-        } else if is_oplog(name) {
-            source.set_oplog(&path.join(name))?;
-        }
-    }
-    if source.entries.is_empty() && listed.iter().any(|it| it.0.starts_with(partial::PREFIX)) {
-        return Err(named(path, UNFINISHED.to_owned()));
-    }
-    match source.entries.is_empty() && !args.mongo_tool && args.oplog_file.is_none() {
-        false => Ok(source),
-        true => Err(named(
-            path,
-            "no dump found: expected files named DATABASE/COLLECTION.bson".to_owned(),
-        )),
-    }
-}
-
-/// The sorted names in a directory, and whether each is a directory.
-fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
-    let failed = |error: io::Error| named(path, error.to_string());
-    let mut names = Vec::new();
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        let is_folder = entry.path().is_dir();
-        names.push((entry.file_name().to_string_lossy().into_owned(), is_folder));
-    }
-    if names.iter().any(|(name, _)| name == MIXED_MARKER) {
-        let reason = format!(
-            "a dump was interrupted while it replaced these files, so some may be missing or from \
-             an earlier dump; dump the whole database again, or delete {MIXED_MARKER} to \
-             restore them anyway"
-        );
-        return Err(named(path, reason));
-    }
-    // macOS stores the attributes of `c.bson` in `._c.bson`. Skipping such files is safe, because
-    // no collection name starts with a dot.
-    names.retain(|(name, _)| !name.starts_with("._"));
-    names.sort();
-    Ok(names)
-}
-
-fn without_gz(name: &str) -> &str {
-    name.strip_suffix(".gz").unwrap_or(name)
-}
-
-fn is_of_collection(name: &str) -> bool {
-    let name = without_gz(name);
-    name.ends_with(DOCUMENTS) || name.ends_with(METADATA)
-}
-
-fn add_database(
-    source: &mut Source,
-    path: &Path,
-    database: &str,
-    prefers_gzip: bool,
-) -> Result<(), TransferError> {
-    let mut found: BTreeMap<String, Entry> = BTreeMap::new();
-    for (name, is_folder) in listed(path)? {
-        let plain = without_gz(&name);
-        let file = path.join(&name);
-        let (stem, is_metadata) = match plain.strip_suffix(METADATA) {
-            Some(stem) => (stem, true),
-            None => match plain.strip_suffix(DOCUMENTS) {
-                Some(stem) => (stem, false),
-                None => continue,
-            },
-        };
-        if is_folder {
-            continue;
-        }
-        let preferred = format!("{plain}{}", if prefers_gzip { ".gz" } else { "" });
-        if name != preferred && path.join(preferred).exists() {
-            source.ambiguous.push(file);
-            continue;
-        }
-        let entry = found.entry(stem.to_owned()).or_insert_with(|| Entry {
-            database: database.to_owned(),
-            collection: match stem.starts_with(OF_DATABASE) {
-                true => stem.to_owned(),
-                false => unescaped(stem).into_owned(),
-            },
-            ..Entry::default()
-        });
-        if is_metadata {
-            let metadata = metadata_of(&file, &entry.collection)?;
-            entry.collection.clone_from(&metadata.collection);
-            entry.metadata = Some(metadata);
-        } else {
-            source.bytes += fs::metadata(&file).map_or(0, |metadata| metadata.len());
-            entry.file = Some(file);
-            entry.has_documents = true;
-        }
-    }
-    let series: Vec<String> = found
-        .iter()
-        .filter(|(_, it)| it.has_buckets())
-        .map(|(stem, _)| stem.clone())
-        .collect();
-    for stem in series {
-        let buckets = found.remove(&format!("{BUCKETS_PREFIX}{stem}"));
-        if let (Some(buckets), Some(entry)) = (buckets, found.get_mut(&stem)) {
-            (entry.file, entry.has_documents) = (buckets.file, true);
-        }
-    }
-    source.entries.extend(found.into_values());
-    Ok(())
-}
-
-fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError> {
-    let mut text = String::new();
-    let read = reader(file, &TransferProgress::hidden())?.read_to_string(&mut text);
-    read.map_err(|error| named(file, error.to_string()))?;
-    Metadata::parse(&text, collection)
-        .map_err(|reason| named(file, format!("the file is corrupt: {reason}")))
-}
-
-/// Opens a single `.bson` file, and the metadata file next to it if there is one.
-fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
-    let file_name = path
-        .file_name()
-        .map(|name| name.to_string_lossy().into_owned());
-    let file_name = file_name.unwrap_or_default();
-    let stem = without_gz(&file_name);
-    let stem = stem.strip_suffix(DOCUMENTS).unwrap_or(stem);
-    let series = stem.strip_prefix(BUCKETS_PREFIX);
-    let stem = series.unwrap_or(stem);
-    let directory = path.parent().and_then(|it| it.file_name()?.to_str());
-    let Some(database) = args
-        .database_for_file()
-        .or(directory.filter(|_| args.mongo_tool))
-    else {
-        let reason = "the file contains a single collection; specify the target database with --db";
-        return Err(named(path, reason.to_owned()));
-    };
-    let own = unescaped(stem).into_owned();
-    let mut metadata = None;
-    for ending in ["", ".gz"] {
-        let beside = path.with_file_name(format!("{stem}{METADATA}{ending}"));
-        if beside.is_file() {
-            metadata = Some(metadata_of(&beside, &own)?);
-        }
-    }
-    if series.is_some() && metadata.is_none() {
-        let reason = format!("the buckets of a time series need {stem}{METADATA} beside them");
-        return Err(named(path, reason));
-    }
-    let entry = Entry {
-        database: database.to_owned(),
-        collection: args.collection.clone().unwrap_or(own),
-        metadata,
-        file: Some(path.to_owned()),
-        has_documents: true,
-    };
-    Ok(Source::new(path, vec![entry], Kind::Folder))
-}
-
 /// Detects the format of a file from its first bytes.
 pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
     let mut start = Vec::new();
@@ -628,7 +460,7 @@ pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
     Ok(kind_of(&start))
 }
 
-fn named(path: &Path, reason: String) -> TransferError {
+pub(super) fn named(path: &Path, reason: String) -> TransferError {
     TransferError::File {
         path: path.display().to_string(),
         reason,

@@ -49,7 +49,7 @@ fn import_path(path: &Path, flags: &[&str]) -> Outcome {
         let input = Input::open(&args).map_err(SourceError::Sending)?;
         let hidden = TransferProgress::hidden();
         let mut file = File::new(&args, &input, &hidden)?;
-        let warnings = file.read(&mut |document| check(&document))?;
+        let warnings = file.read(&mut |document| check(&document).map(drop))?;
         let mut documents = Vec::new();
         file.read(&mut |document| {
             documents.push(document);

@@ -46,6 +46,52 @@ fn unterminated_or_stray_quotes_are_rejected_with_their_position() {
 }
 
 #[test]
+fn literal_quotes_in_tsv_never_merge_rows_unnoticed() {
+    let values = ["a", "\"a", "a\"", "\"a\"", "\"", "\"\"", "\"a\" b", "a,b"];
+    for (first, last) in values
+        .iter()
+        .flat_map(|first| values.map(|last| (*first, last)))
+    {
+        let expected = [
+            doc! { "n": 1, "t": first },
+            doc! { "n": 2, "t": "b" },
+            doc! { "n": 3, "t": last },
+        ];
+        for text in [
+            format!("n\tt\n1\t{first}\n2\tb\n3\t{last}\n"),
+            format!("t\tn\r\n{first}\t1\r\nb\t2\r\n{last}\t3"),
+        ] {
+            for flag in ["--mongo-tool", "--no-quotes"] {
+                assert_eq!(
+                    documents("x", text.as_bytes(), &["--type=tsv", flag]),
+                    expected
+                );
+            }
+            let rows = read_back("tsv", &text).map(|rows| rows.len());
+            assert!(matches!(rows, Ok(3) | Err(_)), "{text}");
+        }
+    }
+    let one_column = documents("x", b"t\na,b\nc,d\n", &["--type=tsv", "--mongo-tool"]);
+    assert_eq!(one_column, [doc! { "t": "a,b" }, doc! { "t": "c,d" }]);
+    let stated = documents(
+        "x",
+        b"n\tt\n1\t\"a\n2\tb\"\n",
+        &["--type=csv", "--delimiter=tab"],
+    );
+    assert_eq!(stated, [doc! { "n": 1, "t": "a\n2\tb" }]);
+    let (rows, notices) = import("x.tsv", b"n\tt\n1\t\"a\n\tb\"\n", &[]).expect("one value");
+    assert_eq!(rows, [doc! { "n": 1, "t": "a\n\tb" }]);
+    assert!(notices[0].contains("spans several lines"), "{notices:?}");
+}
+
+#[test]
+fn rows_that_parse_grace_skips_are_reported() {
+    let flags = ["--columns-have-types", "--parseGrace=skipRow"];
+    let (_, notices) = import("x.csv", b"a.int32()\n1\nx\ny\n", &flags).expect("readable");
+    assert_eq!(notices, ["line 3: --parse-grace skips a row; 2 in total"]);
+}
+
+#[test]
 fn numeric_notations_are_inferred_and_lookalikes_stay_text() {
     let doubles = [
         ("0.3333333333333333", 0.333_333_333_333_333_3),

@@ -52,14 +52,16 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         // The oplog's name is a valid source, to recover documents that earlier releases put there.
         refuse_oplog_write(&to).map_err(|it| Failure::new(Code::IllegalOperation, it.message))?;
         // Reject a time series as the source or the target here: the state machine allows both,
-        // because `$out` needs that.
+        // because `$out` needs that, as does a restore.
         let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
-        if snapshot.catalog().time_series(&from).is_some() {
+        let is_refused =
+            |name| snapshot.catalog().time_series(name).is_some() && !publishes(&from, &to);
+        if is_refused(&from) {
             return Err(CommandError::NotOnView { namespace: from }.into());
         }
         let missing = format!("Source collection {from} does not exist");
         let exists = format!("target namespace exists: {to}");
-        if snapshot.collection(&from).is_some() && snapshot.catalog().time_series(&to).is_some() {
+        if snapshot.collection(&from).is_some() && is_refused(&to) {
             return Err(Failure::new(Code::NamespaceExists, exists));
         }
         let command = Replicated::RenameCollection {
@@ -77,6 +79,11 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
+/// Whether the rename publishes a collection that a restore or an import has staged.
+fn publishes(from: &Namespace, to: &Namespace) -> bool {
+    from.database == to.database && from.collection.starts_with(requests::STAGING_PREFIX)
+}
+
 /// The privileges that a rename needs. Those to copy the collection and drop the original always
 /// suffice. Within a database, so does `renameCollectionSameDB`, unless the new name would give the
 /// user read access that it lacks under the old name.
@@ -88,6 +95,20 @@ fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
             Need::collection(from, actions!("renameCollectionSameDB")),
             Need::collection(to, actions!("renameCollectionSameDB")),
             Need::read(from).or(Need::cannot_read(to)),
+        ]));
+    }
+    if publishes(from, to) {
+        // The role `restore` cannot read, but could have loaded the target just like the source.
+        let load = actions!(
+            "createCollection",
+            "createIndex",
+            "dropCollection",
+            "insert"
+        );
+        need = need.or(Need::all([
+            Need::collection(from, load),
+            Need::collection(to, load),
+            Need::cannot_read(to),
         ]));
     }
     if drop_target {

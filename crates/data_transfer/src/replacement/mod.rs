@@ -1,0 +1,508 @@
+//! `--drop`: replaces existing collections so that each is whole, old or new, after any failure.
+//!
+//! The new documents are *staged* in a temporary collection, which one rename *publishes*. If the
+//! user lacks the privileges for that or the server the room, a collection is replaced *in place*:
+//! it is dropped when its own load begins, after a check that the load is allowed, and with a notice.
+//!
+//! The caller calls `prepare`; then, for each target, `begin`, writes to `stored`, and `publish`;
+//! and `finish` whatever has happened. Targets that do not exist are left to the caller.
+
+mod probes;
+mod room;
+mod staging;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bson::RawDocument;
+use client::{Access, Client};
+use requests::failure::Code;
+use state_machine::Namespace;
+
+use crate::TransferError;
+use crate::target_catalog::{
+    Definition, Listing, about, describe, drop_collection, has_code, ignoring, in_parallel, rename,
+};
+use probes::WriteCommand;
+use room::{Room, Sizes};
+use staging::{Heartbeat, Run};
+
+/// The space of a smaller collection is not worth waiting for.
+const WAIT_BYTES_MIN: i64 = 1 << 20;
+
+/// The new contents of a collection.
+#[derive(Default)]
+pub(crate) struct Contents {
+    pub definition: Definition,
+    /// Whether it gets any index, before or after its documents.
+    pub has_indexes: bool,
+    /// The BSON size of the documents; `None` for a stream.
+    pub bytes: Option<u64>,
+}
+
+/// How a run connects, writes and reports.
+pub(crate) struct Settings<'a> {
+    pub access: &'a Access,
+    pub connections: usize,
+    pub drop_first: bool,
+    pub write: WriteCommand<'a>,
+    pub warn: &'a dyn Fn(&str),
+}
+
+/// The collections that one run replaces.
+pub(crate) struct Replacements<'a> {
+    settings: Settings<'a>,
+    run: Run,
+    /// The targets that existed at the start and are not published yet.
+    pending: BTreeMap<Namespace, Replacement>,
+    room: Room,
+    /// Whether the server may still be reclaiming space that `room` counts as free.
+    has_freed: bool,
+    heartbeat: Option<Heartbeat>,
+}
+
+struct Replacement {
+    contents: Contents,
+    sizes: Sizes,
+    state: State,
+}
+
+enum State {
+    /// Untouched, and to be staged if there is room.
+    Waiting,
+    /// Untouched, and to be replaced in place for this reason.
+    Obstructed(&'static str),
+    /// The staging collection may exist.
+    Creating,
+    Staged(Identity),
+    /// The rename may have taken effect.
+    Publishing,
+    /// The old collection may be gone.
+    InPlace,
+}
+
+/// Distinguishes a staging collection from one that an insert has implicitly created after another
+/// client dropped it. It is the UUID, or `None` for a time series, which has none.
+#[derive(Clone, PartialEq)]
+struct Identity(Option<Vec<u8>>);
+
+impl Identity {
+    fn of(row: &RawDocument) -> Identity {
+        let uuid = row
+            .get_document("info")
+            .and_then(|info| info.get_binary("uuid"));
+        Identity(uuid.ok().map(|uuid| uuid.bytes.to_vec()))
+    }
+
+    fn is_at(&self, name: &Namespace, listing: &Listing) -> bool {
+        listing
+            .get(name)
+            .is_some_and(|row| Identity::of(row) == *self)
+    }
+}
+
+/// The notice before a step after which a failure would leave `name` missing or incomplete.
+pub(crate) fn not_atomic(name: &Namespace, reason: &str) -> String {
+    format!("{name} is not replaced atomically: {reason}")
+}
+
+impl<'a> Replacements<'a> {
+    pub fn new(settings: Settings<'a>) -> Self {
+        Replacements {
+            settings,
+            run: Run::new(),
+            pending: BTreeMap::new(),
+            room: Room::Ample,
+            has_freed: false,
+            heartbeat: None,
+        }
+    }
+
+    /// Decides how to replace the targets that are among `existing`, and changes none of them.
+    pub fn prepare(
+        &mut self,
+        client: &mut Client,
+        targets: BTreeMap<Namespace, Contents>,
+        existing: &Listing,
+    ) -> Result<(), TransferError> {
+        let Settings { access, warn, .. } = self.settings;
+        let had_leftovers = staging::remove_leftovers(client, existing, targets.keys(), warn)?;
+        let bytes: Option<u64> = targets.values().map(|contents| contents.bytes).sum();
+        let mut added_bytes = 0;
+        for (name, contents) in targets {
+            if existing.contains_key(&name) {
+                let replacement = Replacement {
+                    contents,
+                    sizes: Sizes::default(),
+                    state: State::Waiting,
+                };
+                self.pending.insert(name, replacement);
+            } else {
+                added_bytes += contents.bytes.unwrap_or(0).cast_signed();
+            }
+        }
+        let databases = self.find_obstacles(client)?;
+        let Some(first) = databases.first() else {
+            return Ok(());
+        };
+        if had_leftovers {
+            room::wait_for(
+                client,
+                access,
+                first,
+                bytes.map_or(i64::MAX, u64::cast_signed),
+            )?;
+        }
+        self.room = Room::measure(client, &databases, bytes)?;
+        self.room.add(-added_bytes);
+        self.heartbeat = Some(Heartbeat::start(access, self.run, databases));
+        if self.is_room_scarce() {
+            return Ok(());
+        }
+        let waiting = self.names_where(|state| matches!(state, State::Waiting));
+        self.stage(client, &waiting)
+    }
+
+    /// Whether `target` existed and is not published yet.
+    pub fn replaces(&self, target: &Namespace) -> bool {
+        self.pending.contains_key(target)
+    }
+
+    /// Whether `begin` still has to create, and perhaps drop, a collection for `target`.
+    pub fn is_untouched(&self, target: &Namespace) -> bool {
+        matches!(
+            self.state(target),
+            Some(State::Waiting | State::Obstructed(_))
+        )
+    }
+
+    pub fn is_staged(&self, target: &Namespace) -> bool {
+        matches!(self.state(target), Some(State::Staged(_)))
+    }
+
+    /// The targets that are being staged.
+    pub fn staged(&self) -> Vec<Namespace> {
+        self.names_where(|state| matches!(state, State::Staged(_)))
+    }
+
+    /// Whether all targets can wait to be published together.
+    pub fn is_room_ample(&self) -> bool {
+        self.room == Room::Ample
+    }
+
+    /// Whether targets should be loaded one at a time.
+    pub fn is_room_scarce(&self) -> bool {
+        matches!(self.room, Room::Scarce(_))
+    }
+
+    /// The collection that takes the writes for `target`.
+    pub fn stored(&self, target: &Namespace) -> Namespace {
+        assert!(!self.is_untouched(target), "{target} has not begun");
+        if self.is_staged(target) {
+            self.run.staged(target)
+        } else {
+            target.clone()
+        }
+    }
+
+    /// Replaces the staging collection's name in a message of the server.
+    pub fn reworded(&self, target: &Namespace, message: &str) -> String {
+        message.replace(&self.run.staged(target).collection, &target.collection)
+    }
+
+    /// Makes `target` ready for its first write.
+    pub fn begin(&mut self, client: &mut Client, target: &Namespace) -> Result<(), TransferError> {
+        let Some(replacement) = self.pending.get_mut(target) else {
+            return Ok(());
+        };
+        if !matches!(replacement.state, State::Waiting | State::Obstructed(_)) {
+            return Ok(());
+        }
+        let sizes = Sizes::of(client, target, replacement.contents.bytes)?;
+        replacement.sizes = sizes;
+        let requires_drop = self.room.requires_drop(sizes);
+        self.room.add(-sizes.new);
+        let reason = match replacement.state {
+            State::Obstructed(reason) => reason,
+            _ if requires_drop => {
+                check_in_place(
+                    client,
+                    target,
+                    &replacement.contents,
+                    self.settings.write,
+                    true,
+                )?;
+                "the server has no room for a second copy"
+            }
+            _ => {
+                if std::mem::take(&mut self.has_freed) {
+                    room::wait_for(client, self.settings.access, &target.database, sizes.new)?;
+                }
+                return self.stage(client, std::slice::from_ref(target));
+            }
+        };
+        (self.settings.warn)(&not_atomic(target, reason));
+        let dropped = drop_collection(client, target);
+        if !dropped.as_ref().is_err_and(|error| error.is_refusal()) {
+            replacement.state = State::InPlace;
+        }
+        dropped.map_err(|error| about(target, error))?;
+        self.room.add(sizes.old);
+        if sizes.old >= WAIT_BYTES_MIN {
+            room::wait_for(
+                client,
+                self.settings.access,
+                &target.database,
+                sizes.new.min(sizes.old),
+            )?;
+        }
+        let created = replacement.contents.definition.create(client, target);
+        created.map_err(|error| about(target, error))
+    }
+
+    /// Publishes targets whose writes are all acknowledged.
+    pub fn publish(
+        &mut self,
+        client: &mut Client,
+        targets: &[Namespace],
+    ) -> Result<(), TransferError> {
+        let run = self.run;
+        let mut staged = Vec::new();
+        for target in targets {
+            assert!(!self.is_untouched(target), "{target} has not begun");
+            match self.state(target) {
+                Some(State::Staged(identity)) => staged.push((target, identity.clone())),
+                _ => drop(self.pending.remove(target)),
+            }
+        }
+        let names = Vec::from_iter(staged.iter().map(|(target, _)| run.staged(target)));
+        let listing = describe(client, &names)?;
+        for ((target, identity), name) in staged.iter().zip(&names) {
+            if !identity.is_at(name, &listing) {
+                return Err(staging_lost(target));
+            }
+        }
+        let connections = self.settings.connections;
+        let results = in_parallel(
+            client,
+            connections,
+            &staged,
+            |client, (target, identity)| swap(client, &run.staged(target), target, identity),
+        );
+        let mut outcome = Ok(());
+        for ((target, identity), result) in staged.iter().zip(results) {
+            let Some(mut result) = result else { continue };
+            self.set_state(target, State::Publishing);
+            if matches!(result, Ok(Swap::Blocked)) {
+                result = self.swap_after_drop(client, target, identity);
+            }
+            if result.is_ok()
+                && let Some(published) = self.pending.remove(target)
+            {
+                self.room.add(published.sizes.old);
+                self.has_freed |= published.sizes.old >= WAIT_BYTES_MIN;
+            }
+            outcome = outcome.and(result.map(drop));
+        }
+        outcome
+    }
+
+    /// Reports the state of each target that was not published, and drops the run's collections.
+    /// No write may be in flight. `error` is the failure that ended the run.
+    pub fn finish(&mut self, client: &mut Client, error: Option<&TransferError>) {
+        let warn = self.settings.warn;
+        let mut temporary = self
+            .heartbeat
+            .take()
+            .map(Heartbeat::stop)
+            .unwrap_or_default();
+        let mut has_staged = false;
+        for (target, Replacement { state, .. }) in &std::mem::take(&mut self.pending) {
+            warn(&match state {
+                State::InPlace => format!("{target} was dropped and is incomplete"),
+                State::Publishing => format!("{target} is whole, but may not have been replaced"),
+                _ => format!("{target} was not replaced and is unchanged"),
+            });
+            if matches!(
+                state,
+                State::Creating | State::Staged(_) | State::Publishing
+            ) {
+                temporary.insert(self.run.staged(target));
+                has_staged = true;
+            }
+        }
+        if has_staged && error.is_some_and(is_disk_full) {
+            warn("free space on the server, or add --drop-first to do without a second copy");
+        } else if has_staged && error.is_none() {
+            warn("add --drop-first to replace a collection although part of its input is rejected");
+        }
+        if let Err(error) = temporary
+            .iter()
+            .try_for_each(|name| drop_collection(client, name))
+        {
+            let pattern = self.run.name("", "*").collection;
+            warn(&format!(
+                "cannot drop the collections {pattern}, which the next run will: {error}"
+            ));
+        }
+    }
+
+    /// Marks the targets that cannot be staged, and returns the databases of the others.
+    fn find_obstacles(&mut self, client: &mut Client) -> Result<Vec<String>, TransferError> {
+        let Settings {
+            write, drop_first, ..
+        } = self.settings;
+        let has_indexes = self.pending.values().any(|it| it.contents.has_indexes);
+        let mut of_databases = BTreeMap::new();
+        let mut of_series = None;
+        let mut databases = BTreeSet::new();
+        for (
+            target,
+            Replacement {
+                contents, state, ..
+            },
+        ) in &mut self.pending
+        {
+            let database = &target.database;
+            let mut obstacle = match of_databases.get(database) {
+                _ if drop_first => Some("--drop-first was given"),
+                Some(known) => *known,
+                None => probes::staging_obstacle(client, self.run, database, write, has_indexes)?,
+            };
+            of_databases.insert(database, obstacle);
+            if obstacle.is_none() && contents.definition.options.contains_key("timeseries") {
+                if of_series.is_none() {
+                    of_series = Some(probes::series_obstacle(client, self.run, database)?);
+                }
+                obstacle = of_series.flatten();
+            }
+            if let Some(reason) = obstacle {
+                check_in_place(client, target, contents, write, drop_first)?;
+                *state = State::Obstructed(reason);
+            } else {
+                databases.insert(database.clone());
+            }
+        }
+        Ok(databases.into_iter().collect())
+    }
+
+    fn stage(&mut self, client: &mut Client, targets: &[Namespace]) -> Result<(), TransferError> {
+        for target in targets {
+            self.set_state(target, State::Creating);
+        }
+        let (run, pending) = (self.run, &self.pending);
+        let created = in_parallel(
+            client,
+            self.settings.connections,
+            targets,
+            |client, target| {
+                let created = pending[target]
+                    .contents
+                    .definition
+                    .create(client, &run.staged(target));
+                created.map_err(|error| about(target, error))
+            },
+        );
+        created.into_iter().flatten().collect::<Result<(), _>>()?;
+        let names = Vec::from_iter(targets.iter().map(|target| run.staged(target)));
+        let listing = describe(client, &names)?;
+        for (target, name) in targets.iter().zip(&names) {
+            let row = listing.get(name).ok_or_else(|| staging_lost(target))?;
+            self.set_state(target, State::Staged(Identity::of(row)));
+        }
+        Ok(())
+    }
+
+    fn swap_after_drop(
+        &mut self,
+        client: &mut Client,
+        target: &Namespace,
+        identity: &Identity,
+    ) -> Result<Swap, TransferError> {
+        let reason = "a rename cannot replace the view or time series of that name";
+        (self.settings.warn)(&not_atomic(target, reason));
+        self.set_state(target, State::InPlace);
+        drop_collection(client, target)?;
+        match swap(client, &self.run.staged(target), target, identity)? {
+            Swap::Done => Ok(Swap::Done),
+            Swap::Blocked => Err(TransferError::Failed(format!("{target}: {reason}"))),
+        }
+    }
+
+    fn state(&self, target: &Namespace) -> Option<&State> {
+        self.pending
+            .get(target)
+            .map(|replacement| &replacement.state)
+    }
+
+    fn set_state(&mut self, target: &Namespace, state: State) {
+        self.pending
+            .get_mut(target)
+            .expect("not published yet")
+            .state = state;
+    }
+
+    fn names_where(&self, is_wanted: impl Fn(&State) -> bool) -> Vec<Namespace> {
+        let wanted = self.pending.iter().filter(|(_, it)| is_wanted(&it.state));
+        wanted.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+enum Swap {
+    Done,
+    /// The target is of a kind that a rename does not drop.
+    Blocked,
+}
+
+fn swap(
+    client: &mut Client,
+    staged: &Namespace,
+    target: &Namespace,
+    identity: &Identity,
+) -> Result<Swap, TransferError> {
+    match rename(client, staged, target) {
+        Ok(()) => Ok(Swap::Done),
+        Err(error) if has_code(&error, Code::NamespaceExists) => Ok(Swap::Blocked),
+        // The retry after a failover finds no source if the first attempt took effect.
+        Err(error) if has_code(&error, Code::NamespaceNotFound) => {
+            let listing = describe(client, std::slice::from_ref(target))?;
+            let is_done = identity.is_at(target, &listing);
+            is_done
+                .then_some(Swap::Done)
+                .ok_or_else(|| staging_lost(target))
+        }
+        Err(error) => Err(about(target, error)),
+    }
+}
+
+/// Fails if the existing `target` could not be loaded again after a drop. With `makes_room`, the
+/// drop is expected to cure a full disk.
+fn check_in_place(
+    client: &mut Client,
+    target: &Namespace,
+    contents: &Contents,
+    write: WriteCommand<'_>,
+    makes_room: bool,
+) -> Result<(), TransferError> {
+    let created = client.run(&target.database, &contents.definition.command(target)?);
+    let mut checked = ignoring(created, Code::NamespaceExists);
+    if makes_room {
+        checked = ignoring(checked, Code::OutOfDiskSpace);
+    }
+    checked
+        .and_then(|()| probes::check_load(client, target, write, contents.has_indexes))
+        .map_err(|error| about(target, error))
+}
+
+fn staging_lost(target: &Namespace) -> TransferError {
+    TransferError::Failed(format!(
+        "{target}: another client has dropped the temporary collection"
+    ))
+}
+
+fn is_disk_full(error: &TransferError) -> bool {
+    match error {
+        TransferError::Client(error) => has_code(error, Code::OutOfDiskSpace),
+        TransferError::Collection(_, cause) => is_disk_full(cause),
+        _ => false,
+    }
+}

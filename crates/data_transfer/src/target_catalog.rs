@@ -1,0 +1,156 @@
+//! Lists, creates, renames and drops collections on the server that a restore or import writes to.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bson::{Document, RawDocument, RawDocumentBuf, doc, rawdoc};
+use client::{Client, ClientError, integer};
+use requests::failure::Code;
+use state_machine::Namespace;
+
+use crate::TransferError;
+use crate::supported::raw;
+
+/// The options of a collection or view, and the indexes that exist before its documents.
+#[derive(Clone, Default)]
+pub(crate) struct Definition {
+    pub options: Document,
+    pub indexes: Vec<Document>,
+}
+
+impl Definition {
+    /// The `create` command.
+    pub fn command(&self, name: &Namespace) -> Result<RawDocumentBuf, TransferError> {
+        let mut create = doc! { "create": &name.collection };
+        create.extend(self.options.clone());
+        raw(&create)
+    }
+
+    /// Creates the collection, unless it exists, and the indexes.
+    pub fn create(&self, client: &mut Client, name: &Namespace) -> Result<(), TransferError> {
+        let created = client.run(&name.database, &self.command(name)?);
+        ignoring(created, Code::NamespaceExists)?;
+        if !self.indexes.is_empty() {
+            let command = doc! { "createIndexes": &name.collection, "indexes": &self.indexes };
+            client.run(&name.database, &raw(&command)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Rows of `listCollections`.
+pub(crate) type Listing = BTreeMap<Namespace, RawDocumentBuf>;
+
+/// The names and types of the collections on which the user has any privilege.
+pub(crate) fn visible(client: &mut Client, database: &str) -> Result<Listing, TransferError> {
+    let command = rawdoc! { "listCollections": 1, "nameOnly": true, "authorizedCollections": true };
+    list(client, database, &command)
+}
+
+/// The full rows of those collections that exist, with one command for each database.
+pub(crate) fn describe(client: &mut Client, names: &[Namespace]) -> Result<Listing, TransferError> {
+    let mut by_database: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for name in names {
+        by_database
+            .entry(&name.database)
+            .or_default()
+            .push(&name.collection);
+    }
+    let mut listing = Listing::new();
+    for (database, names) in by_database {
+        let command = doc! { "listCollections": 1, "filter": { "name": { "$in": names } } };
+        listing.extend(list(client, database, &raw(&command)?)?);
+    }
+    Ok(listing)
+}
+
+pub(crate) fn drop_collection(client: &mut Client, name: &Namespace) -> Result<(), ClientError> {
+    let dropped = client.run(&name.database, &rawdoc! { "drop": &*name.collection });
+    ignoring(dropped, Code::NamespaceNotFound)
+}
+
+/// Renames `from`, and drops `to` in the same step.
+pub(crate) fn rename(
+    client: &mut Client,
+    from: &Namespace,
+    to: &Namespace,
+) -> Result<(), ClientError> {
+    let (from, to) = (from.to_string(), to.to_string());
+    let command = rawdoc! { "renameCollection": from, "to": to, "dropTarget": true };
+    client.run("admin", &command).map(drop)
+}
+
+pub(crate) fn has_code(error: &ClientError, expected: Code) -> bool {
+    matches!(error, ClientError::Command { code, .. } if *code == expected.number())
+}
+
+/// Treats the error with this code as success.
+pub(crate) fn ignoring<T>(result: Result<T, ClientError>, code: Code) -> Result<(), ClientError> {
+    match result {
+        Err(error) if !has_code(&error, code) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Runs `work` for each item over up to `connections` connections. Returns the results in order,
+/// with `None` for the items that were not started because another had failed.
+pub(crate) fn in_parallel<T: Sync, R: Send>(
+    client: &mut Client,
+    connections: usize,
+    items: &[T],
+    work: impl Fn(&mut Client, &T) -> Result<R, TransferError> + Sync,
+) -> Vec<Option<Result<R, TransferError>>> {
+    let next = AtomicUsize::new(0);
+    let results = parking_lot::Mutex::new(Vec::from_iter(items.iter().map(|_| None)));
+    let drain = |client: &mut Client| loop {
+        let number = next.fetch_add(1, Ordering::Relaxed);
+        let Some(item) = items.get(number) else {
+            return;
+        };
+        let result = work(client, item);
+        if result.is_err() {
+            next.store(items.len(), Ordering::Relaxed);
+        }
+        results.lock()[number] = Some(result);
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..connections.min(items.len()) {
+            let mut sibling = client.sibling();
+            scope.spawn(move || drain(&mut sibling));
+        }
+        drain(client);
+    });
+    results.into_inner()
+}
+
+/// Adds the collection's name to an error.
+pub(crate) fn about(name: &Namespace, error: impl Into<TransferError>) -> TransferError {
+    TransferError::Collection(name.to_string(), Box::new(error.into()))
+}
+
+fn list(
+    client: &mut Client,
+    database: &str,
+    command: &RawDocument,
+) -> Result<Listing, TransferError> {
+    let invalid =
+        |error| TransferError::Failed(format!("cannot list the database {database}: {error}"));
+    let mut listing = Listing::new();
+    let mut reply = client.run(database, command)?;
+    loop {
+        let cursor = reply.get_document("cursor").map_err(invalid)?;
+        let batch = cursor
+            .get_array("firstBatch")
+            .or(cursor.get_array("nextBatch"));
+        let rows = batch.map_err(invalid)?.into_iter().flatten();
+        for row in rows.filter_map(|row| row.as_document()) {
+            let name = row.get_str("name").map_err(invalid)?;
+            listing.insert(Namespace::new(database, name), row.to_owned());
+        }
+        let Some(id) = integer(cursor, "id").filter(|id| *id != 0) else {
+            return Ok(listing);
+        };
+        let more = rawdoc! { "getMore": id, "collection": "$cmd.listCollections" };
+        reply = client.run(database, &more)?;
+    }
+}

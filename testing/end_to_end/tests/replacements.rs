@@ -1,0 +1,369 @@
+//! `restore --drop` and `import --drop` leave each collection whole, and name what they skip.
+
+use std::io::Write;
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
+
+use bson::{Document, doc};
+use end_to_end::{Cluster, PATIENCE, cstore};
+use mongodb::{Client, Database};
+
+const NAMES: [&str; 3] = ["capped", "plain", "series"];
+/// The documents in each collection of the dump; the live collections have one more.
+const DUMPED: [u64; 3] = [1; 3];
+const LIVE: [u64; 3] = [2; 3];
+const NOTICE: &str = "is not replaced atomically";
+
+/// A server with the database `shop`, and a directory with its `dump` and its `archive`.
+struct Shop {
+    cluster: Cluster,
+    client: Client,
+    directory: tempfile::TempDir,
+    uri: String,
+}
+
+impl Shop {
+    async fn new() -> Shop {
+        let cluster = Cluster::start_with(1, &["--enable-test-commands"]).await;
+        let shop = Shop {
+            client: cluster.client().await,
+            directory: tempfile::tempdir().expect("a directory"),
+            uri: cluster.uri(),
+            cluster,
+        };
+        for command in [
+            doc! { "create": "capped", "capped": true, "size": 4096 },
+            doc! { "create": "series", "timeseries": { "timeField": "t" } },
+            doc! { "create": "view", "viewOn": "plain", "pipeline": [] },
+            doc! { "createIndexes": "plain", "indexes": [{ "key": { "t": 1 }, "name": "t" }] },
+        ] {
+            shop.database().run_command(command).await.expect("created");
+        }
+        shop.add().await;
+        shop.run("dump -d shop --out dump", b"", 0);
+        shop.run("dump -d shop --archive=archive", b"", 0);
+        shop.add().await;
+        shop
+    }
+
+    fn database(&self) -> Database {
+        self.client.database("shop")
+    }
+
+    async fn admin(&self, command: Document) {
+        self.client
+            .database("admin")
+            .run_command(command)
+            .await
+            .expect("accepted");
+    }
+
+    async fn fail_once(&self, command: &str, mut data: Document) {
+        data.insert("failCommands", [command].as_slice());
+        self.admin(
+            doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data },
+        )
+        .await;
+    }
+
+    async fn add(&self) {
+        for name in NAMES {
+            let document = doc! { "t": bson::DateTime::now() };
+            self.database()
+                .collection(name)
+                .insert_one(document)
+                .await
+                .expect("inserted");
+        }
+    }
+
+    async fn count(&self, database: &str, name: &str) -> u64 {
+        let collection = self.client.database(database).collection::<Document>(name);
+        collection.count_documents(doc! {}).await.expect("counted")
+    }
+
+    async fn temporary(&self) -> Vec<String> {
+        let mut names = self
+            .database()
+            .list_collection_names()
+            .await
+            .expect("listed");
+        names.retain(|name| name.starts_with("tmp."));
+        names
+    }
+
+    async fn assert_whole(&self, counts: [u64; 3]) {
+        for (name, count) in NAMES.iter().zip(counts) {
+            assert_eq!(self.count("shop", name).await, count, "{name}");
+        }
+        let indexes = self
+            .database()
+            .collection::<Document>("plain")
+            .list_index_names()
+            .await;
+        assert_eq!(indexes.expect("listed"), ["_id_", "t"]);
+        assert_eq!(self.temporary().await, [""; 0]);
+    }
+
+    fn read(&self, name: &str) -> Vec<u8> {
+        std::fs::read(self.directory.path().join(name)).expect("readable")
+    }
+
+    fn write(&self, name: &str, bytes: &[u8]) {
+        std::fs::write(self.directory.path().join(name), bytes).expect("writable");
+    }
+
+    fn start(&self, line: &str) -> Child {
+        let mut command = Command::new(cstore());
+        command
+            .args(line.split(' '))
+            .args(["--uri", &self.uri])
+            .current_dir(&self.directory);
+        // This directory exists only once a test creates it.
+        command.env("TMPDIR", self.directory.path().join("tmp"));
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("it runs")
+    }
+
+    fn run(&self, line: &str, input: &[u8], code: i32) -> String {
+        finish(self.start(line), input, code)
+    }
+
+    /// A restore that has staged its collections, and the end of the archive that it waits for.
+    async fn paused(&self) -> (Child, Vec<u8>) {
+        let mut start = self.read("archive");
+        let rest = start.split_off(start.len() - 1);
+        let mut child = self.start("restore --drop -");
+        child
+            .stdin
+            .as_mut()
+            .expect("piped")
+            .write_all(&start)
+            .expect("written");
+        let (started, mut staged) = (Instant::now(), 0);
+        while staged < 3 {
+            assert!(
+                started.elapsed() < PATIENCE,
+                "{staged} documents are staged"
+            );
+            staged = 0;
+            for name in self.temporary().await {
+                let collection = self.database().collection::<Document>(&name);
+                // A probe's collection can vanish during the count.
+                staged += collection.count_documents(doc! {}).await.unwrap_or(0);
+            }
+        }
+        (child, rest)
+    }
+}
+
+fn finish(mut child: Child, input: &[u8], code: i32) -> String {
+    child
+        .stdin
+        .take()
+        .expect("piped")
+        .write_all(input)
+        .expect("written");
+    let output = child.wait_with_output().expect("it exits");
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{errors}");
+    errors
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_load_keeps_the_old_collections() {
+    let shop = Shop::new().await;
+    let archive = shop.read("archive");
+    for missing in [1, 150, 300, 450] {
+        shop.run("restore --drop -", &archive[..archive.len() - missing], 1);
+        shop.assert_whole(LIVE).await;
+    }
+    shop.fail_once("create", doc! { "errorCode": 14031 }).await;
+    shop.run("restore --drop dump", b"", 1);
+    shop.write("plain.json", br#"{"_id": 1} {"_id": 1}"#);
+    shop.write(
+        "dump/shop/plain.bson",
+        &shop.read("dump/shop/plain.bson").repeat(2),
+    );
+    for line in [
+        "import -d shop --drop plain.json",
+        "restore -d shop -c plain --drop dump",
+    ] {
+        let said = shop.run(line, b"", 1);
+        assert!(
+            said.contains("shop.plain was not replaced") && !said.contains("tmp."),
+            "{said}"
+        );
+    }
+    shop.assert_whole(LIVE).await;
+
+    shop.database()
+        .run_command(doc! { "collMod": "view", "viewOn": "other", "pipeline": [] })
+        .await
+        .expect("changed");
+    assert!(!shop.run("restore --drop archive", b"", 0).contains(NOTICE));
+    shop.assert_whole(DUMPED).await;
+    assert_eq!(shop.count("shop", "view").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_is_replayed_before_its_collections_are_published() {
+    let shop = Shop::new().await;
+    let replay = |entries: &[Document], code| {
+        let encoded = entries
+            .iter()
+            .flat_map(|entry| entry.to_vec().expect("valid"));
+        shop.write("dump/oplog.bson", &Vec::from_iter(encoded));
+        shop.run("restore --drop --oplog-replay dump", b"", code)
+    };
+    let insert = |name: &str, id: i32| doc! { "op": "i", "ns": name, "o": { "_id": id } };
+    let command = |object: Document| doc! { "op": "c", "ns": "shop.$cmd", "o": object };
+    assert!(replay(&[], 1).contains("set TMPDIR"));
+    std::fs::create_dir(shop.directory.path().join("tmp")).expect("writable");
+    replay(&[insert("shop.plain", 1), insert("shop.missing", 1)], 1);
+    shop.assert_whole(LIVE).await;
+    let entries = [
+        insert("shop.plain", 1),
+        insert("shop.capped", 1),
+        command(doc! { "drop": "capped" }),
+        command(doc! { "create": "capped" }),
+        insert("shop.plain", 2),
+    ];
+    assert!(replay(&entries, 0).contains(&format!("shop.capped {NOTICE}")));
+    shop.assert_whole([0, 3, 1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_removes_the_collections_of_a_killed_run_but_not_of_a_live_one() {
+    let shop = Shop::new().await;
+    let (live, rest) = shop.paused().await;
+    shop.run("restore --drop dump", b"", 0);
+    // The rename takes effect, but its reply asks for a retry.
+    shop.fail_once(
+        "renameCollection",
+        doc! { "writeConcernError": { "code": 11602, "errmsg": "failover" } },
+    )
+    .await;
+    shop.add().await;
+    finish(live, &rest, 0);
+    shop.assert_whole(DUMPED).await;
+
+    let (mut killed, _) = shop.paused().await;
+    killed.kill().expect("killed");
+    killed.wait().expect("it exits");
+    shop.run("restore --drop dump", b"", 0);
+    shop.assert_whole(DUMPED).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_staging_collection_that_was_dropped_and_recreated_is_not_published() {
+    let shop = Shop::new().await;
+    let (restore, rest) = shop.paused().await;
+    for name in shop.temporary().await {
+        let staged = shop.database().collection(&name);
+        staged.drop().await.expect("dropped");
+        staged.insert_one(doc! {}).await.expect("inserted");
+    }
+    assert!(finish(restore, &rest, 1).contains("another client has dropped"));
+    shop.assert_whole(LIVE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn privileges_are_checked_before_anything_is_dropped() {
+    let mut shop = Shop::new().await;
+    for (role, action) in [("loader", "createIndex"), ("unindexed", "find")] {
+        let privilege = doc! { "resource": { "db": "shop", "collection": "plain" }, "actions": ["insert", "dropCollection", action] };
+        shop.admin(doc! { "createRole": role, "roles": [], "privileges": [privilege] })
+            .await;
+    }
+    let cases = [
+        ("dbAdminAnyDatabase", "dump", 1, LIVE),
+        ("unindexed", "dump/shop/plain.bson", 1, LIVE),
+        ("loader", "dump/shop/plain.bson", 0, [2, 1, 2]),
+        ("restore", "dump", 0, DUMPED),
+        ("root", "dump", 0, DUMPED),
+    ];
+    for (role, ..) in cases {
+        shop.admin(doc! { "createUser": role, "pwd": "p", "roles": [role] })
+            .await;
+    }
+    let anonymous = shop.uri.clone();
+    shop.cluster.kill(0);
+    shop.cluster.set_arguments(&["--auth"]);
+    shop.cluster.start_member(0);
+    shop.cluster.log_in_as("root", "p");
+    shop.client = shop.cluster.client().await;
+    for (role, from, code, counts) in cases {
+        shop.uri = anonymous.replace("://", &format!("://{role}:p@"));
+        let said = shop.run(&format!("restore --drop -d shop {from}"), b"", code);
+        assert_eq!(said.contains(NOTICE), role == "loader", "{role}: {said}");
+        shop.assert_whole(counts).await;
+    }
+    // The role may rename staging collections only.
+    shop.cluster.log_in_as("restore", "p");
+    let admin = shop.cluster.client().await.database("admin");
+    let refused = admin
+        .run_command(doc! { "renameCollection": "shop.plain", "to": "shop.other" })
+        .await;
+    assert!(
+        refused
+            .expect_err("refused")
+            .to_string()
+            .contains("Unauthorized")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn file_names_decide_the_targets_and_every_omission_is_named() {
+    let shop = Shop::new().await;
+    let dump = shop.directory.path().join("dump");
+    let rename =
+        |from: &str, to: &str| std::fs::rename(dump.join(from), dump.join(to)).expect("renamed");
+    rename("shop/plain.bson", "shop/old.bson");
+    assert!(
+        shop.run("restore --drop dump", b"", 1)
+            .contains("no .bson file")
+    );
+    shop.write("dump/shop/plain.bson.gz", b"");
+    assert!(
+        shop.run("restore --drop dump", b"", 1)
+            .contains("truncated")
+    );
+    shop.assert_whole(LIVE).await;
+
+    rename("shop/plain.bson.gz", "shop/plain.bson.zst");
+    rename("shop/plain.metadata.json", "shop/old.metadata.json");
+    for directory in ["config", "shop/nested"] {
+        std::fs::create_dir(dump.join(directory)).expect("writable");
+    }
+    for name in [
+        "loose",
+        "config/flags",
+        "config/transactions",
+        "config/tags",
+    ] {
+        shop.write(
+            &format!("dump/{name}.bson"),
+            &shop.read("dump/shop/old.bson"),
+        );
+    }
+    let said = shop.run("restore --drop dump", b"", 0);
+    for skipped in [
+        "loose.bson",
+        "nested",
+        "plain.bson.zst",
+        "config.transactions",
+        "config.tags",
+    ] {
+        assert!(said.contains(skipped), "{skipped}: {said}");
+    }
+    shop.assert_whole([1, 2, 1]).await;
+    assert_eq!(shop.count("shop", "old").await, 1);
+    assert_eq!(shop.count("config", "flags").await, 1);
+    shop.run("restore --drop -d config dump", b"", 0);
+    assert_eq!(shop.count("config", "tags").await, 1);
+}

@@ -90,6 +90,6 @@ async function editValue(target, name) {
   }
 
   await ask({ title: `Edit ${name}`, verb: 'Save', kind: 'wide', submit }, labelled(`_id ${shortened(target.id, 80)}`, text),
-    quiet(HINT, path.length > 0 && ' A double or long field keeps its type if you enter an integer.'), conflict);
+    quiet('A numeric field keeps its type, unless you write one such as Double(1.5). Elsewhere, ', HINT), conflict);
   return updated;
 }

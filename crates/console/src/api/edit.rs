@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::request::{Reply, Request, parse_value};
 use crate::error::Error;
 use crate::link::{Batch, joined};
-use crate::{literal, tree};
+use crate::literal::{self, Literal, Shape};
+use crate::tree;
 
 /// `IllegalOperation` and `OperationNotSupportedInTransaction`.
 const NO_TRANSACTION_CODES: [i32; 2] = [20, 263];
@@ -35,7 +36,7 @@ pub(super) fn source(request: &mut Request<'_>) -> Reply {
 
 /// Inserts a document, or an array of documents atomically.
 pub(super) fn insert(request: &mut Request<'_>) -> Reply {
-    let parsed = parse_value("text", &request.arguments.text)?;
+    let parsed = parse_to_store(&request.arguments.text, &Shape::default())?;
     let documents = match parsed.value() {
         RawBsonRef::Array(array) => array.to_owned(),
         RawBsonRef::Document(document) => RawArrayBuf::from_iter([document.to_owned()]),
@@ -64,8 +65,8 @@ pub(super) fn insert(request: &mut Request<'_>) -> Reply {
 
 /// Replaces the value at a path, and returns the new tree.
 pub(super) fn update(request: &mut Request<'_>) -> Reply {
-    let parsed = parse_value("text", &request.arguments.text)?;
-    write_if_unchanged(request, Some(parsed.value()))
+    let arguments = request.arguments;
+    write_if_unchanged(request, Some(&arguments.text))
 }
 
 pub(super) fn delete(request: &mut Request<'_>) -> Reply {
@@ -98,18 +99,17 @@ pub(super) fn edited(
     Ok(result)
 }
 
-/// A bare integer that replaces a double or a long takes that type. `Int32(1)` changes the type.
-pub(super) fn in_type_of<'v>(
-    old: RawBsonRef<'_>,
-    new: RawBsonRef<'v>,
-    text: &str,
-) -> RawBsonRef<'v> {
-    match (old, text.trim().parse::<i64>()) {
-        (RawBsonRef::Double(_), Ok(number)) if number.unsigned_abs() <= 1 << 53 => {
-            RawBsonRef::Double(number as f64)
-        }
-        (RawBsonRef::Int64(_), Ok(number)) => RawBsonRef::Int64(number),
-        _ => new,
+/// Parses the editor's text, which replaces a value of the shape `stored`.
+pub(super) fn parse_to_store(text: &str, stored: &Shape<'_>) -> Result<Literal, Error> {
+    let parsed = literal::parse_replacement(text, stored).map_err(|error| Error::Syntax {
+        input: "text",
+        error,
+    })?;
+    match stored.newly_repeated(parsed.value()) {
+        Some(path) => Err(Error::Invalid(format!(
+            "the field \"{path:.200}\" is repeated; remove one of its values"
+        ))),
+        None => Ok(parsed),
     }
 }
 
@@ -137,19 +137,19 @@ fn splice(
     }
 }
 
-/// Writes `value` at the request's path, or deletes the document if there is no value.
-fn write_if_unchanged(request: &mut Request<'_>, value: Option<RawBsonRef<'_>>) -> Reply {
+/// Writes `text` at the request's path, or deletes the document if there is no text.
+fn write_if_unchanged(request: &mut Request<'_>, text: Option<&str>) -> Reply {
     match transact(request, &|request, transaction| {
-        compare_and_write(request, value, Some(transaction))
+        compare_and_write(request, text, Some(transaction))
     }) {
-        Err(error) if lacks_transactions(&error) => compare_and_write(request, value, None),
+        Err(error) if lacks_transactions(&error) => compare_and_write(request, text, None),
         reply => reply,
     }
 }
 
 fn compare_and_write(
     request: &mut Request<'_>,
-    value: Option<RawBsonRef<'_>>,
+    text: Option<&str>,
     transaction: Option<&RawDocument>,
 ) -> Reply {
     let current = fetch(request, &transaction.map(starting).unwrap_or_default())?;
@@ -157,9 +157,11 @@ fn compare_and_write(
         return Err(Error::Changed);
     }
     let old = tree::value_at(&current, &request.arguments.path)?;
-    let new = value
-        .map(|value| in_type_of(old, value, &request.arguments.text))
-        .map(|value| edited(&current, &request.arguments.path, value))
+    let new = text
+        .map(|text| {
+            let parsed = parse_to_store(text, &Shape::of(old))?;
+            edited(&current, &request.arguments.path, parsed.value())
+        })
         .transpose()?;
     let mut filter = id_filter(request)?;
     if let Some(transaction) = transaction {

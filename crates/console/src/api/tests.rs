@@ -97,10 +97,68 @@ fn an_edit_cannot_change_the_id_or_be_an_update_operator() {
     }
 }
 
+/// The value that is stored if `text` replaces `old`, or the error.
+fn replacement(old: &str, text: &str) -> Result<String, String> {
+    let old = literal::parse(old).expect(old);
+    let new = edit::parse_to_store(text, &literal::Shape::of(old.value()));
+    new.map(|it| literal::line(it.value()))
+        .map_err(|it| it.to_string())
+}
+
 #[test]
-fn a_bare_integer_keeps_the_type_of_its_field() {
-    use RawBsonRef::{Double, Int32, Int64};
-    assert_eq!(edit::in_type_of(Double(5.0), Int32(6), "6"), Double(6.0));
-    assert_eq!(edit::in_type_of(Int64(5), Int32(6), "6"), Int64(6));
-    assert_eq!(edit::in_type_of(Int64(5), Int32(6), "Int32(6)"), Int32(6));
+#[rustfmt::skip]
+fn a_plain_number_keeps_the_stored_type_at_any_depth() {
+    let decimal = "Decimal128('19.99')";
+    for (old, text, expected) in [
+        (decimal, "21.90", Ok(r#"Decimal128("21.90")"#)),
+        (decimal, "-3 /* comment */", Ok(r#"Decimal128("-3")"#)),
+        (decimal, "123456789012345678901", Ok(r#"Decimal128("123456789012345678901")"#)),
+        (decimal, "1e999", Ok(r#"Decimal128("1E+999")"#)),
+        (decimal, "NaN", Ok(r#"Decimal128("NaN")"#)),
+        (decimal, "0.12345678901234567890123456789012345", Err("stored type is decimal")),
+        (decimal, "Double(2.5)", Ok("2.5")),
+        (decimal, "{$numberInt: 2}", Ok("2")),
+        (decimal, "null", Ok("null")),
+        ("5.0", "6", Ok("6.0")),
+        ("5.0", "9007199254740993", Err("write Long(9007199254740993)")),
+        ("Long(5)", "6", Ok(r#"Long("6")"#)),
+        ("Long(5)", "Int32(6)", Ok("6")),
+        ("Long(5)", "6.5", Err("write Double(6.5)")),
+        ("5", "6.0", Err("write Double(6.0)")),
+        ("5", "3000000000", Err("write Long(3000000000)")),
+        ("null", "6.5", Ok("6.5")),
+        ("[2.5, 1, Long(3)]", "[1, Long(3), 2.5]", Ok(r#"[ 1, Long("3"), 2.5 ]"#)),
+        ("[2.5]", "[Int32(1), 2]", Ok("[ 1, 2.0 ]")),
+        ("[2.5, Long(3)]", "[4]", Err("double or long")),
+        ("{a: 1.0, b: 1}", "{c: 2, b: 2, a: 2}", Ok("{ c: 2, b: 2, a: 2.0 }")),
+    ] {
+        for frame in ["#", "{ a: # }", "[ # ]", "{ a: [ { b: 1, c: # } ], c: 1 }"] {
+            let framed = |value| frame.replace('#', value);
+            let outcome = replacement(&framed(old), &framed(text));
+            match expected {
+                Ok(value) => assert_eq!(outcome, Ok(framed(value))),
+                Err(reason) => assert!(outcome.as_ref().is_err_and(|it| it.contains(reason)), "{text}: {outcome:?}"),
+            }
+        }
+    }
+}
+
+#[test]
+fn no_edit_or_insert_adds_a_repeated_field() {
+    for (text, path) in [
+        ("{a: 1, b: 1, a: 1}", "a"),
+        ("{_id: 1, _id: 2}", "_id"),
+        (r"{a: 1, '\u0061': 2}", "a"),
+        ("[{}, {a: [[{b: 1, b: 2}]]}]", "a.b"),
+        ("Object({$oid: 1, $oid: 2})", "$oid"),
+        ("BSON(3, 'CwAAAAphAAphAAA=')", "a"),
+        ("{n: [{x: 7, x: 8, x: 9}]}", "n.x"),
+    ] {
+        let error = replacement(STORED, text).expect_err(text);
+        assert!(error.contains(&format!("{path:?} is repeated")), "{error}");
+        assert!(edit::parse_to_store(text, &literal::Shape::default()).is_err());
+    }
+    for text in [STORED, "[ { a: { a: 1 }, A: 1 }, { a: 1 } ]"] {
+        assert_eq!(replacement(STORED, text).as_deref(), Ok(text));
+    }
 }

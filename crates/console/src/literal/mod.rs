@@ -7,9 +7,11 @@
 mod constructors;
 mod parse;
 mod print;
+mod shape;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use parse::{Literal, SyntaxError, parse};
+pub(crate) use parse::{Literal, SyntaxError, parse, parse_replacement};
 pub(crate) use print::{indented, line};
+pub(crate) use shape::Shape;

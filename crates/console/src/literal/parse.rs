@@ -6,6 +6,7 @@ use document::raw::{self, DocumentWriter};
 use document::validate::{DOCUMENT_BYTES_MAX, REQUEST_NESTING_MAX};
 
 use super::constructors;
+use super::shape::{Shape, StoredPath};
 
 /// The largest document, and the framing of a [`Literal`].
 const BYTES_MAX: usize = DOCUMENT_BYTES_MAX + 16;
@@ -30,10 +31,16 @@ pub(crate) struct SyntaxError {
 }
 
 pub(crate) fn parse(text: &str) -> Result<Literal, SyntaxError> {
+    parse_replacement(text, &Shape::default())
+}
+
+/// Parses the new text of a stored value. A number without a constructor keeps the stored type.
+pub(crate) fn parse_replacement(text: &str, stored: &Shape<'_>) -> Result<Literal, SyntaxError> {
     let mut parser = Parser {
         text,
         rest: text,
         depth: 0,
+        stored: stored.root(),
     };
     let mut out = DocumentWriter::new();
     parser.value("", &mut out)?;
@@ -48,6 +55,8 @@ struct Parser<'t> {
     text: &'t str,
     rest: &'t str,
     depth: usize,
+    /// The current path, if the replaced value has it.
+    stored: Option<StoredPath<'t>>,
 }
 
 impl<'t> Parser<'t> {
@@ -59,7 +68,9 @@ impl<'t> Parser<'t> {
         match self.peek() {
             Some('{') if self.is_at_wrapper() => {
                 let (start, mut wrapper) = (*self, DocumentWriter::new());
+                self.stored = None;
                 self.fields(&mut wrapper)?;
+                self.stored = start.stored;
                 let value = constructors::unwrap(&wrapper.finish());
                 let value = value.ok_or_else(|| start.error("invalid Extended JSON value"))?;
                 out.append(name, value.as_raw_bson_ref());
@@ -104,7 +115,10 @@ impl<'t> Parser<'t> {
         while !self.eat('}') {
             let name = self.name()?;
             self.expect(':')?;
+            let parent = self.stored;
+            self.stored = parent.and_then(|it| it.field(&name));
             self.value(&name, out)?;
+            self.stored = parent;
             self.separator('}')?;
         }
         Ok(())
@@ -150,8 +164,11 @@ impl<'t> Parser<'t> {
             return Err(self.error("expected a value"));
         }
         if !self.eat('(') {
-            let value = constructors::constant(word).map_err(|reason| start.error(reason))?;
-            out.append(name, value);
+            let value = match self.stored {
+                Some(stored) => stored.constant(word),
+                None => constructors::constant(word).map_err(str::to_owned),
+            };
+            out.append(name, value.map_err(|reason| start.error(&reason))?);
             return Ok(());
         }
         // `Object({ $oid: 1 })` is a plain object, although it looks like Extended JSON.
@@ -160,7 +177,10 @@ impl<'t> Parser<'t> {
             return self.expect(')');
         }
         let mut arguments = DocumentWriter::new();
+        // A constructor states the type, so its arguments are taken as written.
+        self.stored = None;
         self.members(')', &mut arguments)?;
+        self.stored = start.stored;
         let arguments = arguments.finish();
         let arguments: Vec<_> = raw::elements(&arguments).map(|it| it.value()).collect();
         let invalid = || {

@@ -200,7 +200,7 @@ pub(super) fn alternatives(probe: &Probe<'_>, others: &[Conditions]) -> Vec<Vec<
     distinct(all, Vec::eq)
 }
 
-fn distinct<T>(items: Vec<T>, are_equal: impl Fn(&T, &T) -> bool) -> Vec<T> {
+pub(super) fn distinct<T>(items: Vec<T>, are_equal: impl Fn(&T, &T) -> bool) -> Vec<T> {
     let mut kept = Vec::new();
     for item in items {
         kept.extend((!kept.iter().any(|it| are_equal(it, &item))).then_some(item));

@@ -1,6 +1,7 @@
 //! Index advice. A candidate is advised only if the planner chooses it for an example on a sample of
 //! the collection, and then examines much less. Nothing here changes the database.
 
+mod arrays;
 mod candidates;
 mod probe;
 mod sample;
@@ -20,7 +21,8 @@ use query::{AggregateRequest, FindRequest, Hint, Interrupt, QueryError};
 use query_language::Context;
 use state_machine::{CollectionEntry, IndexEntry, Layout, Namespace, Snapshot};
 
-use self::candidates::{Conditions, Key, alternatives};
+use self::arrays::ArrayEvidence;
+use self::candidates::{Conditions, Key, alternatives, distinct};
 use self::probe::{Probe, all_of, single};
 use self::sample::{Cost, DOCUMENTS_MAX, Sample, occurs};
 use self::superfluous::is_plain;
@@ -290,7 +292,7 @@ impl Trial<'_> {
     ) -> Cost {
         let current = (!advised.is_empty()).then(|| self.cost(advised)).flatten();
         let (mut best, mut added) = (current.unwrap_or_else(|| before.clone()), Vec::new());
-        for keys in alternatives(self.probe, others) {
+        for keys in self.safe_alternatives(others) {
             let specs = Vec::from_iter(
                 keys.iter()
                     .map(|it| self.spec(it))
@@ -311,6 +313,29 @@ impl Trial<'_> {
         });
         advised.extend(added);
         best
+    }
+
+    /// The alternatives, without the fields for which an index could reject writes.
+    fn safe_alternatives(&self, others: &[Conditions]) -> Vec<Vec<Key>> {
+        let samples = self.own.iter().chain([self.shared]);
+        let evidence = ArrayEvidence {
+            collection: self.collection,
+            documents: samples.flat_map(|it| &it.documents).collect(),
+            filters: &self.probe.filters,
+        };
+        let mut all = alternatives(self.probe, others);
+        for key in all.iter_mut().flatten() {
+            // An existing index already restricts writes, even if it is hidden.
+            if equivalent(self.collection, &self.spec(key)).is_none() {
+                evidence.remove_parallel(key);
+            }
+        }
+        distinct(
+            all.into_iter()
+                .map(|keys| distinct(keys, Key::eq))
+                .collect(),
+            Vec::eq,
+        )
     }
 
     fn cost(&self, added: &[RawDocumentBuf]) -> Option<Cost> {

@@ -9,8 +9,12 @@ fn state(count: i32, specs: &[RawDocumentBuf]) -> Snapshot {
             "total": id * 7 % 1_000, "tags": [id % 97, 200], "items": [{ "sku": id % 89 }], "email": format!("U{id}"),
         }
     };
+    state_of((0..count).map(order).collect(), specs)
+}
+
+fn state_of(documents: Vec<RawDocumentBuf>, specs: &[RawDocumentBuf]) -> Snapshot {
     let sample = Sample {
-        documents: (0..count).map(order).collect(),
+        documents,
         scale: 1.0,
     };
     let specs = Vec::from_iter(specs.iter().map(|it| &**it));
@@ -147,4 +151,49 @@ fn advice_names_a_hidden_index_or_a_free_name() {
         Vec::from_iter(advice.iter().map(|it| (&*it.name, it.is_hidden))),
         [("e", true), ("total_1_v2", false)]
     );
+}
+
+#[test]
+#[rustfmt::skip]
+fn no_advised_index_has_two_fields_that_may_be_parallel_arrays() {
+    let document = |id: i32| match id % 3 {
+        0 => rawdoc! { "_id": id, "n": id % 7, "a": [id % 50], "mixed": 1, "null": null, "in": { "a": [id % 50] } },
+        1 => rawdoc! { "_id": id, "n": id % 7, "b": [id % 50], "mixed": [1], "empty": [], "in": { "b": [1] } },
+        _ => rawdoc! { "_id": id, "items": [{ "sku": id % 50, "count": 1, "tags": [id % 50] }] },
+    };
+    let state = state_of((0..600).map(document).collect(), &[]);
+    let future = Sample {
+        documents: vec![rawdoc! {
+            "_id": 0, "n": 1, "a": [1], "b": [1], "mixed": [1], "null": [1], "empty": [1], "new": [{ "x": 1 }], "newer": [1],
+            "in": { "a": [1], "b": [1] }, "items": [{ "sku": 1, "count": 1, "tags": [1], "new": [1] }],
+        }],
+        scale: 1.0,
+    };
+    for (query, fields_max) in [
+        (rawdoc! { "filter": { "a": 3, "b": 3 } }, 1),
+        (rawdoc! { "filter": { "a": 3, "mixed": 1 } }, 1),
+        (rawdoc! { "filter": { "a": 3, "null": 1 } }, 1),
+        (rawdoc! { "filter": { "a": 3, "empty": { "$gt": 1 } } }, 1),
+        (rawdoc! { "filter": { "a": 3, "new.x": 1 } }, 1),
+        (rawdoc! { "filter": { "new": 1, "newer": 1 } }, 1),
+        (rawdoc! { "filter": { "a": 3, "items.sku": 3 } }, 1),
+        (rawdoc! { "filter": { "in.a": 3, "in.b": 1 } }, 1),
+        (rawdoc! { "filter": { "items": { "$elemMatch": { "tags": 3, "new": 1 } } } }, 1),
+        (rawdoc! { "filter": { "a": 3, "n": { "$all": [1, 2] } } }, 1),
+        (rawdoc! { "filter": { "a": 3, "n": [1, 2] } }, 1),
+        (rawdoc! { "filter": { "$or": [{ "a": 3, "b": 3 }, { "a": 4, "new": 3 }] } }, 1),
+        (rawdoc! { "filter": { "a": 3 }, "sort": { "b": 1 } }, 1),
+        (rawdoc! { "filter": { "a": 3 }, "key": "b" }, 1),
+        (rawdoc! { "filter": { "a": 3, "n": 3 } }, 2),
+        (rawdoc! { "filter": { "a": 3, "mixed": 1, "n": 3 } }, 2),
+        (rawdoc! { "filter": { "items": { "$elemMatch": { "sku": 3, "count": 1, "tags": 3 } } } }, 3),
+    ] {
+        let advice = advise(&state, std::slice::from_ref(&query));
+        let label = format!("{}: {}", document::display::document(&query), keys(&advice));
+        assert_eq!(advice.iter().map(|it| raw::elements(&it.key).count()).max(), Some(fields_max), "{label}");
+        for index in advice {
+            let spec = rawdoc! { "key": index.key, "name": index.name };
+            assert!(future.indexed(&Namespace::new("shop", "orders"), &[&spec], &Interrupt::never()).is_some(), "{label}");
+        }
+    }
 }

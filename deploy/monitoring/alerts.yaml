@@ -1,23 +1,28 @@
-# Alerting rules for Prometheus: `rule_files: [alerts.yaml]`, with the members as one job
-# whose name has "cstore" in it; prometheus.yaml beside this file is an example. Tested by alerts_test.yaml.
+# Alerting rules for Prometheus: `rule_files: [alerts.yaml]`. prometheus.yaml is an example, and alerts_test.yaml has the tests.
+#
+# The labels `cluster`, `namespace` and `job` together identify one database cluster; the first two are optional. A target is
+# a member if its job's name contains "cstore", or if it has the label database_system="cstore".
 #
 # "critical": applications are affected, or will be by the next failure. "warning" can wait for working hours.
 groups:
   - name: cstore
     rules:
       - alert: CstoreNoLeader
-        expr: count by (job) (up{job=~".*cstore.*"}) unless on (job) sum by (job) (cstore_is_primary) > 0
+        expr: >-
+          count by (cluster, namespace, job) (up{job=~".*cstore.*"} or up{database_system="cstore"})
+          unless sum by (cluster, namespace, job) (cstore_is_primary) > 0
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }} has no leader and cannot accept writes"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }} has no leader and cannot accept writes
           description: >-
             An election needs a majority of the voters. Start the members that are down, and check `cstore status` and the
             server logs.
 
       - alert: CstoreMemberDown
-        expr: up{job=~".*cstore.*"} == 0
+        expr: (up{job=~".*cstore.*"} or up{database_system="cstore"}) == 0
         for: 2m
         labels:
           severity: critical
@@ -37,7 +42,7 @@ groups:
             The server log gives the cause of each exit, usually a failing disk or insufficient memory.
 
       - alert: CstoreMembersCutOff
-        expr: min by (job, instance) (cstore_peer_connected) == 0
+        expr: min by (cluster, namespace, job, instance) (cstore_peer_connected) == 0
         for: 5m
         labels:
           severity: warning
@@ -47,11 +52,12 @@ groups:
             `cstore status` shows the member and the cause: a stopped server, the network, a certificate or the keyfile.
 
       - alert: CstoreLeaderChanges
-        expr: sum by (job) (increase(cstore_elections_won_total[30m])) > 4
+        expr: sum by (cluster, namespace, job) (increase(cstore_elections_won_total[30m])) > 4
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} changed its leader {{ printf \"%.0f\" $value }} times in 30 minutes"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }} changed its leader {{ printf "%.0f" $value }} times in 30 minutes
           description: >-
             Heartbeats are delayed by CPU load, slow disks or the network. The server logs give the cause of each step-down and
             election.
@@ -70,7 +76,7 @@ groups:
 
       - alert: CstoreSlowWrites
         expr: >-
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(cstore_replication_seconds_bucket[5m]))) > 0.25
+          histogram_quantile(0.99, sum by (cluster, namespace, job, instance, le) (rate(cstore_replication_seconds_bucket[5m]))) > 0.25
         for: 10m
         labels:
           severity: warning
@@ -139,34 +145,37 @@ groups:
             with `cstore backup`.
 
       - alert: CstoreBackupNotRestorable
-        expr: time() - max by (job) (cstore_backup_restorable_timestamp_seconds) > 300
+        expr: time() - max by (cluster, namespace, job) (cstore_backup_restorable_timestamp_seconds) > 300
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: recent writes cannot be restored from a verified backup"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: recent writes cannot be restored from a verified backup
           description: >-
             No backup has been verified, its WAL is incomplete, or no member can check the repository. `cstore status` shows the
             cause. Raise the threshold if backup_wal_interval is above 3 minutes.
 
       - alert: CstoreBackupWalBehind
-        expr: max by (job) (cstore_backup_wal_lag_seconds) > 120
+        expr: max by (cluster, namespace, job) (cstore_backup_wal_lag_seconds) > 120
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.job }}: writes have not been shipped for {{ $value | humanizeDuration }}"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: writes have not been shipped for {{ $value | humanizeDuration }}
           description: >-
             Losing all members now would lose these writes, unless only some members cannot reach the repository. `cstore status`
             shows the cause. Raise the threshold if backup_wal_interval is above a minute.
 
       - alert: CstoreBackupOld
-        expr: max by (job) (cstore_backup_age_seconds / cstore_backup_interval_seconds) > 2
+        expr: max by (cluster, namespace, job) (cstore_backup_age_seconds / cstore_backup_interval_seconds) > 2
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: the last backup is more than two intervals old"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: the last backup is more than two intervals old
           description: A restore must replay all WAL since then, and nothing expires. `cstore status` shows the cause.
 
       - alert: CstoreBackupFailing
@@ -179,12 +188,13 @@ groups:
           description: Other members may still be doing the work. `cstore status` shows the cause.
 
       - alert: CstoreBackupOlderDefect
-        expr: max by (job) (cstore_backup_older_defect) == 1
+        expr: max by (cluster, namespace, job) (cstore_backup_older_defect) == 1
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }}: an older backup or its WAL cannot be restored"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.job }}: an older backup or its WAL cannot be restored
           description: The alert ends when the object is put back or expires. `cstore status` names it.
 
       - alert: CstoreDamage
@@ -238,7 +248,7 @@ groups:
             Replace the certificate file; the member reloads it automatically.
 
       - alert: CstoreMemberWithoutAuth
-        expr: cstore_auth_enabled == 0 and on (job) max by (job) (cstore_auth_enabled) == 1
+        expr: cstore_auth_enabled == 0 and on (cluster, namespace, job) max by (cluster, namespace, job) (cstore_auth_enabled) == 1
         for: 5m
         labels:
           severity: critical

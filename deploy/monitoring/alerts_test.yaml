@@ -225,3 +225,45 @@ tests:
           - { labels: 'ALERTS{alertname="CstoreMemberWithoutAuth", alertstate="firing", instance="a", job="cstore", severity="critical"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreFailedLogins", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreSlowSyncs", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
+
+  - name: a healthy cluster neither silences nor causes the alerts of one that differs in a single label
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="eu", namespace="prod", job="cstore"}', values: "1x20" }
+      - { series: 'up{cluster="us", namespace="prod", job="cstore"}', values: "1x20" }
+      - { series: 'up{cluster="eu", namespace="test", job="cstore"}', values: "1x20" }
+      - { series: 'up{cluster="eu", namespace="prod", job="cstore-2"}', values: "1x20" }
+      - { series: 'cstore_is_primary{cluster="eu", namespace="prod", job="cstore"}', values: "0x20" }
+      - { series: 'cstore_is_primary{cluster="us", namespace="prod", job="cstore"}', values: "1x20" }
+      - { series: 'cstore_is_primary{cluster="eu", namespace="test", job="cstore"}', values: "1x20" }
+      - { series: 'cstore_is_primary{cluster="eu", namespace="prod", job="cstore-2"}', values: "1x20" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{cluster="eu", namespace="prod", job="cstore"}', values: "0x20" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{cluster="us", namespace="prod", job="cstore"}', values: "0+60x20" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{cluster="eu", namespace="test", job="cstore"}', values: "0+60x20" }
+      - { series: 'cstore_backup_restorable_timestamp_seconds{cluster="eu", namespace="prod", job="cstore-2"}', values: "0+60x20" }
+      - { series: 'cstore_auth_enabled{cluster="eu", namespace="prod", job="cstore"}', values: "0x20" }
+      - { series: 'cstore_auth_enabled{cluster="us", namespace="prod", job="cstore"}', values: "1x20" }
+      - { series: 'cstore_auth_enabled{cluster="eu", namespace="test", job="cstore"}', values: "1x20" }
+      - { series: 'cstore_auth_enabled{cluster="eu", namespace="prod", job="cstore-2"}', values: "1x20" }
+      - { series: 'cstore_elections_won_total{cluster="eu", namespace="prod", job="cstore"}', values: "0x10 3x10" }
+      - { series: 'cstore_elections_won_total{cluster="us", namespace="prod", job="cstore"}', values: "0x10 3x10" }
+      - { series: 'cstore_elections_won_total{cluster="eu", namespace="test", job="cstore"}', values: "0x10 3x10" }
+      - { series: 'cstore_elections_won_total{cluster="eu", namespace="prod", job="cstore-2"}', values: "0x10 3x10" }
+    promql_expr_test:
+      - expr: count by (alertname, cluster, namespace, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="CstoreNoLeader", cluster="eu", namespace="prod", job="cstore"}', value: 1 }
+          - { labels: '{alertname="CstoreBackupNotRestorable", cluster="eu", namespace="prod", job="cstore"}', value: 1 }
+
+  - name: a release with fullnameOverride is down, and so is the exporter of another database with the same name
+    interval: 1m
+    input_series:
+      - { series: 'up{namespace="new", job="mongodb-metrics", database_system="cstore"}', values: "0x5" }
+      - { series: 'up{namespace="old", job="mongodb-metrics"}', values: "0x5" }
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="CstoreNoLeader", namespace="new"}', value: 1 }
+          - { labels: '{alertname="CstoreMemberDown", namespace="new"}', value: 1 }

@@ -28,6 +28,11 @@ spec:
     - port: http-metrics
       path: /metrics
       interval: {{ quote .Values.metrics.serviceMonitor.interval }}
+      {{- if not (contains "cstore" $name) }}
+      # The job is named after the Service, so the alert rules need this label to recognize a member that is down.
+      relabelings:
+        - {action: replace, targetLabel: database_system, replacement: cstore}
+      {{- end }}
       authorization:
         credentials: {name: {{ $name }}, key: mongodb-metrics-password}
       {{- if .Values.tls.enabled }}

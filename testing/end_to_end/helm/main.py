@@ -69,6 +69,11 @@ def main() -> None:
     for value, reason in INVALID.items():
         result = subprocess.run([HELM, "template", "db", CHART, f"--set={value}"], capture_output=True, text=True, check=False)
         assert result.returncode != 0 and reason in result.stderr, f"{value}: expected {reason!r}: {result.stderr}"
+    # The alert rules recognize a member by its job's name, or else by a label.
+    for name in "db-cstore", "mongodb":
+        monitored = f"--set=metrics.enabled=true,metrics.serviceMonitor.enabled=true,fullnameOverride={name}"
+        rendered = subprocess.check_output([HELM, "template", "db", CHART, monitored], text=True)
+        assert ("targetLabel: database_system, replacement: cstore" in rendered) == ("cstore" not in name), name
     print(f"{len(VALID)} sets of values rendered, {len(INVALID)} rejected")
 
 

@@ -38,6 +38,30 @@ fn dashboards_and_alerts_name_metrics_that_there_are() {
 }
 
 #[test]
+fn no_alert_or_dashboard_query_mixes_clusters() {
+    let alerts =
+        YamlLoader::load_from_str(&read("deploy/monitoring/alerts.yaml")).expect("valid YAML");
+    for rule in alerts[0]["groups"][0]["rules"].as_vec().expect("rules") {
+        let query = rule["expr"].as_str().expect("a query");
+        let words = query.split([' ', '(']);
+        let groupings =
+            words.filter(|word| ["sum", "min", "max", "avg", "count", "on"].contains(word));
+        assert_eq!(
+            groupings.count(),
+            query.matches("(cluster, namespace, job").count(),
+            "{query}"
+        );
+    }
+    let dashboard = read("deploy/monitoring/grafana.json");
+    let scope = r#"{job=\"$job\", namespace=\"$namespace\", cluster=\"$cluster\""#;
+    assert!(dashboard.contains(scope));
+    for query in dashboard.lines().filter(|line| line.contains("\"expr\"")) {
+        let selectors = query.matches("cstore_").count() + query.matches("up{").count();
+        assert_eq!(selectors, query.matches(scope).count(), "{query}");
+    }
+}
+
+#[test]
 fn images_have_the_version_of_the_program() {
     let manifest = read("Cargo.toml");
     let version = manifest

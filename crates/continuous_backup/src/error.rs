@@ -235,4 +235,8 @@ impl Error {
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Error::Store(object_storage::Error::NotFound { .. }))
     }
+
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(self, Error::Store(object_storage::Error::Locked { .. }))
+    }
 }

@@ -84,8 +84,15 @@ impl Findings {
 impl ClusterDirectory {
     /// The stored findings, which are empty if their object is missing or bad.
     pub fn findings(&self) -> Result<Findings, Error> {
-        let stored = self.examine(|| self.get_record(VERIFICATION))?;
+        let stored = self.examine(|| {
+            let revised = self.latest_revision(VERIFICATION)?;
+            revised.map_or_else(|| self.get_record(VERIFICATION), Ok)
+        })?;
         Ok(stored.unwrap_or_default())
+    }
+
+    pub fn store_findings(&self, findings: &Findings) -> Result<(), Error> {
+        self.revise(VERIFICATION, VERIFICATION, findings)
     }
 
     /// Calls `read`, and separates a bad object (the inner error) from an outage (the outer one).

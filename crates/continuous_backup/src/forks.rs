@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::download::in_parallel;
 use crate::error::Error;
+use crate::findings::Findings;
 use crate::history::{BRANCHES, Fork, History, is_manual};
 use crate::names::{BackupName, SegmentName};
-use crate::repository::{
-    BACKUPS, ClusterDirectory, FORKS, Repository, VERIFICATION, WAL, manifest_name,
-};
+use crate::repository::{BACKUPS, ClusterDirectory, FORKS, Repository, WAL, manifest_name};
+use crate::write_once::is_permitted;
 
 /// How often a resolution empties the branches. A later upload stays there, and nothing reads it.
 const SWEEPS_MAX: usize = 8;
@@ -92,7 +92,7 @@ impl Resolution {
         }
         check_alone(&self.kept)?;
         // Its position in the WAL may be that of a deleted history.
-        root.delete([VERIFICATION.to_owned()])?;
+        root.store_findings(&Findings::default())?;
         // Newest first, so that a branch never outlives the record of its parent.
         for fork in history.forks.iter().rev() {
             root.delete([record_name(fork.number)])?;
@@ -111,7 +111,10 @@ impl Resolution {
                 break;
             }
             copy_out(&self.kept, &mut copied)?;
-            root.delete(paths)?;
+            // Locked objects stay behind, like a late upload.
+            if !is_permitted(root.delete(paths))? {
+                break;
+            }
         }
         Ok(())
     }
@@ -168,7 +171,7 @@ fn copy_out(kept: &ClusterDirectory, copied: &mut BTreeSet<String>) -> Result<()
                 .splitn(3, '/')
                 .nth(2)
                 .expect("a branch's prefix has two parts");
-            root.put(name, &root.get(&path)?)
+            root.ensure(name, &root.get(&path)?)
         };
         in_parallel(paths, copy).collect::<Result<(), _>>()?;
     }
@@ -179,15 +182,29 @@ pub(crate) fn record_name(number: u32) -> String {
     format!("{FORKS}/{number}")
 }
 
+/// Unlike its number, the name of a fork is not used again after a resolution.
+fn revision_series(fork: &Fork) -> String {
+    format!("fork-{}", fork.name)
+}
+
 impl ClusterDirectory {
     /// The records of all branches, in order.
     pub fn forks(&self) -> Result<Vec<Fork>, Error> {
         let listed = self.list(FORKS, None)?;
         let numbers: BTreeSet<u32> = listed.iter().filter_map(|it| it.key.parse().ok()).collect();
-        numbers
-            .into_iter()
-            .map(|it| self.get_record(&record_name(it)))
-            .collect()
+        let read = |number| {
+            let fork = self.get_record(&record_name(number))?;
+            Ok(self
+                .root()
+                .latest_revision(&revision_series(&fork))?
+                .unwrap_or(fork))
+        };
+        numbers.into_iter().map(read).collect()
+    }
+
+    pub fn amend_fork(&self, fork: &Fork) -> Result<(), Error> {
+        self.root()
+            .revise(&record_name(fork.number), &revision_series(fork), fork)
     }
 
     /// A view of this directory for each history, or only for the chosen one.

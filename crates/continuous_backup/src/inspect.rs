@@ -10,7 +10,7 @@ use crate::journal::Journal;
 use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
 use crate::policy;
-use crate::repository::{ClusterDirectory, Repository, data_name};
+use crate::repository::{ClusterDirectory, Repository, Suspects, data_name};
 use crate::restore::substitute;
 use crate::wal::{Ends, Segment, chain, object_name};
 
@@ -247,7 +247,7 @@ impl Inventory {
         let (cluster, mut directories) = (&self.cluster, BTreeMap::new());
         for backup in &self.backups {
             if let Entry::Vacant(entry) = directories.entry(backup.name.data_directory()) {
-                entry.insert(cluster.stored_objects(&backup.name, None)?);
+                entry.insert(cluster.stored_objects(&backup.name, &Suspects::default())?);
             }
         }
         let (findings, retained) = (cluster.findings()?, cluster.backups()?);

@@ -15,7 +15,7 @@
 //! objects ignore them, so they need no feature level.
 //!
 //! The store's listings must be strongly consistent: an object must appear as soon as its upload
-//! has succeeded.
+//! has succeeded. The store need not allow overwriting (`write_once.rs`).
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -34,6 +34,7 @@ mod repository;
 mod restore;
 mod upload;
 mod wal;
+mod write_once;
 
 #[cfg(test)]
 mod tests;

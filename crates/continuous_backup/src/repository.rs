@@ -1,7 +1,7 @@
 //! The layout of a repository, and typed access to its objects. Each cluster has a directory, named
 //! by its id. Objects whose names do not follow this layout are ignored and never deleted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,6 +24,7 @@ pub(crate) const DATA: &str = "data";
 pub(crate) const FORKS: &str = "forks";
 pub(crate) const PREDECESSORS: &str = "predecessors";
 pub(crate) const RETENTION: &str = "retention";
+pub(crate) const REVISIONS: &str = "revisions";
 pub(crate) const SHIPPED: &str = "shipped";
 pub(crate) const VERIFICATION: &str = "verification";
 pub(crate) const WAL: &str = "wal";
@@ -40,6 +41,8 @@ pub struct Repository {
     store: Arc<dyn Store>,
     key: Option<Key>,
     pub(crate) chosen_history: Option<String>,
+    /// The latest revision seen of each series, by its URL.
+    pub(crate) known_revisions: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 /// One cluster's directory in a repository. Names are relative to it.
@@ -57,6 +60,15 @@ type ClusterBackups = (ClusterDirectory, Vec<BackupName>);
 
 /// The content sizes of the objects in a data directory, by id.
 pub(crate) struct StoredObjects(BTreeMap<String, u64>);
+
+/// The data objects that may be bad, and that a backup must not reuse unchecked.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    /// They were stored at or before this time.
+    pub through_ms: Option<i64>,
+    /// The ids of those that a backup has checked since. A locked object keeps its old time.
+    pub cleared: BTreeSet<String>,
+}
 
 impl StoredObjects {
     pub fn has(&self, object: &DataObject) -> bool {
@@ -88,6 +100,7 @@ impl Repository {
             store,
             key,
             chosen_history: None,
+            known_revisions: Arc::default(),
         }
     }
 
@@ -166,7 +179,7 @@ impl ClusterDirectory {
         let prefixes = self.history().prefixes();
         let prefixes = match name.split('/').next() {
             Some(BACKUPS | WAL) => &prefixes[..],
-            Some(CLAIMS | SHIPPED | VERIFICATION) => &prefixes[..1],
+            Some(CLAIMS | REVISIONS | SHIPPED | VERIFICATION) => &prefixes[..1],
             _ => &[String::new()],
         };
         prefixes
@@ -226,14 +239,16 @@ impl ClusterDirectory {
         *self.history.lock() = history;
     }
 
-    /// The objects in a backup's data directory; with `after_ms`, only those stored since then.
+    /// The objects in a backup's data directory, except for the `suspects`.
     pub fn stored_objects(
         &self,
         backup: &BackupName,
-        after_ms: Option<i64>,
+        suspects: &Suspects,
     ) -> Result<StoredObjects, Error> {
         let mut objects = self.list(&format!("{DATA}/{}", backup.data_directory()), None)?;
-        objects.retain(|it| Some(it.modified_ms) > after_ms);
+        objects.retain(|it| {
+            Some(it.modified_ms) > suspects.through_ms || suspects.cleared.contains(&it.key)
+        });
         let overhead = envelope::overhead(self.key()) as u64;
         let sized = |it: Object| Some((it.key, it.bytes.checked_sub(overhead)?));
         Ok(StoredObjects(

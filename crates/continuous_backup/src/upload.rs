@@ -8,11 +8,16 @@ use offline_tools::BackupHead;
 use crate::error::Error;
 use crate::manifest::{Content, DataObject, Manifest, Section};
 use crate::names::{BackupName, Owner};
-use crate::repository::{ClusterDirectory, Repository, StoredObjects, data_name, manifest_name};
+use crate::repository::{
+    ClusterDirectory, Repository, StoredObjects, Suspects, data_name, manifest_name,
+};
 
 /// The maximum size of a data object. It bounds the memory of an upload, and the work lost when a
 /// request fails.
 const OBJECT_BYTES_MAX: usize = 8 << 20;
+/// How often a bad, locked object is halved. Without a limit, a store that spoils every upload
+/// would get twice as many objects with each backup.
+const SPLITS_MAX: u32 = 4;
 
 /// A backup in progress. It is not listed before [`BackupUpload::finish`].
 pub struct BackupUpload {
@@ -37,20 +42,20 @@ impl Repository {
             Owner::Manual,
             Content::File,
             last_entry,
-            None,
+            &Suspects::default(),
         )
     }
 }
 
 impl BackupUpload {
-    /// Objects that were stored at or before `suspect_ms` are overwritten instead of reused.
+    /// The `suspects` are uploaded again instead of reused.
     pub(crate) fn begin(
         cluster: ClusterDirectory,
         head: &BackupHead,
         owner: Owner,
         content: Content,
         last_entry: Option<String>,
-        suspect_ms: Option<i64>,
+        suspects: &Suspects,
     ) -> Result<Self, Error> {
         cluster.check_key()?;
         let name = BackupName {
@@ -59,7 +64,7 @@ impl BackupUpload {
             owner,
         };
         Ok(BackupUpload {
-            stored: cluster.stored_objects(&name, suspect_ms)?,
+            stored: cluster.stored_objects(&name, suspects)?,
             cluster,
             name,
             manifest: Manifest {
@@ -113,17 +118,32 @@ impl BackupUpload {
     }
 
     fn store_pending(&mut self) -> Result<(), Error> {
+        let pending = std::mem::take(&mut self.pending);
+        let outcome = self.store(&pending, SPLITS_MAX);
+        self.pending = pending;
+        outcome.map(|()| self.pending.clear())
+    }
+
+    fn store(&mut self, content: &[u8], splits_left: u32) -> Result<(), Error> {
         let object = DataObject {
-            id: self.cluster.fingerprint(&self.pending),
-            bytes: self.pending.len() as u64,
+            id: self.cluster.fingerprint(content),
+            bytes: content.len() as u64,
         };
         if !self.stored.has(&object) {
-            let name = data_name(&self.name, &object.id);
-            self.cluster.put(&name, &self.pending)?;
+            match self
+                .cluster
+                .ensure(&data_name(&self.name, &object.id), content)
+            {
+                // A bad object has this name and cannot be replaced. The halves have other names.
+                Err(error) if error.is_locked() && splits_left > 0 && content.len() > 1 => {
+                    let mut halves = content.chunks(content.len().div_ceil(2));
+                    return halves.try_for_each(|half| self.store(half, splits_left - 1));
+                }
+                outcome => outcome?,
+            }
             self.stored.add(&object);
             self.manifest.uploaded_bytes += object.bytes;
         }
-        self.pending.clear();
         self.objects.push(object);
         Ok(())
     }
@@ -139,7 +159,9 @@ impl BackupUpload {
         }
         // Check that all objects still exist: one may have been deleted during a long upload, for
         // example by a bucket lifecycle rule.
-        self.stored = self.cluster.stored_objects(&self.name, None)?;
+        self.stored = self
+            .cluster
+            .stored_objects(&self.name, &Suspects::default())?;
         if let Some(lost) = self
             .manifest
             .objects()
@@ -149,7 +171,7 @@ impl BackupUpload {
             return Err(object_storage::Error::NotFound { url }.into());
         }
         let manifest = serde_json::to_vec(&self.manifest).expect("a manifest has no maps");
-        self.cluster.put(&manifest_name(&self.name), &manifest)?;
+        self.cluster.ensure(&manifest_name(&self.name), &manifest)?;
         Ok((self.name, self.manifest))
     }
 }

@@ -185,7 +185,7 @@ impl ClusterDirectory {
             last_entry: self.entry_fingerprint(last),
         };
         if let Some(fingerprint) = predecessor {
-            self.put(&predecessor_name(&name, fingerprint), b"")?;
+            self.ensure(&predecessor_name(&name, fingerprint), b"")?;
         }
         self.write_segment(&name, entries)?;
         Ok(name)
@@ -202,7 +202,7 @@ impl ClusterDirectory {
             first: name.first,
             entries,
         };
-        self.put(&object_name(name), &file.encode(name.last_ms))
+        self.ensure(&object_name(name), &file.encode(name.last_ms))
     }
 
     /// All entries of a segment.

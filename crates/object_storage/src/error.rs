@@ -21,6 +21,17 @@ pub enum Error {
         /// What happened and, if known, what to do.
         cause: String,
     },
+    /// The object exists, and the store forbids replacing or deleting it, as a write-once bucket
+    /// does until the object has reached some age.
+    #[error("cannot {action} {url}: {cause}")]
+    Locked {
+        /// A verb, such as "overwrite".
+        action: &'static str,
+        /// The URL of the object or store.
+        url: String,
+        /// The store's reason.
+        cause: String,
+    },
     /// The credentials are valid, but the store does not let them delete.
     #[error("cannot delete from {url}: access denied")]
     DeleteDenied {
@@ -38,11 +49,22 @@ pub enum Error {
 
 impl Error {
     pub(crate) fn failed(action: &'static str, url: String, cause: impl Display) -> Error {
-        let one_line = |text: String| text.replace(char::is_control, " ");
         Error::Failed {
             action,
-            url: one_line(url),
-            cause: one_line(cause.to_string()),
+            url: one_line(&url),
+            cause: one_line(&cause.to_string()),
         }
     }
+
+    pub(crate) fn locked(action: &'static str, url: &str, cause: &str) -> Error {
+        Error::Locked {
+            action,
+            url: one_line(url),
+            cause: one_line(cause),
+        }
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
 }

@@ -74,7 +74,7 @@ pub trait Store: Send + Sync {
         None
     }
 
-    /// Creates or replaces an object.
+    /// Creates or replaces an object. A bucket that forbids replacing it gives [`Error::Locked`].
     fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error>;
 
     /// Creates an object unless the key exists. Of concurrent calls, exactly one returns true.
@@ -101,7 +101,8 @@ pub trait Store: Send + Sync {
     /// The sorted names of the subdirectories of `directory` that contain an object.
     fn list_directories(&self, directory: &str) -> Result<Vec<String>, Error>;
 
-    /// Deletes objects, in no particular order. Missing keys are ignored.
+    /// Deletes objects, in no particular order. Missing keys are ignored. After [`Error::Locked`],
+    /// at least the keys before the first locked one are deleted.
     fn delete(&self, keys: &[String]) -> Result<(), Error>;
 
     /// Starts to write a large object in bounded memory.

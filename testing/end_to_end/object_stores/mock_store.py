@@ -27,6 +27,9 @@ class Rules:
     is_virtual_hosted: bool = False
     # The key that a bucket policy demands of every new object.
     kms_key: str | None = None
+    # For how long an object cannot be overwritten or deleted, and the status and code of the refusal.
+    lock_seconds: float = 0
+    lock_error: tuple[int, str] = 403, "RetentionPolicyNotMet"
 
 
 @dataclass
@@ -50,6 +53,10 @@ class MockStore(ThreadingHTTPServer):
         self.throttles: Callable[[str], bool] = lambda download: False
         self.throttles_data_uploads = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def is_locked(self, key: str) -> bool:
+        found = self.objects.get(key)
+        return found is not None and 0 <= (datetime.now(UTC) - found.modified).total_seconds() < self.rules.lock_seconds
 
     def names(self, part: str) -> list[str]:
         with self.lock:
@@ -113,6 +120,7 @@ class _Request(BaseHTTPRequestHandler):
             (checksum is not None and base64.b64decode(checksum) != hashlib.md5(self.body).digest(), 400, "BadDigest"),
             (rules.rejects_amz_checksum and any(name.startswith("x-amz-checksum") for name in names), 400, "InvalidArgument"),
             (condition == "rejected", 501, "NotImplemented"),
+            ((creates or deletes) and self.server.is_locked(self.key), *rules.lock_error),
             (condition == "supported" and self.key in self.server.objects, 412, "PreconditionFailed"),
             ("delete" in self.query and not rules.has_bulk_delete, 400, "NotImplemented"),
             (deletes and not rules.may_delete, 403, "AccessDenied"),
@@ -129,10 +137,7 @@ class _Request(BaseHTTPRequestHandler):
         if "uploadId" in self.query:
             return self._continue_upload(self.query["uploadId"])
         if "delete" in self.query:
-            keys = re.findall("<Key>(.*?)</Key>", self.body.decode())
-            for key in keys:
-                objects.pop(key, None)
-            return _result("Delete", "".join(f"<Deleted><Key>{key}</Key></Deleted>" for key in keys))
+            return _result("Delete", "".join(map(self._delete_in_bulk, re.findall("<Key>(.*?)</Key>", self.body.decode()))))
         if self.command == "DELETE":
             is_missing = objects.pop(self.key, None) is None
             return _error(404, "NoSuchKey") if is_missing and self.server.rules.reports_missing_on_delete else (204, b"", {})
@@ -140,6 +145,12 @@ class _Request(BaseHTTPRequestHandler):
             objects[self.key] = Object(self.body, kept)
             return 200, b"", {}
         return self._read() if self.key else self._list()
+
+    def _delete_in_bulk(self, key: str) -> str:
+        if self.server.is_locked(key):
+            return f"<Error><Key>{key}</Key><Code>{self.server.rules.lock_error[1]}</Code><Message>locked</Message></Error>"
+        self.server.objects.pop(key, None)
+        return f"<Deleted><Key>{key}</Key></Deleted>"
 
     def _continue_upload(self, upload: str) -> Reply:
         if upload not in self.server.uploads:

@@ -2,10 +2,12 @@
 
 import base64
 import json
+import math
 import os
 import re
 import shutil
 import subprocess
+from collections.abc import Callable
 from datetime import timedelta
 
 from deployment import REPOSITORY, SECRET, Deployment, content, insert, metric, transfer, until, write_and_ship
@@ -53,9 +55,41 @@ def like_google(deployment: Deployment) -> None:
     _use_everything(deployment)
 
 
-def clones(deployment: Deployment) -> None:
+def _outlast_locks(deployment: Deployment, rules: Rules) -> None:
+    store = deployment.mock(rules)
+    # The rate limit makes a backup outlast the first heartbeat of its claim.
+    member = deployment.back_up("member", *_SHORT_RETENTION, "--backup-mib-per-second=1")
+    write_and_ship(member, 3)
+    until("a renewed claim", lambda: any(key.endswith("/1") for key in store.names("/claims/")))
+    until("a locked backup", lambda: "until the store's lock ends" in deployment.log("member"))
+    oldest = {store.names(part)[0] for part in ("/backups/", "/wal/", "/claims/", "/revisions/")}
+    write_and_ship(member)
+    rules.lock_seconds = 10
+    until("retention", lambda: oldest.isdisjoint(store.names("")))
+    write_and_ship(member)
+    expected = content(member)
+    member.kill()
+    assert " failed: " not in deployment.log("member")
+    deployment.run("backup", "--verify", REPOSITORY)
+    deployment.assert_restores(expected)
+
+
+def like_cloudflare_locked(deployment: Deployment) -> None:
+    _outlast_locks(deployment, Rules(lock_seconds=math.inf, lock_error=(409, "ObjectLockedByBucketPolicy")))
+
+
+def like_google_locked(deployment: Deployment) -> None:
+    _outlast_locks(deployment, Rules(lock_seconds=math.inf, conditional_put="ignored", has_bulk_delete=False))
+
+
+def clones_that_may_only_create(deployment: Deployment) -> None:
+    clones(deployment, lock_seconds=math.inf)
+
+
+def clones(deployment: Deployment, lock_seconds: float = 0) -> None:
     """Two clones compete for the record of a fork, with neither conditional PUT nor deletion."""
-    store = deployment.mock(Rules(conditional_put="ignored", may_delete=False))
+    rules = Rules(conditional_put="ignored", may_delete=False, lock_seconds=lock_seconds, lock_error=(403, "AccessDenied"))
+    store = deployment.mock(rules)
     original = deployment.back_up("a", "--backup-retention=off")
     write_and_ship(original)
     original.kill()
@@ -152,4 +186,7 @@ def seaweedfs(deployment: Deployment) -> None:
     _use_everything(deployment)
 
 
-SCENARIOS = [like_amazon, like_backblaze, like_google, clones, minio_object_lock, minio_restricted_keys, seaweedfs]
+SCENARIOS: list[Callable[[Deployment], None]] = [
+    like_amazon, like_backblaze, like_google, like_cloudflare_locked, like_google_locked, clones, clones_that_may_only_create,
+    minio_object_lock, minio_restricted_keys, seaweedfs,
+]

@@ -11,6 +11,7 @@ use super::rate_limit::RateLimit;
 use crate::error::Error;
 use crate::manifest::{Content, Manifest, Section};
 use crate::names::{BackupName, Owner};
+use crate::repository::Suspects;
 use crate::upload::BackupUpload;
 
 /// The SSTables that this member has uploaded, keyed by name, including those from failed attempts.
@@ -24,13 +25,13 @@ impl UploadedTables {
     }
 }
 
-/// Uploads the member's state as a new backup. `previous` is this member's last backup. Objects
-/// that were stored at or before `suspect_ms` are uploaded again.
+/// Uploads the member's state as a new backup. `previous` is this member's last backup. The
+/// `suspects` are uploaded again.
 pub(super) fn take(
     context: &Context,
     mut claim: Claim,
     previous: Option<BackupName>,
-    suspect_ms: Option<i64>,
+    suspects: &Suspects,
     tables: &mut UploadedTables,
 ) -> Result<(BackupName, Manifest), Error> {
     // An unreadable manifest is not fatal: the SSTables are then read again, but objects that are
@@ -56,8 +57,7 @@ pub(super) fn take(
             "its last entry, {index}, is not in this member's WAL"
         )));
     }
-    let begin =
-        |content| BackupUpload::begin(cluster, &head, owner, content, last_entry, suspect_ms);
+    let begin = |content| BackupUpload::begin(cluster, &head, owner, content, last_entry, suspects);
     let mut limit = RateLimit::default();
     let mut pace = |bytes: usize| {
         limit.charge(context, bytes as u64);

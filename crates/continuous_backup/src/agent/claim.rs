@@ -3,7 +3,8 @@
 //!
 //! A claim is named after the previous backup and an attempt number. Its holder rewrites it
 //! periodically as a heartbeat. A member that sees the claim unchanged for too long creates the
-//! claim for the next attempt, so the members' clocks are never compared.
+//! claim for the next attempt, so the members' clocks are never compared. If the store forbids
+//! overwriting, the holder itself moves on to the next attempt with each heartbeat.
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::context::Context;
 use crate::error::Error;
 use crate::names::BackupName;
 use crate::repository::CLAIMS;
+use crate::write_once::is_permitted;
 
 /// A claim is abandoned after this many WAL intervals without a change.
 const ABANDONED_AFTER: f64 = 6.0;
@@ -25,7 +27,8 @@ pub(super) struct Claims {
 
 /// A claim that this member holds.
 pub(super) struct Claim {
-    name: String,
+    directory: String,
+    attempt: u32,
     member: u64,
     renewed_at: Duration,
 }
@@ -42,7 +45,8 @@ impl Claims {
         let previous = previous.map_or(NO_BACKUP.to_owned(), |it| it.to_string());
         let (directory, now) = (format!("{CLAIMS}/{previous}"), context.member.now());
         let claim = |attempt: u32| Claim {
-            name: format!("{directory}/{attempt}"),
+            directory: directory.clone(),
+            attempt,
             member,
             renewed_at: now,
         };
@@ -51,7 +55,7 @@ impl Claims {
         if let Some(mut latest) = latest.map(claim) {
             let content = match context
                 .cluster
-                .examine(|| context.cluster.get(&latest.name))?
+                .examine(|| context.cluster.get(&latest.name()))?
             {
                 Err(error) if error.is_not_found() => return Ok(None),
                 content => content.unwrap_or_default(),
@@ -61,15 +65,17 @@ impl Claims {
                 return Ok(Some(latest));
             }
             let watched = self.watched.take();
-            let same = watched.filter(|(name, seen, _)| *name == latest.name && *seen == content);
+            let same = watched.filter(|(name, seen, _)| *name == latest.name() && *seen == content);
             let since = same.map_or(now, |(.., since)| since);
-            self.watched = Some((latest.name, content, since));
+            self.watched = Some((latest.name(), content, since));
             if now < since + context.periods(ABANDONED_AFTER) {
                 return Ok(None);
             }
         }
         let next = claim(latest.map_or(0, |it| it.saturating_add(1)));
-        let is_won = context.cluster.create(&next.name, &next.content(context))?;
+        let is_won = context
+            .cluster
+            .create(&next.name(), &next.content(context))?;
         Ok(is_won.then_some(next))
     }
 }
@@ -86,7 +92,17 @@ impl Claim {
 
     fn rewrite(&mut self, context: &Context) -> Result<(), Error> {
         self.renewed_at = context.member.now();
-        context.cluster.put(&self.name, &self.content(context))
+        let content = self.content(context);
+        if is_permitted(context.cluster.put(&self.name(), &content))? {
+            return Ok(());
+        }
+        // If that claim is locked too, another member has taken over. Both backups may complete.
+        self.attempt = self.attempt.saturating_add(1);
+        is_permitted(context.cluster.put(&self.name(), &content)).map(drop)
+    }
+
+    fn name(&self) -> String {
+        format!("{}/{}", self.directory, self.attempt)
     }
 
     fn content(&self, context: &Context) -> Vec<u8> {
@@ -101,8 +117,7 @@ pub(super) fn delete_fulfilled(context: &Context, newest: BackupName) -> Result<
         Some((previous, _)) => previous.parse().is_ok_and(|it: BackupName| it < newest),
         None => false,
     };
-    let keys = context.cluster.list(CLAIMS, None)?.into_iter();
-    let fulfilled = keys.map(|it| it.key).filter(is_fulfilled);
-    let names = fulfilled.map(|key| format!("{CLAIMS}/{key}"));
-    context.cluster.delete(names)
+    let mut claims = context.cluster.list(CLAIMS, None)?;
+    claims.retain(|it| is_fulfilled(&it.key));
+    context.cluster.delete_unlocked(CLAIMS, claims).map(drop)
 }

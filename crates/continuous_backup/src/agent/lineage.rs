@@ -164,7 +164,7 @@ pub(super) fn refresh(context: &Context) -> Result<bool, Error> {
 /// deleted them.
 fn amend(cluster: &ClusterDirectory, known: &[Fork], fork: &Fork) -> Result<(), Error> {
     if cluster.forks()? == known {
-        cluster.put(&record_name(fork.number), &encode_record(fork))?;
+        cluster.amend_fork(fork)?;
     }
     Ok(())
 }

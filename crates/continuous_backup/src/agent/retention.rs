@@ -6,6 +6,8 @@
 //! by that member, between its backups, so none can disappear while a backup is about to refer to
 //! it. An object must also be unreferenced in two consecutive passes, because a manifest upload
 //! that timed out may still take effect.
+//!
+//! A lock of the store only delays deletion. A backup whose manifest is locked stays whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,11 +20,16 @@ use super::context::Context;
 use crate::error::Error;
 use crate::names::{BackupName, Owner, member_directory};
 use crate::policy::{self, Declaration, RETENTION_OFF};
-use crate::repository::{DATA, data_name, is_object_id, manifest_name};
+use crate::repository::{
+    ClusterDirectory, DATA, VERIFICATION, data_name, is_object_id, manifest_name,
+};
 use crate::wal;
+use crate::write_once::is_permitted;
 
 /// The minimum time between two passes, in WAL intervals.
 const PASS_WAIT: f64 = 6.0;
+/// The number of passes per backup interval while expired objects are locked, which can last months.
+const LOCKED_PASSES: u32 = 4;
 /// The data of a manual backup or a removed member counts as abandoned after this long without an
 /// upload.
 const ABANDONED_MS: i64 = 24 * 3_600_000;
@@ -39,6 +46,36 @@ pub(super) struct Retention {
     declared_for: Option<Option<BackupName>>,
     /// The period in force, if it was logged as longer than this member's setting.
     overridden_by: Option<Duration>,
+    /// The expired backup that was last logged as locked.
+    locked: Option<BackupName>,
+}
+
+/// The data objects that some backups need.
+#[derive(Default)]
+struct References {
+    names: BTreeSet<String>,
+    /// The data directories of unreadable manifests, which may refer to anything in them.
+    unreadable: BTreeMap<String, Error>,
+}
+
+impl References {
+    /// Returns false if another member has deleted one of the backups since they were listed.
+    fn add(&mut self, cluster: &ClusterDirectory, backups: &[BackupName]) -> Result<bool, Error> {
+        for backup in backups {
+            match cluster.examine(|| cluster.manifest(backup))? {
+                Ok(manifest) => self
+                    .names
+                    .extend(manifest.objects().map(|it| data_name(backup, &it.id))),
+                Err(error) if error.is_not_found() => return Ok(false),
+                Err(error) => drop(self.unreadable.insert(data_name(backup, ""), error)),
+            }
+        }
+        Ok(true)
+    }
+
+    fn may_include(&self, name: &str) -> bool {
+        self.names.contains(name) || self.unreadable.keys().any(|it| name.starts_with(it))
+    }
 }
 
 impl Retention {
@@ -65,8 +102,8 @@ impl Retention {
         if context.member.now() < self.not_before {
             return Ok(false);
         }
-        let (expired, kept) = backups.split_at(expired_count(context, backups)?);
-        let kept: Vec<_> = kept.iter().map(|(name, _)| *name).collect();
+        let names: Vec<_> = backups.iter().map(|(name, _)| *name).collect();
+        let (expired, kept) = names.split_at(expired_count(context, backups)?);
         let is_unchanged = expired.is_empty() && kept == self.passed && self.marked.is_empty();
         let (Some(oldest), Some(newest)) = (kept.first(), kept.last()) else {
             return Ok(false);
@@ -77,45 +114,69 @@ impl Retention {
         self.not_before = context.member.now() + context.periods(PASS_WAIT);
 
         let cluster = &context.cluster;
-        let (mut referenced, mut unreadable) = (BTreeSet::new(), BTreeMap::new());
-        for backup in &kept {
-            match cluster.examine(|| cluster.manifest(backup))? {
-                Ok(manifest) => {
-                    referenced.extend(manifest.objects().map(|it| data_name(backup, &it.id)));
-                }
-                // Another member has deleted this backup as expired; retry with the next listing.
-                Err(error) if error.is_not_found() => return Ok(false),
-                // The manifest may become readable again, and refer to anything in its directory.
-                Err(error) => drop(unreadable.insert(data_name(backup, ""), error)),
-            }
-        }
-        if !cluster.forks()?.is_empty() || !context.progress.lock().may_write() {
+        let mut references = References::default();
+        if !references.add(cluster, kept)?
+            || !cluster.forks()?.is_empty()
+            || !context.progress.lock().may_write()
+        {
             return Ok(false);
         }
         // Delete the manifests first, so that a listed backup always has its objects and its WAL.
-        cluster.delete(expired.iter().map(|(name, _)| manifest_name(name)))?;
-        for (name, _) in expired {
+        let locked = self.delete_manifests(context, expired)?;
+        if !references.add(cluster, locked)? {
+            return Ok(false);
+        }
+        // Locked objects of these kinds wait for the pass after the next backup.
+        delete_wal_before(cluster, locked.first().unwrap_or(oldest).index)?;
+        claim::delete_fulfilled(context, *newest)?;
+        cluster.prune_revisions(VERIFICATION)?;
+        cluster.prune_declarations()?;
+
+        if !self.delete_data(context, &references)? || !locked.is_empty() {
+            self.not_before += context.settings.interval / LOCKED_PASSES;
+        }
+        if let Some((_, error)) = references.unreadable.pop_first() {
+            return Err(error);
+        }
+        self.passed = kept.to_vec();
+        Ok(true)
+    }
+
+    /// Deletes the manifests of `expired` up to the first locked one, and returns the rest.
+    fn delete_manifests<'b>(
+        &mut self,
+        context: &Context,
+        expired: &'b [BackupName],
+    ) -> Result<&'b [BackupName], Error> {
+        for (position, name) in expired.iter().enumerate() {
+            if !is_permitted(context.cluster.delete([manifest_name(name)]))? {
+                if self.locked.replace(*name) != Some(*name) {
+                    let text =
+                        format!("the expired backup {name} is kept until the store's lock ends");
+                    context.notices.say(Part::Storage, text);
+                }
+                return Ok(&expired[position..]);
+            }
             let text = format!("deleted the expired backup {name}");
             context.notices.say(Part::Storage, text);
         }
-        let segments = cluster.segments_after(0)?;
-        let obsolete = segments.iter().filter(|it| it.name.last < oldest.index);
-        cluster.delete(obsolete.map(|it| wal::object_name(&it.name)))?;
-        let predecessors = cluster.predecessors()?;
-        let obsolete = predecessors.iter().filter(|it| it.0.last < oldest.index);
-        cluster.delete(obsolete.map(|(segment, entry)| wal::predecessor_name(segment, entry)))?;
-        claim::delete_fulfilled(context, *newest)?;
+        Ok(&[])
+    }
 
-        let mut unreferenced = deletable_objects(context)?;
-        unreferenced.retain(|name| !referenced.contains(name));
-        unreferenced.retain(|name| !unreadable.keys().any(|it| name.starts_with(it)));
-        cluster.delete(unreferenced.intersection(&self.marked).cloned())?;
-        self.marked = &unreferenced - &self.marked;
-        if let Some((_, error)) = unreadable.pop_first() {
-            return Err(error);
-        }
-        self.passed = kept;
-        Ok(true)
+    /// Deletes the marked objects that are still unreferenced, and marks the other unreferenced
+    /// ones. Returns false if some are locked; they stay marked.
+    fn delete_data(&mut self, context: &Context, references: &References) -> Result<bool, Error> {
+        let mut objects = deletable_objects(context)?;
+        objects.retain(|it| !references.may_include(&format!("{DATA}/{}", it.key)));
+        let unreferenced: BTreeSet<_> = objects.iter().map(|it| it.key.clone()).collect();
+        objects.retain(|it| self.marked.contains(&it.key));
+        let is_complete = context.cluster.delete_unlocked(DATA, objects)?;
+        self.marked = if is_complete {
+            &unreferenced - &self.marked
+        } else {
+            unreferenced
+        };
+        Ok(is_complete)
     }
 
     /// Declares this member's retention period, or renews the declaration after a backup.
@@ -145,6 +206,17 @@ impl Retention {
         (self.declared_for, self.overridden_by) = (Some(newest), longer.map(|it| it.period));
         Ok(())
     }
+}
+
+/// Deletes the segments that end before `index`, up to the first locked one.
+fn delete_wal_before(cluster: &ClusterDirectory, index: u64) -> Result<(), Error> {
+    let segments = cluster.segments_after(0)?;
+    let obsolete = segments.iter().filter(|it| it.name.last < index);
+    is_permitted(cluster.delete(obsolete.map(|it| wal::object_name(&it.name))))?;
+    let predecessors = cluster.predecessors()?;
+    let obsolete = predecessors.iter().filter(|it| it.0.last < index);
+    let names = obsolete.map(|(segment, entry)| wal::predecessor_name(segment, entry));
+    is_permitted(cluster.delete(names)).map(drop)
 }
 
 /// The earlier of the local time and the store's time of the newest backup, so that one wrong clock
@@ -216,7 +288,7 @@ fn decidable_count(
 
 /// The data objects that this member may delete if they are unreferenced: its own, and the
 /// abandoned ones of manual backups and removed members.
-fn deletable_objects(context: &Context) -> Result<BTreeSet<String>, Error> {
+fn deletable_objects(context: &Context) -> Result<Vec<Object>, Error> {
     let mut directories: BTreeMap<String, Vec<Object>> = BTreeMap::new();
     for object in context.cluster.list(DATA, None)? {
         if let Some((directory, id)) = object.key.split_once('/')
@@ -232,6 +304,5 @@ fn deletable_objects(context: &Context) -> Result<BTreeSet<String>, Error> {
         let is_abandoned = |it: &Object| it.modified_ms.saturating_add(ABANDONED_MS) < now_ms;
         is_of(&view.id) || (!view.members.iter().any(is_of) && objects.iter().all(is_abandoned))
     });
-    let objects = directories.into_values().flatten();
-    Ok(objects.map(|it| format!("{DATA}/{}", it.key)).collect())
+    Ok(directories.into_values().flatten().collect())
 }

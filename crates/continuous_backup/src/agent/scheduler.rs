@@ -18,6 +18,7 @@ use super::member::View;
 use super::retention::Retention;
 use crate::error::Error;
 use crate::names::{BackupName, Owner};
+use crate::repository::Suspects;
 
 // The polling periods while no backup is due, and while one is. These and the next two durations
 // are in WAL intervals.
@@ -33,6 +34,7 @@ pub(crate) struct Scheduler {
     claims: Claims,
     retention: Retention,
     tables: UploadedTables,
+    suspects: Suspects,
     /// The newest backup at the last poll.
     newest: Option<BackupName>,
     /// Why the next backup is due, and since when.
@@ -60,6 +62,7 @@ impl Scheduler {
             claims: Claims::default(),
             retention: Retention::default(),
             tables: UploadedTables::default(),
+            suspects: Suspects::default(),
             newest: None,
             due: None,
             next_poll: Duration::ZERO,
@@ -140,8 +143,17 @@ impl Scheduler {
         let own = backups
             .iter()
             .rfind(|it| it.owner == Owner::Member(view.id));
-        let suspect_ms = suspect_ms(&context, view.id, &dated);
-        let taken = backup::take(&context, claim, own.copied(), suspect_ms, &mut self.tables);
+        let through_ms = suspect_ms(&context, view.id, &dated);
+        if std::mem::replace(&mut self.suspects.through_ms, through_ms) != through_ms {
+            self.suspects.cleared.clear();
+        }
+        let taken = backup::take(
+            &context,
+            claim,
+            own.copied(),
+            &self.suspects,
+            &mut self.tables,
+        );
         let Some((name, manifest)) = context.report(Task::Backup, taken) else {
             self.retention.unmark();
             let periods = f64::from(self.backoff.0).exp2().min(BACKOFF_MAX);
@@ -156,6 +168,7 @@ impl Scheduler {
             manifest.uploaded_bytes
         );
         context.notices.say(Part::Storage, text);
+        self.suspects.cleared = manifest.objects().map(|it| it.id.clone()).collect();
         self.own_backup_at = Some(started);
         self.note_newest(Some(name));
         Ok(())

@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::findings::{Defect, Findings, Verdict};
 use crate::manifest::{DataObject, Manifest};
 use crate::names::{BackupName, Owner, SegmentName};
-use crate::repository::{VERIFICATION, data_name, encode_record};
+use crate::repository::{Suspects, data_name};
 use crate::wal::{SEGMENT_BYTES, Segment, chain};
 
 // In WAL intervals: the time between spot checks, and the wait before the first and each further
@@ -104,9 +104,7 @@ impl Verifier {
         // The uploader answers even the news, or else the other member would keep reading too.
         if self.is_active && (is_news || self.findings != stored) {
             self.findings.member = Some(view.id);
-            context
-                .cluster
-                .put(VERIFICATION, &encode_record(&self.findings))?;
+            context.cluster.store_findings(&self.findings)?;
         }
         Ok(())
     }
@@ -346,7 +344,9 @@ impl Verifier {
         backup: BackupName,
         manifest: &Manifest,
     ) -> Result<Vec<Check>, Error> {
-        let stored = context.cluster.stored_objects(&backup, None)?;
+        let stored = context
+            .cluster
+            .stored_objects(&backup, &Suspects::default())?;
         let turn = |count: usize| self.spot_checks % count.max(1);
         let missing = manifest.objects().find(|it| !stored.has(it));
         let object = missing.or_else(|| manifest.objects().nth(turn(manifest.objects().count())));

@@ -3,15 +3,15 @@
 use super::*;
 
 #[derive(Debug, Clone, Copy)]
-enum Fault {
+pub(super) enum Fault {
     Corrupt,
     Delete,
     Archive,
 }
 
-const FAULTS: [Fault; 3] = [Fault::Corrupt, Fault::Delete, Fault::Archive];
+pub(super) const FAULTS: [Fault; 3] = [Fault::Corrupt, Fault::Delete, Fault::Archive];
 
-fn spoil(world: &World, key: &str, fault: Fault) {
+pub(super) fn spoil(world: &World, key: &str, fault: Fault) {
     let mut state = world.state.lock();
     match fault {
         Fault::Corrupt => state.objects.get_mut(key).expect("listed").0[0] = 0,
@@ -21,7 +21,7 @@ fn spoil(world: &World, key: &str, fault: Fault) {
 }
 
 /// The key of the first data object of the newest backup, which later backups share.
-fn shared_object(world: &Arc<World>) -> String {
+pub(super) fn shared_object(world: &Arc<World>) -> String {
     let newest = *backups(world).last().expect("a backup");
     let manifest = world.repository().cluster(CLUSTER).manifest(&newest);
     world

@@ -6,6 +6,7 @@ mod health;
 mod joins;
 mod resumption;
 mod world;
+mod write_once;
 
 use std::sync::Arc;
 

@@ -53,6 +53,10 @@ pub struct State {
     pub archives_uploads: Option<&'static str>,
     /// Makes the store a remote one, whose verification has a journal.
     pub remote_id: Option<String>,
+    /// An object cannot be overwritten or deleted for this long after its upload.
+    pub lock_ms: i64,
+    /// The number of ticks that pass during the upload of a data object.
+    pub upload_ticks: u32,
     pub can_capture: bool,
     /// Whether a time mark arrives while a capture waits for an entry in the member's WAL.
     pub can_mark: bool,
@@ -100,6 +104,19 @@ impl State {
         self.replicate();
     }
 
+    fn check_unlocked(&self, key: &str) -> StoreResult<()> {
+        match self.objects.get(key) {
+            Some((_, stored_ms)) if (self.wall_ms() - stored_ms).max(0) < self.lock_ms => {
+                Err(object_storage::Error::Locked {
+                    action: "change",
+                    url: key.to_owned(),
+                    cause: "locked".to_owned(),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn replicate(&mut self) {
         for (id, member) in &mut self.members {
             if !member.is_lagging || *id == self.leader {
@@ -143,6 +160,8 @@ impl World {
                 archived: BTreeSet::new(),
                 archives_uploads: None,
                 remote_id: None,
+                lock_ms: 0,
+                upload_ticks: 0,
                 can_capture: true,
                 can_mark: true,
                 has_checksums: true,
@@ -303,9 +322,13 @@ impl Port {
     }
 
     fn write(&self, key: &str, content: Vec<u8>, replaces: bool) -> StoreResult<bool> {
+        if key.contains("/data/") {
+            (0..self.with(|it| it.upload_ticks)).for_each(|_| self.world().tick());
+        }
         self.request(|state| {
             let is_written = replaces || !state.objects.contains_key(key);
             if is_written {
+                state.check_unlocked(key)?;
                 let object = (content, state.wall_ms());
                 state.objects.insert(key.to_owned(), object);
                 state.puts.push((self.1, key.to_owned()));
@@ -314,8 +337,8 @@ impl Port {
                     state.archived.insert(key.to_owned());
                 }
             }
-            is_written
-        })
+            Ok(is_written)
+        })?
     }
 }
 
@@ -368,6 +391,11 @@ impl Store for Port {
     }
 
     fn delete(&self, keys: &[String]) -> StoreResult<()> {
+        for (position, key) in keys.iter().enumerate() {
+            if let Err(locked) = self.with(|it| it.check_unlocked(key)) {
+                return self.delete(&keys[..position]).and(Err(locked));
+            }
+        }
         let (first, second) = keys.split_at(keys.len() / 2);
         let remove =
             |keys: &[String]| self.request(|it| it.objects.retain(|key, _| !keys.contains(key)));

@@ -9,6 +9,7 @@
 //! After a failed PUT, a patient writer starts over with a new intent. Its earlier intents still
 //! exclude other writers, but not itself: a late PUT of its own stores the same content and token.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use object_store::path::Path;
@@ -26,6 +27,8 @@ const INTENT_DELAY_MAX: Duration = Duration::from_secs(4);
 const INTENT_LIFETIME: Duration = Duration::from_secs(120);
 /// A writer starts its PUT only this soon after its intent. The PUT may take another 30 s.
 const INTENT_USE_PERIOD: Duration = Duration::from_secs(20);
+/// Appended to the name of an intent that cannot be changed, for an empty object that cancels it.
+const WITHDRAWN_SUFFIX: &str = "-withdrawn";
 
 /// Whether the call has created the object; `None` if it must try again.
 type Attempt = object_store::Result<Option<bool>>;
@@ -105,9 +108,13 @@ impl Creation<'_> {
             self.store
                 .put_at(&path, PutPayload::new(), PutMode::Create.into())
         };
-        let is_supported = match put().and_then(|()| put()) {
+        let first = put();
+        let is_stored = first.is_ok();
+        let is_supported = match first.and_then(|()| put()) {
             Ok(()) => false,
             Err(object_store::Error::AlreadyExists { .. }) => true,
+            // A lock is no substitute for the condition, because it ends.
+            Err(error) if is_stored && failure::may_forbid_overwrite(&error) => false,
             Err(error) if failure::is_unsupported(&error) => return Ok(false),
             Err(error) => return Err(error),
         };
@@ -123,6 +130,7 @@ impl Creation<'_> {
         match self.store.put_at(&self.path, self.content.clone(), options) {
             // The object is absent if the conflict (409) was with an unfinished write or a deletion.
             Err(object_store::Error::AlreadyExists { .. }) => self.existing(),
+            Err(error) if failure::is_locked(&error) => self.existing(),
             outcome => outcome.map(|()| Some(true)),
         }
     }
@@ -144,13 +152,21 @@ impl Creation<'_> {
             },
             contended => contended.map(|_| None),
         };
-        // Credentials that may not delete can still empty the intent. Failing that, it expires.
-        if self.remove(&intent).is_err() {
-            self.store
-                .put_at(&intent, PutPayload::new(), PutOptions::default())
-                .ok();
-        }
+        // An intent that cannot be withdrawn expires.
+        self.withdraw(&intent).ok();
         outcome
+    }
+
+    /// Credentials that may not delete can still empty the intent, and a write-once bucket accepts
+    /// a marker beside it. Otherwise two writers' retries would keep excluding each other.
+    fn withdraw(&self, intent: &Path) -> object_store::Result<()> {
+        let put_empty = |path: &Path| {
+            self.store
+                .put_at(path, PutPayload::new(), PutOptions::default())
+        };
+        self.remove(intent)
+            .or_else(|_| put_empty(intent))
+            .or_else(|_| put_empty(&Path::parse(format!("{intent}{WITHDRAWN_SUFFIX}"))?))
     }
 
     /// Stores the intent, and returns whether no other writer's is in force.
@@ -165,8 +181,13 @@ impl Creation<'_> {
         let Some(own) = intents.iter().find(|it| it.location == *intent) else {
             return Ok(false);
         };
+        let withdrawn: BTreeSet<&str> = intents
+            .iter()
+            .filter_map(|it| it.location.as_ref().strip_suffix(WITHDRAWN_SUFFIX))
+            .collect();
         let mut others = intents
             .iter()
+            .filter(|it| !withdrawn.contains(it.location.as_ref()))
             .filter(|it| !self.own_intents.contains(&it.location) && it.size > 0);
         Ok(others.all(|it| it.last_modified + INTENT_LIFETIME < own.last_modified))
     }

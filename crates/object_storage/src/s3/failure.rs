@@ -24,6 +24,21 @@ pub(super) fn is_missing_key(error: &object_store::Error) -> bool {
     code(error) == Some("NoSuchKey")
 }
 
+/// Whether a bucket lock of Cloudflare R2, or a retention policy or hold of Google Cloud Storage,
+/// protects the object.
+pub(super) fn is_locked(error: &object_store::Error) -> bool {
+    matches!(
+        code(error),
+        Some("ObjectLockedByBucketPolicy" | "ObjectUnderActiveHold" | "RetentionPolicyNotMet")
+    )
+}
+
+/// Whether a PUT may have failed only because its key exists. Credentials can have the permission
+/// to create objects without that to replace them.
+pub(super) fn may_forbid_overwrite(error: &object_store::Error) -> bool {
+    is_locked(error) || code(error) == Some("AccessDenied")
+}
+
 /// Whether the same request may succeed later.
 pub(super) fn is_temporary(error: &object_store::Error) -> bool {
     find::<TransportError>(error).is_some()

@@ -326,7 +326,14 @@ impl Store for S3Store {
     fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error> {
         let (path, attributes) = (self.path("write", key)?, self.attributes(content.len()));
         let result = self.put_at(&path, content.into(), attributes.into());
-        result.map_err(|error| self.error("write", key, &error))
+        result.map_err(|error| {
+            if failure::is_locked(&error)
+                || (failure::may_forbid_overwrite(&error) && self.head(path).is_ok())
+            {
+                return Error::locked("overwrite", &self.url(key), &failure::describe(&error));
+            }
+            self.error("write", key, &error)
+        })
     }
 
     fn create(&self, key: &str, content: Vec<u8>) -> Result<bool, Error> {
@@ -396,6 +403,9 @@ impl Store for S3Store {
             self.delete_batch(batch)
                 .map_err(|error| match failure::code(&error) {
                     Some("AccessDenied") => Error::DeleteDenied { url: self.url("") },
+                    _ if failure::is_locked(&error) => {
+                        Error::locked("delete from", &self.url(""), &failure::describe(&error))
+                    }
                     _ => self.error("delete from", "", &error),
                 })?;
         }

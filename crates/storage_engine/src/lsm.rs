@@ -154,7 +154,7 @@ impl Shared {
     /// the view that was replaced.
     pub fn change_list(
         &self,
-        flushed: Option<&SealedMemtable>,
+        flushed: &[SealedMemtable],
         change: impl FnOnce(&mut TableList),
     ) -> io::Result<Arc<View>> {
         let format = self.format();
@@ -568,6 +568,10 @@ impl Engine for LsmEngine {
     }
 
     fn reclaim(&self, reclaim: Reclaim) {
+        // Only a durable deletion frees space, and no write may come to fill the memtable.
+        if reclaim != Reclaim::Busy && self.shared.views.current().has_active_deletions() {
+            self.shared.want_early_flush();
+        }
         self.shared.maintenance.set_reclaim(reclaim);
     }
 

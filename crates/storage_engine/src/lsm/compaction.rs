@@ -223,7 +223,7 @@ impl Compactor {
         let outcome = self.turns.remove(0).job.finish()?;
         self.is_outdated = true;
         retired.add(
-            shared.change_list(None, |list| list.apply(&outcome.edit))?,
+            shared.change_list(&[], |list| list.apply(&outcome.edit))?,
             None,
         );
         if is_rewrite {
@@ -312,7 +312,7 @@ impl Compactor {
                 removed: plan.inputs,
                 ..Edit::default()
             };
-            retired.add(shared.change_list(None, |list| list.apply(&edit))?, None);
+            retired.add(shared.change_list(&[], |list| list.apply(&edit))?, None);
             shared.maintenance.count_compaction(0, true);
             return Ok(());
         }
@@ -356,7 +356,7 @@ impl Compactor {
                 removed,
                 ..Edit::default()
             };
-            retired.add(shared.change_list(None, |list| list.apply(&edit))?, None);
+            retired.add(shared.change_list(&[], |list| list.apply(&edit))?, None);
             // Resume the interrupted compactions without the removed tables. A newly picked sweep
             // would start at the first key again, and might never reach the last.
             for plan in plans.into_iter().filter(|plan| !plan.inputs.is_empty()) {
@@ -373,7 +373,7 @@ impl Compactor {
             let forget = |list: &mut TableList| {
                 list.deleted = Arc::new(list.deleted.iter().filter(|it| !is_done(&it.0)).collect());
             };
-            retired.add(shared.change_list(None, forget)?, None);
+            retired.add(shared.change_list(&[], forget)?, None);
             return Ok(true);
         }
         *rewrites = remains.rewrites;

@@ -4,16 +4,19 @@
 //! Compaction moves it to the last level without rewriting it.
 //!
 //! A flush that finds the disk full deletes its partial table and is retried. Memtables accumulate
-//! meanwhile: the writer is notified ([`crate::OnFull`]) and must stop.
+//! meanwhile: the writer is notified ([`crate::OnFull`]) and must stop, except to delete. A retry
+//! first tries a *joint flush*, which makes all sealed memtables durable in one step. That can omit
+//! what the later ones delete, so data that never fitted on the disk can still be dropped.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::{TableFormat, Version};
+use crate::engine::{Reclaim, TableFormat, Version};
 use crate::fault::FaultContext;
 use crate::files::is_disk_full;
-use crate::lsm::Shared;
+use crate::lsm::deleted_prefixes::DeletedPrefixes;
 use crate::lsm::extent::{Extent, kind};
 use crate::lsm::external_sort;
 use crate::lsm::invariants::check_flush;
@@ -25,6 +28,7 @@ use crate::lsm::table::{Codec, Table, TableBuilder, TableStyle, are_compressible
 use crate::lsm::throttle::Piece;
 use crate::lsm::version_filter::VersionFilter;
 use crate::lsm::view::{RetiredViews, SealedMemtable};
+use crate::lsm::{MARKER_KEY, Shared, memtable};
 
 const FLUSH_NICENESS: i32 = 2;
 /// A flush divides the full throttling pause by this, because unflushed writes must be replayed
@@ -72,13 +76,28 @@ pub(crate) fn run_flushes(shared: &Shared) {
     }
 }
 
-/// Flushes the oldest sealed memtable, which must exist, and calls the callbacks.
+/// Flushes at least the oldest sealed memtable, which must exist, and calls the callbacks.
 pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::Result<()> {
-    let sealed = shared.views.current().sealed.last().cloned();
-    let sealed = sealed.expect("a memtable is sealed");
     let (maintenance, options) = (&shared.maintenance, &shared.options);
-    if let Err(error) = flush(shared, &sealed, retired) {
+    let view = shared.views.current();
+    let count = if maintenance.is_full() {
+        RUNS_MAX.saturating_sub(view.tables.runs.len()).max(1)
+    } else {
+        1
+    };
+    let mut sealed = Vec::from_iter(view.sealed.iter().rev().take(count).cloned());
+    drop(view);
+    let mut flushed = flush(shared, &sealed, retired);
+    if sealed.len() > 1 && flushed.as_ref().is_err_and(is_disk_full) {
+        sealed.truncate(1);
+        flushed = flush(shared, &sealed, retired);
+    }
+    if let Err(error) = flushed {
         if is_disk_full(&error) {
+            // The next joint flush should profit from the deletes so far.
+            if shared.views.current().has_active_tombstones() {
+                shared.want_early_flush();
+            }
             let copy = io::Error::new(error.kind(), error.to_string());
             let full = FaultContext::new(&shared.store.dir)
                 .io("flush", copy)
@@ -96,46 +115,86 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
     if maintenance.set_full(None) {
         (options.on_full)(None);
     }
-    (options.on_flushed)(sealed.version);
+    (options.on_flushed)(newest_version(&sealed));
     Ok(())
 }
 
-fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -> io::Result<()> {
+fn newest_version(sealed: &[SealedMemtable]) -> Version {
+    sealed.last().expect("a memtable is sealed").version
+}
+
+/// Flushes the oldest memtables, given oldest first, with one change of the manifest.
+fn flush(shared: &Shared, sealed: &[SealedMemtable], retired: &mut RetiredViews) -> io::Result<()> {
     let _changing = shared.maintenance.change_files();
-    let tables = write_tables(shared, sealed)?;
+    let deleted =
+        DeletedPrefixes::from_iter(sealed.iter().flat_map(|it| it.deleted.iter().cloned()));
+    let mut tables = Vec::new();
+    for (position, memtable) in sealed.iter().enumerate() {
+        let later = shared.maintenance.is_full().then(|| LaterWrites {
+            memtables: &sealed[position + 1..],
+            deleted: &deleted,
+        });
+        let is_bulk = external_sort::is_bulk(memtable);
+        let written = write_tables(shared, memtable, later)?.into_iter();
+        tables.extend(written.map(|(table, extent)| (table, extent, is_bulk)));
+    }
     let bytes: u64 = tables.iter().map(|it| it.0.summary.file_bytes).sum();
-    (shared.options.on_flushing)(sealed.version);
-    let replaced = shared.change_list(Some(sealed), |list| {
-        for (table, extent) in tables {
-            list.push_flushed(table, Some(Arc::new(extent)));
-            list.runs[0].is_bulk = external_sort::is_bulk(sealed);
+    (shared.options.on_flushing)(newest_version(sealed));
+    let replaced = shared.change_list(sealed, |list| {
+        for (table, extent, is_bulk) in tables {
+            list.push_flushed(table, extent.map(Arc::new));
+            list.runs[0].is_bulk = is_bulk;
         }
-        if !sealed.deleted.is_empty() {
-            Arc::make_mut(&mut list.deleted).extend(sealed.deleted.iter().cloned());
+        if !deleted.is_empty() {
+            Arc::make_mut(&mut list.deleted).extend(deleted.iter());
         }
     })?;
     shared.maintenance.state.lock().counters.flushed_bytes += bytes;
-    retired.add(replaced, Some(Arc::clone(&sealed.memtable)));
+    retired.add(replaced, sealed.iter().map(|it| Arc::clone(&it.memtable)));
     Ok(())
 }
 
-/// Writes a sealed memtable as synced tables that share no key. Also returns their extents.
-fn write_tables(shared: &Shared, sealed: &SealedMemtable) -> io::Result<Vec<(Table, Extent)>> {
+/// The writes that a joint flush makes durable together with an older memtable.
+#[derive(Clone, Copy)]
+struct LaterWrites<'a> {
+    memtables: &'a [SealedMemtable],
+    deleted: &'a DeletedPrefixes,
+}
+
+impl LaterWrites<'_> {
+    /// A version at which `key` is overwritten or deleted. Each memtable keeps its own marker.
+    fn superseded_at(&self, key: &[u8]) -> Option<Version> {
+        let hash = memtable::hash(key);
+        let newer = (self.memtables.iter()).find_map(|it| it.memtable.get(key, hash, Version::MAX));
+        let newer = newer.filter(|_| key != MARKER_KEY).map(|it| it.version);
+        newer.or_else(|| self.deleted.deleted_at(key))
+    }
+}
+
+/// Tables that share no key, with their extents. Only a table with an extent can be moved as it is.
+type FlushedTables = Vec<(Table, Option<Extent>)>;
+
+/// Writes a sealed memtable as synced tables. With `later`, they take as little space as possible.
+fn write_tables(
+    shared: &Shared,
+    sealed: &SealedMemtable,
+    later: Option<LaterWrites<'_>>,
+) -> io::Result<FlushedTables> {
     let format = shared.format();
     let allows_deltas = shared.allows_deltas(format);
     (shared.options.before_write)()?;
     let style = TableStyle {
         format,
-        codec: Codec::None,
+        codec: later.map_or(Codec::None, |_| Codec::Lz4),
         is_partitioned: false,
         allows_deltas,
     };
-    let mut main = Output::create(shared, style)?;
-    let mut separate =
-        match appended_kind(shared, sealed).filter(|_| format == TableFormat::Current) {
-            Some(kind) => Some((kind, Output::create(shared, style)?)),
-            None => None,
-        };
+    let mut main = Output::create(shared, style, later)?;
+    let may_separate = format == TableFormat::Current && later.is_none();
+    let mut separate = match appended_kind(shared, sealed).filter(|_| may_separate) {
+        Some(kind) => Some((kind, Output::create(shared, style, None)?)),
+        None => None,
+    };
     let mut batches = Merged::new(sealed.batches.iter().map(|it| &**it));
     for (key, mut entries) in sealed.memtable.iter() {
         main.add_before(&mut batches, Some(key))?;
@@ -146,15 +205,25 @@ fn write_tables(shared: &Shared, sealed: &SealedMemtable) -> io::Result<Vec<(Tab
         entries.try_for_each(|it| output.add(key, it.version, it.value.as_deref()))?;
     }
     main.add_before(&mut batches, None)?;
-    let written = main.builder.versions();
-    let mut tables = vec![main.finish()?];
+    let written = main.written_versions();
+    let mut tables = main.finish()?;
+    // These need the compression that a move would skip.
+    tables[1..]
+        .iter_mut()
+        .for_each(|(_, extent)| *extent = None);
     check_flush(
         &tables[0].0,
         &written,
         shared.views.current().durable,
         sealed.version,
     );
-    tables.extend(separate.map(|it| it.1.finish()).transpose()?);
+    tables.extend(
+        separate
+            .map(|it| it.1.finish())
+            .transpose()?
+            .into_iter()
+            .flatten(),
+    );
     shared.store.sync_names()?;
     Ok(tables)
 }
@@ -188,24 +257,42 @@ fn appended_kind<'a>(shared: &Shared, sealed: &'a SealedMemtable) -> Option<&'a 
         })
 }
 
-/// A table that is being flushed.
+/// The tables of some keys of one memtable. There are several only if a large memtable meets a nearly
+/// full disk, because compaction needs as much free space as the table that it rewrites.
 struct Output<'a> {
     shared: &'a Shared,
+    style: TableStyle,
+    later: Option<LaterWrites<'a>>,
+    finished: FlushedTables,
+    finished_versions: Option<RangeInclusive<Version>>,
     builder: TableBuilder,
+    /// The size of the open table at which to consider ending it.
+    split_bytes: u64,
     versions: VersionFilter,
-    /// The first and the last key of each kind, apart from `last`.
+    /// The first and the last key of each kind in the open table, apart from `last_written`.
     extent: Extent,
+    last_written: &'a [u8],
     last: (&'a [u8], Version),
     piece: Piece,
 }
 
 impl<'a> Output<'a> {
-    fn create(shared: &'a Shared, style: TableStyle) -> io::Result<Self> {
+    fn create(
+        shared: &'a Shared,
+        style: TableStyle,
+        later: Option<LaterWrites<'a>>,
+    ) -> io::Result<Self> {
         Ok(Self {
             shared,
+            style,
+            later,
+            finished: Vec::new(),
+            finished_versions: None,
             builder: TableBuilder::create(&shared.store, style)?,
+            split_bytes: shared.options.table_bytes,
             versions: VersionFilter::new(shared.readers(style.format)),
             extent: Extent::default(),
+            last_written: &[],
             last: (&[], 0),
             piece: Piece::begin(false),
         })
@@ -221,19 +308,26 @@ impl<'a> Output<'a> {
 
     fn add(&mut self, key: &'a [u8], version: Version, value: Option<&[u8]>) -> io::Result<()> {
         let (last_key, last_version) = std::mem::replace(&mut self.last, (key, version));
-        if kind(key) != kind(last_key) {
-            for end in [last_key, key].into_iter().filter(|it| !it.is_empty()) {
-                self.extent.push(&end.into());
-            }
-        }
         if key != last_key {
             self.versions.next_key();
+            if let Some(newer) = self.later.and_then(|it| it.superseded_at(key)) {
+                self.versions.keeps(newer);
+            }
         } else if version == last_version {
             // Of two writes at one version, the later one has come first.
             return Ok(());
         }
         if !self.versions.keeps(version) {
             return Ok(());
+        }
+        if self.builder.file_bytes() >= self.split_bytes && key != self.last_written {
+            self.split_if_urgent()?;
+        }
+        let previous = std::mem::replace(&mut self.last_written, key);
+        if kind(key) != kind(previous) {
+            for end in [previous, key].into_iter().filter(|it| !it.is_empty()) {
+                self.extent.push(&end.into());
+            }
         }
         self.builder.add(key, version, value)?;
         self.piece.bytes = self.piece.bytes.saturating_sub(bytes_of(key, value));
@@ -252,8 +346,35 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> io::Result<(Table, Extent)> {
-        self.extent.push(&self.last.0.into());
-        Ok((self.builder.finish()?, self.extent))
+    fn split_if_urgent(&mut self) -> io::Result<()> {
+        let shared = self.shared;
+        if self.style.format == TableFormat::Legacy
+            || shared.maintenance.reclaim() != Reclaim::Urgent
+        {
+            self.split_bytes += shared.options.table_bytes;
+            return Ok(());
+        }
+        self.split_bytes = shared.options.table_bytes;
+        self.finished_versions = Some(self.written_versions());
+        self.extent
+            .push(&std::mem::take(&mut self.last_written).into());
+        let next = TableBuilder::create(&shared.store, self.style)?;
+        let table = std::mem::replace(&mut self.builder, next).finish()?;
+        self.finished
+            .push((table, Some(std::mem::take(&mut self.extent))));
+        Ok(())
+    }
+
+    fn written_versions(&self) -> RangeInclusive<Version> {
+        let open = self.builder.versions();
+        let finished = self.finished_versions.as_ref().unwrap_or(&open);
+        *open.start().min(finished.start())..=*open.end().max(finished.end())
+    }
+
+    fn finish(mut self) -> io::Result<FlushedTables> {
+        self.extent.push(&self.last_written.into());
+        self.finished
+            .push((self.builder.finish()?, Some(self.extent)));
+        Ok(self.finished)
     }
 }

@@ -76,6 +76,16 @@ impl View {
         self.active.size() + self.active_batches.iter().map(|it| it.size()).sum::<u64>()
     }
 
+    /// Whether a prefix was deleted since the last memtable was sealed.
+    pub fn has_active_deletions(&self) -> bool {
+        !self.deleted_in_active.is_empty()
+    }
+
+    /// Whether a key was deleted since then. Scans the active memtable.
+    pub fn has_active_tombstones(&self) -> bool {
+        (self.active.iter()).any(|(_, mut versions)| versions.any(|it| it.value.is_none()))
+    }
+
     /// The newest entry of `key` in any memtable at or below `as_of`, tombstones included; `hash`
     /// is the key's hash. A key under a deleted prefix is returned as a tombstone.
     pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<Versioned> {
@@ -148,9 +158,9 @@ impl Views {
         view.deleted_in_active.push((prefix.into(), version));
     }
 
-    /// Installs the tables of `list`; calls must be serialized in list order. `flushed` is the
-    /// oldest sealed memtable, if `list` now contains it. Returns the view that was replaced.
-    pub fn refresh(&self, list: &TableList, flushed: Option<&SealedMemtable>) -> Arc<View> {
+    /// Installs the tables of `list`; calls must be serialized in list order. `flushed` are the
+    /// sealed memtables that `list` now contains, oldest first. Returns the view that was replaced.
+    pub fn refresh(&self, list: &TableList, flushed: &[SealedMemtable]) -> Arc<View> {
         // This can be built outside the lock: only list changes modify `tables`, and they are
         // serialized.
         let previous = self.current().tables.clone();
@@ -160,7 +170,7 @@ impl Views {
             tables,
             ..View::clone(&current)
         };
-        if let Some(flushed) = flushed {
+        for flushed in flushed {
             let oldest = next.sealed.pop().expect("only a flush takes memtables out");
             assert_eq!(
                 oldest.memtable.id(),
@@ -168,7 +178,8 @@ impl Views {
                 "flushed in order"
             );
             next.durable = Some(flushed.version);
-        } else if !Arc::ptr_eq(&previous.deleted, &list.deleted) {
+        }
+        if flushed.is_empty() && !Arc::ptr_eq(&previous.deleted, &list.deleted) {
             let sealed = next.sealed.iter().flat_map(|sealed| sealed.deleted.iter());
             let unflushed = sealed.chain(&next.deleted_in_active).cloned();
             next.deleted = Arc::new(list.deleted.iter().chain(unflushed).collect());
@@ -187,9 +198,9 @@ pub(crate) struct RetiredViews {
 }
 
 impl RetiredViews {
-    pub fn add(&mut self, view: Arc<View>, memtable: Option<Arc<Memtable>>) {
+    pub fn add(&mut self, view: Arc<View>, memtables: impl IntoIterator<Item = Arc<Memtable>>) {
         self.views.push(view);
-        self.memtables.extend(memtable);
+        self.memtables.extend(memtables);
     }
 
     /// Drops the views and memtables that have no other references; true if none remain.

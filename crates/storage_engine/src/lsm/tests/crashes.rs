@@ -160,6 +160,23 @@ impl Run {
         self.log(Change::DeletePrefix(vec![b'k', 0, 0, 0, kind]));
     }
 
+    /// Lets memtables accumulate behind a flush that has found the disk full.
+    fn fill_disk(&mut self) {
+        self.write();
+        self.engine.rotate();
+        self.disk.limit_capacity(Some(self.disk.used_bytes()));
+        self.maintain();
+        self.disk.limit_capacity(None);
+        for _ in 0..self.below(12) {
+            self.write();
+            self.move_readers();
+            if self.is_upgraded && self.below(20) == 0 {
+                self.delete_kind();
+            }
+        }
+        self.engine.rotate();
+    }
+
     fn move_readers(&mut self) {
         if self.below(8) == 0 {
             self.snapshots.push(self.since);
@@ -291,6 +308,7 @@ fn reads_equal_the_model_through_faults_and_partial_compactions() {
                 }
                 440..460 => run.append_large(),
                 460..463 => run.build(),
+                463..467 => run.fill_disk(),
                 _ => run.maintain(),
             }
             let list = run.engine.shared.lists.current();

@@ -176,3 +176,52 @@ fn appended_large_values_are_rewritten_only_to_compress_them() {
         assert!((1..=300).all(|it| engine.get(&key(1, it), 300).unwrap().unwrap() == value(it)));
     }
 }
+
+#[test]
+fn data_that_cannot_be_flushed_can_be_deleted() {
+    for by_prefix in [true, false] {
+        let disk = SimulatedDisk::new(0);
+        let engine = stepped(&disk, 64 << 10);
+        disk.limit_capacity(Some(disk.used_bytes() + (40 << 10)));
+        let mut large = batch(b"kind1", 100, |it| long_noise(it, 2_000));
+        engine.write(1, &large);
+        engine.write(1, &batch(b"kind2", 10, noise));
+        assert!(engine.flush_all().unwrap_err().is_disk_full());
+        if by_prefix {
+            engine.delete_prefix(2, b"kind1");
+            engine.reclaim(Reclaim::Urgent);
+        } else {
+            large.iter_mut().for_each(|it| it.1 = None);
+            engine.write(2, &large);
+            assert!(engine.flush_step().unwrap_err().is_disk_full());
+        }
+        assert!(engine.wants_rotation());
+        assert!(engine.flush_all().is_err(), "a reader needs the data");
+        assert_eq!(all(&*engine, 1).len(), 110);
+        engine.set_oldest_reader(2);
+        engine.flush_all().unwrap();
+        disk.crash();
+        engine.close();
+        let engine = stepped(&disk, 64 << 10);
+        assert_eq!(engine.durable_version(), Some(2));
+        assert_eq!(all(&*engine, 2).len(), 10);
+    }
+}
+
+#[test]
+fn a_large_flush_on_a_nearly_full_disk_is_compacted_in_little_space() {
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, 16 << 10);
+    engine.reclaim(Reclaim::Urgent);
+    engine.write(1, &batch(b"kind1", 1_000, noise));
+    engine.write(1, &batch(b"kind2", 1_000, noise));
+    engine.write(1, &batch(b"kind3", 1_000, noise));
+    engine.flush_all().unwrap();
+    let before = disk.used_bytes();
+    disk.limit_capacity(Some(before + (64 << 10)));
+    engine.delete_prefix(2, b"kind2");
+    engine.set_oldest_reader(2);
+    settle(&engine);
+    assert!(disk.used_bytes() < before - (64 << 10));
+    assert_eq!(all(&*engine, 2).len(), 2_000);
+}

@@ -40,7 +40,7 @@ use log_retention::LogRetention;
 use transactions::{BlockedWrites, LogEndWaiter, Transactions};
 
 use crate::events::waiter::Waiter;
-use crate::events::{Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
+use crate::events::{BackgroundWork, Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
 use crate::flow_control::backlog::Backlog;
 use crate::flow_control::rounds::{Hold, Rounds};
 use crate::monitoring::metrics::QueueBytes;
@@ -240,6 +240,9 @@ impl Core {
         if ticks > 0 {
             self.resume_blocked_writes(&mut out);
             self.blocked_writes.expire(now, &mut out);
+        }
+        if std::mem::take(&mut self.disk_space.is_measurement_due) {
+            out.background.push(BackgroundWork::KeepSpace { now });
         }
         self.begin_round(now, &mut out);
         self.drop_waiters_of_a_lost_leadership(ticks, &mut out);

@@ -302,6 +302,7 @@ pub(crate) enum Event {
     OlderLogIndexed(Option<OlderLog>),
     /// The shortage of the data directory's file system has changed.
     Shortage(Shortage),
+    SpaceMeasured(SpaceMeasurement),
     /// The answer to [`BackgroundWork::MeasureLogDisk`]; `None` if the system does not report it.
     LogDiskMeasured(Option<platform::FileSystemSpace>),
     /// Suspends (`true`) or resumes WAL truncation.
@@ -354,6 +355,13 @@ pub(crate) enum StoragePart {
     /// The preallocation of the WAL's next segment or reserve.
     Segments,
     Engine,
+}
+
+/// The space that is left once the entries up to `applied` are flushed, if the system reports it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SpaceMeasurement {
+    pub free_bytes: Option<u64>,
+    pub applied: LogIndex,
 }
 
 /// How short of space a file system is.

@@ -37,6 +37,7 @@ use crate::workers::applied_waiters::AppliedWaiters;
 pub(crate) mod announce;
 pub(crate) mod backup_source;
 pub(crate) mod files;
+pub(crate) mod space_claim;
 
 /// How long a clean shutdown waits for the leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,6 +73,8 @@ pub(crate) struct NodeParts {
     pub backup: Mutex<Option<backup_source::BackupStatus>>,
     /// Measures the disk usage of the data directory.
     pub files: Box<dyn Fn() -> Space + Send + Sync>,
+    /// Measures the file system of the SSTables.
+    pub file_system: Box<dyn Fn() -> Option<platform::FileSystemSpace> + Send + Sync>,
     pub threads: Mutex<Vec<JoinHandle<()>>>,
     /// The directory lock, held until the node has exited.
     pub lock: Mutex<Option<Box<dyn Send>>>,

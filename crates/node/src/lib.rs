@@ -86,6 +86,7 @@ pub use handle::announce::Announcement;
 pub use handle::backup_source::{
     BackupContent, BackupSource, BackupSourceError, BackupStatus, StateChecksum,
 };
+pub use handle::space_claim::SpaceClaim;
 pub use handle::{Node, ProposalKind};
 pub use idle_scan::scan_on_idle_cores;
 pub use membership::configured::Configured;

@@ -62,6 +62,25 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
+    /// On a leader: whether the recently active members form a quorum, but only with a follower whose
+    /// disk is full.
+    #[must_use]
+    pub fn reachable_quorum_lacks_disk_space(&self) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        let has_quorum = |counts_full: bool| {
+            self.memberships.latest().has_quorum(|id| {
+                id == self.config.id
+                    || leader.progress.get(&id).is_some_and(|progress| {
+                        progress.is_recently_active(&self.config)
+                            && (counts_full || progress.disk_full != Some(true))
+                    })
+            })
+        };
+        !has_quorum(false) && has_quorum(true)
+    }
+
     /// On a leader: whether a quorum last reported free disk space, so that proposals can commit.
     #[must_use]
     pub fn quorum_has_disk_space(&self) -> bool {

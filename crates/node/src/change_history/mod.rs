@@ -423,6 +423,21 @@ impl<D: Disk> ChangeHistory<D> {
         }
     }
 
+    /// Deletes the oldest segment, even the only one, if the history exceeds `bytes`.
+    pub(crate) fn shrink_below(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        let total: u64 = state.segments.iter().map(Segment::bytes).sum();
+        if total <= bytes.max(SEGMENT_BYTES_MIN) {
+            return;
+        }
+        let last_ms = state.segments[0].last_ms();
+        if state.segments.len() > 1 {
+            self.trim_to(&mut state, total - 1);
+        } else if !self.retention.protects(last_ms, last_ms) {
+            self.fail(&mut state, &io::ErrorKind::StorageFull.into());
+        }
+    }
+
     fn trim_to(&self, state: &mut State<D>, bytes_max: u64) {
         let newest_ms = state.segments.back().map_or(0, Segment::last_ms);
         let age_ms = i64::try_from(self.retention.limits().age.as_millis()).unwrap_or(i64::MAX);

@@ -450,3 +450,22 @@ fn a_shortage_of_descriptors_loses_no_history() {
     let history = open(&disk.0, 300);
     assert_eq!(read(&history, 0, 300, 50_000), Ok(expected(0, 300)));
 }
+
+#[test]
+fn a_full_disk_can_take_the_only_segment_unless_it_has_a_minimum_retention() {
+    let history = open(&SimulatedDisk::new(1), 0);
+    history.append(1, 1, &vec![1; 300_000]);
+    history.shrink_toward(100_000);
+    history.shrink_below(400_000);
+    for (age_min, since) in [(Duration::from_secs(1), 0), (Duration::ZERO, 1)] {
+        let change = RetentionChange {
+            bytes: None,
+            age_min: Some(age_min),
+        };
+        history.resize(change).expect("the disk works");
+        history.shrink_below(100_000);
+        assert_eq!(history.size().since, since);
+    }
+    apply(&history, 2..=50);
+    assert_eq!(read(&history, 1, 50, 1 << 20), Ok(expected(1, 50)));
+}

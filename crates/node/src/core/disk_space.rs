@@ -8,13 +8,18 @@
 //! continue under a new leader, and leaves room to persist votes.
 //!
 //! A member that has only its reserve left counts as full too, but still accepts every entry. As the
-//! leader, it admits the commands that free space.
+//! leader, it admits the commands that free space. It does so even after a flush has failed, as long as
+//! the WAL can take them.
+//!
+//! The free space is measured periodically. Entries that the last measurement does not include are
+//! charged against it, and further proposals wait once they have taken a share of it.
 
 use consensus::{Entry, EntryKind, Envelope, Input, LogIndex, Message, RoleName};
-use state_machine::Command;
+use state_machine::{Command, Edition};
 
 use crate::core::{Core, Outputs};
-use crate::events::{LogWork, ProposeOutcome, Shortage, StoragePart};
+use crate::events::{LogWork, ProposeOutcome, Shortage, SpaceMeasurement, StoragePart};
+use crate::flow_control::memory::SEALED_MEMTABLES_MAX;
 
 /// Ticks between checks for free space: the initial and the maximum interval.
 const SPACE_CHECK_TICKS_MIN: u32 = 10;
@@ -25,6 +30,14 @@ const FULL_DISK_SEGMENT_DIVISOR: u64 = 4;
 const STALLED_TICKS: u32 = 100;
 /// A longer command does not use the reserve, because decoding it would delay heartbeats.
 const REMOVAL_BYTES_MAX: usize = 8 << 20;
+/// While flushes fail, deletes continue up to this many sealed memtables.
+const SEALED_FOR_DELETES_MAX: usize = 3 * SEALED_MEMTABLES_MAX;
+/// An entry is stored in the WAL, in the tables and in the change history.
+const COPIES: u64 = 3;
+/// Proposals wait while the unmeasured entries take more than the free space divided by this.
+const UNMEASURED_DIVISOR: u64 = 4;
+/// Fewer bytes of entries are not charged: the WAL's preallocated space and one memtable hold them.
+const CHARGED_BYTES_MIN: u64 = 2 << 20;
 
 /// The disk-full conditions that the WAL and the storage engine have reported.
 #[derive(Default)]
@@ -43,6 +56,13 @@ pub(crate) struct DiskSpace {
     look_ticks: u32,
     /// The commit index, and the ticks for which later entries have waited at it.
     stalled: (LogIndex, u32),
+    /// The ticks for which every quorum of reachable members has had one with a full disk.
+    reachable_full_ticks: u32,
+    /// The last measurement of the free space, and the bytes of the entries that it does not include.
+    free_bytes: Option<u64>,
+    unmeasured_bytes: u64,
+    /// Set when a memtable was sealed, because small entries can write much.
+    pub is_measurement_due: bool,
 }
 
 impl DiskSpace {
@@ -102,22 +122,35 @@ impl DiskSpace {
         true
     }
 
-    /// Whether to accept a message. On a full disk, an append request that holds only commands is
-    /// rejected if it would exceed `takes_bytes_max`.
-    pub fn takes(&mut self, envelope: &Envelope) -> bool {
-        let Message::AppendRequest { entries, .. } = &envelope.message else {
-            return true;
-        };
-        let is_command = |entry: &Entry| matches!(entry.kind, EntryKind::Command(_));
-        if self.failure().is_none() || !entries.iter().all(is_command) {
-            return true;
+    /// Charges a command that the leader has admitted.
+    pub fn charge(&mut self, bytes: usize) {
+        self.unmeasured_bytes += bytes as u64;
+        self.take(bytes);
+    }
+
+    fn take(&mut self, bytes: usize) {
+        if self.failure().is_some() {
+            self.taken_bytes += bytes;
         }
-        let bytes = self.taken_bytes + entries.iter().map(Entry::bytes).sum::<usize>();
-        if bytes > self.takes_bytes_max {
-            return false;
-        }
-        self.taken_bytes = bytes;
-        true
+    }
+
+    /// Whether proposals must wait for the next measurement.
+    pub fn awaits_measurement(&self) -> bool {
+        self.unmeasured_bytes > CHARGED_BYTES_MIN
+            && (self.free_bytes)
+                .is_some_and(|free| self.unmeasured_bytes * COPIES > free / UNMEASURED_DIVISOR)
+    }
+
+    /// Whether the sealed memtables wait for free space, so that removals must not wait for them.
+    pub fn blocks_flushes(&self) -> bool {
+        self.engine.is_some()
+    }
+
+    /// Whether the WAL can take removals of this size. Other commands leave them a share of it.
+    fn has_log_space_for_removals(&self, bytes: usize) -> bool {
+        self.log.is_none()
+            && bytes <= REMOVAL_BYTES_MAX
+            && (self.segments.is_none() || self.taken_bytes + bytes <= 2 * self.takes_bytes_max)
     }
 }
 
@@ -130,6 +163,70 @@ impl Core {
     /// The error that reported this member's disk as full, while it is full.
     pub fn disk_full(&self) -> Option<&str> {
         self.disk_space.full()
+    }
+
+    /// Whether this member leads, and admits only removals.
+    pub fn lacks_disk_space(&self) -> bool {
+        self.replica.role() == RoleName::Leader
+            && (self.disk_space.full().is_some()
+                || !self.replica.quorum_has_disk_space()
+                || self.disk_space.reachable_full_ticks >= STALLED_TICKS)
+    }
+
+    /// Whether this member has the memory and the disk space for a message.
+    pub(super) fn has_room_for(&mut self, envelope: &Envelope) -> bool {
+        let entries = match &envelope.message {
+            Message::AppendRequest { entries, .. } if !entries.is_empty() => entries,
+            _ => return true,
+        };
+        let space = &self.disk_space;
+        if space.failure().is_none() {
+            return !self.backlog.is_full();
+        }
+        let bytes = entries.iter().map(Entry::bytes).sum();
+        let mut commands = entries.iter().filter_map(|entry| match &entry.kind {
+            EntryKind::Command(command) => Some(command),
+            EntryKind::Noop | EntryKind::Membership(_) => None,
+        });
+        let fits = commands.clone().count() < entries.len()
+            || space.taken_bytes + bytes <= space.takes_bytes_max;
+        let has_room = (fits && !self.backlog.is_full())
+            || (!self.backlog.has_full_queue()
+                && space.has_log_space_for_removals(bytes)
+                && commands.all(|command| self.is_possible_removal(command)));
+        if has_room {
+            self.disk_space.take(bytes);
+        }
+        has_room
+    }
+
+    /// Whether the command only removes data, and this member has the memory to apply it.
+    fn is_possible_removal(&self, encoded: &[u8]) -> bool {
+        let Ok(command) = Command::decode(encoded) else {
+            return false;
+        };
+        if self.disk_space.blocks_flushes() && self.backlog.sealed_count() >= SEALED_FOR_DELETES_MAX
+        {
+            // Earlier editions reclaim key by key.
+            let deletes_prefixes = matches!(command, Command::Reclaim { .. })
+                && Command::edition(encoded) >= Edition::Fourth;
+            return command.only_drops() || deletes_prefixes;
+        }
+        command.only_removes() && !Command::is_time_mark(encoded)
+    }
+
+    pub(super) fn space_measured(&mut self, measurement: SpaceMeasurement) {
+        let held = self
+            .waiting_proposals
+            .iter()
+            .map(|it| it.payload.len() as u64);
+        let logged = if measurement.applied < self.replica.last().index {
+            self.retention.sizes.after(measurement.applied)
+        } else {
+            0
+        };
+        self.disk_space.unmeasured_bytes = logged + held.sum::<u64>();
+        self.disk_space.free_bytes = measurement.free_bytes;
     }
 
     pub(super) fn disk_reported(
@@ -177,6 +274,12 @@ impl Core {
                 0
             },
         );
+        let full_ticks = &mut self.disk_space.reachable_full_ticks;
+        *full_ticks = if self.replica.reachable_quorum_lacks_disk_space() {
+            full_ticks.saturating_add(ticks)
+        } else {
+            0
+        };
         if self.disk_space.tick(ticks) {
             out.log.push(LogWork::LookForSpace);
         }
@@ -197,19 +300,42 @@ impl Core {
                 "the disk of {directory} is full ({what}) and no other member can take over; \
                  writes resume automatically when space is freed"
             ),
-            None if self.replica.quorum_has_disk_space() => return None,
+            None if !self.lacks_disk_space() => return self.refusal_for_size(command),
             None => {
                 "too many members have a full disk to commit writes (see `cstore status`); writes \
              resume automatically when space is freed"
                     .to_owned()
             }
         };
-        let is_admitted = self.disk_space.failure().is_none()
-            && self.disk_space.stalled.1 < STALLED_TICKS
-            && command.len() <= REMOVAL_BYTES_MAX
-            && !Command::is_time_mark(command)
-            && Command::decode(command).is_ok_and(|it| it.only_removes());
-        (!is_admitted).then_some(ProposeOutcome::DiskFull { what })
+        (!self.may_use_reserve(command)).then_some(ProposeOutcome::DiskFull { what })
+    }
+
+    fn may_use_reserve(&self, command: &[u8]) -> bool {
+        self.disk_space.stalled.1 < STALLED_TICKS
+            && self.disk_space.has_log_space_for_removals(command.len())
+            && self.is_possible_removal(command)
+    }
+
+    /// The rejection for a proposal that could fill a disk that is not full yet.
+    fn refusal_for_size(&self, command: &[u8]) -> Option<ProposeOutcome> {
+        let space = &self.disk_space;
+        // A member with free space may be silent only briefly, so a write first waits for it.
+        if space.awaits_measurement() || space.reachable_full_ticks > 0 {
+            return Some(ProposeOutcome::Overloaded);
+        }
+        // The change history can be given up, so its copy need not fit.
+        let (bytes, free) = (command.len() as u64, space.free_bytes?);
+        let needed = bytes * (COPIES - 1);
+        if bytes <= CHARGED_BYTES_MIN || needed <= free || self.may_use_reserve(command) {
+            return None;
+        }
+        let what = format!(
+            "the write needs {} MiB, but the disk of {} has only {} MiB left; retry when space is freed",
+            needed.div_ceil(1 << 20),
+            space.directory,
+            free >> 20
+        );
+        Some(ProposeOutcome::DiskFull { what })
     }
 }
 

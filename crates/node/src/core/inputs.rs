@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use consensus::{
-    Envelope, Input, LogIndex, Message, PersistPosition, ProposalId, ReadTicket, RoleName, Term,
+    Envelope, Input, LogIndex, PersistPosition, ProposalId, ReadTicket, RoleName, Term,
 };
 
 use super::{Answer, Core, Outputs};
@@ -108,6 +108,7 @@ impl Core {
             Event::Sealed(index) => return self.sealed(index),
             Event::Flushed(index) => return self.flushed(index, out),
             Event::Shortage(shortage) => return self.shortage_reported(shortage, inputs, out),
+            Event::SpaceMeasured(measurement) => return self.space_measured(measurement),
             Event::DiskFull { part, what } => return self.disk_reported(part, what, inputs, out),
 
             // Snapshots.
@@ -150,11 +151,7 @@ impl Core {
                 self.retention.observe(envelope);
             }
         }
-        let is_full = self.backlog.is_full();
-        let disk_space = &mut self.disk_space;
-        let taken = envelopes
-            .into_iter()
-            .filter(|it| (!is_full || !brings_entries(it)) && disk_space.takes(it));
+        let taken = envelopes.into_iter().filter(|it| self.has_room_for(it));
         inputs.extend(taken.map(Input::Receive));
     }
 
@@ -176,6 +173,7 @@ impl Core {
         // Ignore a memtable that an installed snapshot has replaced: it will never be flushed.
         if index > self.flushed {
             self.backlog.sealed(index);
+            self.disk_space.is_measurement_due = true;
         }
     }
 
@@ -207,8 +205,13 @@ impl Core {
             return Some(ProposeOutcome::Stopping);
         }
         let leads = self.replica.role() == RoleName::Leader;
+        let is_behind = if self.disk_space.blocks_flushes() {
+            self.backlog.has_full_queue()
+        } else {
+            self.backlog.is_full_for_a_leader()
+        };
         // Most disputes end with the next report, so the proposer should wait and retry.
-        let is_overloaded = || leads && (self.is_disputed || self.backlog.is_full_for_a_leader());
+        let is_overloaded = || leads && (self.is_disputed || is_behind);
         self.refusal_for_full_disk(command)
             .or_else(|| is_overloaded().then_some(ProposeOutcome::Overloaded))
     }
@@ -216,7 +219,9 @@ impl Core {
     /// See [`crate::Node::is_stalled`]. The backlog of apply does not count, because its progress does
     /// not wake the core.
     pub fn is_stalled(&self) -> bool {
-        (self.is_disputed || self.backlog.waits_for_the_disk())
+        (self.is_disputed
+            || self.backlog.waits_for_the_disk()
+            || self.disk_space.awaits_measurement())
             && matches!(self.refusal(&[]), Some(ProposeOutcome::Overloaded))
     }
 
@@ -259,9 +264,4 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
         Event::Verify { done, .. } => Box::new(move || done(false)),
         _ => return None,
     })
-}
-
-/// Whether a message carries log entries.
-fn brings_entries(envelope: &Envelope) -> bool {
-    matches!(&envelope.message, Message::AppendRequest { entries, .. } if !entries.is_empty())
 }

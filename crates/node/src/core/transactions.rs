@@ -494,6 +494,7 @@ impl Core {
         if self.transactions.are_open() {
             Command::restrict_to_named(&mut payload);
         }
+        self.disk_space.charge(payload.len());
         let id = self.next_proposal(Waiter::Client(done));
         self.waiting_proposals.push(Proposal { id, payload });
         id

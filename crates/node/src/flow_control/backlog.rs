@@ -88,6 +88,17 @@ impl Backlog {
         self.sealed.done(index.0);
     }
 
+    /// The number of memtables that wait to be flushed.
+    pub fn sealed_count(&self) -> usize {
+        self.sealed.bytes
+    }
+
+    /// Whether the log thread or the apply thread is too far behind.
+    pub fn has_full_queue(&self) -> bool {
+        self.unapplied.bytes >= self.limits.unapplied_bytes
+            || self.unsynced.bytes >= self.limits.unsynced_bytes
+    }
+
     /// Whether this member should take no more entries for now.
     pub fn is_full(&self) -> bool {
         self.unapplied.bytes >= self.limits.unapplied_bytes

@@ -149,6 +149,11 @@ pub(crate) struct Gauges {
     pub has_open_transactions: AtomicBool,
     /// See [`crate::Node::is_stalled`].
     pub is_stalled: AtomicBool,
+    /// See [`crate::Node::lacks_disk_space`].
+    pub lacks_disk_space: AtomicBool,
+    /// The bytes of all [`crate::SpaceClaim`]s, and of those that are granted.
+    pub claimed_bytes: AtomicU64,
+    pub granted_bytes: Mutex<u64>,
 }
 
 impl Gauges {

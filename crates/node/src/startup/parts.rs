@@ -381,6 +381,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         history: Arc<ChangeHistory<D>>,
         lock: D::Lock,
     ) -> Node {
+        let (measured, engine_root) = (self.disk.clone(), self.engine_root);
         let (disk, data_dir) = (self.disk, self.config.data_dir.clone());
         Node::new(NodeParts {
             inboxes: self.inboxes,
@@ -404,6 +405,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             log,
             backup: Mutex::default(),
             files: Box::new(move || Space::of_directory(&disk, &data_dir)),
+            file_system: Box::new(move || measured.space(&engine_root).ok()),
             threads: Mutex::default(),
             lock: Mutex::new(Some(Box::new(lock))),
         })

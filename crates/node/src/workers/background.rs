@@ -24,13 +24,13 @@ use crate::directory::engine_dirs;
 use crate::directory::entry_codec::decode_entry;
 use crate::directory::layout::{engine_root, log_dir};
 use crate::error::Fault;
-use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine, Shortage};
+use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine, Shortage, SpaceMeasurement};
 use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::Transfers;
 use crate::notices::{Notices, Part};
 use crate::recovery::older_log;
-use crate::workers::space_keeper::SpaceKeeper;
+use crate::workers::space_keeper::{HistoryCut, SpaceKeeper, free_bytes};
 
 mod snapshots;
 
@@ -121,13 +121,25 @@ impl<D: Disk> BackgroundWorker<D> {
 
     fn keep_space(&mut self, now: Duration) {
         let (reader, before) = (self.reader.read().clone(), self.space.shortage());
+        // In this order, a concurrent write or flush is counted twice rather than not at all.
+        let applied = LogIndex(reader.applied_index());
+        let engine = reader.engine_stats();
         let space = self.disk.space(&engine_root(&self.data_dir)).ok();
-        if let Some(history_bytes) = self.space.check(now, space, &reader) {
-            self.history.shrink_toward(history_bytes);
+        let claimed_bytes = self.gauges.claimed_bytes.load(Ordering::Relaxed);
+        match self.space.check(now, space, claimed_bytes, &reader) {
+            Some(HistoryCut::Toward(bytes)) => self.history.shrink_toward(bytes),
+            Some(HistoryCut::Below(bytes)) => self.history.shrink_below(bytes),
+            None => {}
         }
         if self.space.shortage() != before {
             self.core.push(Event::Shortage(self.space.shortage()));
         }
+        let free_bytes = space.and_then(|it| free_bytes(it, &engine));
+        self.core
+            .push_patiently(Event::SpaceMeasured(SpaceMeasurement {
+                free_bytes,
+                applied,
+            }));
         if self.space.shortage() > before && before == Shortage::None {
             let sentence = "the disk is nearly full: this member gives up old WAL, old versions and \
                             change history as needed; see docs/resources.md";

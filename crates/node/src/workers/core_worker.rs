@@ -240,6 +240,10 @@ impl<C: Clock> CoreWorker<C> {
             let now = self.clock.monotonic();
             let health = self.peers.health();
             self.cluster_events.look(&self.board.latest(), &health, now);
+            let lacks_space = self.core.lacks_disk_space();
+            self.gauges
+                .lacks_disk_space
+                .store(lacks_space, Ordering::Relaxed);
             events.extend(self.own_proposal());
             if self.upkeep.load(Ordering::Acquire) && self.inboxes.background.is_empty() {
                 let now = self.clock.monotonic();
@@ -270,6 +274,10 @@ impl<C: Clock> CoreWorker<C> {
             return None;
         }
         let level = self.core.feature_level().0;
+        // A time mark or a build step would be rejected again and again, and never let this pass.
+        if self.core.lacks_disk_space() {
+            return self.housekeeping.next_removal(level);
+        }
         // Time marks (no-op entries with a timestamp) only measure replication lag, so a single
         // member needs none.
         let marks = level >= Command::time_mark(0).feature_level()

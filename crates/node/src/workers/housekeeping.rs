@@ -155,6 +155,16 @@ impl<C: Clock> Housekeeping<C> {
         self.propose(&command, feature_level)
     }
 
+    /// Like [`Housekeeping::next`], for the commands that a full disk admits.
+    pub fn next_removal(&mut self, feature_level: u32) -> Option<Event> {
+        if self.under_way.load(Ordering::Acquire) {
+            return None;
+        }
+        let reclaim = self.reader.read().reclaim_command();
+        let command = reclaim.or_else(|| self.session_expiry())?;
+        self.propose(&command, feature_level)
+    }
+
     /// The proposal of `command`; `None` if another is in flight or the feature level is too low.
     pub fn propose(&mut self, command: &Command, feature_level: u32) -> Option<Event> {
         let payload = command.encode_for(feature_level).ok()?;
@@ -258,6 +268,10 @@ impl<C: Clock> Housekeeping<C> {
         if let Some(command) = self.reader.read().background_command() {
             return Some(command).filter(|it| !self.is_left_to_client(it));
         }
+        self.session_expiry()
+    }
+
+    fn session_expiry(&mut self) -> Option<Command> {
         if !self.expires_sessions {
             return None;
         }

@@ -3,7 +3,7 @@
 //! As the free space shrinks, a member first gives up what it holds as a precaution: the WAL's tail,
 //! recent versions, and change history beyond a share of the disk. Once only the reserve is left, the
 //! core admits nothing but deletes and drops. They and compaction run on the reserve, and writes resume
-//! when it is restored.
+//! when it is restored. If even they find no room, the rest of the change history goes too.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,12 +31,27 @@ const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// How long precautions stay given up after a shortage, which may be only a compaction's output.
 const TIGHT_LINGERS: Duration = Duration::from_secs(30);
 const PERIOD: Duration = Duration::from_secs(1);
+/// How long a disk must have been full before the history gives up its share.
+const HISTORY_GRACE: Duration = Duration::from_secs(5);
+/// By how much ordinary segments can keep the history above its share. A large commit adds more.
+const HISTORY_EXCESS_BYTES: u64 = 32 << 20;
+/// The room in which flushes and compactions can work, unless a quarter of the reserve is less.
+const WORKING_BYTES: u64 = 32 << 20;
+
+/// The size to which the change history is to shrink.
+pub(crate) enum HistoryCut {
+    /// At least this much stays.
+    Toward(u64),
+    /// At most this much stays.
+    Below(u64),
+}
 
 /// Decides, from periodic measurements, what a member gives up.
 #[derive(Default)]
 pub(crate) struct SpaceKeeper {
     shortage: Shortage,
     tight_until: Duration,
+    full_since: Option<Duration>,
     /// The applied index at each period of the last [`SNAPSHOT_LEASE`].
     applied: VecDeque<(Duration, u64)>,
     /// The engine's count of flushes, and when it was first seen.
@@ -48,19 +63,27 @@ impl SpaceKeeper {
         self.shortage
     }
 
-    /// Releases old versions and steers compaction. Returns the size to which the change history is to
-    /// shrink, if it must.
+    /// Releases old versions and steers compaction. Precautions are also given up to make room for
+    /// `claimed_bytes`.
     pub fn check(
         &mut self,
         now: Duration,
         space: Option<FileSystemSpace>,
+        claimed_bytes: u64,
         reader: &Reader,
-    ) -> Option<u64> {
+    ) -> Option<HistoryCut> {
         let engine = reader.engine_stats();
         // Some file systems report no size.
         let space = space.filter(|it| it.total_bytes > 0);
         let before = self.shortage;
         self.shortage = space.map_or(Shortage::None, |it| shortage(it, &engine, before));
+        let is_full = self.shortage == Shortage::Reserve || engine.is_full;
+        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
+        let free = space.and_then(|it| free_bytes(it, &engine));
+        let lacks_claimed = free.is_some_and(|free| free < claimed_bytes);
+        if is_full || lacks_claimed {
+            self.shortage = self.shortage.max(Shortage::Tight);
+        }
         if self.shortage >= Shortage::Tight {
             self.tight_until = now + TIGHT_LINGERS;
         } else if now < self.tight_until {
@@ -75,11 +98,25 @@ impl SpaceKeeper {
             self.release_versions(now, reader, &engine, margin);
             reader.engine().reclaim(self.reclaim(now, &engine));
         }
-        let is_nearly_full =
-            |it: &FileSystemSpace| it.available_bytes < reserve(*it, &engine) * 3 / 2;
-        space
-            .filter(is_nearly_full)
-            .map(|it| it.total_bytes / HISTORY_DISK_DIVISOR)
+        let space = space?;
+        let reserve = reserve(space, &engine);
+        let share = space.total_bytes / HISTORY_DISK_DIVISOR;
+        let free = space.available_bytes.saturating_sub(engine.sealed_bytes);
+        let toward = (lacks_claimed || free < reserve * 3 / 2).then_some(HistoryCut::Toward(share));
+        // One segment a period, because each may already be enough.
+        if !is_due
+            || self
+                .full_since
+                .is_none_or(|since| now < since + HISTORY_GRACE)
+        {
+            return toward;
+        }
+        let can_work = free >= WORKING_BYTES.min(reserve / 4);
+        Some(HistoryCut::Below(if can_work {
+            share + HISTORY_EXCESS_BYTES
+        } else {
+            0
+        }))
     }
 
     fn release_versions(
@@ -97,8 +134,10 @@ impl SpaceKeeper {
                 reader.shorten_window(index);
             }
         }
-        if self.shortage >= Shortage::Tight && engine.space.retained_bytes() > margin {
-            if self.shortage == Shortage::Reserve {
+        // The estimate does not cover the memtables that a full disk keeps from being flushed.
+        let retains_much = engine.is_full || engine.space.retained_bytes() > margin;
+        if self.shortage >= Shortage::Tight && retains_much {
+            if self.shortage == Shortage::Reserve || engine.is_full {
                 reader.end_leases();
             }
             // The last period stays, for the operations that have only just chosen their version.
@@ -117,6 +156,11 @@ impl SpaceKeeper {
             Shortage::None => Reclaim::Busy,
         }
     }
+}
+
+/// The space that is left once the sealed memtables are flushed; `None` if the file system has no size.
+pub(crate) fn free_bytes(space: FileSystemSpace, engine: &EngineStats) -> Option<u64> {
+    (space.total_bytes > 0).then(|| space.available_bytes.saturating_sub(engine.sealed_bytes))
 }
 
 /// The free space that expendable files must leave, so that they cause no shortage.

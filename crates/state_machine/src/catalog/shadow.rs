@@ -194,7 +194,7 @@ impl IndexEntry {
     }
 
     /// The id of the shadow, if there is one.
-    pub(crate) fn shadow_id(&self) -> Option<u32> {
+    pub fn shadow_id(&self) -> Option<u32> {
         self.shadow.as_ref().map(|shadow| shadow.id)
     }
 

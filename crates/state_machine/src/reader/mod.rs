@@ -196,6 +196,11 @@ impl Reader {
         self.shared.background_command()
     }
 
+    /// Like [`Reader::background_command`], for the reclaiming alone.
+    pub fn reclaim_command(&self) -> Option<Command> {
+        self.shared.published.read().reclaim_command()
+    }
+
     /// The next step of the scan that records at which paths older multikey indexes have arrays.
     /// The command needs feature level 9, and no operation waits for the scan to finish.
     pub fn array_scan_command(&self) -> Option<Command> {

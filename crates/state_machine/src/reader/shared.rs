@@ -29,6 +29,14 @@ pub(crate) struct PublishedState {
     pub(crate) reclaim_pending: bool,
 }
 
+impl PublishedState {
+    pub(super) fn reclaim_command(&self) -> Option<Command> {
+        self.reclaim_pending.then_some(Command::Reclaim {
+            limit: RECLAIM_KEYS_MAX,
+        })
+    }
+}
+
 pub(crate) struct Shared {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) published: RwLock<PublishedState>,
@@ -100,8 +108,6 @@ impl Shared {
                 }
             });
         }
-        published.reclaim_pending.then_some(Command::Reclaim {
-            limit: RECLAIM_KEYS_MAX,
-        })
+        published.reclaim_command()
     }
 }

@@ -248,3 +248,123 @@ fn a_follower_with_a_full_disk_accepts_no_op_entries_but_few_commands() {
     step(&mut core, event, 0);
     assert_eq!(core.replica.last().index.0, taken + 3);
 }
+
+fn lone_leader() -> Core {
+    let mut core = core(0, &[OWN]);
+    core.watch_disk_space("/data".to_owned(), SEGMENT_BYTES);
+    lead(&mut core);
+    core
+}
+
+fn fail_flushes(core: &mut Core, sealed: usize) {
+    step(core, disk_report(StoragePart::Engine, Some("no table")), 0);
+    (0..sealed).for_each(|_| core.backlog.sealed(LogIndex(1)));
+}
+
+fn drop_database() -> Vec<u8> {
+    let database = "test".to_owned();
+    Command::DropDatabase { database }.encode()
+}
+
+#[test]
+fn removals_pass_memtables_that_cannot_be_flushed_until_the_wal_fails() {
+    let mut core = lone_leader();
+    let delete = Command::ExpireDocuments {
+        index_id: 1,
+        now_ms: 0,
+        entries: vec![vec![1]],
+    };
+    fail_flushes(&mut core, SEALED_MEMTABLES_MAX);
+    assert!(propose(&mut core).is_some());
+    assert!(propose_command(&mut core, delete.encode()).is_none());
+    fail_flushes(&mut core, SEALED_FOR_DELETES_MAX);
+    step(
+        &mut core,
+        disk_report(StoragePart::Segments, Some("no segment")),
+        0,
+    );
+    assert!(propose_command(&mut core, delete.encode()).is_some());
+    for command in [
+        drop_database(),
+        Command::no_commit_parts().encode(),
+        Command::Reclaim { limit: 1 }.encode(),
+    ] {
+        assert!(propose_command(&mut core, command).is_none());
+    }
+    step(&mut core, disk_report(StoragePart::Log, Some("no sync")), 0);
+    assert!(propose_command(&mut core, drop_database()).is_some());
+}
+
+#[test]
+fn a_follower_that_cannot_flush_accepts_removals() {
+    let mut core = core(0, &[OWN, OTHER]);
+    core.watch_disk_space("/data".to_owned(), SEGMENT_BYTES);
+    fail_flushes(&mut core, SEALED_MEMTABLES_MAX);
+    for (command, last) in [(Command::time_mark(0).encode(), 0), (drop_database(), 1)] {
+        let entry = Entry {
+            index: LogIndex(1),
+            term: core.replica.term(),
+            kind: EntryKind::Command(command.into()),
+        };
+        let message = Message::AppendRequest {
+            previous: core.replica.last(),
+            entries: vec![entry],
+            commit: LogIndex(0),
+        };
+        let event = from_other(&core, message);
+        step(&mut core, event, 0);
+        assert_eq!(core.replica.last().index, LogIndex(last));
+    }
+}
+
+#[test]
+fn entries_are_charged_until_a_measurement_includes_them() {
+    let mut core = lone_leader();
+    let measure = |core: &mut Core, free_mib: u64, applied| {
+        let free_bytes = Some(free_mib << 20);
+        step(
+            core,
+            Event::SpaceMeasured(SpaceMeasurement {
+                free_bytes,
+                applied,
+            }),
+            0,
+        );
+    };
+    let before = core.replica.last().index;
+    measure(&mut core, 5, before);
+    let outcome = propose_command(&mut core, vec![0; 3 << 20]);
+    assert!(
+        matches!(outcome, Some(ProposeOutcome::DiskFull { what }) if what.contains("needs 6 MiB"))
+    );
+    measure(&mut core, 30, before);
+    assert!(propose_command(&mut core, vec![0; 3 << 20]).is_none());
+    for _ in 0..2 {
+        assert!(matches!(
+            propose(&mut core),
+            Some(ProposeOutcome::Overloaded)
+        ));
+        measure(&mut core, 30, before);
+    }
+    let last = core.replica.last().index;
+    measure(&mut core, 21, last);
+    assert!(propose(&mut core).is_none());
+}
+
+#[test]
+fn the_only_reachable_follower_keeps_its_reserve() {
+    let mut core = leader_of_three();
+    for _ in 0..STALLED_TICKS {
+        answers(&mut core, OTHER, true);
+        tick(&mut core);
+        assert!(propose(&mut core).is_some());
+    }
+    assert!(matches!(
+        propose(&mut core),
+        Some(ProposeOutcome::DiskFull { .. })
+    ));
+    assert!(propose_command(&mut core, drop_database()).is_none());
+    answers(&mut core, THIRD, false);
+    tick(&mut core);
+    assert!(propose(&mut core).is_none());
+}

@@ -9,8 +9,11 @@
 //! level each index is a separate build, and the request drops all of its indexes when one fails.
 
 mod reservations;
+mod unattended;
 
 pub(crate) use reservations::IndexReservations;
+pub(crate) use unattended::BuildRegistry;
+pub use unattended::{UnattendedBuild, kill_unattended, unattended};
 
 use bson::RawDocumentBuf;
 use state_machine::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
@@ -62,6 +65,7 @@ pub async fn create_indexes(
         }
     };
     loop {
+        let attendance = context.database.builds.attend();
         let reply = catalog::change(context, &command).await?;
         let CatalogReply::IndexesCreated {
             created_collection,
@@ -73,6 +77,7 @@ pub async fn create_indexes(
         else {
             return Err(unexpected(&Reply::Catalog(reply)));
         };
+        let _attendance = attendance.started(if started.is_empty() { &[] } else { &building });
         if !started.is_empty() {
             context.write.promise_answer();
             let built = run(context, &started, &building).await;
@@ -199,7 +204,7 @@ fn report_progress(client: &OperationContext<'_>, index_id: u32) {
     }
 }
 
-enum Abort {
+pub(crate) enum Abort {
     Done,
     /// The build cannot be aborted: all of its indexes are ready, and other clients may rely on
     /// them.
@@ -207,7 +212,7 @@ enum Abort {
 }
 
 /// Drops those of the `started` indexes that still exist.
-async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
+pub(crate) async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
     loop {
         let catalog = database.catalog();
         let left = catalog.collections().find_map(|collection| {

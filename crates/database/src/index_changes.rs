@@ -8,7 +8,7 @@ use state_machine::{
 };
 
 use crate::proposals::unexpected;
-use crate::{Error, ErrorKind, OperationContext, catalog, index_build, read_point};
+use crate::{Error, ErrorKind, OperationContext, capped, catalog, index_build, read_point};
 
 /// The limit on the bytes of `_id`s in one list of violations, as in MongoDB.
 const VIOLATION_BYTES_MAX: usize = 8 << 20;
@@ -45,19 +45,29 @@ pub async fn modify(
     command: &Command,
 ) -> Result<Modification, Error> {
     for _ in 0..ATTEMPTS_MAX {
+        let attendance = context.database.builds.attend();
         let error = match catalog::change(context, command).await {
             Ok(CatalogReply::Modified {
                 index_before,
                 building,
             }) => {
+                let _attendance = attendance.started(building.as_slice());
                 if let Some(id) = building {
                     finish(context, id).await?;
+                }
+                if let Command::ModifyCollection {
+                    namespace, changes, ..
+                } = command
+                    && !changes.is_empty()
+                {
+                    capped::evict_if_disk_is_full(context, namespace).await?;
                 }
                 return Ok(Modification::Done(index_before));
             }
             Ok(other) => return Err(unexpected(&Reply::Catalog(other))),
             Err(error) => error,
         };
+        drop(attendance);
         let (
             ErrorKind::Command(CommandError::CannotConvertIndexToUnique),
             Command::ModifyCollection {

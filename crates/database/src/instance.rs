@@ -17,7 +17,7 @@ use crate::change_streams::{self, ChangeFeed};
 use crate::cluster_time::ClockCheck;
 use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
-use crate::index_build::IndexReservations;
+use crate::index_build::{BuildRegistry, IndexReservations};
 use crate::overdraft::OverdraftQueue;
 use crate::proposals::Images;
 use crate::proposals::{CatalogGate, ClaimQueues, RandomSeeds};
@@ -25,6 +25,8 @@ use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
 use crate::spill::Spill;
+use crate::supervision;
+use crate::temporary::TemporaryCollections;
 use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
@@ -79,6 +81,8 @@ pub struct Database {
     pub(crate) claims: ClaimQueues,
     pub(crate) clock_check: ClockCheck,
     pub(crate) index_reservations: IndexReservations,
+    pub(crate) builds: BuildRegistry,
+    pub(crate) temporary: TemporaryCollections,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) large_entries: LargeEntries,
     pub(crate) images: Images,
@@ -124,6 +128,8 @@ impl Database {
             claims: ClaimQueues::default(),
             clock_check: ClockCheck::default(),
             index_reservations: IndexReservations::default(),
+            builds: BuildRegistry::default(),
+            temporary: TemporaryCollections::default(),
             pending_writes: PendingWrites::default(),
             images: Images::new(crate::proposals::pending_bytes_max(config.memory)),
             large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
@@ -164,9 +170,10 @@ impl Database {
 
     /// Returns the tasks of `start_background_tasks`, for a caller that spawns and cancels them
     /// itself.
-    pub fn background_tasks(self: &Arc<Self>) -> [BoxFuture; 4] {
+    pub fn background_tasks(self: &Arc<Self>) -> [BoxFuture; 5] {
         [
             Box::pin(self.clone().sweep()),
+            Box::pin(supervision::run(self.clone())),
             Box::pin(ttl::run(self.clone())),
             Box::pin(change_streams::backfill::run(self.clone())),
             Box::pin(search::run(self.clone())),

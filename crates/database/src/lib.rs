@@ -39,6 +39,7 @@ pub mod search;
 pub mod search_definitions;
 pub mod spill;
 pub mod spool;
+mod supervision;
 mod temporary;
 #[cfg(test)]
 mod testing;

@@ -21,7 +21,7 @@ const SPILLED_BYTES_MAX: u64 = 8 << 30;
 const DISK_SHARE_DIVISOR: u64 = 10;
 /// Free space reserved for the WAL and SSTables: a node whose disk is full rejects writes.
 const LEFT_FREE_BYTES: u64 = 512 << 20;
-/// The number of bytes written to a spill file (a run) between two checks of the free space.
+/// The growth of all spill files (runs) together between two checks of the free space.
 const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 << 20;
 /// The size of each run's read or write buffer.
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -181,12 +181,11 @@ struct DiskShare {
 impl DiskShare {
     fn take(&mut self, bytes: u64) -> Result<(), DocumentError> {
         let before = self.spill.used.fetch_add(bytes, Ordering::Relaxed);
-        let looked = self.bytes / SPACE_CHECK_INTERVAL_BYTES;
         self.bytes += bytes;
         if before + bytes > self.spill.bytes_max {
             return Err(self.spill.quota_exceeded());
         }
-        if self.bytes / SPACE_CHECK_INTERVAL_BYTES > looked {
+        if (before + bytes) / SPACE_CHECK_INTERVAL_BYTES > before / SPACE_CHECK_INTERVAL_BYTES {
             self.spill.check_free_space()?;
         }
         Ok(())

@@ -22,6 +22,7 @@ use crate::cursors::Rows;
 use crate::index_build::{self, IndexesCreated};
 use crate::pipeline_output::{self, Output};
 use crate::search::feature_level::FEATURE_LEVEL_ANALYZERS;
+use crate::supervision::Supervisor;
 use crate::tests_cluster::{Members, depose, with_cluster_at, write};
 use crate::{
     Caller, Database, Error, ErrorKind, OperationContext, Uninterrupted, capped, catalog,
@@ -615,5 +616,88 @@ fn a_build_is_aborted_at_its_deadline() {
         let error = complete(members, build).expect_err("its time is up");
         assert!(matches!(error.kind(), ErrorKind::TimeLimit));
         assert_eq!(indexes(database, "a"), []);
+    });
+}
+
+#[test]
+fn a_new_leader_drops_only_abandoned_temporary_collections() {
+    at_both_levels(|members, database| {
+        let mut out = pin!(output(database, rawdoc! { "$out": "a" }));
+        advance(members, out.as_mut(), || has_copied(database, 1));
+        let (name, _) = temporary(database).expect("it is being filled");
+        fill(members, "tmp.agg_out.mine", 1);
+        complete(members, Supervisor::default().pass(database));
+        assert!(database.catalog().collection(&name).is_some());
+        let successor = depose(members);
+        let database = &members.all[successor].database.clone();
+        assert!(database.catalog().collection(&name).is_some());
+        complete(members, Supervisor::default().pass(database));
+        assert!(database.catalog().collection(&name).is_none());
+        assert_eq!(count(database, "tmp.agg_out.mine", rawdoc! {}), 1);
+    });
+}
+
+#[test]
+fn a_build_without_its_request_is_listed_and_can_be_killed() {
+    at_both_levels(|members, database| {
+        fill(members, "a", DOCUMENTS);
+        let context = OperationContext::new(database, &Uninterrupted);
+        let specs = vec![spec("a", false), spec("b", false)];
+        let mut request = Box::pin(index_build::create_indexes(&context, named("a"), specs));
+        advance(members, request.as_mut(), || {
+            !indexes(database, "a").is_empty()
+        });
+        assert!(index_build::unattended(database).is_empty());
+        assert!(poll(request.as_mut()).is_pending());
+        assert!(index_build::unattended(database).is_empty());
+        drop(request);
+        complete(members, Supervisor::default().pass(database));
+        let builds = index_build::unattended(database);
+        assert_eq!(builds.iter().map(|it| it.indexes.len()).sum::<usize>(), 2);
+        assert!(index_build::unattended(&members.all[1].database).is_empty());
+        for build in builds {
+            index_build::kill_unattended(database, build.id);
+        }
+        complete(members, Supervisor::default().pass(database));
+        assert_eq!(indexes(database, "a"), []);
+    });
+}
+
+#[test]
+fn a_build_overtakes_inserts_that_are_faster_than_its_steps() {
+    with_cluster_at(node::FEATURE_LEVEL, |members| {
+        let database = &members.all[0].database.clone();
+        fill(members, "a", 20);
+        let (namespace, specs) = (named("a"), vec![spec("a", false)]);
+        complete(
+            members,
+            change(database, &Command::StartIndexBuild { namespace, specs }),
+        );
+        let index_id = index_build::unattended(database)[0].id;
+        let mut supervisor = Supervisor::default();
+        for _ in 0..3 {
+            let documents = vec![rawdoc! { "a": 1 }; 20];
+            members.write(
+                0,
+                WritePlanner::insert(WriteOptions::new(named("a")), InsertRequest { documents }),
+            );
+            complete(
+                members,
+                change(
+                    database,
+                    &Command::IndexBuildChunk {
+                        index_id,
+                        limit: 10,
+                    },
+                ),
+            );
+            complete(members, supervisor.pass(database));
+            members.poll_tasks();
+        }
+        complete(
+            members,
+            change(database, &Command::IndexBuildFinish { index_id }),
+        );
+        assert_eq!(indexes(database, "a"), [("a".to_owned(), true)]);
     });
 }

@@ -53,6 +53,26 @@ impl SmallDisk {
         }
     }
 
+    /// Takes all the room but `mib`.
+    fn leave(&self, mib: u64) {
+        let df = Command::new("df")
+            .args(["--output=avail", "-B1"])
+            .arg(&self.0)
+            .output();
+        let table = String::from_utf8(df.expect("df runs").stdout).expect("text");
+        let free = table
+            .split_whitespace()
+            .find_map(|it| it.parse::<u64>().ok())
+            .expect("a number");
+        let file = File::options()
+            .create(true)
+            .append(true)
+            .open(self.filler());
+        let zeros = vec![0; free.saturating_sub(mib << 20) as usize];
+        file.and_then(|mut it| it.write_all(&zeros))
+            .expect("there is room");
+    }
+
     fn make_room(&self) {
         std::fs::remove_file(self.filler()).expect("the file is there");
     }
@@ -82,12 +102,17 @@ impl Drop for SmallDisk {
 
 /// Starts `count` members, the first `small` of them on disks of their own; `None` where there can be none.
 async fn start(count: usize, small: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
-    start_with(count, small, DISK_MIB).await
+    start_with(count, small, DISK_MIB, &[]).await
 }
 
-async fn start_with(count: usize, small: usize, mib: usize) -> Option<(Cluster, Vec<SmallDisk>)> {
+async fn start_with(
+    count: usize,
+    small: usize,
+    mib: usize,
+    arguments: &[&str],
+) -> Option<(Cluster, Vec<SmallDisk>)> {
     let disks = Mutex::new(Vec::new());
-    let cluster = Cluster::start_prepared(count, &[], |member, directory| {
+    let cluster = Cluster::start_prepared(count, arguments, |member, directory| {
         if member < small {
             let mut disks = disks.lock().expect("one thread");
             disks.push(SmallDisk::mount(directory, mib));
@@ -295,7 +320,7 @@ async fn fill_with_documents(things: &Collection<Document>, mut id: i32) -> i32 
 }
 
 async fn a_client_frees_full_disks(members: usize) {
-    let Some((mut cluster, _disks)) = start_with(members, members, 200).await else {
+    let Some((mut cluster, _disks)) = start_with(members, members, 200, &[]).await else {
         return;
     };
     let database = cluster.client().await.database("test");
@@ -367,6 +392,157 @@ async fn a_read_only_file_system_is_named() {
     assert_eq!(cluster.leader().await, 0);
     assert_eq!(count(&things).await, 1);
     cluster.kill(0);
+}
+
+/// Documents that take `mib` and do not compress.
+fn documents(mib: i32) -> impl Iterator<Item = Document> {
+    (0..10 * mib).map(|id| doc! { "filling": filling(id) })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_does_not_fit_is_rejected_before_it_fills_the_disk() {
+    let Some((mut cluster, _disks)) = start_with(1, 1, DISK_MIB, &["--memory", "1024"]).await
+    else {
+        return;
+    };
+    let client = cluster.client().await;
+    let things = client.database("test").collection::<Document>("things");
+    let mut session = client.start_session().await.expect("a session");
+    for (mib, expected) in [(36, Some(OUT_OF_DISK_SPACE)), (8, None)] {
+        session.start_transaction().await.expect("it begins");
+        things
+            .insert_many(documents(mib))
+            .session(&mut session)
+            .await
+            .expect("inserts");
+        let error = session.commit_transaction().await.err();
+        assert_eq!(error.as_ref().and_then(code), expected, "{error:?}");
+        insert(&things, mib).await.expect("other writes go on");
+    }
+    assert_eq!(count(&things).await, 82);
+    cluster.kill(0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_index_build_that_does_not_fit_returns_its_space_after_a_restart() {
+    let Some((mut cluster, _disks)) = start(1, 1).await else {
+        return;
+    };
+    let client = cluster.client().await;
+    let database = client.database("test");
+    let things = database.collection::<Document>("things");
+    let tagged = (0..50).map(|id| {
+        let tag = |bytes: &[u8]| Binary {
+            subtype: BinarySubtype::Generic,
+            bytes: bytes.to_vec(),
+        };
+        doc! { "tags": Vec::from_iter(filling(id).bytes.chunks(1_500).map(tag)) }
+    });
+    things.insert_many(tagged).await.expect("inserts");
+    let index = |n| doc! { "key": { "tags": 1, format!("f{n}"): 1 }, "name": format!("i{n}") };
+    let create = doc! { "createIndexes": "things", "indexes": Vec::from_iter((0..60).map(index)) };
+    let is_building = async || {
+        let stats = database.run_command(doc! { "collStats": "things" }).await;
+        stats
+            .expect("reads go on")
+            .get_array("indexBuilds")
+            .is_ok_and(|it| !it.is_empty())
+    };
+    tokio::select! {
+        ended = database.run_command(create).into_future() => panic!("{ended:?}"),
+        () = async { while !is_building().await {} } => cluster.kill(0),
+    }
+    cluster.start_member(0);
+    assert_eq!(cluster.leader().await, 0);
+    let admin = cluster.direct(0).await.database("admin");
+    let deadline = Instant::now() + PATIENCE;
+    for expected in [1, 0] {
+        let current = doc! { "currentOp": 1, "command.createIndexes": "things" };
+        let shown = |reply: Document| reply.get_array("inprog").expect("rows").len();
+        while admin.run_command(current.clone()).await.map(shown).ok() != Some(expected) {
+            assert!(Instant::now() < deadline, "{}", cluster.log(0));
+        }
+    }
+    insert_when_there_is_room(&things, 1).await;
+    assert_eq!(things.list_index_names().await.expect("lists"), ["_id_"]);
+    cluster.kill(0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_command_that_frees_space_works_at_a_held_level_after_a_restart() {
+    let Some((mut cluster, disks)) = start_with(3, 3, 128, &["--hold-feature-level", "9"]).await
+    else {
+        return;
+    };
+    let client = cluster.client().await;
+    let database = client.database("test");
+    let ttl = doc! { "key": { "at": 1 }, "name": "ttl", "expireAfterSeconds": 9_000 };
+    let search = doc! { "name": "text", "definition": { "mappings": { "dynamic": true } } };
+    for command in [
+        doc! { "create": "log", "capped": true, "size": 1 << 20 },
+        doc! { "insert": "log", "documents": [{ "_id": 3 }, { "_id": 1 }, { "_id": 2 }] },
+        doc! { "create": "series", "timeseries": { "timeField": "at" } },
+        doc! { "createIndexes": "small", "indexes": [ttl] },
+        doc! { "createSearchIndexes": "small", "indexes": [search] },
+    ] {
+        database.run_command(command).await.expect("there is room");
+    }
+    let things = database.collection::<Document>("things");
+    things.insert_many(documents(14)).await.expect("inserts");
+    cluster.wait_until_whole().await;
+    for (member, disk) in disks.iter().enumerate() {
+        assert!(cluster.stop(member), "{}", cluster.log(member));
+        disk.leave(10);
+    }
+    (0..3).for_each(|member| cluster.start_member(member));
+    cluster.leader().await;
+    let client = cluster.client().await;
+    let deadline = Instant::now() + PATIENCE;
+    // Other files take whatever the members give up.
+    let await_full = async || {
+        let change = || doc! { "collMod": "log", "validationLevel": "off" };
+        loop {
+            let error = client.database("test").run_command(change()).await.err();
+            if error.as_ref().and_then(code) == Some(OUT_OF_DISK_SPACE) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{error:?}");
+            disks.iter().for_each(|disk| disk.leave(10));
+        }
+    };
+    for (name, command) in [
+        ("test", doc! { "dropSearchIndex": "small", "name": "text" }),
+        (
+            "test",
+            doc! { "collMod": "small", "index": { "name": "ttl", "expireAfterSeconds": 1 } },
+        ),
+        (
+            "test",
+            doc! { "collMod": "series", "expireAfterSeconds": 1 },
+        ),
+        ("test", doc! { "collMod": "log", "cappedMax": 2 }),
+        (
+            "admin",
+            doc! { "renameCollection": "test.small", "to": "test.things", "dropTarget": true },
+        ),
+    ] {
+        await_full().await;
+        // Leadership moves as the members fill up.
+        while let Err(error) = client.database(name).run_command(command.clone()).await {
+            assert!(
+                code(&error) != Some(OUT_OF_DISK_SPACE) && Instant::now() < deadline,
+                "{command}: {error}"
+            );
+        }
+    }
+    let log = database.collection::<Document>("log");
+    assert_eq!(
+        log.distinct("_id", doc! {}).await.expect("reads"),
+        [1.into(), 2.into()]
+    );
+    insert_when_there_is_room(&things, 1).await;
+    assert_eq!(count(&things).await, 1);
+    (0..3).for_each(|member| cluster.kill(member));
 }
 
 #[test]

@@ -3,8 +3,7 @@
 //! Both copy the newest documents that fit into a temporary collection, in log entries of bounded
 //! size, and then rename that collection. A conversion locks its source from before the snapshot
 //! until the rename is appended to the log, so concurrent writes wait and none is lost. A failure
-//! leaves the source untouched; after a failover, the collection `tmp.capped.…` remains and can be
-//! dropped.
+//! leaves the source untouched.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -16,8 +16,8 @@ use state_machine::{
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
-    Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, parts, too_old,
-    write_conflict,
+    Outcome, abort_quietly, aborted, committed, disk_space, latest_on_leader, no_such, parts,
+    too_old, write_conflict,
 };
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
@@ -221,24 +221,46 @@ async fn write(
         let namespaces: Vec<_> = collections.map(|it| it.namespace.clone()).collect();
         let command = Command::CommitTransaction(written);
         let encoded = command.encode_timed(feature_level, timing)?;
+        let only_removes = command.only_removes();
         let Command::CommitTransaction(written) = command else {
             unreachable!("it was built as a commit");
         };
-        Ok::<_, Error>(Some((encoded, namespaces, CommitWrites::of(written))))
+        Ok::<_, Error>(Some((
+            encoded,
+            namespaces,
+            CommitWrites::of(written),
+            only_removes,
+        )))
     };
     let end = |_: &Error| database.node.end_transaction(transaction.id);
     let built = database.runtime.blocking(is_long, build).inspect_err(end)?;
-    let Some((mut encoded, namespaces, mut writes)) = built else {
+    let Some((mut encoded, namespaces, mut writes, only_removes)) = built else {
         database.node.end_transaction(transaction.id);
         return Ok(());
     };
     part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
+    let applied_bytes = disk_space::applied_bytes(&work.transaction, encoded.len());
     if part_storage.is_some() {
         writes = writes.without_documents();
-        let last = Box::pin(parts::store(database, transaction.number, encoded)).await;
+        let last = Box::pin(parts::store(
+            database,
+            transaction.number,
+            encoded,
+            applied_bytes,
+        ))
+        .await;
         encoded =
             (last.and_then(|it| Ok(it.encode_timed(feature_level, timing)?))).inspect_err(end)?;
     }
+    // Other writes may have taken the space while the parts were stored. Deletes run on the reserve.
+    let needed_bytes = if only_removes {
+        0
+    } else {
+        encoded.len() + applied_bytes
+    };
+    let _space = disk_space::claim(database, needed_bytes)
+        .await
+        .inspect_err(end)?;
     let mut encoded = Arc::<[u8]>::from(encoded);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();

@@ -15,6 +15,7 @@
 //! - `report`: monitoring data.
 
 mod collection_lock;
+mod disk_space;
 mod ending;
 mod locking;
 mod numbers;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use state_machine::{Command, JoinedCommit, Reply};
 
+use super::disk_space;
 use crate::proposals::{propose, unexpected};
 use crate::{Database, Error, ErrorKind, Retry};
 
@@ -14,12 +15,21 @@ use crate::{Database, Error, ErrorKind, Retry};
 const PART_BYTES_MAX: usize = 4 << 20;
 
 /// Stores the parts of an encoded commit, and returns the command that applies them. The caller must
-/// hold [`super::Transactions::part_storage`] until that is decided.
+/// hold [`super::Transactions::part_storage`] until that is decided. Stores nothing unless the disk also
+/// has room for `applied_bytes`.
 pub(super) async fn store(
     database: &Database,
     txn_number: i64,
     encoded: Vec<u8>,
+    applied_bytes: usize,
 ) -> Result<Command, Error> {
+    let needed_bytes = encoded.len() + applied_bytes;
+    if database.node.free_disk_bytes() < needed_bytes as u64 {
+        // The previous commit's parts may be in the way. If this fails, so does a later step.
+        propose(database, &Command::no_commit_parts()).await.ok();
+    }
+    // The parts are charged one by one, like other entries.
+    drop(disk_space::claim(database, needed_bytes).await?);
     let part_bytes = PART_BYTES_MAX.min(database.config.commit_entry_bytes_max);
     for (position, bytes) in (0..).zip(encoded.chunks(part_bytes)) {
         let bytes = bytes.to_vec();

@@ -1,5 +1,5 @@
-//! `currentOp` and the `$currentOp` stage: this member's running commands, and its idle
-//! transactions and cursors.
+//! `currentOp` and the `$currentOp` stage: this member's running commands, its idle
+//! transactions and cursors, and the index builds that continue without a command.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
 use database::cursors::IdleCursor;
+use database::index_build::{self, UnattendedBuild};
 use database::transactions::SessionTransaction;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
@@ -174,6 +175,10 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
             rows.push(operation(report, transaction.as_deref(), server)?);
         }
     }
+    if wanted.others {
+        let builds = index_build::unattended(&server.database);
+        rows.extend(builds.iter().map(|it| unattended_build(it, server)));
+    }
     if wanted.sessions {
         let mut waiting: Vec<_> = waiting.into_values().collect();
         waiting.sort_by_key(|transaction| transaction.id);
@@ -191,6 +196,66 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
         }
     }
     Ok(rows)
+}
+
+/// The ids of commands are positive, so these cannot collide with them.
+pub(super) fn opid_of(build: &UnattendedBuild) -> i32 {
+    build.id.cast_signed().wrapping_neg()
+}
+
+fn unattended_build(build: &UnattendedBuild, server: &Server) -> RawDocumentBuf {
+    let (namespace, first) = (&build.namespace, &build.indexes[0]);
+    let mut row = DocumentWriter::new();
+    row.string("type", "op");
+    row.string("host", &server.settings.advertise);
+    row.string("desc", "index build");
+    row.bool("active", true);
+    row.string("currentOpTime", &iso(wall_ms()));
+    row.i32("opid", opid_of(build));
+    row.i64("secs_running", whole(build.running.as_secs().into()));
+    row.i64("microsecs_running", whole(build.running.as_micros()));
+    row.string("op", "command");
+    row.string("ns", &namespace.to_string());
+    row.open_document("command");
+    if first.is_ready() {
+        row.string("collMod", &namespace.collection);
+        row.open_document("index");
+        row.string("name", &first.name);
+        row.bool(
+            if first.unique {
+                "forceNonUnique"
+            } else {
+                "prepareUnique"
+            },
+            true,
+        );
+    } else {
+        row.string("createIndexes", &namespace.collection);
+        row.open_array("indexes");
+        for index in &build.indexes {
+            row.push_open_document();
+            row.document("key", &index.key);
+            row.string("name", &index.name);
+            row.close();
+        }
+    }
+    row.close();
+    row.close();
+    if !first.is_ready()
+        && let Some(counts) = server.database.local_snapshot().counts(namespace)
+    {
+        row.open_document("progress");
+        row.i64("done", whole(first.documents_indexed.into()));
+        row.i64(
+            "total",
+            whole(counts.documents.max(first.documents_indexed).into()),
+        );
+        row.close();
+    }
+    if build.is_killed {
+        row.bool("killPending", true);
+    }
+    row.finish()
 }
 
 fn idle_cursor(cursor: &IdleCursor, server: &Server) -> Result<RawDocumentBuf, Failure> {

@@ -1,9 +1,10 @@
 //! `killOp`: interrupts a read, or a write that is still searching for its documents. Aborts the
-//! command's transaction, if it has one.
+//! command's transaction, if it has one, or an index build that has no command.
 
-use database::{transactions, values};
+use database::{index_build, transactions, values};
 use document::raw::DocumentWriter;
 
+use super::current_op::opid_of;
 use super::{Command, CommandFuture};
 use crate::command_entry::Threads;
 use crate::mongo_wire::invocation::Invocation;
@@ -45,6 +46,16 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             && let Some((session, number)) = server.diagnostics.operations.kill(id)
         {
             transactions::kill(&server.database, &session, number);
+        }
+        let builds = index_build::unattended(&server.database);
+        if let Some(build) = builds.iter().find(|it| id == Ok(opid_of(it))) {
+            if !invocation
+                .subject()
+                .may(Target::Cluster, Actions::of(&["killop"]))?
+            {
+                return Err(unauthorized("killOp", request));
+            }
+            index_build::kill_unattended(&server.database, build.id);
         }
         let mut fields = DocumentWriter::new();
         fields.string("info", "attempting to kill op");

@@ -1,0 +1,149 @@
+//! The leader's task that brings background work to an end, whichever client or leader began it.
+//!
+//! It drops abandoned temporary collections, aborts unattended index builds that were killed or meet a
+//! full disk, and speeds up builds whose collections grow faster than they advance.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use state_machine::limits::{ENTRY_BYTES_MAX, SORTED_BUILD_CHUNK_MAX};
+use state_machine::{Command, IndexChange};
+
+use crate::index_build::{self, Abort, UnattendedBuild};
+use crate::proposals::propose;
+use crate::{Database, Error, temporary};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// Builds are aborted after this many passes on a full disk. A compaction or a transfer of leadership
+/// may end a shorter shortage.
+const FULL_PASSES_MAX: u32 = 4;
+/// The most steps that one pass adds to a build.
+const EXTRA_STEPS_MAX: u64 = 64;
+
+/// What one pass remembers for the next.
+#[derive(Default)]
+pub(crate) struct Supervisor {
+    full_passes: u32,
+    progress: BTreeMap<u32, Progress>,
+    /// Each extra step holds a clone until it is applied.
+    steps_in_flight: Arc<()>,
+}
+
+/// The documents of one index build.
+#[derive(Clone, Copy)]
+struct Progress {
+    indexed: u64,
+    remaining: u64,
+    extra_steps: u64,
+}
+
+pub(crate) async fn run(database: Arc<Database>) {
+    let mut supervisor = Supervisor::default();
+    loop {
+        database.runtime.sleep(PERIOD).await;
+        supervisor.pass(&database).await;
+    }
+}
+
+impl Supervisor {
+    pub(crate) async fn pass(&mut self, database: &Arc<Database>) {
+        temporary::drop_abandoned(database).await;
+        let is_full = database.node.lacks_disk_space();
+        self.full_passes = if is_full {
+            self.full_passes.saturating_add(1)
+        } else {
+            0
+        };
+        for build in index_build::unattended(database) {
+            let reason = if build.is_killed {
+                "it was killed"
+            } else if self.full_passes >= FULL_PASSES_MAX {
+                "the disk is full"
+            } else {
+                continue;
+            };
+            // After an error, the next pass tries again.
+            if let Ok(Abort::Done) = abort(database, &build).await {
+                let names =
+                    Vec::from_iter(build.indexes.iter().map(|it| it.name.as_str())).join(", ");
+                let sentence = format!(
+                    "aborted the index build of {names} on {}: {reason}",
+                    build.namespace
+                );
+                database.notices.warn(node::Part::Storage, sentence);
+            }
+        }
+        if !database.topology.view().is_primary() {
+            self.progress.clear();
+        } else if Arc::strong_count(&self.steps_in_flight) == 1 {
+            self.speed_up_builds(database);
+        }
+    }
+
+    /// A build ends at the last document, and ordinarily gets one small step for each batch of writes.
+    fn speed_up_builds(&mut self, database: &Arc<Database>) {
+        let snapshot = database.local_snapshot();
+        let before = std::mem::take(&mut self.progress);
+        for (index_id, collection) in snapshot.catalog().building_indexes() {
+            let index = collection.index_by_id(index_id);
+            let first = index.filter(|it| it.build().is_none_or(|build| build == index_id));
+            let Some((index, counts)) = first.zip(snapshot.counts(&collection.namespace)) else {
+                continue;
+            };
+            let indexed = index.documents_indexed;
+            let remaining = counts.documents.saturating_sub(indexed);
+            let advanced = before.get(&index_id).filter(|it| it.indexed < indexed);
+            let extra_steps = advanced.map_or(0, |last| {
+                let gained = last.remaining.saturating_sub(remaining);
+                if 4 * gained < indexed - last.indexed {
+                    (2 * last.extra_steps).clamp(1, EXTRA_STEPS_MAX)
+                } else {
+                    last.extra_steps
+                }
+            });
+            self.progress.insert(
+                index_id,
+                Progress {
+                    indexed,
+                    remaining,
+                    extra_steps,
+                },
+            );
+            // No measurement of the free space comes between these steps.
+            let fitting = database.node.free_disk_bytes() / (4 * ENTRY_BYTES_MAX as u64);
+            for _ in 0..extra_steps.min(fitting) {
+                let (stepping, in_flight) = (database.clone(), self.steps_in_flight.clone());
+                database.runtime.spawn(Box::pin(async move {
+                    let limit = SORTED_BUILD_CHUNK_MAX;
+                    // The build's own steps report any error.
+                    propose(&stepping, &Command::IndexBuildChunk { index_id, limit })
+                        .await
+                        .ok();
+                    drop(in_flight);
+                }));
+            }
+        }
+    }
+}
+
+async fn abort(database: &Database, build: &UnattendedBuild) -> Result<Abort, Error> {
+    let index = &build.indexes[0];
+    if !index.is_ready() {
+        return index_build::abort(database, &[build.id]).await;
+    }
+    // No command cancels `forceNonUnique`.
+    if index.unique {
+        return Ok(Abort::TooLate);
+    }
+    let cancel = Command::ModifyCollection {
+        namespace: build.namespace.clone(),
+        changes: Default::default(),
+        index: Some(IndexChange {
+            name: index.name.clone(),
+            prepare_unique: Some(false),
+            ..IndexChange::default()
+        }),
+    };
+    propose(database, &cancel).await.map(|_| Abort::Done)
+}

@@ -70,7 +70,7 @@ def parse_directory(files: Files) -> State:
             metadata = json_util.loads(data)
             documents = bson.decode_all(plain.get(path.removesuffix(".metadata.json") + ".bson", b""))
             if is_compared(name := (Path(path).parent.name, metadata["collectionName"])):
-                found[name] = Collection.described(documents, metadata["indexes"], metadata.get("options", {}))
+                found[name] = _described(documents, metadata)
     return found
 
 
@@ -92,7 +92,7 @@ def parse_archive(data: bytes) -> State:
             require(own and own[-1][0]["EOF"], f"the archive lacks the end of {name}")
             metadata = json_util.loads(entry["metadata"])
             documents = [document for block in own for document in block[1:]]
-            found[name] = Collection.described(documents, metadata["indexes"], metadata.get("options", {}))
+            found[name] = _described(documents, metadata)
     return found
 
 
@@ -109,6 +109,10 @@ def cut(name: str, data: bytes, random: Random) -> bytes:
     if data.startswith(MAGIC) and random.random() < 0.5:
         return data[: random.choice([length for length in lengths if data.endswith(TERMINATOR, 0, length)])]
     return data[: random.choice(lengths)]
+
+
+def _described(documents: list[Document], metadata: Document) -> Collection:
+    return Collection.described(documents, metadata["indexes"], metadata.get("options", {}) | metadata.get("cstoreTimeSeries", {}))
 
 
 def _encoded(documents: list[Document]) -> bytes:

@@ -51,7 +51,7 @@ class Restore(Replacement):
             self.databases[0] = "config"
         first = self.databases[0]
         self.new = model.state(random, self.databases)
-        self.old = model.state(random, self.databases) | {name: model.collection(random) for name in list(self.new)[:3]}
+        self.old = model.state(random, self.databases) | {name: model.collection(random, name[0]) for name in list(self.new)[:3]}
         self.parallel = random.choice([1, 2])
         files, path, flags = formats.directory(self.new), "input", []
         extra = Collection(model.documents(random, 120))

@@ -58,7 +58,7 @@ def run_scenario(site: Site, tool: str, fault: Fault, number: int, options: argp
     try:
         fault(faults)
     except (Violation, TimeoutError) as problem:
-        print(f"FAILED {name} ({case.variant}; {faults.point}): {problem}")
+        print(f"FAILED {name} ({case.variant}; {faults.point}): {problem}", problem.__cause__ or "")
         print(f"    {shlex.join(case.command)}\n    exit code {case.last_result.code}: {case.last_result.text[-600:]!r}")
         print(f"    repeat: run.sh --seed {options.seed} --rounds {options.rounds} --points {options.points} {name}")
         return faults.injected, False

@@ -59,8 +59,11 @@ def documents(random: Random, count: int) -> list[Document]:
     ]
 
 
-def collection(random: Random) -> Collection:
+def collection(random: Random, database: str) -> Collection:
     options = random.choice(OPTIONS) if random.random() < 0.3 else {}
+    if database == "config" and "validator" in options:
+        # The server rejects that combination.
+        options = {}
     if "viewOn" in options:
         return Collection([], [], options)
     content = documents(random, random.choice([0, 1, 30, 120, 150]))
@@ -70,7 +73,7 @@ def collection(random: Random) -> Collection:
 
 
 def state(random: Random, databases: list[str]) -> State:
-    return {(database, name): collection(random) for database in databases for name in random.sample(COLLECTIONS, 2)}
+    return {(database, name): collection(random, database) for database in databases for name in random.sample(COLLECTIONS, 2)}
 
 
 def store(client: Client, wanted: State) -> None:

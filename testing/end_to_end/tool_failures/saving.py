@@ -49,7 +49,7 @@ class Output(Case):
         try:
             found = self.parse({"out": result.stdout} if self.variant == "stdout" else files)
         except (ValueError, LookupError, EOFError, OSError, BSONError, Violation) as error:
-            raise Violation(f"the output is neither old nor new: {error!r}") from error
+            raise Violation("the output is neither old nor new:") from error
         require_equal(found, result.without_skipped(self.selected, found), "the output is incomplete")
 
     def _require_rejection(self) -> None:
@@ -72,7 +72,7 @@ class Dump(Output):
             self.command += ["--db", self.databases[0]]
             self.selected = {name: content for name, content in self.stored.items() if name[0] == self.databases[0]}
         if self.variant == "existing directory":
-            older = {name: model.collection(self.random) for name in self.selected if name[0] == self.databases[0]}
+            older = {name: model.collection(self.random, name[0]) for name in self.selected if name[0] == self.databases[0]}
             self.files = {f"out/{name}": data for name, data in formats.directory(older).items()}
         if self.variant.endswith("directory"):
             self.command += ["--out=out", "--overwrite"]

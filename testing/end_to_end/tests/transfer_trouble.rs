@@ -139,6 +139,18 @@ async fn only_a_complete_dump_replaces_the_previous_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dump_uses_an_ordinary_cursor_where_the_server_requires_a_timeout() {
+    let (cluster, client) = filled(1).await;
+    // MongoDB's reply to `noCursorTimeout` on a time series.
+    let data = doc! { "failCommands": ["find"], "errorCode": 168 };
+    let fail = doc! { "configureFailPoint": "failCommand", "mode": { "times": 1 }, "data": data };
+    let admin = client.database("admin");
+    admin.run_command(fail).await.expect("set");
+    let printed = run(&cluster, Path::new("."), "mongodump -d shop --archive", 0);
+    assert!(printed.contains("300 documents"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_piped_export_resumes_only_if_what_it_has_printed_is_unchanged() {
     let (cluster, client) = filled(1).await;
     let collection = client.database("shop").collection::<Document>("c");

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, Timestamp, rawdoc};
-use client::ReadMode;
+use client::{ClientError, ReadMode};
 
 use crate::dump_format::{OF_DATABASE, ROLES, USERS, VERSION};
-use crate::member::{Member, documents};
+use crate::member::{Member, Results, documents};
 use crate::progress::TransferProgress;
 use crate::{Connect, TransferError};
 use catalog::{Collection, Source};
@@ -28,6 +28,7 @@ use output::{Origin, Output};
 const ATTEMPTS_MAX: usize = 20;
 /// The permissions that a dump may have, since it can hold password hashes.
 const MODE_LIMIT: u32 = 0o700;
+const INVALID_PIPELINE_OPERATOR: i32 = 168;
 
 /// The result of a dump.
 #[derive(Debug, Default)]
@@ -136,7 +137,7 @@ fn pin_snapshot(
     };
     let mut command = find(source, time);
     command.append(cstr!("batchSize"), 0);
-    Ok(member.open(&source.database, command)?.time)
+    Ok(open(member, source, &command)?.time)
 }
 
 fn find(source: &Source, time: Option<Timestamp>) -> RawDocumentBuf {
@@ -144,7 +145,24 @@ fn find(source: &Source, time: Option<Timestamp>) -> RawDocumentBuf {
     if let Some(time) = time {
         concern.append(cstr!("atClusterTime"), time);
     }
-    rawdoc! { "find": &*source.collection, "noCursorTimeout": true, "readConcern": concern }
+    rawdoc! { "find": &*source.collection, "readConcern": concern }
+}
+
+/// Opens a cursor without a timeout, except on MongoDB's views and time series, which reject that.
+fn open(
+    member: &mut Member,
+    source: &Source,
+    find: &RawDocumentBuf,
+) -> Result<Results, TransferError> {
+    let mut lasting = find.clone();
+    lasting.append(cstr!("noCursorTimeout"), true);
+    match member.open(&source.database, lasting) {
+        Err(TransferError::Client(ClientError::Command {
+            code: INVALID_PIPELINE_OPERATOR,
+            ..
+        })) => member.open(&source.database, find.clone()),
+        opened => opened,
+    }
 }
 
 /// A dump in progress.
@@ -268,7 +286,7 @@ impl<'a> Dump<'a> {
             if std::mem::replace(&mut is_retry, true) {
                 pin(member)?;
             }
-            member.open(&source.database, command.clone())
+            open(member, source, &command)
         })?;
         member.drain(results, pin, |batch| {
             self.output.documents(place, batch)?;

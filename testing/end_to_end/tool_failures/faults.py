@@ -226,7 +226,7 @@ class Faults:
         return result
 
     def _verify(self, result: Result, must_succeed: bool = False) -> None:
-        require(result.code in (0, 1, -signal.SIGKILL) and "panicked" not in result.text, "the tool has crashed")
+        require(result.code in (0, 1, -signal.SIGKILL) and "panicked" not in result.text, "a crash, or an unexpected exit code")
         self.case.verify(result)
         require(result.code == 0 or not must_succeed, "the tool should have succeeded")
 

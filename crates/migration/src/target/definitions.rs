@@ -17,6 +17,7 @@ const CONVERTIBLE: [&str; 4] = [EXPIRY, "hidden", "prepareUnique", "unique"];
 /// `IndexOptionsConflict` and `IndexKeySpecsConflict`. They are expected if two source indexes
 /// differ only in uniqueness: the second cannot be built until the cut-over enables uniqueness.
 const INDEX_CONFLICT_CODES: [i32; 2] = [85, 86];
+const OUT_OF_DISK_SPACE: i32 = 14031;
 
 /// A collection or view as the target lists it.
 pub(super) struct Listed {
@@ -180,6 +181,16 @@ impl Cluster<'_> {
             indexes,
         ) {
             (Ok(()), _) => Ok(()),
+            // As a difference, this would advise copying the collection again, which cannot help.
+            (
+                Err(
+                    error @ ClientError::Command {
+                        code: OUT_OF_DISK_SPACE,
+                        ..
+                    },
+                ),
+                _,
+            ) if stage == Stage::Final => Err(error.into()),
             (Err(error), [index]) => {
                 let (name, reason) = (index_name(index), format!("could not be built: {error}"));
                 let is_twin = matches!(&error, ClientError::Command { code, .. } if INDEX_CONFLICT_CODES.contains(code));

@@ -40,6 +40,7 @@ pub mod search_definitions;
 pub mod snapshot_leases;
 pub mod spill;
 pub mod spool;
+mod supervision;
 mod temporary;
 #[cfg(test)]
 mod testing;

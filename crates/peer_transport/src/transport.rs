@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -33,7 +33,12 @@ const WAKE_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct Transport {
     shared: Arc<Shared>,
     address: Option<SocketAddr>,
-    acceptor: Mutex<Option<JoinHandle<()>>>,
+    acceptor: Mutex<Option<Acceptor>>,
+}
+
+struct Acceptor {
+    listener: Arc<TcpListener>,
+    thread: JoinHandle<()>,
 }
 
 /// The state shared by all threads of one transport.
@@ -93,10 +98,12 @@ impl Transport {
             connections: Mutex::new(Connections::default()),
         });
         let for_acceptor = Arc::clone(&shared);
-        let acceptor = config.listener.map(|listener| {
+        let acceptor = config.listener.map(Arc::new).map(|listener| {
+            let accepting = Arc::clone(&listener);
             spawn("peer-accept".to_owned(), move || {
-                inbound::accept(&listener, &for_acceptor)
+                inbound::accept(&accepting, &for_acceptor)
             })
+            .map(|thread| Acceptor { listener, thread })
         });
         let acceptor = acceptor.transpose().map_err(TransportError::Start)?;
         Ok(Transport {
@@ -246,9 +253,15 @@ impl Transport {
             let _ = stream.shutdown(Shutdown::Both);
         }
         if let Some((acceptor, address)) = self.acceptor.lock().take().zip(self.address) {
-            // The accept thread is blocked in `accept`, so connect to the port to wake it.
-            let _ = TcpStream::connect_timeout(&reachable(address), WAKE_TIMEOUT);
-            let _ = acceptor.join();
+            // On Linux, a shutdown wakes the thread from `accept`. On macOS that takes a connection,
+            // which needs a file descriptor and a route. If both fail, the thread is left behind.
+            let is_woken = socket2::SockRef::from(&*acceptor.listener)
+                .shutdown(Shutdown::Both)
+                .is_ok()
+                || TcpStream::connect_timeout(&reachable(address), WAKE_TIMEOUT).is_ok();
+            if is_woken {
+                let _ = acceptor.thread.join();
+            }
         }
     }
 }

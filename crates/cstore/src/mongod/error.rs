@@ -78,7 +78,7 @@ impl From<ServeError> for Error {
                 Error::Listen(text)
             }
             ServeError::Start(_) | ServeError::LogDir(_) => Error::Data(text),
-            ServeError::Ended(_) => Error::Fatal(text),
+            ServeError::Ended(_) | ServeError::StopTimedOut => Error::Fatal(text),
             _ => Error::Setup(text),
         }
     }

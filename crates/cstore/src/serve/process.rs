@@ -25,6 +25,9 @@ use super::settings::Settings;
 /// Backoff while waiting for the WAL disk to be mounted.
 const MOUNT_BACKOFF_MIN: Duration = Duration::from_secs(1);
 const MOUNT_BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// A stop that takes longer is abandoned, which is as safe as a crash. The shipped service files
+/// allow two minutes.
+const STOP_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A fatal error of the server process.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +44,10 @@ pub(crate) enum ServeError {
     Start(#[from] StartError),
     #[error("the node stopped: {0}")]
     Ended(ExitReason),
+    #[error(
+        "the shutdown did not finish within {STOP_TIMEOUT:?}; the next start recovers from the WAL"
+    )]
+    StopTimedOut,
 }
 
 /// Runs a node until it is stopped or fails.
@@ -111,7 +118,8 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             }
         }
         drop(sockets);
-        return stop_all(server, node, backup).await;
+        let stopped = tokio::time::timeout(STOP_TIMEOUT, stop_all(server, node, backup)).await;
+        return stopped.unwrap_or(Err(ServeError::StopTimedOut));
     }
 }
 

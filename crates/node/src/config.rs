@@ -55,8 +55,8 @@ pub struct NodeConfig {
     /// The maximum number of entries that the WAL retains for a lagging member or the archiver.
     /// Each retained entry takes memory in the WAL's index.
     pub log_held_entries_max: u64,
-    /// The maximum number of segments that the WAL retains for a lagging member. Each takes a file
-    /// descriptor.
+    /// The maximum number of segments that the WAL retains for a lagging member; see
+    /// [`platform::DescriptorBudget::wal_segments`].
     pub log_held_segments_max: u64,
     /// How many bytes at the end of the WAL are read at startup. More is read if needed to cover
     /// all unflushed entries. The rest of the WAL is indexed in the background.

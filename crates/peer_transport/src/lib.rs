@@ -54,6 +54,7 @@ mod lane;
 mod opening;
 mod outbound;
 mod request;
+mod request_slots;
 mod security;
 mod snapshot_stream;
 mod sources;

@@ -13,6 +13,7 @@ use crate::compression::{Compressor, Decompressor};
 use crate::connection::{Channel, ConnectionError};
 use crate::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
 use crate::opening::{self, Opened};
+use crate::request_slots::REQUEST_SLOTS;
 use crate::security::Security;
 use crate::{
     Compression, Handler, JoinReply, JoinRequest, PeerAddress, TransportError, codec, handshake,
@@ -217,6 +218,7 @@ fn exchange(
     let mut buffer = Vec::new();
     frame::encode(&mut buffer, kind, GroupId(0), body);
     let exchanged = (|| {
+        let _slot = REQUEST_SLOTS.acquire(timeout)?;
         let Opened {
             channel,
             mut reader,

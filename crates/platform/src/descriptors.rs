@@ -1,8 +1,9 @@
 //! Divides the open-files limit among the parts of a server, and recognizes the errors that mean
 //! the limit was reached.
 //!
-//! The storage layer stops the process when it cannot open a file, so everything that clients or
-//! peers can open has a fixed share. Each part enforces its own share; this module counts nothing.
+//! The storage layer stops the process when it cannot open a file, so everything that grows with
+//! the data, the clients or the peers has a fixed share. Each part enforces its own share, for
+//! example through a [`crate::FilePool`]; this module counts nothing.
 
 use std::io;
 
@@ -15,6 +16,9 @@ const SHORTAGES: [Errno; 2] = [Errno::MFILE, Errno::NFILE];
 /// A peer connection keeps a duplicate of its socket, through which another thread can shut it
 /// down.
 const DESCRIPTORS_PER_PEER_CONNECTION: usize = 2;
+/// Standard streams, listeners, event queues, the connections that a member keeps to its peers, and
+/// the files that flushes, compactions, snapshots and backups are working on.
+const WORKING_FILES: usize = 32;
 
 /// How many files or connections each part of a server may keep open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +30,16 @@ pub struct DescriptorBudget {
     pub tables: usize,
     /// Obsolete SSTables whose space is being freed gradually.
     pub deleted_tables: usize,
-    /// WAL segments that are retained for lagging members; each stays open.
+    /// WAL segments that are retained for lagging members. Earlier releases keep each one open, and
+    /// must be able to start after a rollback.
     pub wal_segments: usize,
-    /// Connections to and from other members.
+    /// The capacity of [`crate::FilePool::Logs`].
+    pub log_files: usize,
+    /// The capacity of [`crate::FilePool::Search`].
+    pub search_files: usize,
+    /// Requests to other members, each on its own connection.
+    pub peer_requests: usize,
+    /// Connections from other members, and snapshot transfers to them.
     pub peer_connections: usize,
     /// Connections to the admin port.
     pub admin_connections: usize,
@@ -47,8 +58,9 @@ impl DescriptorBudget {
         let deleted_tables = (limit / 64).min(1024);
         let peer_connections = (limit / 16).clamp(32, 256);
         let admin_connections = (limit / 32).clamp(4, 256);
-        // The reserve for WAL and change history segments, compactions, log files and listeners.
         let other_files = (limit / 16 * 3).min(4096);
+        // One eighth stays unassigned, because larger machines and clusters need more working files.
+        let eighth = (other_files.saturating_sub(WORKING_FILES) / 8).max(2);
         let reserved = tables
             + deleted_tables
             + peer_connections * DESCRIPTORS_PER_PEER_CONNECTION
@@ -59,6 +71,9 @@ impl DescriptorBudget {
             tables,
             deleted_tables,
             wal_segments: other_files / 2,
+            log_files: 2 * eighth,
+            search_files: 4 * eighth,
+            peer_requests: eighth,
             peer_connections,
             admin_connections,
             client_connections: limit.saturating_sub(reserved).max(1),
@@ -91,6 +106,12 @@ mod tests {
                 + budget.admin_connections
                 + budget.peer_connections * DESCRIPTORS_PER_PEER_CONNECTION;
             assert!(sockets <= limit / 4 * 3, "{budget:?}");
+            let files =
+                budget.tables + budget.deleted_tables + budget.log_files + budget.search_files;
+            assert!(
+                sockets + budget.peer_requests + files + WORKING_FILES <= limit,
+                "{budget:?}"
+            );
         }
         assert_eq!(DescriptorBudget::within(1024).client_connections, 528);
         assert_eq!(DescriptorBudget::within(65_536).client_connections, 55_552);

@@ -12,14 +12,17 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::path::Path;
 
 use rustix::fs::FlockOperation;
 
 use crate::resources::{FileSystemSpace, file_system_space};
 
 mod hard_links;
+mod pool;
+
+pub use pool::FilePool;
+use pool::Handle;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +74,16 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Opens a file for reading and, if asked, writing.
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Self::File>;
+    /// Opens one of an unbounded number of files, which may give up its descriptor between
+    /// operations. It must keep its path while it is in use; see [`DiskFile::keep_open`].
+    fn open_pooled(
+        &self,
+        path: &Path,
+        options: OpenOptions,
+        _pool: FilePool,
+    ) -> io::Result<Self::File> {
+        self.open(path, options)
+    }
     /// Files and directories directly within `path`, sorted by name. An entry that is removed
     /// concurrently may or may not be listed.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
@@ -118,6 +131,10 @@ pub trait DiskFile: Send + Sync + 'static {
     fn write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
+    /// Takes the file out of its [`FilePool`], so that it stays usable after it is removed.
+    fn keep_open(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Whether the file is known to have no name left, in any directory.
     fn is_unlinked(&self) -> bool {
         false
@@ -134,11 +151,7 @@ pub struct OsDisk;
 
 /// A file of [`OsDisk`].
 #[derive(Debug)]
-pub struct OsFile {
-    /// The open file. If it has other hard links, it is replaced by a private copy before a write.
-    file: RwLock<File>,
-    path: PathBuf,
-}
+pub struct OsFile(Handle);
 
 /// A lock of [`OsDisk`]: `flock` on the open file.
 #[derive(Debug)]
@@ -173,16 +186,11 @@ impl Disk for OsDisk {
     }
 
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<OsFile> {
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(options.write || options.create || options.create_new)
-            .create(options.create)
-            .create_new(options.create_new)
-            .open(path)?;
-        Ok(OsFile {
-            file: RwLock::new(file),
-            path: path.to_owned(),
-        })
+        Handle::open(path, options, None).map(OsFile)
+    }
+
+    fn open_pooled(&self, path: &Path, options: OpenOptions, pool: FilePool) -> io::Result<OsFile> {
+        Handle::open(path, options, Some(pool.of_process())).map(OsFile)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
@@ -247,27 +255,9 @@ fn parent(path: &Path) -> &Path {
     }
 }
 
-impl OsFile {
-    fn file(&self) -> RwLockReadGuard<'_, File> {
-        self.file.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn file_to_change(&self) -> io::Result<RwLockReadGuard<'_, File>> {
-        let file = self.file();
-        if !hard_links::is_shared(&file)? {
-            return Ok(file);
-        }
-        drop(file);
-        let mut file = self.file.write().unwrap_or_else(PoisonError::into_inner);
-        hard_links::unshare(&mut file, &self.path)?;
-        drop(file);
-        Ok(self.file())
-    }
-}
-
 impl DiskFile for OsFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let file = self.file();
+        let file = self.0.file()?;
         let mut filled = 0;
         while filled < buffer.len() {
             match file.read_at(&mut buffer[filled..], offset + filled as u64) {
@@ -281,21 +271,21 @@ impl DiskFile for OsFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file_to_change()?.write_all_at(bytes, offset)
+        self.0.file_to_change()?.write_all_at(bytes, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.file().sync_data()
+        self.0.sync(File::sync_data)
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.file().sync_all()
+        self.0.sync(File::sync_all)
     }
 
     #[cfg(target_os = "linux")]
     fn reserve(&self, len: u64) -> io::Result<()> {
         let flags = rustix::fs::FallocateFlags::empty();
-        let reserved = rustix::fs::fallocate(&*self.file_to_change()?, flags, 0, len);
+        let reserved = rustix::fs::fallocate(&*self.0.file_to_change()?, flags, 0, len);
         reserved.or_else(|_| self.allocate(len))
     }
 
@@ -305,7 +295,7 @@ impl DiskFile for OsFile {
         if len <= old {
             return Ok(());
         }
-        let file = self.file_to_change()?;
+        let file = self.0.file_to_change()?;
         // `fallocate` keeps the blocks contiguous and detects a full disk early, but not every file
         // system supports it. macOS relies on the writes below: its call counts from the end of the
         // file, and APFS is copy-on-write.
@@ -326,16 +316,16 @@ impl DiskFile for OsFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file_to_change()?.set_len(len)
+        self.0.file_to_change()?.set_len(len)
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file().metadata()?.len())
+        Ok(self.0.file()?.metadata()?.len())
     }
 
     fn write_back(&self, offset: u64, bytes: u64) -> io::Result<()> {
         use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-        match crate::write_back::write_back(&self.file(), offset, bytes) {
+        match crate::write_back::write_back(&*self.0.file()?, offset, bytes) {
             // Some kernels and sandboxes lack the call; the sync then does all the work.
             Err(error) if matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported) => {
                 Ok(())
@@ -344,8 +334,13 @@ impl DiskFile for OsFile {
         }
     }
 
+    fn keep_open(&self) -> io::Result<()> {
+        self.0.leave_pool()
+    }
+
     fn is_unlinked(&self) -> bool {
-        self.file().metadata().is_ok_and(|file| file.nlink() == 0)
+        let metadata = self.0.file().and_then(|file| file.metadata());
+        metadata.is_ok_and(|file| file.nlink() == 0)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Traits for the clock, disk and entropy, and their OS implementations, and the memory allocator.
 //!
 //! Higher layers reach the machine through these traits, so that tests and the simulator can
-//! replace it. This crate holds no policy: no retries, caching or file naming.
+//! replace it. This crate holds no policy: no retries, caching of data or file naming.
 //!
 //! [`SimulatedDisk`] is a deterministic in-memory disk that loses unsynced data. Only tests and the
 //! simulator use it.
@@ -45,7 +45,9 @@ mod write_back;
 pub use allocator::Allocator;
 pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
-pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock, is_system_file};
+pub use disk::{
+    DirEntry, Disk, DiskFile, FilePool, OpenOptions, OsDisk, OsFile, OsLock, is_system_file,
+};
 pub use entropy::{Entropy, OsEntropy};
 pub use host::Host;
 pub use idle_cores::IdleCores;

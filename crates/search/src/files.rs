@@ -4,9 +4,8 @@
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use platform::{Disk, DiskFile, FileSystemSpace, OpenOptions};
+use platform::{Disk, DiskFile, FilePool, FileSystemSpace, OpenOptions};
 use search_segments::ReadAt;
 
 use crate::encoding::invalid;
@@ -45,8 +44,8 @@ pub(crate) trait SegmentFile: ReadAt {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A segment's length and open file.
-pub(crate) type OpenSegment = (u64, Arc<dyn SegmentFile>);
+/// A segment's length and file. The file may be unreadable once it is deleted.
+pub(crate) type OpenSegment = (u64, Box<dyn SegmentFile>);
 
 pub(crate) trait Files: Send + Sync {
     /// Writes a file of about `estimated_bytes`, and returns its size.
@@ -102,16 +101,17 @@ impl<D: Disk> Files for OnDisk<D> {
     ) -> io::Result<OpenSegment> {
         let path = self.path.join(name);
         let written = self.write(&path, estimated_bytes, encode);
-        let Writer { file, offset, .. } =
-            written.inspect_err(|_| drop(self.disk.remove_file(&path)))?;
-        Ok((offset, Arc::new(Positioned(file))))
+        // The pool would sync the writer's file when it closes it.
+        let opened = written.map(drop).and_then(|()| self.open_segment(name));
+        opened.inspect_err(|_| drop(self.disk.remove_file(&path)))
     }
 
     fn open_segment(&self, name: &str) -> io::Result<OpenSegment> {
+        let path = self.path.join(name);
         let file = self
             .disk
-            .open(&self.path.join(name), OpenOptions::default())?;
-        Ok((file.len()?, Arc::new(Positioned(file))))
+            .open_pooled(&path, OpenOptions::default(), FilePool::Search)?;
+        Ok((file.len()?, Box::new(Positioned(file))))
     }
 
     fn open(
@@ -123,7 +123,9 @@ impl<D: Disk> Files for OnDisk<D> {
         if !self.disk.exists(&path)? {
             return Ok(None);
         }
-        let file = self.disk.open(&path, OpenOptions::default())?;
+        let file = self
+            .disk
+            .open_pooled(&path, OpenOptions::default(), FilePool::Search)?;
         let (bytes, mut stored) = (file.len()?, [0; CHECKSUM_BYTES as usize]);
         let end = bytes.checked_sub(CHECKSUM_BYTES);
         let end = end.ok_or_else(|| invalid("the file is truncated"))?;
@@ -181,7 +183,7 @@ impl<D: Disk> OnDisk<D> {
         };
         let writer = Writer {
             directory: self,
-            file: self.disk.open(path, options)?,
+            file: self.disk.open_pooled(path, options, FilePool::Search)?,
             offset: 0,
             checksum: 0,
         };

@@ -64,21 +64,15 @@ impl SearchIndexes {
                 .next()
                 .is_some_and(|it| names.contains(it))
         };
-        self.report_deletion(self.store.files.retain(&is_wanted));
+        self.report_deletion(self.store.retain_files(&is_wanted));
     }
 
-    /// Deletes what an earlier process has written for an index after its checkpoint.
-    pub(crate) fn delete_unsaved_files(&self, index: &Index, work: &Work) {
+    /// Deletes what an earlier process has written for an index after its checkpoint, whose own files
+    /// are in use by now.
+    pub(crate) fn delete_unsaved_files(&self, index: &Index) {
         let prefix = format!("{}.", index.file_name());
-        let is_saved = |name: &str| {
-            work.saved_files
-                .iter()
-                .flat_map(|it| &it.file)
-                .any(|it| it.name == name)
-        };
-        let is_wanted =
-            |name: &str| !name.starts_with(&prefix) || is_saved(name) || self.is_closed();
-        self.report_deletion(self.store.files.retain(&is_wanted));
+        let is_wanted = |name: &str| !name.starts_with(&prefix) || self.is_closed();
+        self.report_deletion(self.store.retain_files(&is_wanted));
     }
 
     fn report_deletion(&self, result: io::Result<()>) {

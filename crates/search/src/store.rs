@@ -1,19 +1,20 @@
 //! Where segments are kept: small ones in memory, and the others in files behind one cache.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
-use search_segments::{Builder, Cache, Part, Segment};
+use search_segments::{Builder, Cache, Part, ReadAt, Segment};
 
 use crate::encoding::{read_bytes, read_u64, write_bytes, write_u64};
-use crate::files::{Directory, Encode, Files, SegmentFile};
+use crate::files::{Directory, Encode, Files, OpenSegment, SegmentFile};
 
 /// Segments in memory take at most `1 / RESIDENT_SHARE` of the limit, while the disk has room.
 const RESIDENT_SHARE: u64 = 8;
 const RESIDENT_BYTES_MAX: u64 = 1 << 20;
-/// A smaller segment is not worth a file descriptor.
+/// A smaller segment is not worth a file.
 const FILE_BYTES_MIN: u64 = 4 << 10;
 
 pub(crate) struct Store {
@@ -29,8 +30,10 @@ pub(crate) struct Store {
 #[derive(Default)]
 struct Usage {
     resident_bytes: AtomicU64,
+    /// The number of [`FileClaim`]s on each name.
+    claims: Mutex<BTreeMap<String, usize>>,
     /// The files that no index, checkpoint or search refers to.
-    unused: Mutex<Vec<String>>,
+    unused: Mutex<BTreeSet<String>>,
 }
 
 /// A part with the place of its segment.
@@ -40,16 +43,22 @@ pub(crate) type Stored = (Part, Arc<Home>);
 pub(crate) struct Home {
     /// Set while a merge reads the segment.
     pub is_claimed: AtomicBool,
-    pub file: Option<NamedFile>,
+    pub file: Option<Arc<NamedFile>>,
     bytes: u64,
     usage: Arc<Usage>,
 }
 
 pub(crate) struct NamedFile {
-    pub name: String,
     number: u64,
-    file: Arc<dyn SegmentFile>,
+    file: Box<dyn SegmentFile>,
     is_synced: AtomicBool,
+    _claim: FileClaim,
+}
+
+/// Keeps a file from being deleted, because a search may have to open it again.
+struct FileClaim {
+    name: String,
+    usage: Arc<Usage>,
 }
 
 impl Store {
@@ -130,10 +139,10 @@ impl Store {
             0 => (Segment::in_memory(read_bytes(input)?)?, None),
             number => {
                 self.last_number.fetch_max(number, Relaxed);
-                let name = format!("{owner}.{number}");
-                let (len, file) = self.files.open_segment(&name)?;
-                let segment = Segment::on_disk(file.clone(), len, &self.cache)?;
-                (segment, Some(NamedFile::new(name, number, file, true)))
+                let (segment, file) =
+                    self.on_disk(owner, number, |name| self.files.open_segment(name))?;
+                file.is_synced.store(true, Relaxed);
+                (segment, Some(file))
             }
         };
         let home = self.home(segment.bytes(), file);
@@ -149,8 +158,13 @@ impl Store {
         if unused.is_empty() {
             return Ok(());
         }
+        self.retain_files(&|name| !unused.contains(name))
+    }
+
+    /// Deletes the files that are not `wanted`. One that is in use is deleted after its last use.
+    pub fn retain_files(&self, wanted: &dyn Fn(&str) -> bool) -> io::Result<()> {
         self.files
-            .retain(&|name| !unused.iter().any(|it| it == name))
+            .retain(&|name| wanted(name) || self.usage.claims.lock().contains_key(name))
     }
 
     fn in_memory(&self, bytes: Vec<u8>) -> io::Result<Stored> {
@@ -163,13 +177,30 @@ impl Store {
             return Err(io::Error::other("the member is shutting down"));
         }
         let number = self.last_number.fetch_add(1, Relaxed) + 1;
-        let name = format!("{owner}.{number}");
-        let (len, file) = self.files.create_segment(&name, estimate, encode)?;
-        let home = self.home(len, Some(NamedFile::new(name, number, file.clone(), false)));
-        Ok((Part::new(Segment::on_disk(file, len, &self.cache)?), home))
+        let create = |name: &str| self.files.create_segment(name, estimate, encode);
+        let (segment, file) = self.on_disk(owner, number, create)?;
+        let home = self.home(segment.bytes(), Some(file));
+        Ok((Part::new(segment), home))
     }
 
-    fn home(&self, bytes: u64, file: Option<NamedFile>) -> Arc<Home> {
+    fn on_disk(
+        &self,
+        owner: &str,
+        number: u64,
+        open: impl FnOnce(&str) -> io::Result<OpenSegment>,
+    ) -> io::Result<(Segment, Arc<NamedFile>)> {
+        let claim = FileClaim::new(format!("{owner}.{number}"), self.usage.clone());
+        let (len, file) = open(&claim.name)?;
+        let file = Arc::new(NamedFile {
+            number,
+            file,
+            is_synced: AtomicBool::new(false),
+            _claim: claim,
+        });
+        Ok((Segment::on_disk(file.clone(), len, &self.cache)?, file))
+    }
+
+    fn home(&self, bytes: u64, file: Option<Arc<NamedFile>>) -> Arc<Home> {
         if file.is_none() {
             self.usage.resident_bytes.fetch_add(bytes, Relaxed);
         }
@@ -182,14 +213,30 @@ impl Store {
     }
 }
 
-impl NamedFile {
-    fn new(name: String, number: u64, file: Arc<dyn SegmentFile>, is_synced: bool) -> NamedFile {
-        let is_synced = AtomicBool::new(is_synced);
-        NamedFile {
-            name,
-            number,
-            file,
-            is_synced,
+impl ReadAt for NamedFile {
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.file.read_exact_at(buffer, offset)
+    }
+}
+
+impl FileClaim {
+    fn new(name: String, usage: Arc<Usage>) -> FileClaim {
+        *usage.claims.lock().entry(name.clone()).or_default() += 1;
+        FileClaim { name, usage }
+    }
+}
+
+impl Drop for FileClaim {
+    fn drop(&mut self) {
+        let mut claims = self.usage.claims.lock();
+        let count = claims.get_mut(&self.name).expect("this claim is counted");
+        *count -= 1;
+        if *count == 0 {
+            claims.remove(&self.name);
+            self.usage
+                .unused
+                .lock()
+                .insert(std::mem::take(&mut self.name));
         }
     }
 }
@@ -213,9 +260,8 @@ impl Home {
 
 impl Drop for Home {
     fn drop(&mut self) {
-        match self.file.take() {
-            Some(file) => self.usage.unused.lock().push(file.name),
-            None => drop(self.usage.resident_bytes.fetch_sub(self.bytes, Relaxed)),
+        if self.file.is_none() {
+            self.usage.resident_bytes.fetch_sub(self.bytes, Relaxed);
         }
     }
 }

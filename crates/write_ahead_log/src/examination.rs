@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use platform::{Disk, DiskFile};
+use platform::{Disk, DiskFile, FilePool};
 
 use crate::format::{
     BATCH_HEADER_BYTES, BadRecord, BatchHeader, FORMAT_VERSION, RECORD_VERSION,
@@ -137,7 +137,7 @@ impl<D: Disk> Examination<D> {
 
     fn open_unread(&mut self, sequence: u64, len: u64) -> Result<(), WalError> {
         let path = segment::path(&self.dir, sequence);
-        let file = self.disk.open(&path, READ_WRITE);
+        let file = self.disk.open_pooled(&path, READ_WRITE, FilePool::Logs);
         let file = SegmentFile {
             file: Arc::new(file.map_err(WalError::io("open", &path))?),
             len,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use platform::{Disk, DiskFile};
+use platform::{Disk, DiskFile, FilePool};
 
 use crate::format::{
     BATCH_ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, FORMAT_VERSION, Mark, SEGMENT_HEADER_BYTES,
@@ -54,7 +54,7 @@ impl<F: DiskFile> Segment<F> {
     ) -> Result<Self, WalError> {
         let path = segment::path(dir, sequence);
         let file = disk
-            .open(&path, READ_WRITE)
+            .open_pooled(&path, READ_WRITE, FilePool::Logs)
             .map_err(WalError::io("open", &path))?;
         Self::read_file(Arc::new(file), path, sequence, bytes)
     }

@@ -15,7 +15,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use platform::{Disk, DiskFile, OpenOptions};
+use platform::{Disk, DiskFile, FilePool, OpenOptions};
 
 use crate::{Options, WalError};
 
@@ -212,7 +212,7 @@ impl<D: Disk> FreeSegments<D> {
             .map_err(WalError::io("sync", &self.dir))?;
         let file = self
             .disk
-            .open(&path, READ_WRITE)
+            .open_pooled(&path, READ_WRITE, FilePool::Logs)
             .map_err(WalError::io("open", &path))?;
         let len = file.len().map_err(WalError::io("measure", &path))?;
         Ok(PreparedSegment {

@@ -175,6 +175,13 @@ impl<D: Disk> SegmentAllocator<D> {
             // A freed segment gets no new readers, but recycling it would overwrite bytes that an
             // existing reader may still need.
             let reusable = Arc::get_mut(&mut segment.file).is_some();
+            if !reusable {
+                let path = path(&self.dir, sequence);
+                segment
+                    .file
+                    .keep_open()
+                    .map_err(WalError::io("open", &path))?;
+            }
             free.put_freed(sequence, segment.len, reusable)?;
         } else if let Some(sequence) = wanted {
             made = free.step(sequence, waiting_bytes)?;

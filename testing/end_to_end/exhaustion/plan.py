@@ -55,7 +55,7 @@ class Plan:
 def draw(random: Random, resource: Resource, extra_disk_mib: int) -> Plan:
     members = random.choice([1, 3])
     faults = [it for it in Fault if members > 1 or it not in (Fault.STEP_DOWN, Fault.FOLLOWER_OUTAGE)]
-    flags = ["--ttl-seconds=1", f"--search-memory={random.choice([2, 4, 8])}"]
+    flags = ["--ttl-seconds=1", "--slow-ms=60000", f"--search-memory={random.choice([2, 4, 8])}"]
     if resource is Resource.DISK:
         disk_mib, open_files = random.randint(256, 400) + extra_disk_mib, 4096
     else:

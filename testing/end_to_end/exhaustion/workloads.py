@@ -146,7 +146,7 @@ def search_indexes(step: Step) -> None:
         document["text"] = step.random.randbytes(KIB + len(document["body"]) // 32).hex(" ", 8)
     step.insert(batch)
     step.collection.create_search_index({"definition": {"mappings": {"dynamic": True}}})
-    query = {"$search": {"text": {"query": batch[0]["text"][:16], "path": "text"}}}
+    query = {"$search": {"text": {"query": batch[0]["text"][-16:], "path": "text"}}}
     assert [it["_id"] for it in step.collection.aggregate([query])] == [0], "a search must find its document"
 
 

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use bson::{Document, doc};
 use end_to_end::program::{succeeds, text};
 use end_to_end::{Cluster, cstore};
+use futures_util::TryStreamExt;
 use mongodb::Client;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -104,6 +105,72 @@ async fn idle_connections_on_every_port_leave_storage_its_descriptors() {
     compact(&client).await;
     let health = cluster.http_get(0, "/health/ready").expect("answered");
     assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+}
+
+/// Words that neither repeat nor compress.
+fn random_words(seed: u64, count: usize) -> Vec<String> {
+    let mut random = splitmix::Random::new(seed);
+    (0..count)
+        .map(|_| format!("w{:x}", random.next()))
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn segments_of_the_wal_the_history_and_search_indexes_can_outnumber_the_descriptors() {
+    const LIMIT: u64 = 140;
+    let flags = "--search-memory=1 --log-segment-kib=64 --change-history-mib=4";
+    let setup = format!("ulimit -n {LIMIT} && set -- \"$@\" {flags}");
+    let mut cluster = Cluster::start(1).await;
+    let _running = restart_after(&mut cluster, &setup).await;
+    let client = cluster.direct(0).await;
+    let shop = client.database("shop");
+    let assert_found = async |tenant: u64| {
+        let search = doc! { "$search": { "text": { "query": "note", "path": "text" } } };
+        let notes = shop.collection::<Document>(&tenant.to_string());
+        let mut hits = notes.aggregate([search]).await.expect("searched");
+        let hit = hits.try_next().await.expect("read").expect("a hit");
+        assert_eq!(hit.get_i64("_id").ok(), Some(tenant as i64));
+    };
+    for tenant in 0..LIMIT {
+        let name = tenant.to_string();
+        let words = random_words(tenant, 4_000);
+        let text = format!("note {}", words[..400].join(" "));
+        let note = doc! { "_id": tenant as i64, "text": text, "body": words.concat() };
+        shop.collection(&name)
+            .insert_one(note)
+            .await
+            .expect("written");
+        let mappings = doc! { "fields": { "text": { "type": "string" } } };
+        let index = doc! { "definition": { "mappings": mappings } };
+        let create = doc! { "createSearchIndexes": name, "indexes": [index] };
+        shop.run_command(create).await.expect("created");
+        assert_found(tenant).await;
+    }
+    for (directory, files_min) in [("search", LIMIT / 2), ("wal", LIMIT / 2)] {
+        let files = tree(&cluster.data_dir(0).join(directory));
+        assert!(files.len() as u64 > files_min, "{files:?}");
+    }
+    insert_and_flush(&client).await;
+    for tenant in 0..LIMIT {
+        assert_found(tenant).await;
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_can_open_no_descriptor_still_stops() {
+    let mut cluster = Cluster::start(1).await;
+    insert_and_flush(&cluster.direct(0).await).await;
+    let process = rustix::process::Pid::from_raw(cluster.process_id(0) as i32);
+    let limit = Rlimit {
+        current: Some(3),
+        maximum: Some(3),
+    };
+    rustix::process::prlimit(process, Resource::Nofile, limit).expect("it is our child");
+    cluster.signal_terminate(0);
+    cluster.wait_for_end(0).await;
+    cluster.start_member(0);
+    assert_eq!(count(&cluster).await, 1);
 }
 
 #[cfg(target_os = "linux")]

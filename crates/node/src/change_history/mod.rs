@@ -501,7 +501,10 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
         };
         read.map_err(|error| {
             let mut state = self.state.lock();
-            self.fail(&mut state, &error);
+            // A segment that retention has deleted meanwhile says nothing about the others.
+            if at.after >= state.since {
+                self.fail(&mut state, &error);
+            }
             HistoryError::Lost { since: state.since }
         })
     }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use platform::{Disk, DiskFile, OpenOptions};
+use platform::{Disk, DiskFile, FilePool, OpenOptions};
 
 use super::block::{
     BLOCK_HEADER_BYTES, Block, BlockHeader, RECORD_HEADER_BYTES, block_length, damaged,
@@ -70,7 +70,7 @@ impl<D: Disk> Segment<D> {
             write: true,
             ..OpenOptions::default()
         };
-        let file = disk.open(&directory.join(name.file_name()), options)?;
+        let file = disk.open_pooled(&directory.join(name.file_name()), options, FilePool::Logs)?;
         file.set_len(0)?;
         file.write_all_at(&name.encode(), 0)?;
         Ok(Segment {
@@ -193,7 +193,7 @@ impl<D: Disk> Segment<D> {
             write: true,
             ..OpenOptions::default()
         };
-        let file = disk.open(&directory.join(name.file_name()), options)?;
+        let file = disk.open_pooled(&directory.join(name.file_name()), options, FilePool::Logs)?;
         let mut header = [0; HEADER_BYTES];
         let read = file.read_at(&mut header, 0)?;
         if read < HEADER_BYTES || header != name.encode() {

@@ -231,7 +231,7 @@ impl Step<'_> {
                 None
             }
         };
-        self.indexes.delete_unsaved_files(self.index, work);
+        self.indexes.delete_unsaved_files(self.index);
         if let Mapping::Text(definition) = &self.index.definition.mapping
             && let Some(name) = definition.dotted_name()
         {

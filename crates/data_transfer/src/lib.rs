@@ -27,6 +27,7 @@ mod target_catalog;
 use std::path::Path;
 
 pub use dump_format::{Pattern, Selection};
+pub use replacement::is_staging;
 pub use server_state::{SERVER_DATABASES, is_server_state};
 pub use supported::Supported;
 

@@ -80,6 +80,37 @@ pub(crate) fn rename(
     client.run("admin", &command).map(drop)
 }
 
+/// The reply to `dbStats` or `collStats`, or an empty document if the server refuses the command.
+pub(crate) fn statistics(
+    client: &mut Client,
+    database: &str,
+    command: RawDocumentBuf,
+) -> Result<RawDocumentBuf, ClientError> {
+    let reply = match client.run(database, &command) {
+        Err(ClientError::Unauthorized { .. }) => client.run(database, &for_restore(command)),
+        reply => reply,
+    };
+    match reply {
+        Err(ClientError::Unauthorized { .. } | ClientError::Command { .. }) => Ok(rawdoc! {}),
+        reply => reply,
+    }
+}
+
+/// The form of a statistics command that this server, unlike MongoDB, allows the role `restore`.
+pub(crate) fn for_restore(mut command: RawDocumentBuf) -> RawDocumentBuf {
+    let field = <&bson::raw::CStr>::try_from(requests::RESTORE_FIELD).expect("it has no NUL");
+    command.append(field, true);
+    command
+}
+
+pub(crate) fn is_disk_full(error: &TransferError) -> bool {
+    match error {
+        TransferError::Client(error) => has_code(error, Code::OutOfDiskSpace),
+        TransferError::Collection(_, cause) => is_disk_full(cause),
+        _ => false,
+    }
+}
+
 pub(crate) fn has_code(error: &ClientError, expected: Code) -> bool {
     matches!(error, ClientError::Command { code, .. } if *code == expected.number())
 }

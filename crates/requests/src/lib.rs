@@ -17,3 +17,5 @@ pub use dry_run::{DryRunCollection, DryRunError, dry_run_account};
 
 /// The start of the names under which restore and import fill a collection before they rename it.
 pub const STAGING_PREFIX: &str = "tmp.restore.";
+/// The field of `dbStats` and `collStats` with which the role `restore` may run them.
+pub const RESTORE_FIELD: &str = "cstoreRestore";

@@ -255,6 +255,11 @@ async fn a_run_removes_the_collections_of_a_killed_run_but_not_of_a_live_one() {
     let (mut killed, _) = shop.paused().await;
     killed.kill().expect("killed");
     killed.wait().expect("it exits");
+    assert!(
+        shop.run("dump -d shop --archive=later", b"", 0)
+            .contains("unfinished restore")
+    );
+    assert!(!String::from_utf8_lossy(&shop.read("later")).contains("tmp.restore."));
     shop.run("restore --drop dump", b"", 0);
     shop.assert_whole(DUMPED).await;
 }
@@ -280,11 +285,34 @@ async fn privileges_are_checked_before_anything_is_dropped() {
         shop.admin(doc! { "createRole": role, "roles": [], "privileges": [privilege] })
             .await;
     }
+    // These roles can read the target, but not the staging collection.
+    shop.admin(
+        doc! { "createRole": "reader", "roles": ["restore", "unindexed"], "privileges": [] },
+    )
+    .await;
+    for (role, action) in [
+        ("renamer", "renameCollectionSameDB"),
+        ("creator", "createCollection"),
+    ] {
+        let actions = vec![
+            "insert",
+            "dropCollection",
+            "createIndex",
+            "listCollections",
+            action,
+        ];
+        let privilege = doc! { "resource": { "db": "shop", "collection": "" }, "actions": actions };
+        shop.admin(doc! { "createRole": role, "roles": ["unindexed"], "privileges": [privilege] })
+            .await;
+    }
     let cases = [
         ("dbAdminAnyDatabase", "dump", 1, LIVE),
         ("unindexed", "dump/shop/plain.bson", 1, LIVE),
         ("loader", "dump/shop/plain.bson", 0, [2, 1, 2]),
+        ("renamer", "dump/shop/plain.bson", 0, [2, 1, 2]),
+        ("creator", "dump/shop/plain.bson", 0, [2, 1, 2]),
         ("restore", "dump", 0, DUMPED),
+        ("reader", "dump", 0, DUMPED),
         ("root", "dump", 0, DUMPED),
     ];
     for (role, ..) in cases {
@@ -300,21 +328,70 @@ async fn privileges_are_checked_before_anything_is_dropped() {
     for (role, from, code, counts) in cases {
         shop.uri = anonymous.replace("://", &format!("://{role}:p@"));
         let said = shop.run(&format!("restore --drop -d shop {from}"), b"", code);
-        assert_eq!(said.contains(NOTICE), role == "loader", "{role}: {said}");
+        assert_eq!(
+            said.contains(NOTICE),
+            matches!(role, "loader" | "renamer" | "creator"),
+            "{role}: {said}"
+        );
         shop.assert_whole(counts).await;
     }
-    // The role may rename staging collections only.
-    shop.cluster.log_in_as("restore", "p");
-    let admin = shop.cluster.client().await.database("admin");
-    let refused = admin
-        .run_command(doc! { "renameCollection": "shop.plain", "to": "shop.other" })
-        .await;
-    assert!(
-        refused
-            .expect_err("refused")
-            .to_string()
-            .contains("Unauthorized")
+    let rename = |from: &str| doc! { "renameCollection": from, "to": "shop.other" };
+    let sizes = doc! { "dbStats": 1, "cstoreRestore": true };
+    for (role, command, is_allowed) in [
+        ("restore", rename("shop.plain"), false),
+        ("creator", rename("shop.tmp.restore.x"), false),
+        ("restore", doc! { "dbStats": 1 }, false),
+        ("restore", sizes.clone(), true),
+        ("creator", sizes, false),
+    ] {
+        shop.cluster.log_in_as(role, "p");
+        let admin = shop.cluster.client().await.database("admin");
+        match admin.run_command(command.clone()).await {
+            Ok(_) => assert!(is_allowed, "{role}: {command}"),
+            Err(error) => assert!(
+                !is_allowed && error.to_string().contains("Unauthorized"),
+                "{role}: {error}"
+            ),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_that_fills_the_disk_is_repeated_in_place_only_if_that_can_succeed() {
+    let shop = Shop::new().await;
+    let documents =
+        Vec::from_iter((0..6).map(|id| doc! { "_id": id, "text": "x".repeat(600_000) }));
+    let encoded = documents.iter().flat_map(|it| it.to_vec().expect("valid"));
+    shop.write("dump/shop/plain.bson", &Vec::from_iter(encoded));
+    shop.write(
+        "plain.json",
+        String::from_iter(documents.iter().map(Document::to_string)).as_bytes(),
     );
+    let fill_disk = |commands: &[&str], mode: Document| {
+        let data = doc! { "failCommands": commands, "errorCode": 14031 };
+        shop.admin(doc! { "configureFailPoint": "failCommand", "mode": mode, "data": data })
+    };
+    let lines = [
+        "restore -d shop -c plain --drop dump",
+        "import -d shop --drop plain.json",
+    ];
+    // A third of the input fits, and dropping the small old collection would not change that.
+    for line in lines {
+        fill_disk(&["insert"], doc! { "skip": 3 }).await;
+        assert!(
+            !shop
+                .run(&format!("{line} --batch-size 1"), b"", 1)
+                .contains(NOTICE)
+        );
+        shop.assert_whole(LIVE).await;
+    }
+    // The first rename is a probe, and the second would publish the collection.
+    for line in lines {
+        fill_disk(&["renameCollection"], doc! { "skip": 1 }).await;
+        assert!(shop.run(line, b"", 0).contains(NOTICE));
+        assert_eq!(shop.count("shop", "plain").await, 6);
+        assert_eq!(shop.temporary().await, [""; 0]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,12 +2,13 @@
 
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{ClientError, integer};
+use state_machine::Namespace;
 
 use super::options::DumpOptions;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION, database_fault};
 use crate::member::Member;
 use crate::search_indexes::{NO_SEARCH_CODES, list_command, models};
-use crate::{SERVER_DATABASES, TransferError, is_server_state};
+use crate::{SERVER_DATABASES, TransferError, is_server_state, is_staging};
 
 const ADMIN: &str = "admin";
 const NAMESPACE_NOT_FOUND: i32 = 26;
@@ -55,6 +56,12 @@ pub(super) fn read(
                 || args.excludes(name)
                 || args.views_as_collections && !is_view
             {
+                continue;
+            }
+            if args.collection.is_none() && is_staging(&Namespace::new(&*database, name)) {
+                warnings.push(format!(
+                    "{database}.{name} is not dumped: it belongs to an unfinished restore or import"
+                ));
                 continue;
             }
             let Some(metadata) = metadata(member, &database, &row, args.views_as_collections)?

@@ -151,30 +151,32 @@ pub fn run(
         write: &write,
         warn: &warn,
     });
-    let mut load = || -> Result<Imported, TransferError> {
+    let mut load = |client: &mut Client,
+                    replacements: &mut Replacements<'_>|
+     -> Result<Imported, TransferError> {
         if args.drop && (bytes == 0 || args.mode == Some(Mode::Delete)) {
             // The result has no documents, so the drop is the whole replacement.
-            drop_collection(&mut client, &target)?;
+            drop_collection(client, &target)?;
             return Ok(Imported::default());
         }
         if args.drop {
-            let existing = visible(&mut client, database)?;
+            let existing = visible(client, database)?;
             let contents = Contents {
                 bytes: Some(bytes),
                 ..Contents::default()
             };
             replacements.prepare(
-                &mut client,
+                client,
                 BTreeMap::from([(target.clone(), contents)]),
                 &existing,
             )?;
-            replacements.begin(&mut client, &target)?;
+            replacements.begin(client, &target)?;
         }
         let stored = replacements.stored(&target);
         // The sender takes over the connection, and `client` opens another only if it needs one.
         let spare = client.sibling();
         let mut done = send(
-            std::mem::replace(&mut client, spare),
+            std::mem::replace(client, spare),
             &mut file,
             &statements,
             &stored,
@@ -184,13 +186,19 @@ pub fn run(
         }
         let is_accepted = done.rejected == 0 || (args.mongo_tool && done.is_tolerable);
         if is_accepted && done.interruption.is_none() {
-            replacements.publish(&mut client, std::slice::from_ref(&target))?;
+            replacements.publish(client, std::slice::from_ref(&target))?;
         } else if replacements.is_staged(&target) {
             done.documents = 0;
         }
         Ok(done)
     };
-    let done = load();
+    let mut done = load(&mut client, &mut replacements);
+    if let Err(error) = &done
+        && matches!(replacements.restart(&mut client, error), Ok(true))
+    {
+        progress.at_of(input.length, 2 * input.length);
+        done = load(&mut client, &mut replacements);
+    }
     replacements.finish(&mut client, done.as_ref().err());
     progress.finish();
     Ok(Imported {

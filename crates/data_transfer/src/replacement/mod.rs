@@ -5,7 +5,8 @@
 //! it is dropped when its own load begins, after a check that the load is allowed, and with a notice.
 //!
 //! The caller calls `prepare`; then, for each target, `begin`, writes to `stored`, and `publish`;
-//! and `finish` whatever has happened. Targets that do not exist are left to the caller.
+//! and `finish` whatever has happened. Targets that do not exist are left to the caller. After a
+//! failure, `restart` may allow another round, from `prepare`, for the unpublished targets.
 
 mod probes;
 mod room;
@@ -20,10 +21,12 @@ use state_machine::Namespace;
 
 use crate::TransferError;
 use crate::target_catalog::{
-    Definition, Listing, about, describe, drop_collection, has_code, ignoring, in_parallel, rename,
+    Definition, Listing, about, describe, drop_collection, has_code, ignoring, in_parallel,
+    is_disk_full, rename,
 };
 use probes::WriteCommand;
-use room::{Room, Sizes};
+use room::{Observed, Room, Sizes};
+pub use staging::is_staging;
 use staging::{Heartbeat, Run};
 
 /// The space of a smaller collection is not worth waiting for.
@@ -55,6 +58,9 @@ pub(crate) struct Replacements<'a> {
     /// The targets that existed at the start and are not published yet.
     pending: BTreeMap<Namespace, Replacement>,
     room: Room,
+    observed: Observed,
+    /// The number of unpublished targets at the last restart. Another restart needs progress.
+    pending_at_restart: Option<usize>,
     /// Whether the server may still be reclaiming space that `room` counts as free.
     has_freed: bool,
     heartbeat: Option<Heartbeat>,
@@ -112,6 +118,8 @@ impl<'a> Replacements<'a> {
             run: Run::new(),
             pending: BTreeMap::new(),
             room: Room::Ample,
+            observed: Observed::default(),
+            pending_at_restart: None,
             has_freed: false,
             heartbeat: None,
         }
@@ -154,6 +162,9 @@ impl<'a> Replacements<'a> {
         }
         self.room = Room::measure(client, &databases, bytes)?;
         self.room.add(-added_bytes);
+        if let Some(free) = self.observed.free {
+            self.room = self.room.at_most(free);
+        }
         self.heartbeat = Some(Heartbeat::start(access, self.run, databases));
         if self.is_room_scarce() {
             return Ok(());
@@ -217,7 +228,10 @@ impl<'a> Replacements<'a> {
         if !matches!(replacement.state, State::Waiting | State::Obstructed(_)) {
             return Ok(());
         }
-        let sizes = Sizes::of(client, target, replacement.contents.bytes)?;
+        let mut sizes = Sizes::of(client, target, replacement.contents.bytes)?;
+        if let Some(observed) = self.observed.sizes.get(target) {
+            sizes.new = *observed;
+        }
         replacement.sizes = sizes;
         let requires_drop = self.room.requires_drop(sizes);
         self.room.add(-sizes.new);
@@ -255,7 +269,8 @@ impl<'a> Replacements<'a> {
                 sizes.new.min(sizes.old),
             )?;
         }
-        let created = replacement.contents.definition.create(client, target);
+        let definition = &replacement.contents.definition;
+        let created = room::create_once_freed(client, self.settings.access, target, definition);
         created.map_err(|error| about(target, error))
     }
 
@@ -306,6 +321,69 @@ impl<'a> Replacements<'a> {
         outcome
     }
 
+    /// Returns whether to load the unpublished targets again after `error`, having dropped their
+    /// staging collections. That requires that those have filled the disk, that the input was checked
+    /// in advance, and that each new collection should fit without its old one. No write may be in
+    /// flight.
+    pub fn restart(
+        &mut self,
+        client: &mut Client,
+        error: &TransferError,
+    ) -> Result<bool, TransferError> {
+        let is_repeatable =
+            |it: &Replacement| it.contents.bytes.is_some() && !matches!(it.state, State::InPlace);
+        if !is_disk_full(error)
+            || !self.pending.values().all(is_repeatable)
+            || self
+                .pending_at_restart
+                .is_some_and(|before| self.pending.len() >= before)
+        {
+            return Ok(false);
+        }
+        let begun =
+            self.names_where(|state| !matches!(state, State::Waiting | State::Obstructed(_)));
+        let (mut staged_bytes, mut growth_max) = (0, 0);
+        for target in &begun {
+            let staged = Sizes::of(
+                client,
+                &self.run.staged(target),
+                self.pending[target].contents.bytes,
+            )?;
+            staged_bytes += staged.old;
+            if staged.old >= WAIT_BYTES_MIN {
+                let new = staged.new.max(staged.old);
+                growth_max = growth_max.max(new - Sizes::of(client, target, None)?.old);
+                self.observed.sizes.insert(target.clone(), new);
+            }
+        }
+        if staged_bytes < WAIT_BYTES_MIN || growth_max >= staged_bytes {
+            return Ok(false);
+        }
+        for target in &begun {
+            drop_collection(client, &self.run.staged(target))?;
+        }
+        // If other data have filled the disk, it stays full, and the run ends here.
+        let (access, probe) = (self.settings.access, self.run.staged(&begun[0]));
+        room::create_once_freed(client, access, &probe, &Definition::default())?;
+        drop_collection(client, &probe)?;
+        // The WAL may keep a part of the space.
+        room::wait_for(client, access, &probe.database, staged_bytes / 2)?;
+        for name in self
+            .heartbeat
+            .take()
+            .map(Heartbeat::stop)
+            .unwrap_or_default()
+        {
+            drop_collection(client, &name)?;
+        }
+        (self.settings.warn)(
+            "the temporary collections have filled the server's disk; loading again with less space",
+        );
+        self.observed.free = Some(staged_bytes - 1);
+        self.pending_at_restart = Some(std::mem::take(&mut self.pending).len());
+        Ok(true)
+    }
+
     /// Reports the state of each target that was not published, and drops the run's collections.
     /// No write may be in flight. `error` is the failure that ended the run.
     pub fn finish(&mut self, client: &mut Client, error: Option<&TransferError>) {
@@ -354,6 +432,7 @@ impl<'a> Replacements<'a> {
         let has_indexes = self.pending.values().any(|it| it.contents.has_indexes);
         let mut of_databases = BTreeMap::new();
         let mut of_series = None;
+        let mut renames_freely = BTreeMap::new();
         let mut databases = BTreeSet::new();
         for (
             target,
@@ -369,6 +448,10 @@ impl<'a> Replacements<'a> {
                 None => probes::staging_obstacle(client, self.run, database, write, has_indexes)?,
             };
             of_databases.insert(database, obstacle);
+            let probe = || probes::renames_to_any_name(client, self.run, database);
+            if obstacle.is_none() && !*renames_freely.entry(database).or_insert_with(probe) {
+                obstacle = probes::target_obstacle(client, self.run, target)?;
+            }
             if obstacle.is_none() && contents.definition.options.contains_key("timeseries") {
                 if of_series.is_none() {
                     of_series = Some(probes::series_obstacle(client, self.run, database)?);
@@ -497,12 +580,4 @@ fn staging_lost(target: &Namespace) -> TransferError {
     TransferError::Failed(format!(
         "{target}: another client has dropped the temporary collection"
     ))
-}
-
-fn is_disk_full(error: &TransferError) -> bool {
-    match error {
-        TransferError::Client(error) => has_code(error, Code::OutOfDiskSpace),
-        TransferError::Collection(_, cause) => is_disk_full(cause),
-        _ => false,
-    }
 }

@@ -10,7 +10,7 @@ use state_machine::Namespace;
 
 use super::staging::Run;
 use crate::TransferError;
-use crate::target_catalog::{Definition, describe, drop_collection, has_code, rename};
+use crate::target_catalog::{Definition, describe, drop_collection, for_restore, has_code, rename};
 
 /// Builds the command that loads a collection, and names its document sequence.
 pub(crate) type WriteCommand<'a> = &'a dyn Fn(&str) -> (RawDocumentBuf, &'static str);
@@ -61,6 +61,34 @@ pub(super) fn staging_obstacle(
             "the server cannot rename collections of this database",
         )),
         Err(error) => Err(error),
+    }
+}
+
+/// Whether a user who may rename one staging collection to another may rename it to any target.
+/// Otherwise the server refuses a rename that would make the documents readable.
+pub(super) fn renames_to_any_name(client: &mut Client, run: Run, database: &str) -> bool {
+    let [probe, _] = probe_names(run, database);
+    [
+        rawdoc! { "count": probe.collection },
+        for_restore(rawdoc! { "dbStats": 1 }),
+    ]
+    .iter()
+    .any(|command| client.run(database, command).is_ok())
+}
+
+/// The reason why a staging collection cannot be renamed to `target`, if any.
+pub(super) fn target_obstacle(
+    client: &mut Client,
+    run: Run,
+    target: &Namespace,
+) -> Result<Option<&'static str>, ClientError> {
+    // No collection ever has this name, so the rename cannot drop the target.
+    let absent = run.name(&target.database, "absent");
+    match authorized(rename(client, &absent, target)) {
+        Err(ClientError::Unauthorized { .. }) => {
+            Ok(Some("the user may not rename a temporary collection to it"))
+        }
+        probed => probed.map(|()| None),
     }
 }
 

@@ -1,16 +1,23 @@
 //! Estimates whether the primary's disk has room for a collection beside the one that it replaces.
 //!
-//! A wrong guess in favor of staging only fails the run, and the opposite one risks data. So the old
+//! A wrong guess in favor of staging only costs a retry, and the opposite one risks data. So the old
 //! collection is dropped first only if the new one should fit after that, and not before.
 
-use bson::{RawDocumentBuf, rawdoc};
+use std::collections::BTreeMap;
+
+use bson::rawdoc;
 use client::{Access, Backoff, Client, ClientError, integer};
 use state_machine::Namespace;
+
+use crate::TransferError;
+use crate::target_catalog::{Definition, is_disk_full, statistics};
 
 /// The fixed part of the space that a member keeps free.
 const RESERVE_BYTES: i64 = 128 << 20;
 /// The largest plausible ratio of stored bytes, with indexes, to BSON bytes.
 const EXPANSION_MAX: i64 = 4;
+/// The ratio of a smaller collection is dominated by fixed costs.
+const SAMPLE_BYTES_MIN: i64 = 1 << 20;
 
 /// The free space on the server.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,6 +36,15 @@ pub(super) enum Room {
 pub(super) struct Sizes {
     pub old: i64,
     pub new: i64,
+}
+
+/// Measurements from the attempts that have filled the disk, which override the estimates.
+#[derive(Default)]
+pub(super) struct Observed {
+    /// An upper bound of the free bytes. Unlike `dbStats`, it covers the other members' disks.
+    pub free: Option<i64>,
+    /// The stored bytes of new collections, extrapolated from the part that was staged.
+    pub sizes: BTreeMap<Namespace, i64>,
 }
 
 impl Room {
@@ -58,6 +74,13 @@ impl Room {
         matches!(self, Room::Scarce(free) if free < sizes.new && sizes.new <= free + sizes.old)
     }
 
+    pub fn at_most(self, limit: i64) -> Room {
+        match self {
+            Room::Scarce(free) => Room::Scarce(free.min(limit)),
+            Room::Ample | Room::Unknown => Room::Scarce(limit),
+        }
+    }
+
     pub fn add(&mut self, bytes: i64) {
         if let Room::Scarce(free) = self {
             *free += bytes;
@@ -79,7 +102,10 @@ impl Sizes {
         )?;
         let field = |name| integer(&stats, name).unwrap_or(0);
         let old = field("storageSize") + field("totalIndexSize");
-        let ratio = (old.max(1) as f64 / field("size").max(1) as f64).min(EXPANSION_MAX as f64);
+        let mut ratio = old.max(1) as f64 / field("size").max(1) as f64;
+        if field("size") < SAMPLE_BYTES_MIN {
+            ratio = ratio.min(EXPANSION_MAX as f64);
+        }
         let new = bytes.map_or(old, |bytes| (bytes as f64 * ratio) as i64);
         Ok(Sizes { old, new })
     }
@@ -99,6 +125,22 @@ pub(super) fn wait_for(
         && backoff.pause(&"the server is still freeing the space of a dropped collection")
     {}
     Ok(())
+}
+
+/// Creates a collection after a drop, waiting for at most `--wait` until the server accepts writes.
+pub(super) fn create_once_freed(
+    client: &mut Client,
+    access: &Access,
+    name: &Namespace,
+    definition: &Definition,
+) -> Result<(), TransferError> {
+    let mut backoff = Backoff::begin(access);
+    loop {
+        match definition.create(client, name) {
+            Err(error) if is_disk_full(&error) && backoff.pause(&error) => {}
+            created => return created,
+        }
+    }
 }
 
 struct Space {
@@ -121,18 +163,6 @@ impl Space {
             reserve,
             data: field("dataSize"),
         }))
-    }
-}
-
-/// The reply, or an empty document if the server refuses the command.
-fn statistics(
-    client: &mut Client,
-    database: &str,
-    command: RawDocumentBuf,
-) -> Result<RawDocumentBuf, ClientError> {
-    match client.run(database, &command) {
-        Err(ClientError::Unauthorized { .. } | ClientError::Command { .. }) => Ok(rawdoc! {}),
-        reply => reply,
     }
 }
 

@@ -28,6 +28,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUSPECT_AGE: Duration = Duration::from_secs(3600);
 const HASH_BYTES: usize = 12;
 
+/// Whether a restore or an import, running or killed, has created this collection for its own use.
+pub fn is_staging(name: &Namespace) -> bool {
+    Run::parse(name).is_some()
+}
+
 /// Identifies one restore or import.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Run(ObjectId);

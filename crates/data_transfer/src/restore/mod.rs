@@ -208,13 +208,7 @@ fn restore(
         )?;
     }
     // Only a replay needs temporary files, and they are opened before anything changes.
-    let mut buffers = None;
-    if dump.oplog_replay {
-        buffers = Some((
-            tempfile::tempfile().map_err(unbuffered)?,
-            TimeSeries::new()?,
-        ));
-    }
+    let buffers = dump.oplog_replay.then(open_oplog_buffers).transpose()?;
     let access = connect()?;
     let mut client = Client::new(&access);
     client.primary()?;
@@ -259,34 +253,32 @@ impl Steps<'_> {
         loader: &mut Loader<'_>,
         source: &mut Source,
         sizes: Option<&[u64]>,
-        oplog_buffers: Option<(File, TimeSeries)>,
+        mut oplog_buffers: Option<(File, TimeSeries)>,
     ) -> Result<(), TransferError> {
         let Steps {
             dump,
-            plan,
             progress,
             warn,
+            ..
         } = *self;
-        progress.say("creating collections");
-        loader.create_collections(sizes)?;
-        if !dump.drop {
-            loader.create_views()?;
-        }
-        progress.say("restoring");
-        source.parallel_files = loader.parallelism();
         let mut accounts = DeferredAccounts::default();
-        if let Some((mut entries, mut series)) = oplog_buffers {
-            self.load_for_replay(loader, source, &mut entries, &mut series, &mut accounts)?;
-            self.end_input(loader)?;
+        while let Err(error) =
+            self.load(loader, source, sizes, oplog_buffers.as_mut(), &mut accounts)
+        {
+            if !matches!(loader.restart(&error), Ok(true)) {
+                return Err(error);
+            }
+            progress.count(Unit::Bytes);
+            progress.at_of(source.bytes, 2 * source.bytes);
+            if let Some(buffers) = &mut oplog_buffers {
+                // Nothing is published before a replay, so everything is read again.
+                *buffers = open_oplog_buffers()?;
+                accounts = DeferredAccounts::default();
+                loader.restored.documents = 0;
+            }
+        }
+        if let Some((entries, series)) = oplog_buffers {
             self.replay(loader, entries, series, &mut accounts)?;
-        } else {
-            let mut take = |place, document| match (plan.target_of(place), document) {
-                (Some(target), Some(document)) => loader.push(target, document),
-                (Some(target), None) => loader.end(target),
-                (None, _) => Ok(()),
-            };
-            source.read(&|place| plan.reads(place, dump), progress, &mut take)?;
-            self.end_input(loader)?;
         }
         loader.clean_up();
         if dump.drop && loader.lacks_accounts() {
@@ -301,6 +293,45 @@ impl Steps<'_> {
         // Last, because `--drop` may remove the user who runs the restore.
         access::merge_restored_accounts(&mut loader.client, &loader.filled, database, dump.drop)?;
         accounts.import(&mut loader.client, dump.drop, warn)
+    }
+
+    /// Creates and fills the targets that are not published yet.
+    fn load(
+        &self,
+        loader: &mut Loader<'_>,
+        source: &mut Source,
+        sizes: Option<&[u64]>,
+        oplog_buffers: Option<&mut (File, TimeSeries)>,
+        accounts: &mut DeferredAccounts,
+    ) -> Result<(), TransferError> {
+        let Steps {
+            dump,
+            plan,
+            progress,
+            ..
+        } = *self;
+        progress.say("creating collections");
+        loader.create_collections(sizes)?;
+        if !dump.drop {
+            loader.create_views()?;
+        }
+        progress.say("restoring");
+        source.parallel_files = loader.parallelism();
+        if let Some((entries, series)) = oplog_buffers {
+            self.load_for_replay(loader, source, entries, series, accounts)?;
+        } else {
+            let mut is_wanted = vec![false; source.entries.len()];
+            for target in &plan.targets {
+                is_wanted[target.place] = !loader.published.contains(&target.namespace());
+            }
+            let mut take = |place, document| match (plan.target_of(place), document) {
+                (Some(target), Some(document)) => loader.push(target, document),
+                (Some(target), None) => loader.end(target),
+                (None, _) => Ok(()),
+            };
+            source.read(&|place| is_wanted[place], progress, &mut take)?;
+        }
+        self.end_input(loader)
     }
 
     /// Loads the documents, but holds back the oplog, buckets, users and roles.
@@ -390,6 +421,13 @@ impl Steps<'_> {
         }
         loader.publish(plan.targets.iter().map(Target::namespace).collect())
     }
+}
+
+fn open_oplog_buffers() -> Result<(File, TimeSeries), TransferError> {
+    Ok((
+        tempfile::tempfile().map_err(unbuffered)?,
+        TimeSeries::new()?,
+    ))
 }
 
 fn is_beyond_limit(entry: &RawDocumentBuf, dump: &RestoreOptions) -> bool {

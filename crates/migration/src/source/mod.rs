@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bson::oid::ObjectId;
 use bson::raw::cstr;
 use bson::{Document, RawDocumentBuf, Timestamp, rawdoc};
-use data_transfer::{SERVER_DATABASES, Selection, search_indexes};
+use data_transfer::{SERVER_DATABASES, Selection, is_staging, search_indexes};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state_machine::Namespace;
@@ -265,6 +265,13 @@ impl<'a> Deployment<'a> {
                 .get_bool("temp")
                 .unwrap_or(false);
             if is_temporary || !self.is_selected(&namespace) {
+                continue;
+            }
+            // It stays selected, so that writes to it still prevent a cut-over.
+            if is_staging(&namespace) {
+                self.progress.warn_once(&format!(
+                    "{namespace} is not copied: it belongs to an unfinished restore or import"
+                ));
                 continue;
             }
             let mut indexes = Vec::new();

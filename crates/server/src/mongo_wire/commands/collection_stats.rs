@@ -11,29 +11,31 @@ use state_machine::{CommandError, Namespace, Snapshot};
 use super::collection_stats_options::Sections;
 use super::count::write_count;
 use super::member_collection_stats::{self, scale};
-use super::{Command, CommandFuture};
+use super::{Command, CommandFuture, Prepared, restore_privileges};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
 use crate::request::Fields;
-use crate::security::{Needs, actions};
+use crate::security::{actions, needs};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["collstats"],
     fields: Some(Fields {
-        known: &["scale"],
+        known: &[requests::RESTORE_FIELD, "scale"],
         refused: &[],
     }),
     access: Access::Read,
-    ..Command::new(
-        "collStats",
-        "report collection statistics",
-        Needs::Collection(actions!("collStats")),
-        run,
-    )
+    ..Command::parsed("collStats", "report collection statistics", prepare)
 };
+
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let usual = needs::on_collection(request, actions!("collStats"));
+    let need = restore_privileges::for_statistics(request, usual)?;
+    Ok(Prepared::new(need, run(invocation)))
+}
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

@@ -4,30 +4,32 @@ use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
 use super::count::write_long;
-use super::{Command, CommandFuture, member_collection_stats};
+use super::{Command, CommandFuture, Prepared, member_collection_stats, restore_privileges};
 use crate::command_entry::Access;
 use crate::failure::Failure;
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
 use crate::request::{Fields, Type};
-use crate::security::{Needs, actions};
+use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["dbstats"],
     fields: Some(Fields {
-        known: &["scale", "freeStorage"],
+        known: &[requests::RESTORE_FIELD, "scale", "freeStorage"],
         refused: &[],
     }),
     access: Access::Read,
     types: &[("freeStorage", Type::Flag)],
-    ..Command::new(
-        "dbStats",
-        "report database statistics",
-        Needs::Database(actions!("dbStats")),
-        run,
-    )
+    ..Command::parsed("dbStats", "report database statistics", prepare)
 };
+
+fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
+    let request = &invocation.request;
+    let usual = Need::database(request.database, actions!("dbStats"));
+    let need = restore_privileges::for_statistics(request, usual)?;
+    Ok(Prepared::new(need, run(invocation)))
+}
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

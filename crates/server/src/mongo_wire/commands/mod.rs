@@ -74,6 +74,7 @@ mod repl_set_maintenance;
 mod repl_set_reconfig;
 mod repl_set_resize_oplog;
 mod repl_set_step_down;
+mod restore_privileges;
 mod roles;
 mod rotate_certificates;
 mod sasl;

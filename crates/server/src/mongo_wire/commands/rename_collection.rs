@@ -6,7 +6,7 @@ use state_machine::catalog::validate_namespace;
 use state_machine::limits::NAMESPACE_BYTES_MAX;
 use state_machine::{Command as Replicated, CommandError, Namespace};
 
-use super::{Command, Prepared};
+use super::{Command, Prepared, restore_privileges};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -98,18 +98,7 @@ fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
         ]));
     }
     if publishes(from, to) {
-        // The role `restore` cannot read, but could have loaded the target just like the source.
-        let load = actions!(
-            "createCollection",
-            "createIndex",
-            "dropCollection",
-            "insert"
-        );
-        need = need.or(Need::all([
-            Need::collection(from, load),
-            Need::collection(to, load),
-            Need::cannot_read(to),
-        ]));
+        need = need.or(restore_privileges::to_publish(from, to));
     }
     if drop_target {
         need = need.and(Need::collection(to, actions!("dropCollection")));

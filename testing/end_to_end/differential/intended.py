@@ -453,11 +453,6 @@ RULES = [
         "$round widens a 32-bit integer whose result does not fit. MongoDB overflows.",
         lambda it: _uses(it, "$round") and -(2**31) in walk([it.case.request, it.case.documents]) and it.codes == (None, None),
     ),
-    Rule(
-        "$first follows a $sort by `_id` alone, which compares arrays as a whole. On a time series, MongoDB compares one element "
-        "instead, but only if that $group follows.",
-        lambda it: _contains(it, "consumer", "first") and it.case.request["source"].endswith("series"),
-    ),
 ]
 
 # Recognized by `Comparison.depends_on_earlier_searches`, which needs the server.

@@ -47,7 +47,9 @@ def _generate(rng: Random) -> Iterator[Case]:
     rng.shuffle(values)
     documents = [{"_id": n, "n": n, "a": value} for n, value in enumerate(values)]
     for consumer in _consumers(1):
-        request = {"source": rng.choice(list(_SOURCES)), "consumer": consumer, "direction": rng.choice([1, -1])}
+        # On a time series MongoDB has no single order: its $first is not the first row of the same $sort without the $group.
+        sources = [it for it in _SOURCES if consumer != "first" or not it.endswith("series")]
+        request = {"source": rng.choice(sources), "consumer": consumer, "direction": rng.choice([1, -1])}
         yield Case(documents, indexes.NONE, request | optional(rng, 0.3, collation=indexes.CASE_INSENSITIVE))
 
 

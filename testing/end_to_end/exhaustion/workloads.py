@@ -211,7 +211,8 @@ WORKLOADS = {
         Workload(updates, grows=True),
         Workload(out, grows=True),
         Workload(merge, grows=True),
-        Workload(search_indexes, level_min=SEARCH_LEVEL),
+        # Search files leave twice the reserve free.
+        Workload(search_indexes, extra_disk_mib=200, level_min=SEARCH_LEVEL),
         # Spill files leave 512 MiB free.
         Workload(spilling_cursors, flags=lambda _: ["--memory=128"], extra_disk_mib=600, steps_max=40),
         Workload(backups, flags=backup_flags),

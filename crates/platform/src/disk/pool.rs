@@ -246,7 +246,8 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DiskFile, OsFile, Random};
+    use crate::Random;
+    use crate::disk::{DiskFile, OsFile};
 
     fn create(path: &Path, pool: &'static Pool) -> OsFile {
         let options = OpenOptions {

@@ -81,7 +81,8 @@ class Member:
         self._repository_flags = [f"--backup-to={repository}", f"--backup-key-file={key}", "--backup-wal-interval=1s"]
 
     def start(self, *flags: str) -> None:
-        flags = (f"--archive-dir={self.work / 'archive'}", "--ttl-seconds=1", *flags, *self._repository_flags)
+        # With little memory, even small search segments are files.
+        flags = (f"--archive-dir={self.work / 'archive'}", "--ttl-seconds=1", "--search-memory=2", *flags, *self._repository_flags)
         self._server = harness.cstore(self.program, self.data_dir, *flags, port=self.port)
         self._server.wait_until(seconds=_PATIENCE_SECONDS)
 

@@ -14,8 +14,9 @@ import tempfile
 import time
 
 import expectations
+import large_values
 from member import Client, Member, new_session
-from schema import TRANSACTIONS
+from schema import DELTAS, TRANSACTIONS
 from values import Document
 from workload import Workload
 
@@ -114,9 +115,18 @@ def record(member: Member, arguments: argparse.Namespace) -> Document:
     main.write_column_blocks()
     expected["middle"] = _checkpoint(member, workloads)
     main.write(10)
+    if main.level >= DELTAS:
+        large_values.flush_deltas(member, main.client, 1)
     _back_up_tables(member, workloads)
     main.exceed_one_entry()
+    if main.level >= DELTAS:
+        large_values.commit_in_parts(member, main.client)
     _write(workloads, arguments.writes * 2 // 3)
+    if main.level >= DELTAS:
+        large_values.wait_for_search_segments(member)
+        large_values.flush_deltas(member, main.client, 2)
+        # The killed directory must have a WAL to replay.
+        main.write(arguments.writes // 20)
     expected["end"] = _checkpoint(member, workloads)
     if token:
         expected["events"] = expectations.events(main.client, token)

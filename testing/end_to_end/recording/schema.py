@@ -15,6 +15,7 @@ from values import Document
 TRANSACTIONS = 6
 LAYOUTS = 7
 SEARCH = 9
+DELTAS = 10
 
 # A date has either expired when it is written or lies in the year 2300, so the recorded state never expires.
 FUTURE_MS = 10_413_792_000_000
@@ -28,6 +29,15 @@ def _text(rng: Random, identifier: int) -> Document:
 
 def _article(rng: Random, identifier: int) -> Document:
     return _text(rng, identifier) | {"vector": [rng.randint(-40, 40) / 8 for _ in range(4)]}
+
+
+def _page(rng: Random, identifier: int) -> Document:
+    words = " ".join(f"w{rng.randrange(20_000)}" for _ in range(120))
+    return {"_id": identifier, "g": rng.randint(0, 2), "s": f"<p>{rng.choice(_WORDS)}</p> {words}"}
+
+
+def _synonyms(rng: Random, identifier: int) -> Document:
+    return {"_id": identifier, "mappingType": "equivalent", "synonyms": ["hounds", rng.choice(["dogs", "runs"])]}
 
 
 def _place(rng: Random, identifier: int) -> Document:
@@ -104,6 +114,18 @@ _SEARCHES: list[list[Document]] = [
     [{"$vectorSearch": _NEAREST}, *_IDS],
     [{"$vectorSearch": _NEAREST | {"filter": {"g": 1}}}, *_IDS],
 ]
+_HTML = {"name": "html", "charFilters": [{"type": "htmlStrip"}], "tokenizer": {"type": "standard"}}
+_PAGES_INDEX = {
+    "analyzer": "html",
+    "analyzers": [_HTML | {"tokenFilters": [{"type": "icuFolding"}]}],
+    "mappings": {"dynamic": True},
+    "synonyms": [{"name": "similar", "analyzer": "html", "source": {"collection": "synonyms"}}],
+}
+_PAGE_SEARCHES: list[list[Document]] = [
+    [{"$search": {"text": {"query": "cafe", "path": "s"}}}, *_IDS],
+    [{"$search": {"text": {"query": "hounds", "path": "s", "synonyms": "similar"}}}, *_IDS],
+    [{"$search": {"range": {"path": "g", "gte": 1}}}, *_IDS],
+]
 
 # Takes generated statements on each document in turn.
 CASES = Collection("cases")
@@ -144,5 +166,12 @@ GENERAL = [
     Collection("long_keys_clustered", _CLUSTERED, [_index({"s": 1})], _long_keys, LAYOUTS),
     Collection("articles", document=_article, level=SEARCH, search_indexes=_SEARCH_INDEXES, pipelines=_SEARCHES),
     Collection("danish", {"collation": {"locale": "da", "caseFirst": "off"}}, [_index({"s": 1})], _named, SEARCH),
+    Collection("latvian", {"collation": {"locale": "lv"}}, [_index({"s": 1})], _named, DELTAS),
+    Collection("logged", {"validator": {"$jsonSchema": _SCHEMA}, "validationAction": "errorAndLog"}, level=DELTAS),
+    Collection("covering", {}, [_index({"n": 1, "g": 1})], level=DELTAS, pipelines=[
+        [{"$match": {"n": {"$gte": 0}}}, {"$sort": {"n": 1, "g": 1}}, {"$project": {"_id": 0, "n": 1, "g": 1}}],
+    ]),
 ]
-ALL = [CASES, SERIES, EXPIRING, *GENERAL]
+SYNONYMS = Collection("synonyms", document=_synonyms, level=DELTAS)
+PAGES = Collection("pages", document=_page, level=DELTAS, search_indexes=[{"definition": _PAGES_INDEX}], pipelines=_PAGE_SEARCHES)
+ALL = [CASES, SERIES, EXPIRING, SYNONYMS, PAGES, *GENERAL]

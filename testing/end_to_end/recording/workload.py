@@ -15,7 +15,7 @@ import schema
 from generators import data, expressions, filters, updates
 from generators.data import chance, one_of, optional
 from member import Client, has_failed, new_session, wait_for
-from schema import LAYOUTS, SEARCH, TRANSACTIONS, Collection
+from schema import DELTAS, LAYOUTS, SEARCH, TRANSACTIONS, Collection
 from values import Document
 
 _SORTS: list[Document] = [{"n": 1}, {"n": -1, "_id": 1}, {"g": 1, "s": -1}, {"_id": -1}, {"l": 1}, {"d.x": -1}]
@@ -271,4 +271,10 @@ class Workload:
         client.run({"drop": copy})
         client.run({"collMod": "view", "viewOn": renamed, "pipeline": [{"$sort": {"_id": 1}}]})
         client.run({"insert": "things", "documents": [{"_id": 1}], "$db": "dropped"})
+        if self.level >= DELTAS:
+            client.run({"insert": "moved", "documents": [{"_id": 1}], "$db": "dropped"})
+            client.run({"renameCollection": "dropped.moved", "to": f"{client.database}.moved_{suffix}", "$db": "admin"})
+            client.run({"delete": "pages", "deletes": [{"q": {"g": 1}, "limit": 1}]})
+            per_series = {"key": {"m.site": 1, "at": 1}, "name": "per_series", "perSeries": True}
+            client.run({"createIndexes": "series", "indexes": [per_series]})
         client.run({"dropDatabase": 1, "$db": "dropped"})

@@ -117,28 +117,23 @@ def missing_protection(cluster: Cluster) -> None:
     cluster.finds("auth_off", "open_port", "plaintext", flags="--skip backup,voters", uri=first.uri)
 
 
-@covers("needs feature level, requires feature level", "level_held", "upgrade_unfinished")
+@covers("needs feature level, requires feature level", "level_held")
 def previous_release(cluster: Cluster) -> None:
     first, *others = cluster.members
     cluster.close()
     for member in cluster.members:
         member.wipe()
     for member in cluster.members:
-        member.start([str(_PREVIOUS)], join=None if member is first else [first.peer])
+        member.start([str(_PREVIOUS)], join=None if member is first else [first.peer], hold_feature_level=9)
         member.wait_until_ready()
     cluster.populate()
-    assert cluster.doctor()["verdict"] == "incomplete"
-    level = cluster.status()["feature_level"]
-
     for member in others:
         member.restart()
         member.wait_until_ready()
-    # The only seed cannot examine the others, so the command must find a member that can.
-    report = cluster.finds("upgrade_unfinished", uri=f"mongodb://admin@{first.address}")
-    assert [(it["member"], it["reason"]) for it in report["not_checked"]] == [(1, "it runs an earlier release")], report
-    assert "authentication" not in report["passed"]
+    # The only seed runs the previous release, and examines members of this one.
+    assert cluster.finds("level_held", uri=f"mongodb://admin@{first.address}")["not_checked"] == []
 
-    first.restart(hold_feature_level=level)
+    first.restart(hold_feature_level=9)
     cluster.finds("level_held")
     new_feature = {"setDefaultRWConcern": 1, "defaultWriteConcern": {"w": "verified"}}
     assert "feature level" in cluster.client().admin.command(new_feature, check=False)["errmsg"]

@@ -107,6 +107,12 @@ fn a_disk_is_filling_if_it_is_nearly_full_or_will_be_within_a_day() {
 }
 
 #[test]
+fn a_member_with_a_lower_feature_level_is_an_unfinished_upgrade() {
+    let upgraded = |count| codes(count, |it, _| it.feature_level += 1);
+    assert_eq!([2, 3].map(upgraded), ["upgrade_unfinished", ""]);
+}
+
+#[test]
 fn a_slow_answer_is_not_clock_skew() {
     let skew = |offset, error| {
         codes(1, |_, it| {

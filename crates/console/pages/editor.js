@@ -90,6 +90,6 @@ async function editValue(target, name) {
   }
 
   await ask({ title: `Edit ${name}`, verb: 'Save', kind: 'wide', submit }, labelled(`_id ${shortened(target.id, 80)}`, text),
-    quiet('A numeric field keeps its type, unless you write one such as Double(1.5). Elsewhere, ', HINT), conflict);
+    quiet('A number that fits keeps the type of its field, unless you write one, as in Int32(1). Elsewhere, ', HINT), conflict);
   return updated;
 }

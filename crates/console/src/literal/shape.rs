@@ -93,7 +93,7 @@ impl StoredPath<'_> {
         Some(StoredPath { position, ..self })
     }
 
-    /// Like [`constructors::constant`], but a number takes the type that is stored at this path.
+    /// Like [`constructors::constant`], but a number takes the type at this path if it fits.
     pub fn constant(self, word: &str) -> Result<RawBsonRef<'static>, String> {
         let types = &self.shape.paths[self.position].number_types[..];
         let written = constructors::constant(word);
@@ -118,6 +118,11 @@ impl StoredPath<'_> {
         };
         if let Some(converted) = converted {
             return Ok(converted);
+        }
+        // JavaScript drivers store whole numbers as ints, so 2.5 is an ordinary value for such a
+        // field. Only the loss of a decimal's exactness needs confirmation.
+        if !types.contains(&ElementType::Decimal128) {
+            return Ok(written?);
         }
         let constructor = match written? {
             RawBsonRef::Int32(_) => "Int32",

@@ -37,7 +37,8 @@ impl Recording {
             directory,
             hold: match release {
                 "first" | "second" | "third" => "--hold-feature-level=8",
-                _ => "--hold-feature-level=9",
+                "fourth" => "--hold-feature-level=9",
+                _ => "--hold-feature-level=10",
             },
             expected: expected(&format!("{release}/recording")),
         }

@@ -79,13 +79,16 @@ async fn directory_opens(release: &str, name: &str) {
     let mut cluster = recording.open(name).await;
     verify_end(&recording, &mut cluster).await;
     recording.verify_events(&cluster).await;
+    // Only a compaction reads the old versions in the SSTables.
+    let shop = cluster.client().await.database("shop");
+    let compacted = shop.run_command(doc! { "compact": "cases", "force": true });
+    compacted.await.expect("it compacts");
     verify_writable(&cluster).await;
     verify_user(&mut cluster, "cases", "indexed").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_repository_verifies_and_restores_to_the_same_bytes() {
-    let recording = Recording::unpack("fourth");
+async fn repository_restores(release: &str) {
+    let recording = Recording::unpack(release);
     let (repository, key) = (recording.path("repository"), recording.key_flag());
     succeeds(&["backup", "--verify", text(&repository), &key]);
     let mut cluster = recording.restore("repository", &[&key]).await;
@@ -93,10 +96,9 @@ async fn the_repository_verifies_and_restores_to_the_same_bytes() {
     verify_writable(&cluster).await;
 }
 
-/// The point precedes the backup of SSTables, so this restores the backup that was taken at level 8.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_repository_restores_to_a_time() {
-    let recording = Recording::unpack("fourth");
+/// The point precedes the backup of SSTables, so this restores the backup of the held level.
+async fn repository_restores_to_a_time(release: &str) {
+    let recording = Recording::unpack(release);
     let time = recording.expected["middle"]["time"].as_str();
     let arguments = [&recording.key_flag(), "--to-time", time.expect("a time")];
     let cluster = recording.restore("repository", &arguments).await;
@@ -105,7 +107,7 @@ async fn the_repository_restores_to_a_time() {
 
 /// Declares a module of tests for each release, so that they run in parallel.
 macro_rules! releases {
-    ($($release:ident: [$($test:ident = $directory:literal),*];)+) => {$(
+    ($($release:ident: [$($test:ident = $check:ident($($argument:literal)?)),* $(,)?];)+) => {$(
         mod $release {
             const RELEASE: &str = stringify!($release);
 
@@ -127,7 +129,7 @@ macro_rules! releases {
             $(
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $test() {
-                    super::directory_opens(RELEASE, $directory).await;
+                    super::$check(RELEASE $(, $argument)?).await;
                 }
             )*
         }
@@ -138,6 +140,20 @@ macro_rules! releases {
 releases! {
     first: [];
     second: [];
-    third: [the_stopped_directory_opens = "stopped", the_killed_directory_opens = "killed"];
-    fourth: [the_stopped_directory_opens = "stopped", the_killed_directory_opens = "killed"];
+    third: [
+        the_stopped_directory_opens = directory_opens("stopped"),
+        the_killed_directory_opens = directory_opens("killed"),
+    ];
+    fourth: [
+        the_stopped_directory_opens = directory_opens("stopped"),
+        the_killed_directory_opens = directory_opens("killed"),
+        the_repository_verifies_and_restores_to_the_same_bytes = repository_restores(),
+        the_repository_restores_to_a_time = repository_restores_to_a_time(),
+    ];
+    fifth: [
+        the_stopped_directory_opens = directory_opens("stopped"),
+        the_killed_directory_opens = directory_opens("killed"),
+        the_repository_verifies_and_restores_to_the_same_bytes = repository_restores(),
+        the_repository_restores_to_a_time = repository_restores_to_a_time(),
+    ];
 }

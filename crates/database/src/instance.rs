@@ -160,8 +160,9 @@ impl Database {
         database
     }
 
-    /// Starts TTL deletion, the backfill of the change history, search indexing and the expiry of
-    /// idle state. The tasks keep the database alive until the executor drops them.
+    /// Starts TTL deletion, the backfill of the change history, search indexing, the supervision of
+    /// background work and the expiry of idle state.
+    /// The tasks keep the database alive until the executor drops them.
     pub fn start_background_tasks(self: &Arc<Self>) {
         for task in self.background_tasks() {
             self.runtime.spawn(task);

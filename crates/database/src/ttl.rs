@@ -169,6 +169,10 @@ async fn limited_pass(database: &Arc<Database>, batches_max: u32) -> Result<(), 
 }
 
 async fn pause(database: &Database, batch_took: Duration) {
+    // The pause is for other writes, which on a full disk wait for these deletions instead.
+    if database.node.lacks_disk_space() {
+        return;
+    }
     database
         .runtime
         .sleep((batch_took * PAUSE_FACTOR).max(PAUSE_MIN))

@@ -170,7 +170,13 @@ impl Core {
         self.replica.role() == RoleName::Leader
             && (self.disk_space.full().is_some()
                 || !self.replica.quorum_has_disk_space()
-                || self.disk_space.reachable_full_ticks >= STALLED_TICKS)
+                || self.has_needed_full_follower_for(STALLED_TICKS))
+    }
+
+    fn has_needed_full_follower_for(&self, ticks: u32) -> bool {
+        // A follower may have reported free space since the last tick.
+        self.disk_space.reachable_full_ticks >= ticks
+            && self.replica.reachable_quorum_lacks_disk_space()
     }
 
     /// Whether this member has the memory and the disk space for a message.
@@ -320,7 +326,7 @@ impl Core {
     fn refusal_for_size(&self, command: &[u8]) -> Option<ProposeOutcome> {
         let space = &self.disk_space;
         // A member with free space may be silent only briefly, so a write first waits for it.
-        if space.awaits_measurement() || space.reachable_full_ticks > 0 {
+        if space.awaits_measurement() || self.has_needed_full_follower_for(1) {
             return Some(ProposeOutcome::Overloaded);
         }
         // The change history can be given up, so its copy need not fit.

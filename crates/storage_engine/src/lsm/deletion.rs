@@ -31,6 +31,8 @@ pub(crate) struct Deletions {
     files_max: usize,
     state: Mutex<State>,
     changed: Condvar,
+    /// Held during a step, whose file is neither queued nor freed yet.
+    step: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -46,6 +48,7 @@ impl Deletions {
             files_max,
             state: Mutex::default(),
             changed: Condvar::new(),
+            step: Mutex::default(),
         }
     }
 
@@ -84,8 +87,14 @@ impl Deletions {
         self.changed.notify_all();
     }
 
+    /// Returns once the space of every file deleted so far is free.
+    pub fn free_all(&self) {
+        self.free_piece(true);
+    }
+
     /// Frees one step's worth of space, or all of it if `at_once`.
     fn free_piece(&self, at_once: bool) {
+        let _step = self.step.lock();
         let waiting: u64 = self.state.lock().files.iter().map(|(_, bytes)| bytes).sum();
         let mut piece = if at_once {
             waiting
@@ -163,7 +172,7 @@ mod tests {
             deletions.free_piece(false);
             assert_eq!(kept.each_ref().map(halves), expected);
         }
-        deletions.free_piece(true);
+        deletions.free_all();
         assert_eq!(kept.each_ref().map(halves), [0, 0]);
     }
 

@@ -17,6 +17,7 @@ use crate::engine::{Reclaim, TableFormat, Version};
 use crate::fault::FaultContext;
 use crate::files::is_disk_full;
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
+use crate::lsm::deletion::Deletions;
 use crate::lsm::extent::{Extent, kind};
 use crate::lsm::external_sort;
 use crate::lsm::invariants::check_flush;
@@ -89,6 +90,8 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
     drop(view);
     let mut flushed = flush(shared, &sealed, retired);
     if sealed.len() > 1 && flushed.as_ref().is_err_and(is_disk_full) {
+        // The tables of the failed attempt still fill the disk.
+        shared.store.deletions.iter().for_each(Deletions::free_all);
         sealed.truncate(1);
         flushed = flush(shared, &sealed, retired);
     }

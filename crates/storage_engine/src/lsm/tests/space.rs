@@ -225,3 +225,19 @@ fn a_large_flush_on_a_nearly_full_disk_is_compacted_in_little_space() {
     assert!(disk.used_bytes() < before - (64 << 10));
     assert_eq!(all(&*engine, 2).len(), 2_000);
 }
+
+#[test]
+fn the_oldest_memtable_is_flushed_alone_if_a_joint_flush_does_not_fit() {
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, 1 << 20);
+    let used = disk.used_bytes();
+    disk.limit_capacity(Some(used + (40 << 10)));
+    for (version, kind) in [(1, b"kind1"), (2, b"kind2")] {
+        engine.write(version, &batch(kind, 1_000, noise));
+        assert!(engine.flush_all().unwrap_err().is_disk_full());
+    }
+    disk.limit_capacity(Some(used + (170 << 10)));
+    assert!(engine.flush_all().unwrap_err().is_disk_full());
+    assert_eq!(engine.durable_version(), Some(1));
+    assert_eq!(all(&*engine, 2).len(), 2_000);
+}

@@ -4,8 +4,8 @@
 //! `$out` fills a temporary collection, which then atomically replaces the target: readers see
 //! either all of the old or all of the new. The replacement fails if the target's options or
 //! indexes have changed since they were copied. It also moves the target's search indexes to the
-//! new collection. A failed `$out` drops its temporary collection; after a failover, the collection
-//! `tmp.agg_out.…` remains and can be dropped.
+//! new collection. A failed `$out` drops its temporary collection; after a failover, the next leader
+//! does.
 //!
 //! As in MongoDB, each statement of `$merge` resolves the target by name.
 

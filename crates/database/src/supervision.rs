@@ -1,14 +1,14 @@
 //! The leader's task that brings background work to an end, whichever client or leader began it.
 //!
 //! It drops abandoned temporary collections, aborts unattended index builds that were killed or meet a
-//! full disk, and speeds up builds whose collections grow faster than they advance.
+//! full disk, and speeds up builds and scans whose collections grow faster than they advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use state_machine::limits::{ENTRY_BYTES_MAX, SORTED_BUILD_CHUNK_MAX};
-use state_machine::{Command, IndexChange};
+use state_machine::{Command, FEATURE_LEVEL_IDENTITIES, IndexChange};
 
 use crate::index_build::{self, Abort, UnattendedBuild};
 use crate::proposals::propose;
@@ -18,14 +18,18 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Builds are aborted after this many passes on a full disk. A compaction or a transfer of leadership
 /// may end a shorter shortage.
 const FULL_PASSES_MAX: u32 = 4;
-/// The most steps that one pass adds to a build.
+/// The most steps that one pass adds to a build or a scan.
 const EXTRA_STEPS_MAX: u64 = 64;
+/// The growth per pass that the ordinary steps of a scan for arrays, up to ten, overtake.
+const ARRAY_SCAN_GROWTH_STEPS: u64 = 3;
 
 /// What one pass remembers for the next.
 #[derive(Default)]
 pub(crate) struct Supervisor {
     full_passes: u32,
     progress: BTreeMap<u32, Progress>,
+    /// The collection that is scanned for arrays, and its size in steps.
+    array_scan_size: Option<(u32, u64)>,
     /// Each extra step holds a clone until it is applied.
     steps_in_flight: Arc<()>,
 }
@@ -76,8 +80,10 @@ impl Supervisor {
         }
         if !database.topology.view().is_primary() {
             self.progress.clear();
+            self.array_scan_size = None;
         } else if Arc::strong_count(&self.steps_in_flight) == 1 {
             self.speed_up_builds(database);
+            self.speed_up_array_scan(database);
         }
     }
 
@@ -112,18 +118,35 @@ impl Supervisor {
             );
             // No measurement of the free space comes between these steps.
             let fitting = database.node.free_disk_bytes() / (4 * ENTRY_BYTES_MAX as u64);
+            let limit = SORTED_BUILD_CHUNK_MAX;
             for _ in 0..extra_steps.min(fitting) {
-                let (stepping, in_flight) = (database.clone(), self.steps_in_flight.clone());
-                database.runtime.spawn(Box::pin(async move {
-                    let limit = SORTED_BUILD_CHUNK_MAX;
-                    // The build's own steps report any error.
-                    propose(&stepping, &Command::IndexBuildChunk { index_id, limit })
-                        .await
-                        .ok();
-                    drop(in_flight);
-                }));
+                self.add_step(database, Command::IndexBuildChunk { index_id, limit });
             }
         }
+    }
+
+    /// The scan for arrays ends at the last document too, and ordinarily advances at a fixed rate.
+    fn speed_up_array_scan(&mut self, database: &Arc<Database>) {
+        let size = database.node.reader().array_scan_size();
+        let before = std::mem::replace(&mut self.array_scan_size, size);
+        if let Some(((collection_id, steps), (id_before, steps_before))) = size.zip(before)
+            && collection_id == id_before
+            && database.feature_level() >= FEATURE_LEVEL_IDENTITIES
+        {
+            let extra_steps = steps.saturating_sub(steps_before + ARRAY_SCAN_GROWTH_STEPS);
+            for _ in 0..extra_steps.min(EXTRA_STEPS_MAX) {
+                self.add_step(database, Command::ScanForArrays { collection_id });
+            }
+        }
+    }
+
+    fn add_step(&self, database: &Arc<Database>, step: Command) {
+        let (stepping, in_flight) = (database.clone(), self.steps_in_flight.clone());
+        database.runtime.spawn(Box::pin(async move {
+            // The ordinary steps report any error.
+            propose(&stepping, &step).await.ok();
+            drop(in_flight);
+        }));
     }
 }
 

@@ -66,6 +66,10 @@ pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 /// Documents that one `IndexBuildChunk` indexes at most from the third edition on.
 pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
+/// Documents that one `ScanForArrays` reads. It blocks other writes while it is applied.
+pub(crate) const ARRAY_SCAN_DOCUMENTS_MAX: usize = 4_000;
+/// The bytes of documents after which it ends, counted once for each index.
+pub(crate) const ARRAY_SCAN_BYTES_MAX: usize = 2 << 20;
 /// Keys that one `Reclaim` or `ExpireSessions` may remove or examine. From command format 7 on, a
 /// whole dropped collection or index counts as one for `Reclaim`.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;

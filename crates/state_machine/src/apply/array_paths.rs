@@ -6,10 +6,7 @@ use bson::RawDocument;
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{IndexEntry, NewArrays};
-
-/// The limits of one `ScanForArrays` command, which blocks other writes while it is applied.
-const STEP_DOCUMENTS_MAX: usize = 4_000;
-const STEP_BYTES_MAX: usize = 2 << 20;
+use crate::limits::{ARRAY_SCAN_BYTES_MAX, ARRAY_SCAN_DOCUMENTS_MAX};
 
 pub(super) fn record(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u32, new: NewArrays) {
     if new.is_empty() {
@@ -60,7 +57,7 @@ pub(super) fn scan(overlay: &mut Overlay<'_>, collection_id: u32) -> Result<(), 
         }
         documents += 1;
         bytes += stored.len() * found.len();
-        if documents == STEP_DOCUMENTS_MAX || bytes >= STEP_BYTES_MAX {
+        if documents == ARRAY_SCAN_DOCUMENTS_MAX || bytes >= ARRAY_SCAN_BYTES_MAX {
             last = Some(key.to_vec());
             break;
         }

@@ -220,4 +220,11 @@ impl Reader {
         let collection_id = self.catalog().unscanned_collection()?;
         Some(Command::ScanForArrays { collection_id })
     }
+
+    /// The id of the collection that this scan reads, and its approximate size in steps.
+    pub fn array_scan_size(&self) -> Option<(u32, u64)> {
+        let catalog = self.catalog();
+        let id = catalog.unscanned_collection()?;
+        Some((id, catalog.collection_by_id(id)?.array_scan_steps()))
+    }
 }

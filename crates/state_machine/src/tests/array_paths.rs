@@ -66,6 +66,8 @@ fn a_scan_records_array_paths_of_an_older_index_despite_concurrent_writes() {
     assert!(!host.snapshot().catalog().needs_feature_level_9());
     let step = host.machine.reader().array_scan_command().expect("a scan");
     assert_eq!(step.encode_for(8).expect_err("too new").needed, 9);
+    let (_, full_steps) = host.machine.reader().array_scan_size().expect("a scan");
+    assert_eq!(full_steps, 1);
 
     assert_eq!(host.apply_in(Edition::Fourth, &step), Reply::ArraysScanned);
     assert_eq!(

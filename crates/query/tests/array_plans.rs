@@ -68,6 +68,17 @@ fn a_sorted_page_examines_only_its_rows_once_multikey_paths_are_known() {
 }
 
 #[test]
+fn a_multikey_index_provides_the_order_of_ids_without_knowing_its_array_paths() {
+    let database = with_index(doc! { "tags": 1, "_id": 1 }, 8);
+    let page = FindRequest {
+        sort: Some(raw(&doc! { "_id": -1 })),
+        limit: Some(3),
+        ..find(doc! { "tags": "rare" })
+    };
+    assert_eq!(work(&database, page), [3, 3, 3]);
+}
+
+#[test]
 fn all_scans_its_rarest_value_regardless_of_operand_order() {
     let database = with_index(doc! { "tags": 1 }, 9);
     for tags in [["common", "rare"], ["rare", "common"]] {

@@ -5,7 +5,7 @@ use std::ops::Bound;
 use document::key_encoding::Direction;
 use query_language::filter::Interval;
 use query_language::sort::SortSpec;
-use state_machine::catalog::{IndexEntry, path_prefixes};
+use state_machine::catalog::{CollectionEntry, IndexEntry, path_prefixes};
 
 use super::{IndexScan, bounds, index_kind};
 use crate::request::ScanDirection;
@@ -90,6 +90,7 @@ pub(crate) fn sorts_by_arrays(index: &IndexEntry, sort: &SortSpec) -> bool {
 /// A document sorts by the first of all its keys, even if it matches because of a later key. The
 /// scan must therefore begin at the very first value of the sort fields that hold arrays.
 pub(crate) fn multikey_bounds(
+    collection: &CollectionEntry,
     index: &IndexEntry,
     narrow: &[Vec<Interval>],
     sort: &SortSpec,
@@ -97,10 +98,15 @@ pub(crate) fn multikey_bounds(
     if !sorts_by_arrays(index, sort) {
         return Some(narrow.to_vec());
     }
+    // Only a time series stores arrays in `_id`, although an index that has not recorded its array
+    // paths assumes them in every field.
+    if sort.compares_whole_arrays() && collection.time_series().is_some() {
+        return None;
+    }
     // A sparse index has no null key for an array element that lacks the field, so it could return
     // that document out of order.
     let has_positions = index.fields.iter().any(|(path, _)| path.has_positions());
-    if !index.kind.is_ordered() || index.sparse || has_positions || sort.compares_whole_arrays() {
+    if !index.kind.is_ordered() || index.sparse || has_positions {
         return None;
     }
     let sorted = sort.fields();

@@ -75,7 +75,7 @@ impl Candidate {
         let has_region = geo_bounds::narrow(index, conjunction, &mut bounds.intervals);
         let keeps_order = |sort: &&SortSpec| {
             !index.multikey
-                || index_order::multikey_bounds(index, &bounds.intervals, sort)
+                || index_order::multikey_bounds(collection, index, &bounds.intervals, sort)
                     .is_some_and(|needed| needed == bounds.intervals)
         };
         let sort = sort.filter(keeps_order);
@@ -97,7 +97,7 @@ impl Candidate {
             return None;
         }
         let bounds = FieldBounds {
-            intervals: index_order::multikey_bounds(index, &self.scan.bounds, sort)?,
+            intervals: index_order::multikey_bounds(collection, index, &self.scan.bounds, sort)?,
             patterns: Vec::new(),
             is_exact: false,
         };

@@ -27,6 +27,7 @@ pub(super) static COMMAND: Command = Command {
         refused: &[],
     }),
     access: Access::Read,
+    names_collection: true,
     ..Command::parsed("collStats", "report collection statistics", prepare)
 };
 

@@ -329,4 +329,11 @@ mod tests {
         }
         assert!(find("atlasVersion").is_none());
     }
+
+    #[test]
+    fn commands_with_parsed_privileges_count_toward_their_collection() {
+        for name in ["aggregate", "collMod", "collStats", "create"] {
+            assert!(find(name).expect(name).is_about_collection(), "{name}");
+        }
+    }
 }

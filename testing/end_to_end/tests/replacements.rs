@@ -392,6 +392,24 @@ async fn a_load_that_fills_the_disk_is_repeated_in_place_only_if_that_can_succee
         assert_eq!(shop.count("shop", "plain").await, 6);
         assert_eq!(shop.temporary().await, [""; 0]);
     }
+    // The input would fit in place, but the server has already rejected a duplicate in it.
+    for (line, file, first) in [
+        (
+            lines[0],
+            "dump/shop/plain.bson",
+            documents[0].to_vec().expect("valid"),
+        ),
+        (
+            lines[1],
+            "plain.json",
+            documents[0].to_string().into_bytes(),
+        ),
+    ] {
+        shop.write(file, &[first, shop.read(file)].concat());
+        fill_disk(&["insert"], doc! { "skip": 5 }).await;
+        let said = shop.run(&format!("{line} --batch-size 1 --connections 1"), b"", 1);
+        assert_eq!(shop.count("shop", "plain").await, 6, "{said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

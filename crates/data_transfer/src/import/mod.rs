@@ -37,6 +37,7 @@ mod tests;
 #[cfg(test)]
 pub(crate) use {document_size::lower_bound, tests::read_back};
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::path::Path;
@@ -151,6 +152,8 @@ pub fn run(
         write: &write,
         warn: &warn,
     });
+    // A repeated load may drop the old collection, and would be rejected in the same way.
+    let is_accepted = Cell::new(true);
     let mut load = |client: &mut Client,
                     replacements: &mut Replacements<'_>|
      -> Result<Imported, TransferError> {
@@ -175,17 +178,18 @@ pub fn run(
         let stored = replacements.stored(&target);
         // The sender takes over the connection, and `client` opens another only if it needs one.
         let spare = client.sibling();
-        let mut done = send(
+        let (mut done, acknowledged) = send(
             std::mem::replace(client, spare),
             &mut file,
             &statements,
             &stored,
-        )?;
+        );
         for error in &mut done.errors {
             *error = replacements.reworded(&target, error);
         }
-        let is_accepted = done.rejected == 0 || (args.mongo_tool && done.is_tolerable);
-        if is_accepted && done.interruption.is_none() {
+        is_accepted.set(done.rejected == 0 || (args.mongo_tool && done.is_tolerable));
+        acknowledged?;
+        if is_accepted.get() && done.interruption.is_none() {
             replacements.publish(client, std::slice::from_ref(&target))?;
         } else if replacements.is_staged(&target) {
             done.documents = 0;
@@ -194,6 +198,7 @@ pub fn run(
     };
     let mut done = load(&mut client, &mut replacements);
     if let Err(error) = &done
+        && is_accepted.get()
         && matches!(replacements.restart(&mut client, error), Ok(true))
     {
         progress.at_of(input.length, 2 * input.length);
@@ -208,13 +213,14 @@ pub fn run(
     })
 }
 
-/// The second pass: writes the documents to the collection `stored`.
+/// The second pass: writes the documents to the collection `stored`. Returns the totals even if
+/// a batch has failed.
 fn send(
     client: Client,
     file: &mut File<'_>,
     statements: &Statements,
     stored: &Namespace,
-) -> Result<Imported, TransferError> {
+) -> (Imported, Result<(), TransferError>) {
     let args = file.args;
     let connections = match statements.is_sequential() {
         true => 1,
@@ -238,16 +244,17 @@ fn send(
     };
     let sent = file.read(&mut |document| batcher.push(document));
     let flushed = batcher.flush();
-    senders.finish()?;
+    let acknowledged = senders.finish();
     let totals = destination.totals();
-    Ok(Imported {
+    let done = Imported {
         documents: totals.written,
         rejected: totals.failed,
         is_tolerable: !statements.ordered && totals.violations == totals.failed,
         errors: totals.failures,
         interruption: named(sent, args.file()).and(flushed).err(),
         ..Imported::default()
-    })
+    };
+    (done, acknowledged)
 }
 
 /// The input and its format. Its documents can be read repeatedly.

@@ -64,11 +64,20 @@ class Cluster:
             raise ToolFailure(f"{arguments}: {ended.stdout}{ended.stderr}")
         return ended.stdout
 
-    def metric(self, member: Server, name: str) -> list[float]:
+    def metric(self, member: Server, name: str) -> float:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"http://127.0.0.1:{member.port + 2}/metrics", timeout=60) as page:
             lines = page.read().decode().splitlines()
-        return [float(line.split()[-1]) for line in lines if line.startswith((f"{name} ", f"{name}{{"))]
+        return next(float(line.split()[-1]) for line in lines if line.startswith(f"{name} "))
+
+    def applied_index(self) -> int:
+        """At least that of every acknowledged write, because a linearizable read comes first."""
+        self.client.any.collection.find_one()
+        return int(max(it.get("applied_index", 0) for it in self.client.admin.command("cstoreStatus")["members"]))
+
+    def generations(self) -> list[str]:
+        """Changes whenever a member installs a snapshot."""
+        return [path.read_text() for path in sorted(self.work.glob("member-*/engine/CURRENT"))]
 
     def had_fault_since(self, moment: float) -> bool:
         return self._healed_at > moment

@@ -61,7 +61,7 @@ class Comparison(LedgerUser):
 
     def round(self) -> None:
         def values(name: str) -> list[float]:
-            return [value for member in self.cluster.members for value in self.cluster.metric(member, name)]
+            return [self.cluster.metric(member, name) for member in self.cluster.members]
 
         wait_for("a comparison of all data", lambda: any(values("cstore_data_compared_index")), poll_seconds=1)
         assert not any(values("cstore_checksum_mismatches") + values("cstore_diverged_copies")), "a member has diverged"
@@ -126,7 +126,7 @@ class ContinuousBackup(Restoring):
 
     def round(self) -> None:
         wanted, repository = self.acknowledged(), self.cluster.work / "repository"
-        index = max(it.get("applied_index", 0) for it in self.cluster.client.admin.command("cstoreStatus")["members"])
+        index = self.cluster.applied_index()
 
         def has_later_backup() -> bool:
             rows = map(str.split, self.cluster.run("backup", "--list", repository).splitlines())

@@ -1,17 +1,23 @@
 """The features that read or change the ledgers of the others."""
 
 import time
+from collections import Counter
 from random import Random
 
+from pymongo import ReadPreference
+from pymongo.database import Database
 from pymongo.errors import OperationFailure
 from pymongo.read_concern import ReadConcern
 
 from cluster import Cluster
 from feature import DATABASE, Feature
 from harness import Document, Server, wait_for
-from ledgers import Ledger
+from ledgers import ROWS, Ledger
 
 _SNAPSHOT_TOO_OLD = 239
+# A snapshot is held until this many log entries have followed it.
+_SNAPSHOT_ENTRIES = 12_000
+_SNAPSHOT_SECONDS_MAX = 45
 
 
 class LedgerUser(Feature):
@@ -28,14 +34,24 @@ class Updates(LedgerUser):
 
     pause_seconds = 0
 
+    def prepare(self) -> None:
+        self._field = f"visits.by{self.rng.getrandbits(24)}"
+        self._attempted: Counter[tuple[Ledger, int]] = Counter()
+        self._stored: Counter[tuple[Ledger, int]] = Counter()
+
     def round(self) -> None:
         ledger = self.rng.choice(self.ordinary)
         number = ledger.acknowledged - self.rng.randint(1, 50)
         if self.rng.random() < 0.01:
             ledger.collection.update_many({"_id": {"$gte": number}}, {"$inc": {"tags.0": 1}})
-        else:
-            matched = ledger.collection.update_one({"_id": number}, {"$inc": {"visits": 1}}).matched_count
-            assert matched or "capped" in ledger.options, f"{ledger.name} lacks row {number}"
+            return
+        key, count = (ledger, number), {"count": f"${self._field}"}
+        self._attempted[key] += 1
+        row = ledger.collection.find_one_and_update({"_id": number}, {"$inc": {self._field: 1}}, count, return_document=True)
+        assert row or "capped" in ledger.options, f"{ledger.name} lacks row {number}"
+        if row:
+            assert self._stored[key] < row["count"] <= self._attempted[key], f"{ledger.name}: a lost or repeated update of {row}"
+            self._stored[key] = row["count"]
 
 
 class SecondaryReads(LedgerUser):
@@ -52,19 +68,26 @@ class SecondaryReads(LedgerUser):
 
 
 class SnapshotSessions(LedgerUser):
+    """A session begins on the leader, and then reads from random members."""
+
     def round(self) -> None:
-        client, began = self.cluster.direct(self.rng.choice(self.cluster.members)), time.monotonic()
-        with client.start_session(snapshot=True) as session:
-            def read() -> list[int]:
-                return [ledger.verify(client[DATABASE], 0, session=session) for ledger in self.ledgers]
+        cluster, began, wanted = self.cluster, time.monotonic(), self.acknowledged()
+        generations, last_index = cluster.generations(), cluster.applied_index() + _SNAPSHOT_ENTRIES
+        anywhere = self.database.with_options(read_preference=ReadPreference.NEAREST)
+        with cluster.client.start_session(snapshot=True) as session:
+            def read(database: Database[Document]) -> list[object]:
+                newest = [database[it.name].find_one(ROWS, {"padding": 0}, sort=[("n", -1)], session=session) for it in wanted]
+                return [*newest, *(ledger.verify(database, at_least, session=session) for ledger, at_least in wanted.items())]
 
             try:
-                first = read()
-                while time.monotonic() < began + 25 and not self.stopping.wait(2):
-                    assert (later := read()) == first, f"the snapshot had {first} rows, and then {later}"
+                first, is_last = read(self.database), False
+                while not is_last and not self.stopping.wait(2):
+                    is_last = cluster.applied_index() > last_index or time.monotonic() > began + _SNAPSHOT_SECONDS_MAX
+                    assert (later := read(anywhere)) == first, f"the snapshot had {first}, and then {later}"
             except OperationFailure as error:
                 # A restart or a snapshot transfer discards old versions.
-                if error.code != _SNAPSHOT_TOO_OLD or not self.cluster.had_fault_since(began):
+                is_excused = cluster.had_fault_since(began) or cluster.generations() != generations
+                if error.code != _SNAPSHOT_TOO_OLD or not is_excused:
                     raise
 
 

@@ -65,6 +65,6 @@ class Feature:
                 self.rounds += 1
             except Exception as error:
                 if not self.is_expected(error):
-                    self.failure = traceback.format_exc()
+                    self.failure = traceback.format_exc(limit=5)
                     return
                 self.last_error = error

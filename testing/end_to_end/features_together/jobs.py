@@ -40,7 +40,8 @@ class IndexBuilds(LedgerUser):
 
     def round(self) -> None:
         ledger = self.rng.choice(self.ledgers)
-        keys = self.rng.choice(_INDEX_KEYS)
+        # A measurement field cannot be hashed.
+        keys = self.rng.choice(_INDEX_KEYS[:-1] if isinstance(ledger, TimeSeries) else _INDEX_KEYS)
         try:
             name = self.retry(lambda: ledger.collection.create_index(keys))
             ledger.verify(self.database, ledger.acknowledged, hint=name)

@@ -233,7 +233,8 @@ impl<'a> Replacements<'a> {
             sizes.new = *observed;
         }
         replacement.sizes = sizes;
-        let requires_drop = self.room.requires_drop(sizes);
+        let requires_drop = self.room.requires_drop(sizes)
+            && room::leaves_headroom(client, &target.database, sizes)?;
         self.room.add(-sizes.new);
         let reason = match replacement.state {
             State::Obstructed(reason) => reason,

@@ -14,6 +14,10 @@ use crate::target_catalog::{Definition, is_disk_full, statistics};
 
 /// The fixed part of the space that a member keeps free.
 const RESERVE_BYTES: i64 = 128 << 20;
+/// A load in place must leave the reserve divided by this. A full member resumes writes only above
+/// its reserve, the WAL and the change history grow by whole segments, and a drop does not free the
+/// SSTables that it shares.
+const HEADROOM_DIVISOR: i64 = 3;
 /// The largest plausible ratio of stored bytes, with indexes, to BSON bytes.
 const EXPANSION_MAX: i64 = 4;
 /// The ratio of a smaller collection is dominated by fixed costs.
@@ -111,6 +115,15 @@ impl Sizes {
     }
 }
 
+/// Whether a load in place would clearly fit, by a new measurement: other clients write too.
+pub(super) fn leaves_headroom(
+    client: &mut Client,
+    database: &str,
+    sizes: Sizes,
+) -> Result<bool, ClientError> {
+    Ok(Space::of(client, database)?.is_some_and(|space| space.leaves_headroom(sizes)))
+}
+
 /// Waits, for at most `--wait`, until enough dropped data is reclaimed to start loading `bytes`.
 pub(super) fn wait_for(
     client: &mut Client,
@@ -152,6 +165,10 @@ struct Space {
 }
 
 impl Space {
+    fn leaves_headroom(&self, sizes: Sizes) -> bool {
+        self.usable + sizes.old - sizes.new >= self.reserve / HEADROOM_DIVISOR
+    }
+
     fn of(client: &mut Client, database: &str) -> Result<Option<Space>, ClientError> {
         let stats = statistics(client, database, rawdoc! { "dbStats": 1 })?;
         let field = |name| integer(&stats, name).unwrap_or(0);
@@ -169,6 +186,26 @@ impl Space {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_collection_that_would_barely_fit_is_not_dropped() {
+        for (usable, old, new, expected) in [
+            (8, 11, 11, false),
+            (16, 1_000, 1_000, false),
+            (-10, 30, 1, false),
+            (60, 100, 130, false),
+            (60, 100, 100, true),
+            (-10, 200, 100, true),
+        ] {
+            let space = Space {
+                usable,
+                reserve: 128,
+                data: 0,
+            };
+            let fits = space.leaves_headroom(Sizes { old, new });
+            assert_eq!(fits, expected, "{usable} {old} {new}");
+        }
+    }
 
     #[test]
     fn the_old_collection_is_dropped_first_only_if_that_makes_the_new_one_fit() {

@@ -516,9 +516,8 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
         };
         read.map_err(|error| {
             let mut state = self.state.lock();
-            // A segment that retention has deleted meanwhile says nothing about the others, and neither
-            // does one that could not be reopened for lack of a descriptor.
-            if at.after >= state.since && !platform::is_descriptor_shortage(&error) {
+            // A segment that retention has deleted meanwhile says nothing about the others.
+            if at.after >= state.since {
                 self.fail(&mut state, &error);
             }
             HistoryError::Lost { since: state.since }

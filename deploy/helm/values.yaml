@@ -1,4 +1,4 @@
-# The names are those of Bitnami's MongoDB chart, unless marked "ours". Any other value is an error. See docs/kubernetes.md.
+# The names are those of Bitnami's MongoDB chart, unless marked "ours". Any other value is an error. See docs/operations/kubernetes.md.
 
 fullnameOverride: ""
 clusterDomain: cluster.local
@@ -60,7 +60,7 @@ persistence:
   size: 20Gi
   annotations: {}
 
-# Ours. The members back up continuously (docs/backup.md); there is no CronJob.
+# Ours. The members back up continuously (docs/operations/backup.md); there is no CronJob.
 backup:
   # s3://BUCKET/PREFIX, or a subdirectory of a volume in extraVolumeMounts that all members share.
   to: ""
@@ -73,7 +73,7 @@ backup:
   retention: ""  # or "off", in quotes
   walInterval: ""
 
-# The members serve the metrics themselves, under their own names (docs/monitoring.md); there is no exporter.
+# The members serve the metrics themselves, under their own names (docs/operations/monitoring.md); there is no exporter.
 metrics:
   # Adds the Service NAME-metrics.
   enabled: false

@@ -1,5 +1,5 @@
-//! A column encoding of consecutive measurements of one time series (`docs/file_format.md`, "Column
-//! blocks").
+//! A column encoding of consecutive measurements of one time series
+//! (`docs/internals/file_format.md`, "Column blocks").
 //!
 //! A *measurement* is an entry whose key ends with a time and a record id, and whose value is a
 //! BSON document that begins with the same time. Its *series* is the rest of the key. The encoding

@@ -1,5 +1,5 @@
 //! Continuous backup: scheduled, incremental backups and shipped WAL in a *repository*, which is a
-//! prefix of a bucket or a directory (format: `docs/file_format.md`).
+//! prefix of a bucket or a directory (format: `docs/internals/file_format.md`).
 //!
 //! Guarantees: a backup is listed only once all of its objects are stored, because its manifest is
 //! written last. Every object is checksummed together with its name, and with a key it is also

@@ -61,7 +61,7 @@ pub enum StartError {
         "{path} contains MongoDB data files (WiredTiger or MMAPv1), which Collection Store cannot \
          open; nothing was changed. Start MongoDB on that directory and this server on an empty \
          one, and copy the data with `cstore migrate --from MONGODB_URI --uri CSTORE_URI \
-         --cut-over` (see docs/migration.md)"
+         --cut-over` (see docs/guide/migration.md)"
     )]
     MongoDb {
         /// The data directory.

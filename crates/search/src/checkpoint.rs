@@ -1,5 +1,5 @@
-//! The format of a checkpoint file; see `docs/file_format.md`. A file of another version is not
-//! migrated: the index is built again.
+//! The format of a checkpoint file; see `docs/internals/file_format.md`. A file of another version
+//! is not migrated: the index is built again.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

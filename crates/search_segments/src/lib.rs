@@ -1,4 +1,4 @@
-//! The immutable files of search indexes; `docs/file_format.md` has their layout.
+//! The immutable files of search indexes; `docs/internals/file_format.md` has their layout.
 //!
 //! A [`Builder`] writes documents as a [`Segment`], and [`merge`] writes several segments as one. A
 //! segment is read from memory, or from a file through a [`Cache`], in which case its memory does

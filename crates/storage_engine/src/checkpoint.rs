@@ -1,5 +1,5 @@
 //! A checkpoint: the SSTables that hold an engine's durable state, as a stream of chunks from which
-//! a [`CheckpointReceiver`] builds a copy (`docs/file_format.md`, "Checkpoint chunks").
+//! a [`CheckpointReceiver`] builds a copy (`docs/internals/file_format.md`, "Checkpoint chunks").
 //!
 //! Taking a checkpoint writes nothing; it only prevents the deletion of each file until that file
 //! is sent. Both ends verify every file, so a corrupt file is reported by the sender and never

@@ -1,4 +1,4 @@
-//! The engine on disk: memtables over runs of SSTables (`docs/storage_engine.md`).
+//! The engine on disk: memtables over runs of SSTables (`docs/internals/storage_engine.md`).
 //!
 //! Readers see an immutable [`view::View`] that is replaced atomically, so `get`, `range` and
 //! `write` never wait for a flush or a compaction.

@@ -1,4 +1,4 @@
-//! The encoding of segments, batches and records; see `docs/file_format.md`.
+//! The encoding of segments, batches and records; see `docs/internals/file_format.md`.
 //!
 //! All numbers are little-endian. Every checksum is CRC-32C seeded with the segment's sequence
 //! number, so that stale bytes in a recycled segment never pass as valid.

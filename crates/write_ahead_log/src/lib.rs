@@ -33,7 +33,7 @@
 //! full disk is usually detected while preparing the next segment, when
 //! [`WriteAheadLog::housekeep`] still has a whole segment in reserve.
 //!
-//! `docs/file_format.md` specifies the format. This crate knows nothing of Raft.
+//! `docs/internals/file_format.md` specifies the format. This crate knows nothing of Raft.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]

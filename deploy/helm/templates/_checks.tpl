@@ -49,7 +49,7 @@
       {{- if and (eq .name "cstore") (not .ready) (eq (toString ($exit).reason) "Completed") }}{{ $isRemoved = true }}{{ end -}}
     {{- end -}}
     {{- if not $isRemoved -}}
-      {{- fail (printf "lowering replicaCount can lose the quorum; first run `cstore member remove` for %s; see docs/kubernetes.md#scale" $pod) -}}
+      {{- fail (printf "lowering replicaCount can lose the quorum; first run `cstore member remove` for %s; see docs/operations/kubernetes.md#scale" $pod) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

@@ -30,7 +30,7 @@ volumes do, because the users on those volumes keep their passwords.
     {{- $old = "" -}}
   {{- end -}}
   {{- if and $hasData $given $old (ne $given $old) -}}
-    {{- fail (printf "%s differs from %s in the Secret %s, which the cluster uses; see docs/kubernetes.md" (first $source) $key $name) -}}
+    {{- fail (printf "%s differs from %s in the Secret %s, which the cluster uses; see docs/operations/kubernetes.md" (first $source) $key $name) -}}
   {{- else if and $hasData (not $given) (not $old) (has $key (list "mongodb-root-password" "mongodb-passwords")) -}}
     {{- fail (printf "cannot read the existing %s from the Secret %s; set %s, or for a dry run use --dry-run=server" $key $name (first $source)) -}}
   {{- end -}}

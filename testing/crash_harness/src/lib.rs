@@ -6,7 +6,7 @@
 //! operation sent again under its number does not happen twice.
 //!
 //! The points are hit from below, by a file system of the harness's own; the program has no hooks for it. The same file system
-//! plays the disk of a machine that loses power: what was not synced is gone, whole or in part. `docs/durability.md` says how
+//! plays the disk of a machine that loses power: what was not synced is gone, whole or in part. `docs/internals/testing.md` says how
 //! to run it and what was seen.
 //!
 //! A seed gives the same plan again (points, moments, operations, what survives). The threads of the program run as they

@@ -1,4 +1,4 @@
-//! A bounded number of rounds, as `cargo test` runs them; `docs/durability.md` says how to run thousands.
+//! A bounded number of rounds, as `cargo test` runs them; `docs/internals/testing.md` says how to run thousands.
 
 use crash_harness::forgetful::MountError;
 use crash_harness::round::{End, Rounds, Storage, Tally};

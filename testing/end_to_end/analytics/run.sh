@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs unchanged Ray Data, Dask and Beam against read replicas of cstore and of MongoDB 8.0, and then the commands of
-# docs/analytics.md ("page", which needs root). Installs the engines under the target directory, and mongod from conda-forge unless
+# docs/guide/analytics.md ("page", which needs root). Installs the engines under the target directory, and mongod from conda-forge unless
 # MONGOD names one. CSTORE defaults to the release build.
 # Usage: bash run.sh [ray] [dask] [beam]
 #        bash run.sh page
@@ -27,4 +27,4 @@ if [ "$*" != page ]; then
     "${isolated[@]}" python -u "$here/main.py" --cstore "$CSTORE" --mongod "$MONGOD" --logs "$work/logs" "$@"
 fi
 # This creates a network namespace of its own.
-if [ $# -eq 0 ] || [ "$*" = page ]; then "$root/.ci/check_docs" docs/analytics.md; fi
+if [ $# -eq 0 ] || [ "$*" = page ]; then "$root/.ci/check_docs" docs/guide/analytics.md; fi

@@ -1,10 +1,10 @@
-"""Writes the results table of docs/applications.md. Rows of applications that did not run stay as they are."""
+"""Writes the results table of docs/reference/applications.md. Rows of applications that did not run stay as they are."""
 
 from pathlib import Path
 
 from catalog import APPLICATIONS
 
-PATH = Path(__file__).resolve().parents[3] / "docs" / "applications.md"
+PATH = Path(__file__).resolve().parents[3] / "docs/reference/applications.md"
 _HEADER = "| Name | Application | Version | Exercised | Result |\n|---|---|---|---|---|\n"
 
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs unchanged applications against MongoDB 8.0 and cstore, compares their results, and records them in
-# docs/applications.md. Installs the applications under the target directory, and mongod from conda-forge unless MONGOD names one.
+# docs/reference/applications.md. Installs the applications under the target directory, and mongod from conda-forge unless MONGOD names one.
 # CSTORE defaults to the release build.
 # Usage: bash run.sh [APP...]
 set -euo pipefail

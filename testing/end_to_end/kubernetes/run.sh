@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the Helm chart, the manifests and the commands of docs/kubernetes.md on three Kubernetes nodes, inside sandbox.py. Needs
+# Runs the Helm chart, the manifests and the commands of docs/operations/kubernetes.md on three Kubernetes nodes, inside sandbox.py. Needs
 # root, cgroup v1, `minio` on PATH, and Debian's containerd, containernetworking-plugins, podman, netavark, runc, debootstrap and
 # iproute2. Installs its other tools under the target directory, and pulls no image. CSTORE defaults to the release build.
 # Usage: CSTORE_PREVIOUS=PROGRAM PREVIOUS_RELEASE=COMMIT bash run.sh [--jobs N] [SCENARIO...]

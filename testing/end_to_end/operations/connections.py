@@ -124,7 +124,7 @@ def certificates(cluster: Cluster) -> None:
 
 
 def _reset_password(cluster: Cluster, member: Member, is_configured: bool) -> None:
-    settings, commands = manual.blocks("troubleshooting", "Reset a lost password")
+    settings, commands = manual.blocks("operations/troubleshooting", "Reset a lost password")
     if cluster.uri_options:
         commands = commands.replace("27017'", "27017/?tls=true&tlsCAFile=ca.pem&tlsAllowInvalidHostnames=true'")
     cluster.disconnect()

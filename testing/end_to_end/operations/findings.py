@@ -16,10 +16,11 @@ _NO_BACKUP: Document = {"backup_to": None, "backup_key_file": None}
 @covers()
 def healthy_cluster_and_few_privileges(cluster: Cluster) -> None:
     cluster.is_healthy()
-    cluster.sh(manual.blocks("troubleshooting", "Troubleshooting")[0], "0 problems found")
+    cluster.sh(manual.blocks("operations/troubleshooting", "Troubleshooting")[0], "0 problems found")
     cluster.sh('cstore doctor --uri "$ADMIN" --skip nonsense', "possible values", code=2)
     assert "--key-file" in cluster.js("print(JSON.stringify(db.adminCommand({cstoreCheckup: 1})))")
-    scheduled = manual.blocks("doctor", "Run it")[0].replace("db1.example,db2.example,db3.example", cluster.members[0].host)
+    scheduled = manual.blocks("operations/doctor", "Run it")[0]
+    scheduled = scheduled.replace("db1.example,db2.example,db3.example", cluster.members[0].host)
     assert cluster.sh(scheduled) == "user doctor@admin created\n"
 
     admin = cluster.client().admin

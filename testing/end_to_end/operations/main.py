@@ -19,7 +19,8 @@ SLOW_FINDINGS = {"lagging", "older_backup_bad", "upgrade_unfinished"}
 
 
 def check_coverage() -> None:
-    rows = manual.rows("troubleshooting") | manual.rows("recovery", "Crash recovery") | manual.rows("doctor", "Findings")
+    rows = manual.rows("operations/troubleshooting") | manual.rows("operations/recovery", "Crash recovery")
+    rows |= manual.rows("reference/doctor", "Findings")
     covered = BUGS | SLOW_FINDINGS | {row for _, claimed in manual.SCENARIOS.values() for row in claimed}
     assert rows == covered, f"without a scenario: {rows - covered}; not in the manual: {covered - rows}"
 
@@ -35,7 +36,7 @@ def passes(name: str) -> bool:
         try:
             cluster.start()
             scenario(cluster)
-            missing = set(rows) & manual.rows("doctor", "Findings") - cluster.findings_seen
+            missing = set(rows) & manual.rows("reference/doctor", "Findings") - cluster.findings_seen
             assert not missing, f"cstore doctor never reported {missing}"
             return True
         except Exception:

@@ -1,4 +1,4 @@
-"""The procedures of docs/recovery.md."""
+"""The procedures of docs/operations/recovery.md."""
 
 import os
 import re
@@ -51,7 +51,7 @@ def failed_and_lost_disks(cluster: Cluster) -> None:
 
     cluster.members[2].wipe()
     new = cluster.add()
-    _, *commands = manual.blocks("cluster", "Replace a failed member")[0].splitlines(True)
+    _, *commands = manual.blocks("operations/cluster", "Replace a failed member")[0].splitlines(True)
     cluster.sh("".join(commands).replace("db1.example", cluster.members[0].host).replace("db4.example", new.host))
     del cluster.members[2]
     cluster.is_healthy()
@@ -60,7 +60,7 @@ def failed_and_lost_disks(cluster: Cluster) -> None:
 @covers("is corrupt", "A member exited with corruption or divergence", "quarantined_files")
 def corruption(cluster: Cluster) -> None:
     member = cluster.by_role()[1]
-    online, offline = manual.blocks("recovery", "Checking integrity", member.directory)[0].splitlines()
+    online, offline = manual.blocks("operations/recovery", "Checking integrity", member.directory)[0].splitlines()
     mark = _mark(cluster)
     # Keeps the mark out of the blocks that a start reads.
     cluster.client().shop.padding.insert_many({"data": os.urandom(4000)} for _ in range(50))
@@ -91,7 +91,7 @@ def corruption(cluster: Cluster) -> None:
 def disaster_recovery(cluster: Cluster) -> None:
     *lost, survivor = cluster.by_role()
     old_id = cluster.status()["cluster_id"]
-    show, force = manual.blocks("recovery", "Disaster recovery", survivor.directory)
+    show, force = manual.blocks("operations/recovery", "Disaster recovery", survivor.directory)
     for member in lost:
         member.kill()
     cluster.sh(force, "is in use", code=1)
@@ -119,7 +119,7 @@ def corrupt_only_copy(cluster: Cluster) -> None:
     survivor.start()
     survivor.logs("cstore recover")
     survivor.stop()
-    command = manual.inline("recovery", "--accept-data-loss", survivor.directory)
+    command = manual.inline("operations/recovery", "--accept-data-loss", survivor.directory)
     cluster.sh(command, "add --force-new-cluster", code=1, typed=cluster_id)
     cluster.sh(f"{command} --force-new-cluster", "quarantined", typed=cluster_id)
     survivor.start()
@@ -159,7 +159,7 @@ def _resolve_fork(cluster: Cluster, intact: Member) -> None:
 
 def _read_copy(cluster: Cluster, commands: str) -> None:
     cluster.sh(commands, typed=cluster.status()["cluster_id"])
-    with Server(f"bin/{manual.inline('recovery', '--data-dir copy')}".split(), Path("copy.log"), 27030) as server:
+    with Server(f"bin/{manual.inline('reference/repair', '--data-dir copy')}".split(), Path("copy.log"), 27030) as server:
         server.wait_until()
         with server.client(username="admin", password=cluster.password) as client:
             assert client.shop.orders.count_documents({}) == ORDERS
@@ -186,7 +186,7 @@ def outvoted_member(cluster: Cluster) -> None:
     _resolve_fork(cluster, leader)
     cluster.finds("diverged", flags="--skip backup")
 
-    after_resync, after_snapshot = manual.blocks("recovery", "Reading an outvoted copy", wrong.directory)
+    after_resync, after_snapshot = manual.blocks("reference/repair", "Reading an outvoted copy", wrong.directory)
     _read_copy(cluster, after_resync)
     # A snapshot transfer keeps one generation of the engine, and nothing else.
     kept = wrong.directory / "damaged-1"
@@ -211,7 +211,7 @@ def three_different_checksums(cluster: Cluster) -> None:
     right.start()
     right.logs("checksum mismatch")
     cluster.sh('cstore check --uri "$ADMIN"', "shop.marks", code=1)
-    cluster.sh(manual.inline("recovery", "member remove").replace("ID...", "2 3"))
+    cluster.sh(manual.inline("operations/recovery", "member remove").replace("ID...", "2 3"))
     eventually("writes to resume", lambda: cluster.client().shop.marks.insert_one({}))
     _rejoin(cluster, wrong)
     assert mark in (cluster.client().shop.marks.find_one("mark") or {})["data"]

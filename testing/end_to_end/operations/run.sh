@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the procedures of docs/troubleshooting.md and docs/recovery.md, and provokes the findings of `cstore doctor`, on three
+# Runs the procedures of docs/operations/troubleshooting.md and docs/operations/recovery.md, and provokes the findings of `cstore doctor`, on three
 # members with --auth. Needs ip, openssl, strace and faketime. CSTORE defaults to the release build, and CSTORE_PREVIOUS names the
 # previous release.
 # Usage: bash run.sh [SCENARIO...]

@@ -99,7 +99,7 @@ def failed_operations(cluster: Cluster) -> None:
         idle.start_transaction()
         shop.command(update, session=idle)
         assert "'code': 50" in str(shop.command(update, maxTimeMS=500, check=False))
-        cluster.js(manual.blocks("transactions", "Monitoring")[0])
+        cluster.js(manual.blocks("guide/transactions", "Monitoring")[0])
         with fails(251):
             idle.commit_transaction()
         assert other.with_transaction(lambda session: shop.command(update, session=session))["n"] == 1
@@ -127,7 +127,7 @@ def failed_operations(cluster: Cluster) -> None:
     assert shop.large.aggregate([{"$sort": {"data": 1}}], batchSize=1).next()
     with fails(286):
         shop.marks.watch(resume_after=token).try_next()
-    cluster.js(manual.blocks("change_streams", "Retention")[0], leader)
+    cluster.js(manual.blocks("guide/change_streams", "Retention")[0], leader)
 
 
 @covers("InvalidBSON")

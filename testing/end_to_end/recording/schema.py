@@ -11,7 +11,7 @@ import indexes
 from generators import data
 from values import Document
 
-# Feature levels (docs/upgrades.md).
+# Feature levels (docs/internals/feature_levels.md).
 TRANSACTIONS = 6
 LAYOUTS = 7
 SEARCH = 9

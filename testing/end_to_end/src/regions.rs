@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::Cluster;
 use crate::network::{Link, Network, Region};
 
-/// The connection string options that docs/multi_region.md recommends. With the defaults, a driver
+/// The connection string options that docs/operations/multi_region.md recommends. With the defaults, a driver
 /// waits for 20 s before it abandons an operation on a primary that is cut off.
 pub const DRIVER_OPTIONS: &str = "heartbeatFrequencyMS=1000&connectTimeoutMS=2000&minPoolSize=2";
 

@@ -1,5 +1,5 @@
 //! Runs every probe of `compatibility.txt` against a real node, and generates the feature lists of
-//! `docs/compatibility.md` from them.
+//! `docs/reference/compatibility.md` from them.
 
 use bson::{Bson, Document, doc};
 use end_to_end::Cluster;
@@ -7,7 +7,10 @@ use futures_util::TryStreamExt;
 use mongodb::Database;
 use mongodb::options::ReturnDocument;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/compatibility.md");
+const PAGE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../docs/reference/compatibility.md"
+);
 /// The page is generated from this line on.
 const MARKER: &str =
     "<!-- Generated below: CSTORE_ACCEPT=1 cargo test -p end_to_end compatibility -->\n";

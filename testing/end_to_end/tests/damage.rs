@@ -1,4 +1,4 @@
-//! Bytes that go bad on a member's disk, with real processes: what `docs/recovery.md` says of each case happens, under
+//! Bytes that go bad on a member's disk, with real processes: what `docs/operations/recovery.md` says of each case happens, under
 //! load, and nothing acknowledged is lost.
 
 use std::path::{Path, PathBuf};

@@ -21,7 +21,7 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn dashboards_and_alerts_name_metrics_that_there_are() {
-    let reference = read("docs/metrics.md");
+    let reference = read("docs/reference/metrics.md");
     let known = metrics_in(&reference);
     for file in ["grafana.json", "alerts.yaml", "alerts_test.yaml"] {
         let text = read(&format!("deploy/monitoring/{file}"));

@@ -1,5 +1,6 @@
 //! A running cluster that trusts everybody becomes one that encrypts everything and hears nobody without its secret, as
-//! `docs/security.md` describes it: one member after the other, and no operation of a driver fails.
+//! `docs/operations/security.md` describes it: one member after the other, and no operation of a
+//! driver fails.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The WAL archive of one cluster (`docs/file_format.md`, "Archive files"). Input: [`crate::files`].
+//! The WAL archive of one cluster (`docs/internals/file_format.md`, "Archive files"). Input: [`crate::files`].
 
 use std::ops::RangeInclusive;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Backup files (`docs/file_format.md`, "Backup files").
+//! Backup files (`docs/internals/file_format.md`, "Backup files").
 
 use std::sync::{Arc, mpsc};
 

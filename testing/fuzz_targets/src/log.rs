@@ -1,4 +1,4 @@
-//! The write-ahead log: segments as a directory may hold them (`docs/file_format.md`, "Write-ahead log").
+//! The write-ahead log: segments as a directory may hold them (`docs/internals/file_format.md`, "Write-ahead log").
 //!
 //! Input: for each segment its length in bytes, u32, and its bytes.
 

@@ -370,7 +370,7 @@ fn member_notes(members: &[MemberStatus]) -> String {
         }
         for peer in &member.checksum_mismatches {
             text.push_str(&format!(
-                "\nmember {id}: checksum mismatch with member {peer} (see docs/recovery.md)\n"
+                "\nmember {id}: checksum mismatch with member {peer} (see docs/operations/recovery.md)\n"
             ));
         }
         if member.checksum_disputed {

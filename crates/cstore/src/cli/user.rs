@@ -235,7 +235,7 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     changed.map_err(|error| match error {
         ClientError::Unauthorized { user: None, .. } => CliError::Failed(format!(
             "{error}; without a password, the leader must run without --auth (see \
-             docs/troubleshooting.md#reset-a-lost-password)"
+             docs/operations/troubleshooting.md#reset-a-lost-password)"
         )),
         error => unknown(error, &name),
     })?;

@@ -1,5 +1,5 @@
 //! The WAL archive: a copy of the committed log in a directory that the operator chooses. A restore
-//! replays it from a backup up to an index or a time (format: `docs/file_format.md`).
+//! replays it from a backup up to an index or a time (format: `docs/internals/file_format.md`).
 //!
 //! Each member independently archives the entries that it has applied, so the archives of several
 //! members overlap and may share a directory. An entry is identified by cluster and index, and is

@@ -9,7 +9,7 @@
 //! The apply thread buffers small records and writes full blocks. The engine's flush thread syncs
 //! and deletes old segments.
 //!
-//! `docs/file_format.md` specifies the format.
+//! `docs/internals/file_format.md` specifies the format.
 
 mod backfill;
 mod block;

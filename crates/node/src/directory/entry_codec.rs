@@ -1,7 +1,7 @@
 //! The WAL encoding of log entries, memberships and hard state.
 //!
 //! Every record opens with a version byte; a reader refuses versions it does not know. Integers are
-//! little-endian. Layout: `docs/file_format.md`, "Record payloads".
+//! little-endian. Layout: `docs/internals/file_format.md`, "Record payloads".
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 //! The file is written atomically (temporary file, sync, rename, directory sync) as `key=value`
 //! lines that end with a checksum. It is duplicated as `identity.copy`, so that either file can be
 //! restored from the other. A directory with an unknown format is rejected. Format:
-//! `docs/file_format.md`.
+//! `docs/internals/file_format.md`.
 
 use std::path::Path;
 

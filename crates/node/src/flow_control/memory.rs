@@ -2,8 +2,8 @@
 //!
 //! Each component gets a share of the budget, capped where more would only lengthen a queue, and
 //! the block cache gets the rest. Nothing is allocated in advance. When a component reaches its
-//! share, work is throttled or rejected as overload. `docs/resources.md` has the table. Higher
-//! crates enforce the shares for messages, queries and cursors.
+//! share, work is throttled or rejected as overload. `docs/reference/resources.md` has the table.
+//! Higher crates enforce the shares for messages, queries and cursors.
 
 const MIB: u64 = 1 << 20;
 

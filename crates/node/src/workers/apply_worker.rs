@@ -302,7 +302,7 @@ impl<D: Disk> ApplyWorker<D> {
         let summary = Command::decode(command).map(|it| it.summary());
         let sentence = format!(
             "skipped part of log entry {} ({}): the leader of term {} computed it from a document \
-             that differs here, and may have acknowledged it; see docs/recovery.md",
+             that differs here, and may have acknowledged it; see docs/operations/recovery.md",
             position.index.0,
             summary.unwrap_or_default(),
             position.term.0

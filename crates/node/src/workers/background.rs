@@ -146,7 +146,7 @@ impl<D: Disk> BackgroundWorker<D> {
             }));
         if self.space.shortage() > before && before == Shortage::None {
             let sentence = "the disk is nearly full: this member gives up old WAL, old versions and \
-                            change history as needed; see docs/resources.md";
+                            change history as needed; see docs/operations/resources.md";
             self.notices.warn(Part::Storage, sentence.to_owned());
         }
     }

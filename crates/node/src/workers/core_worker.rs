@@ -172,7 +172,7 @@ impl<C: Clock> CoreWorker<C> {
         for (peer, index) in findings.new_mismatches {
             let sentence = format!(
                 "checksum mismatch with member {} at log entry {}: one of the two has applied the \
-                 log differently; see docs/recovery.md",
+                 log differently; see docs/operations/recovery.md",
                 peer.0, index.0
             );
             self.notices.warn(Part::Replication, sentence);
@@ -190,7 +190,7 @@ impl<C: Clock> CoreWorker<C> {
         let sentence = format!(
             "writes that this member acknowledged after log entry {verified_index} may have \
              another outcome on the majority; the resync keeps its data in damaged-*, and \
-             docs/recovery.md explains how to read it"
+             docs/reference/repair.md explains how to read it"
         );
         self.notices.warn(Part::Replication, sentence);
         Some(reason)

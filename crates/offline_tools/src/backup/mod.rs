@@ -1,5 +1,5 @@
 //! A backup: the state of a cluster as of one log index, in one file (format:
-//! `docs/file_format.md`).
+//! `docs/internals/file_format.md`).
 //!
 //! The file is a snapshot stream ([`state_machine::Export`], without the membership) between a
 //! header with the cluster, index and term, and a trailer with totals and the hash of every

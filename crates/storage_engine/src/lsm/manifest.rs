@@ -1,5 +1,5 @@
 //! The manifest, which lists the tables in use, and the file `current`, which names the manifest
-//! (`docs/file_format.md`, "Storage engine").
+//! (`docs/internals/file_format.md`, "Storage engine").
 //!
 //! Each change writes a whole manifest under a new name and takes effect by a rename of `current`.
 

@@ -1,5 +1,5 @@
 //! SSTables: immutable files of entries in [order](crate::lsm::order), in format 3, 4 or 5
-//! (`docs/file_format.md`).
+//! (`docs/internals/file_format.md`).
 //!
 //! The formats share the contents of their blocks, and differ in the framing of blocks and in the
 //! footer. The manifest has each table's [`Summary`], so a file is not opened before it is read.

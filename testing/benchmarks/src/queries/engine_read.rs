@@ -10,7 +10,7 @@ use storage_engine::{Engine, LsmEngine, Options, Slice};
 use super::ScenarioError;
 use crate::load::VALUE_BYTES;
 
-/// The spaces of documents and of index entries among the engine's keys, each followed by an id (docs/file_format.md).
+/// The spaces of documents and of index entries among the engine's keys, each followed by an id (docs/internals/file_format.md).
 const DOCUMENTS: u8 = 0x03;
 const INDEX_ENTRIES: u8 = 0x04;
 const PREFIX_BYTES: usize = 5;

@@ -2,7 +2,7 @@
 //!
 //! Members are processes in network namespaces on this machine, with fsync on, and share its CPUs.
 //! All regions are equally far apart, and the links have no loss or bandwidth limit. The output is
-//! Markdown, for docs/multi_region.md.
+//! Markdown, for docs/reference/benchmarks.md.
 #![forbid(unsafe_code)]
 
 mod failover;

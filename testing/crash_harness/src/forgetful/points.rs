@@ -25,7 +25,7 @@ pub enum Operation {
     RemoveDirectory,
 }
 
-/// A kind of file or directory in a data directory (`docs/file_format.md`).
+/// A kind of file or directory in a data directory (`docs/internals/file_format.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// `wal/<sequence>.wal`.

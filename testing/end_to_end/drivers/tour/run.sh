@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Twenty queries and reports on real data against three members, each answer compared with the same computed in plain
-# JavaScript. Prints the page docs/queries.md. Installs driver and data under target/drivers/tour.
-# Usage: bash run.sh > docs/queries.md (after cargo build --release). With CSTORE_URI it asks that cluster instead of one of its own.
+# JavaScript. Prints the page docs/reference/example_queries.md. Installs driver and data under target/drivers/tour.
+# Usage: bash run.sh > docs/reference/example_queries.md (after cargo build --release). With CSTORE_URI it asks that cluster instead of one of its own.
 set -euo pipefail
 . "$(dirname "$0")/../../../test_support/harness.sh"
 work=$target/drivers/tour

@@ -1,5 +1,5 @@
 //! A rolling upgrade from the last release's binary, a rollback and a second upgrade, all under a
-//! write load, as `docs/upgrades.md` describes them.
+//! write load, as `docs/operations/upgrades.md` describes them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! Compares all keys and values of two backups, which shows what no query does: record ids, index
 //! keys, sequences, and the results and errors in session records.
 //!
-//! Reads the files as `docs/file_format.md` describes them, independently of the code under test.
+//! Reads the files as `docs/internals/file_format.md` describes them, independently of the code
+//! under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Generates `docs/settings.md` from the flags of `serve`. `CSTORE_ACCEPT=1` rewrites the page.
+//! Generates `docs/reference/settings.md` from the flags of `serve`. `CSTORE_ACCEPT=1` rewrites the
+//! page.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ const INTRODUCTION: &str = "\
 <!-- Generated from crates/cstore/src/serve/options.rs: CSTORE_ACCEPT=1 cargo test -p cstore --bin cstore reference -->
 
 The flags of `cstore serve`, with their keys in the configuration file and their environment variables.
-[Configuration](configuration.md) explains which takes precedence.
+[Configuration](../operations/configuration.md) explains which takes precedence.
 ";
 
 fn row(flag: &Arg) -> String {
@@ -73,13 +74,13 @@ fn page() -> String {
 
 #[test]
 fn the_reference_of_settings_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
     if std::env::var_os("CSTORE_ACCEPT").is_some() {
         std::fs::write(&path, page()).expect("writable");
     }
     let is_current = std::fs::read_to_string(&path).is_ok_and(|text| text == page());
     assert!(
         is_current,
-        "docs/settings.md is stale; run with CSTORE_ACCEPT=1"
+        "docs/reference/settings.md is stale; run with CSTORE_ACCEPT=1"
     );
 }

@@ -1,6 +1,6 @@
-//! Generates `docs/metrics.md` from a server's `/metrics`, and `docs/extension_commands.md` from
-//! the command registry. `CSTORE_ACCEPT=1` rewrites the pages. Review the diff: users' dashboards
-//! rely on the names and types of the metrics.
+//! Generates `docs/reference/metrics.md` from a server's `/metrics`, and
+//! `docs/reference/extension_commands.md` from the command registry. `CSTORE_ACCEPT=1` rewrites the
+//! pages. Review the diff: users' dashboards rely on the names and types of the metrics.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ const METRICS: &str = "\
 <!-- Generated from crates/server/src/admin_http: CSTORE_ACCEPT=1 cargo test -p server --lib reference -->
 
 Each member serves these at `/metrics` on its admin port, in Prometheus's text format. Counters start at zero when the process starts.
-[Monitoring](monitoring.md#prometheus-metrics-and-alerts) describes the alerts and the Grafana dashboard.
+[Monitoring](../operations/monitoring.md#prometheus-metrics-and-alerts) describes the alerts and the Grafana dashboard.
 ";
 
 const COMMANDS: &str = "\
@@ -38,12 +38,15 @@ The `cstore` tools use these commands, which MongoDB does not have. Any driver c
 ";
 
 fn check_page(name: &str, page: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/{name}"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../docs/reference/{name}"));
     if std::env::var_os("CSTORE_ACCEPT").is_some() {
         std::fs::write(&path, page).expect("writable");
     }
     let is_current = std::fs::read_to_string(&path).is_ok_and(|text| text == page);
-    assert!(is_current, "docs/{name} is stale; run with CSTORE_ACCEPT=1");
+    assert!(
+        is_current,
+        "docs/reference/{name} is stale; run with CSTORE_ACCEPT=1"
+    );
 }
 
 fn code_list<'a>(words: impl Iterator<Item = &'a str>) -> String {
@@ -108,7 +111,7 @@ fn conditional(source: &str, emitted: &Rows) -> Rows {
     rows
 }
 
-/// Generates `docs/metrics.md` from a server's responses before and after it got a search index.
+/// Generates `docs/reference/metrics.md` from a server's responses before and after it got a search index.
 fn metrics_page(plain: &str, with_search: &str) -> String {
     let (always, mut search) = (emitted(plain), emitted(with_search));
     let mut configured = Rows::new();

@@ -1,4 +1,5 @@
-//! The framing of blocks and the footer in formats 4 and 5 (`docs/file_format.md`, "SSTables").
+//! The framing of blocks and the footer in formats 4 and 5 (`docs/internals/file_format.md`,
+//! "SSTables").
 
 use std::io;
 

@@ -53,7 +53,7 @@ pub(super) fn feature_level(survey: &Survey, findings: &mut Findings) {
             findings.add(Warning, "level_held", Some(member), &message, remedy);
         } else if level < highest {
             let message = format!("the release supports feature level {level}, not {highest}");
-            let remedy = "finish the upgrade (docs/upgrades.md)";
+            let remedy = "finish the upgrade (docs/operations/upgrades.md)";
             findings.add(
                 Warning,
                 "upgrade_unfinished",

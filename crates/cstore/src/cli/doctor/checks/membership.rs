@@ -11,7 +11,8 @@ const LAG_ENTRIES_MAX: i64 = 50_000;
 pub(super) fn members(survey: &Survey, findings: &mut Findings) {
     if !survey.has_leader {
         let message = "the cluster has no leader, and accepts no writes";
-        let remedy = "start a majority of the voters; if they are lost, see docs/recovery.md";
+        let remedy =
+            "start a majority of the voters; if they are lost, see docs/operations/recovery.md";
         findings.add(Critical, "no_leader", None, message, remedy);
     }
     for member in survey.members.iter().map(|it| &it.status) {
@@ -19,7 +20,8 @@ pub(super) fn members(survey: &Survey, findings: &mut Findings) {
             let severity = if member.voter { Critical } else { Warning };
             let cause = member.error.as_deref().unwrap_or("no answer");
             let message = format!("{} is unreachable: {cause}", member.listen);
-            let remedy = "read its server log, and start it or replace it (docs/cluster.md)";
+            let remedy =
+                "read its server log, and start it or replace it (docs/operations/cluster.md)";
             findings.add(severity, "unreachable", Some(member), &message, remedy);
         } else if member.recovering {
             let message = "serves no reads while it is catching up or in maintenance mode";
@@ -50,7 +52,7 @@ pub(super) fn voters(survey: &Survey, findings: &mut Findings) {
     match &survey.layout_warnings {
         Ok(warnings) => {
             for message in warnings {
-                let remedy = "change the members' locations, tags or votes (docs/multi_region.md)";
+                let remedy = "change the members' locations, tags or votes (docs/operations/multi_region.md)";
                 findings.add(Warning, "weak_layout", None, message, remedy);
             }
         }

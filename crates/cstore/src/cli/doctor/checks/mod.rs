@@ -1,5 +1,5 @@
-//! The checks. A new one needs a function, a row here, a row in docs/doctor.md for each of its
-//! codes, and a scenario in `testing/end_to_end/operations`.
+//! The checks. A new one needs a function, a row here, a row in docs/reference/doctor.md for each
+//! of its codes, and a scenario in `testing/end_to_end/operations`.
 
 mod backup;
 mod configuration;

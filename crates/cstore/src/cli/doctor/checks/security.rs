@@ -20,7 +20,7 @@ pub(super) fn authentication(survey: &Survey, findings: &mut Findings) {
             (false, false) => (Warning, "so every local process has full access"),
         };
         let message = format!("authentication is off, {detail}");
-        let remedy = "set --auth on every member (docs/security.md)";
+        let remedy = "set --auth on every member (docs/operations/security.md)";
         findings.add(severity, "auth_off", Some(member), &message, remedy);
     }
 }
@@ -43,7 +43,7 @@ pub(super) fn tls(survey: &Survey, findings: &mut Findings) {
     for (member, facts) in findings.examined(survey) {
         if facts.is_remote && !facts.requires_tls {
             let message = "the client port accepts unencrypted connections from other machines";
-            let remedy = "set --tls-mode require on every member (docs/security.md)";
+            let remedy = "set --tls-mode require on every member (docs/operations/security.md)";
             findings.add(Warning, "plaintext", Some(member), message, remedy);
         }
     }
@@ -63,7 +63,7 @@ pub(super) fn certificates(survey: &Survey, findings: &mut Findings) {
                 facts.authority_expires_s,
                 "ca_expiry",
                 "the CA certificate",
-                "rotate the CA on all members and clients (docs/security.md)",
+                "rotate the CA on all members and clients (docs/operations/security.md)",
             ),
         ] {
             let Some(expires_s) = expires_s.filter(|it| *it < now_s + EXPIRY_WARNING_S) else {

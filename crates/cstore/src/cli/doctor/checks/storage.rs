@@ -106,7 +106,8 @@ pub(super) fn integrity(survey: &Survey, findings: &mut Findings) {
     for member in findings.reachable(survey) {
         if member.checksum_disputed || !member.checksum_mismatches.is_empty() {
             let message = "the data differs from another member's";
-            let remedy = "start the members that are down, and see docs/recovery.md#divergence";
+            let remedy =
+                "start the members that are down, and see docs/operations/recovery.md#divergence";
             findings.add(Critical, "checksum_mismatch", Some(member), message, remedy);
         }
         if member.space.diverged_copies > 0 {

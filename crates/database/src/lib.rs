@@ -68,4 +68,5 @@ pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, 
 pub use error::{Error, ErrorKind, MissingTransaction, Resource, Retry};
 pub use instance::{Config, Database};
 pub use runtime::{BoxFuture, Elapsed, Executor, Runtime, block_on};
+pub use supervision::{Leftover, leftovers};
 pub use tokio_executor::{TokioExecutor, hand_off, wall_ms};

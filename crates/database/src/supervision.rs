@@ -3,33 +3,41 @@
 //! It drops abandoned temporary collections, aborts unattended index builds that were killed or meet a
 //! full disk, and speeds up builds and scans whose collections grow faster than they advance.
 
+pub(crate) mod scan_pacer;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use state_machine::limits::{ENTRY_BYTES_MAX, SORTED_BUILD_CHUNK_MAX};
-use state_machine::{Command, FEATURE_LEVEL_IDENTITIES, IndexChange};
+use state_machine::{Command, IndexChange, Namespace};
 
+use self::scan_pacer::ScanPacer;
 use crate::index_build::{self, Abort, UnattendedBuild};
 use crate::proposals::propose;
-use crate::{Database, Error, temporary};
+use crate::{Database, Error, temporary, transactions};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Builds are aborted after this many passes on a full disk. A compaction or a transfer of leadership
 /// may end a shorter shortage.
 const FULL_PASSES_MAX: u32 = 4;
-/// The most steps that one pass adds to a build or a scan.
+/// The most steps that one pass adds to a build.
 const EXTRA_STEPS_MAX: u64 = 64;
-/// The growth per pass that the ordinary steps of a scan for arrays, up to ten, overtake.
-const ARRAY_SCAN_GROWTH_STEPS: u64 = 3;
+
+/// The data of an operation that has ended, which the leader has yet to remove.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Leftover {
+    /// The unpublished output of `$out` or of a conversion to a capped collection.
+    TemporaryCollection(Namespace),
+    /// The stored parts of a large commit, whatever its outcome.
+    CommitParts,
+}
 
 /// What one pass remembers for the next.
 #[derive(Default)]
 pub(crate) struct Supervisor {
     full_passes: u32,
     progress: BTreeMap<u32, Progress>,
-    /// The collection that is scanned for arrays, and its size in steps.
-    array_scan_size: Option<(u32, u64)>,
     /// Each extra step holds a clone until it is applied.
     steps_in_flight: Arc<()>,
 }
@@ -42,10 +50,24 @@ struct Progress {
     extra_steps: u64,
 }
 
+/// The leftovers; none unless this member leads.
+pub fn leftovers(database: &Database) -> Vec<Leftover> {
+    if !database.topology.view().is_primary() {
+        return Vec::new();
+    }
+    let collections = temporary::abandoned(database).into_iter();
+    let parts = transactions::has_unused_parts(database).then_some(Leftover::CommitParts);
+    collections
+        .map(Leftover::TemporaryCollection)
+        .chain(parts)
+        .collect()
+}
+
 pub(crate) async fn run(database: Arc<Database>) {
     let mut supervisor = Supervisor::default();
+    let mut pacer = ScanPacer::default();
     loop {
-        database.runtime.sleep(PERIOD).await;
+        pacer.run_for(&database, PERIOD).await;
         supervisor.pass(&database).await;
     }
 }
@@ -80,10 +102,8 @@ impl Supervisor {
         }
         if !database.topology.view().is_primary() {
             self.progress.clear();
-            self.array_scan_size = None;
         } else if Arc::strong_count(&self.steps_in_flight) == 1 {
             self.speed_up_builds(database);
-            self.speed_up_array_scan(database);
         }
     }
 
@@ -125,21 +145,6 @@ impl Supervisor {
         }
     }
 
-    /// The scan for arrays ends at the last document too, and ordinarily advances at a fixed rate.
-    fn speed_up_array_scan(&mut self, database: &Arc<Database>) {
-        let size = database.node.reader().array_scan_size();
-        let before = std::mem::replace(&mut self.array_scan_size, size);
-        if let Some(((collection_id, steps), (id_before, steps_before))) = size.zip(before)
-            && collection_id == id_before
-            && database.feature_level() >= FEATURE_LEVEL_IDENTITIES
-        {
-            let extra_steps = steps.saturating_sub(steps_before + ARRAY_SCAN_GROWTH_STEPS);
-            for _ in 0..extra_steps.min(EXTRA_STEPS_MAX) {
-                self.add_step(database, Command::ScanForArrays { collection_id });
-            }
-        }
-    }
-
     fn add_step(&self, database: &Arc<Database>, step: Command) {
         let (stepping, in_flight) = (database.clone(), self.steps_in_flight.clone());
         database.runtime.spawn(Box::pin(async move {
@@ -155,8 +160,7 @@ async fn abort(database: &Database, build: &UnattendedBuild) -> Result<Abort, Er
     if !index.is_ready() {
         return index_build::abort(database, &[build.id]).await;
     }
-    // No command cancels `forceNonUnique`.
-    if index.unique {
+    if !build.can_be_aborted() {
         return Ok(Abort::TooLate);
     }
     let cancel = Command::ModifyCollection {

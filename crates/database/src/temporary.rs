@@ -119,16 +119,22 @@ pub(crate) async fn drop_abandoned(database: &Database) {
         return;
     }
     *all.clean_term.lock() = Some(view.term);
-    let catalog = database.catalog();
-    let names = catalog.collections().map(|it| &it.namespace);
-    let abandoned =
-        names.filter(|it| is_temporary(&it.collection) && !all.in_use.lock().contains(*it));
-    for namespace in Vec::from_iter(abandoned.cloned()) {
+    for namespace in abandoned(database) {
         let sentence = format!("dropped the abandoned temporary collection {namespace}");
         if drop_quietly(database, namespace).await {
             database.notices.say(node::Part::Storage, sentence);
         }
     }
+}
+
+/// The temporary collections that no operation on this member uses.
+pub(crate) fn abandoned(database: &Database) -> Vec<Namespace> {
+    // Locked first, or an operation could publish its collection between the two reads.
+    let in_use = database.temporary.in_use.lock();
+    let catalog = database.catalog();
+    let names = catalog.collections().map(|it| &it.namespace);
+    let unused = names.filter(|name| is_temporary(&name.collection) && !in_use.contains(*name));
+    unused.cloned().collect()
 }
 
 fn is_temporary(collection: &str) -> bool {

@@ -14,8 +14,8 @@ use query::write::{
 use query::{FindRequest, Row};
 use query_language::Context as Evaluation;
 use state_machine::{
-    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexSelection,
-    Namespace, Snapshot,
+    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexChange,
+    IndexSelection, Namespace, Snapshot,
 };
 
 use crate::cursors::Rows;
@@ -23,10 +23,11 @@ use crate::index_build::{self, IndexesCreated};
 use crate::pipeline_output::{self, Output};
 use crate::search::feature_level::FEATURE_LEVEL_ANALYZERS;
 use crate::supervision::Supervisor;
+use crate::supervision::scan_pacer::{Round, ScanPacer};
 use crate::tests_cluster::{Members, depose, with_cluster_at, write};
 use crate::{
-    Caller, Database, Error, ErrorKind, OperationContext, Uninterrupted, capped, catalog,
-    proposals, search_definitions, transactions, write_path,
+    Caller, Database, Error, ErrorKind, Leftover, OperationContext, Uninterrupted, capped, catalog,
+    leftovers, proposals, search_definitions, transactions, write_path,
 };
 
 /// More documents than fit in one entry of a multi-document write, `$out` or an index build.
@@ -628,10 +629,20 @@ fn a_new_leader_drops_only_abandoned_temporary_collections() {
         fill(members, "tmp.agg_out.mine", 1);
         complete(members, Supervisor::default().pass(database));
         assert!(database.catalog().collection(&name).is_some());
+        assert!(
+            members
+                .all
+                .iter()
+                .all(|it| leftovers(&it.database).is_empty())
+        );
         let successor = depose(members);
         let database = &members.all[successor].database.clone();
-        assert!(database.catalog().collection(&name).is_some());
+        assert_eq!(
+            leftovers(database),
+            [Leftover::TemporaryCollection(name.clone())]
+        );
         complete(members, Supervisor::default().pass(database));
+        assert_eq!(leftovers(database), []);
         assert!(database.catalog().collection(&name).is_none());
         assert_eq!(count(database, "tmp.agg_out.mine", rawdoc! {}), 1);
     });
@@ -699,5 +710,109 @@ fn a_build_overtakes_inserts_that_are_faster_than_its_steps() {
             change(database, &Command::IndexBuildFinish { index_id }),
         );
         assert_eq!(indexes(database, "a"), [("a".to_owned(), true)]);
+    });
+}
+
+#[test]
+fn unused_commit_parts_are_listed_until_they_are_discarded() {
+    with_cluster_at(node::FEATURE_LEVEL, |members| {
+        let database = &members.all[0].database.clone();
+        let part = Command::CommitPart {
+            position: 0,
+            bytes: vec![1],
+        };
+        complete(members, proposals::propose(database, &part)).expect("it is stored");
+        let successor = depose(members);
+        let database = &members.all[successor].database.clone();
+        assert_eq!(leftovers(database), [Leftover::CommitParts]);
+        transactions::sweep(database);
+        members.poll_tasks();
+        assert_eq!(leftovers(database), [Leftover::CommitParts]);
+        members.settle();
+        assert_eq!(leftovers(database), []);
+    });
+}
+
+fn pace(members: &mut Members, pacer: &mut ScanPacer) -> Round {
+    let database = members.all[0].database.clone();
+    let mut round = pin!(pacer.round(&database));
+    let mut outcomes = (0..100).filter_map(|_| {
+        members.poll_tasks();
+        match members.drive(round.as_mut()) {
+            Poll::Ready(round) => Some(round),
+            Poll::Pending => None,
+        }
+    });
+    outcomes.next().expect("the round ends")
+}
+
+fn insert_into_a(members: &mut Members, documents: Vec<RawDocumentBuf>) {
+    let count = documents.len() as u64;
+    let planner = WritePlanner::insert(WriteOptions::new(named("a")), InsertRequest { documents });
+    assert_eq!(members.write(0, planner), count);
+}
+
+#[test]
+fn a_uniqueness_conversion_gets_steps_for_new_index_keys() {
+    let keys =
+        |range: std::ops::Range<i32>| vec![rawdoc! { "a": bson::RawArrayBuf::from_iter(range) }];
+    for (level, is_unique) in [
+        (node::FEATURE_LEVEL, false),
+        (FEATURE_LEVEL_IDENTITIES - 1, true),
+    ] {
+        with_cluster_at(level, |members| {
+            let database = &members.all[0].database.clone();
+            let creation = create(database, &Uninterrupted, vec![spec("a", is_unique)]);
+            complete(members, creation).expect("a valid index");
+            insert_into_a(members, keys(0..2_100));
+            let conversion = Command::ModifyCollection {
+                namespace: named("a"),
+                changes: RawDocumentBuf::new(),
+                index: Some(IndexChange {
+                    name: "a".to_owned(),
+                    prepare_unique: (!is_unique).then_some(true),
+                    unique: is_unique.then_some(false),
+                    ..IndexChange::default()
+                }),
+            };
+            complete(members, change(database, &conversion));
+            assert_eq!(
+                index_build::unattended(database)[0].can_be_aborted(),
+                !is_unique
+            );
+            let pacer = &mut ScanPacer::default();
+            for start in [3_000, 4_000] {
+                assert_eq!(pace(members, pacer), Round::Watching);
+                insert_into_a(members, keys(start..start + 600));
+            }
+            assert_eq!(pace(members, pacer), Round::Advanced);
+            assert_eq!(index_build::unattended(database).len(), 1);
+            // The last step needs no further write.
+            pace(members, pacer);
+            assert!(index_build::unattended(database).is_empty());
+            assert_eq!(pace(members, pacer), Round::Idle);
+        });
+    }
+}
+
+#[test]
+fn the_conversion_of_an_index_per_series_gets_steps_for_new_measurements() {
+    let at = bson::DateTime::from_millis(0);
+    let measurement = |series: i32| rawdoc! { "at": at, "m": { "key": 1, "series": series } };
+    with_cluster_at(node::FEATURE_LEVEL, |members| {
+        let database = &members.all[0].database.clone();
+        let collection = Command::CreateCollection {
+            namespace: named("a"),
+            options: rawdoc! { "timeseries": { "timeField": "at", "metaField": "m" } },
+        };
+        complete(members, change(database, &collection));
+        let spec = rawdoc! { "key": { "m.key": 1, "at": 1 }, "name": "i", "perSeries": true };
+        complete(members, create(database, &Uninterrupted, vec![spec])).expect("a valid index");
+        insert_into_a(members, (0..40).map(measurement).collect());
+        let pacer = &mut ScanPacer::default();
+        assert_eq!(pace(members, pacer), Round::Watching);
+        insert_into_a(members, vec![measurement(39); 1_010]);
+        assert_eq!(pace(members, pacer), Round::Advanced);
+        assert_eq!(database.catalog().building_indexes().count(), 0);
     });
 }

@@ -90,7 +90,7 @@ pub use machine::StateMachine;
 pub use namespace::INTERNAL_DATABASES;
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
-    ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, Snapshot,
+    ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, ScanGrowth, Snapshot,
 };
 pub use reply::{
     CatalogReply, ComparedSlice, IndexBefore, IndexBuildProgress, Reply, ResultsReply,

@@ -66,6 +66,8 @@ pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 /// Documents that one `IndexBuildChunk` indexes at most from the third edition on.
 pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
+/// The bytes of documents after which an `IndexBuildChunk` ends.
+pub const BUILD_CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Documents that one `ScanForArrays` reads. It blocks other writes while it is applied.
 pub(crate) const ARRAY_SCAN_DOCUMENTS_MAX: usize = 4_000;
 /// The bytes of documents after which it ends, counted once for each index.

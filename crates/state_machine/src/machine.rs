@@ -207,6 +207,7 @@ impl StateMachine {
             self.engine.write_sorted(index, built);
         }
         self.shared.write_stamps.stamp(index, &batch);
+        self.shared.scans.lock().record(&batch);
         if !batch.is_empty() {
             self.engine.write(index, &batch);
         }

@@ -24,6 +24,13 @@ pub struct UnattendedBuild {
     pub is_killed: bool,
 }
 
+impl UnattendedBuild {
+    /// False for `forceNonUnique`, which no log command cancels.
+    pub fn can_be_aborted(&self) -> bool {
+        !(self.indexes[0].is_ready() && self.indexes[0].unique)
+    }
+}
+
 /// Which builds have a request on this member.
 #[derive(Default)]
 pub(crate) struct BuildRegistry(Mutex<State>);
@@ -46,6 +53,12 @@ impl BuildRegistry {
     /// Call before the command that may start a build.
     pub(crate) fn attend(&self) -> Attendance<'_> {
         self.register(None)
+    }
+
+    /// Whether a request is known to drive the build `id`.
+    pub(crate) fn has_request(&self, id: u32) -> bool {
+        let state = self.0.lock();
+        state.requests.iter().flatten().any(|ids| ids.contains(&id))
     }
 
     fn register(&self, ids: Option<Vec<u32>>) -> Attendance<'_> {

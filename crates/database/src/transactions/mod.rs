@@ -27,7 +27,7 @@ mod statement;
 mod strict;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -46,6 +46,7 @@ use crate::{
 
 pub(crate) use collection_lock::CollectionLock;
 pub use ending::{abort, commit, commit_in_place};
+pub(crate) use parts::has_unused_parts;
 pub use report::{Client, Outcome, Progress, Times};
 pub use session_transaction::{SessionTransaction, Stage};
 pub(crate) use statement::execute;
@@ -60,6 +61,8 @@ pub struct Transactions {
     on_end: OnceLock<EndObserver>,
     /// Held by the commit whose parts the state machine stores.
     part_storage: Arc<tokio::sync::Mutex<()>>,
+    /// Set while `part_storage` is held to discard the parts.
+    is_discarding_parts: AtomicBool,
     issued: AtomicU64,
     lifetime_s: AtomicU64,
     lock_timeout_ms: AtomicI32,
@@ -103,6 +106,7 @@ impl Transactions {
             on_end: OnceLock::new(),
             table: Mutex::default(),
             part_storage: Arc::default(),
+            is_discarding_parts: AtomicBool::new(false),
             issued: AtomicU64::new(0),
             lifetime_s: AtomicU64::new(TRANSACTION_LIFETIME.as_secs()),
             lock_timeout_ms: AtomicI32::new(DOCUMENT_LOCK_TIMEOUT.as_millis() as i32),

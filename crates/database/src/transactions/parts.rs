@@ -4,6 +4,7 @@
 //! machine stores the parts of one commit, so such commits take turns. That also bounds their memory.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use state_machine::{Command, JoinedCommit, Reply};
 
@@ -52,21 +53,35 @@ pub(super) async fn store(
 
 /// On the leader, discards the parts that no commit in progress needs, including an earlier leader's.
 pub(super) fn discard_unused(database: &Arc<Database>) {
-    let has_parts = || {
-        database
-            .local_snapshot()
-            .has_commit_parts()
-            .unwrap_or(false)
-    };
     if database.topology.view().is_primary()
-        && has_parts()
+        && has_parts(database)
         && let Ok(turn) = database.transactions.part_storage.clone().try_lock_owned()
     {
+        set_discarding(database, true);
         let discarding = database.clone();
         database.runtime.spawn(Box::pin(async move {
             // After a failure, the next sweep tries again.
             propose(&discarding, &Command::no_commit_parts()).await.ok();
+            set_discarding(&discarding, false);
             drop(turn);
         }));
     }
+}
+
+/// Whether parts are stored that no commit on this member needs.
+pub(crate) fn has_unused_parts(database: &Database) -> bool {
+    let transactions = &database.transactions;
+    has_parts(database)
+        && (transactions.is_discarding_parts.load(Ordering::Relaxed)
+            || transactions.part_storage.try_lock().is_ok())
+}
+
+fn has_parts(database: &Database) -> bool {
+    let snapshot = database.local_snapshot();
+    snapshot.has_commit_parts().unwrap_or(false)
+}
+
+fn set_discarding(database: &Database, is_discarding: bool) {
+    let flag = &database.transactions.is_discarding_parts;
+    flag.store(is_discarding, Ordering::Relaxed);
 }

@@ -16,13 +16,13 @@ use document::{DocumentError, Edition};
 use super::budget::Budget;
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
-use super::sorted_build::{BuiltChunk, CHUNK_BYTES_MAX};
+use super::sorted_build::BuiltChunk;
 use super::{OrFault, Stop, array_paths, ddl, documents, series_entries, sorted_build, uniqueness};
 use crate::catalog::time_series::MeasurementKey;
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace, NewArrays};
 use crate::error::CommandError;
 use crate::keyspace;
-use crate::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
+use crate::limits::{BUILD_CHUNK_BYTES_MAX, INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
 use crate::reply::{CatalogReply, IndexBuildProgress, Reply};
 
 pub(super) fn start(
@@ -312,7 +312,7 @@ fn scan(
     let entries = overlay.documents_after(collection, scanned.as_deref());
     let (mut last, mut count, mut bytes) = (scanned, 0, 0);
     for entry in entries {
-        if count == limit || bytes > CHUNK_BYTES_MAX || overlay.budget.stops_documents() {
+        if count == limit || bytes > BUILD_CHUNK_BYTES_MAX || overlay.budget.stops_documents() {
             return Ok(BuiltChunk {
                 last,
                 complete: false,

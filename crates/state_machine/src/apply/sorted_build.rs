@@ -19,14 +19,11 @@ use super::prepared_keys::{Cost, Preparation};
 use super::{OrFault, Stop, Workers, array_paths, documents, on_this_thread};
 use crate::catalog::{CollectionEntry, IndexEntry, NewArrays};
 use crate::keyspace;
-use crate::limits::{ENTRY_BYTES_MAX, INDEX_BUILD_CHUNK_MAX};
+use crate::limits::{BUILD_CHUNK_BYTES_MAX, ENTRY_BYTES_MAX, INDEX_BUILD_CHUNK_MAX};
 
 /// A step generates at most about this many index entries per document of its `limit`, so that its
 /// duration does not grow with the number of indexes or the length of arrays.
 const ENTRIES_PER_DOCUMENT: usize = 4;
-
-/// A chunk ends early once it has read this many bytes of documents.
-pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The progress made by one chunk.
 pub(super) struct BuiltChunk {
@@ -98,7 +95,7 @@ fn collect(
 ) -> Result<BuiltChunk, Stop> {
     let limits = Cost {
         documents: limit as usize,
-        document_bytes: CHUNK_BYTES_MAX + 1,
+        document_bytes: BUILD_CHUNK_BYTES_MAX + 1,
         entries: ENTRIES_PER_DOCUMENT * limit.max(INDEX_BUILD_CHUNK_MAX) as usize,
         index_bytes: ENTRY_BYTES_MAX,
         input_bytes: ENTRY_BYTES_MAX,

@@ -13,7 +13,6 @@ use document::path::split_first;
 use document::{Edition, raw};
 
 use super::{CollectionEntry, IndexEntry, IndexKind, ambiguous_names};
-use crate::limits::{ARRAY_SCAN_BYTES_MAX, ARRAY_SCAN_DOCUMENTS_MAX};
 
 /// The limits on the recorded paths of one index. They are needed because each new path rewrites
 /// the catalog record, and a wildcard index can have any number of paths.
@@ -209,14 +208,5 @@ impl CollectionEntry {
     pub(crate) fn array_scan_position(&self) -> Option<&[u8]> {
         let indexes = self.indexes.iter();
         indexes.filter_map(|it| it.array_scan_position()).min()
-    }
-
-    /// About how many full steps a scan for arrays needs for all current documents.
-    pub(crate) fn array_scan_steps(&self) -> u64 {
-        let indexes = self.indexes.iter();
-        let scanned = indexes.filter_map(|it| it.array_scan_position()).count();
-        let counts = self.counters.get();
-        let by_bytes = counts.bytes.saturating_mul(scanned as u64) / ARRAY_SCAN_BYTES_MAX as u64;
-        by_bytes.max(counts.documents / ARRAY_SCAN_DOCUMENTS_MAX as u64)
     }
 }

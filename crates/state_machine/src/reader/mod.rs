@@ -12,6 +12,7 @@ mod hash;
 mod inconsistencies;
 mod inspect;
 mod prefetch;
+mod scan_growth;
 mod shared;
 mod snapshot;
 mod state;
@@ -26,6 +27,7 @@ pub use full_scan::FullScan;
 pub(crate) use hash::begin_digest;
 pub use inspect::Inspection;
 pub use prefetch::PrefetchKey;
+pub use scan_growth::ScanGrowth;
 pub(crate) use shared::{PublishedState, Shared};
 pub use snapshot::{RetainedVersion, Snapshot};
 pub use state::{EntryScan, ReadableState};
@@ -221,10 +223,10 @@ impl Reader {
         Some(Command::ScanForArrays { collection_id })
     }
 
-    /// The id of the collection that this scan reads, and its approximate size in steps.
-    pub fn array_scan_size(&self) -> Option<(u32, u64)> {
+    /// The scans with steps of a fixed size that can run at `feature_level`, and their growth since
+    /// the previous call.
+    pub fn scan_growth(&self, feature_level: u32) -> Vec<ScanGrowth> {
         let catalog = self.catalog();
-        let id = catalog.unscanned_collection()?;
-        Some((id, catalog.collection_by_id(id)?.array_scan_steps()))
+        self.shared.scans.lock().measure(&catalog, feature_level)
     }
 }

@@ -7,6 +7,7 @@ use parking_lot::{Mutex, RwLock};
 use storage_engine::Engine;
 
 use super::failed_builds::FailedBuilds;
+use super::scan_growth::WatchedScans;
 use super::versions::Versions;
 use super::write_stamps::WriteStamps;
 use crate::catalog::Catalog;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     pub(crate) settings_since: AtomicU64,
     pub(crate) write_stamps: WriteStamps,
     pub(crate) failed_builds: Mutex<FailedBuilds>,
+    pub(crate) scans: Mutex<WatchedScans>,
     /// The last timestamp that this member has filled in, and the applied term at that time.
     pub(crate) last_timestamp: Mutex<Option<(bson::Timestamp, u64)>>,
 }
@@ -59,6 +61,7 @@ impl Shared {
             settings_since: AtomicU64::new(published.index),
             write_stamps: WriteStamps::new(published.index),
             failed_builds: Mutex::default(),
+            scans: Mutex::default(),
             last_timestamp: Mutex::default(),
             engine,
             published: RwLock::new(published),

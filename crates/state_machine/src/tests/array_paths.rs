@@ -66,8 +66,6 @@ fn a_scan_records_array_paths_of_an_older_index_despite_concurrent_writes() {
     assert!(!host.snapshot().catalog().needs_feature_level_9());
     let step = host.machine.reader().array_scan_command().expect("a scan");
     assert_eq!(step.encode_for(8).expect_err("too new").needed, 9);
-    let (_, full_steps) = host.machine.reader().array_scan_size().expect("a scan");
-    assert_eq!(full_steps, 1);
 
     assert_eq!(host.apply_in(Edition::Fourth, &step), Reply::ArraysScanned);
     assert_eq!(
@@ -105,4 +103,24 @@ fn a_wildcard_index_records_a_bounded_number_of_its_own_paths() {
     );
     assert_eq!(arrays(&host, &PATHS), PATHS);
     assert_eq!(host.machine.reader().array_scan_command(), None);
+}
+
+#[test]
+fn a_scan_of_a_full_capped_collection_grows_with_its_inserts() {
+    let mut host = Host::new().with_statements();
+    host.apply(&crate::Command::CreateCollection {
+        namespace: places(),
+        options: bson::rawdoc! { "capped": true, "size": 1_000_000 },
+    });
+    host.apply(&index());
+    let document = |id: i32| doc! { "_id": id, "d": [1], "padding": "x".repeat(800_000) };
+    add(&mut host, [document(0)]);
+    let reader = host.machine.reader();
+    assert_eq!(reader.scan_growth(8), []);
+    for (id, added_steps) in (1..).zip([0, 0, 0, 1, 0]) {
+        assert_eq!(reader.scan_growth(9)[0].added_steps, added_steps);
+        add(&mut host, [document(id)]);
+    }
+    let counts = host.snapshot().counts(&places()).expect("exists");
+    assert_eq!(counts.documents, 1);
 }

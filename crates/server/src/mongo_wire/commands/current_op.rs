@@ -1,5 +1,5 @@
 //! `currentOp` and the `$currentOp` stage: this member's running commands, its idle
-//! transactions and cursors, and the index builds that continue without a command.
+//! transactions and cursors, and the index builds and cleanups that continue without a command.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use bson::raw::{CString, RawBsonRef, RawDocument};
 use database::cursors::IdleCursor;
 use database::index_build::{self, UnattendedBuild};
 use database::transactions::SessionTransaction;
-use database::{values, wall_ms};
+use database::{Leftover, values, wall_ms};
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 
@@ -178,6 +178,8 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
     if wanted.others {
         let builds = index_build::unattended(&server.database);
         rows.extend(builds.iter().map(|it| unattended_build(it, server)));
+        let leftovers = database::leftovers(&server.database);
+        rows.extend(leftovers.iter().map(|it| cleanup(it, server)));
     }
     if wanted.sessions {
         let mut waiting: Vec<_> = waiting.into_values().collect();
@@ -203,14 +205,32 @@ pub(super) fn opid_of(build: &UnattendedBuild) -> i32 {
     build.id.cast_signed().wrapping_neg()
 }
 
-fn unattended_build(build: &UnattendedBuild, server: &Server) -> RawDocumentBuf {
-    let (namespace, first) = (&build.namespace, &build.indexes[0]);
+/// The first fields of a row for work that has no client.
+fn background_row(description: &str, server: &Server) -> DocumentWriter {
     let mut row = DocumentWriter::new();
     row.string("type", "op");
     row.string("host", &server.settings.advertise);
-    row.string("desc", "index build");
+    row.string("desc", description);
     row.bool("active", true);
     row.string("currentOpTime", &iso(wall_ms()));
+    row
+}
+
+/// It has no `opid`, because there is nothing left to kill.
+fn cleanup(leftover: &Leftover, server: &Server) -> RawDocumentBuf {
+    let (description, namespace) = match leftover {
+        Leftover::TemporaryCollection(name) => ("temporary collection cleanup", name.to_string()),
+        Leftover::CommitParts => ("commit parts cleanup", String::new()),
+    };
+    let mut row = background_row(description, server);
+    row.string("op", "none");
+    row.string("ns", &namespace);
+    row.finish()
+}
+
+fn unattended_build(build: &UnattendedBuild, server: &Server) -> RawDocumentBuf {
+    let (namespace, first) = (&build.namespace, &build.indexes[0]);
+    let mut row = background_row("index build", server);
     row.i32("opid", opid_of(build));
     row.i64("secs_running", whole(build.running.as_secs().into()));
     row.i64("microsecs_running", whole(build.running.as_micros()));

@@ -47,6 +47,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         {
             transactions::kill(&server.database, &session, number);
         }
+        let mut info = "attempting to kill op";
         let builds = index_build::unattended(&server.database);
         if let Some(build) = builds.iter().find(|it| id == Ok(opid_of(it))) {
             if !invocation
@@ -55,10 +56,14 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             {
                 return Err(unauthorized("killOp", request));
             }
-            index_build::kill_unattended(&server.database, build.id);
+            if build.can_be_aborted() {
+                index_build::kill_unattended(&server.database, build.id);
+            } else {
+                info = "forceNonUnique cannot be killed; wait for it, or drop the index";
+            }
         }
         let mut fields = DocumentWriter::new();
-        fields.string("info", "attempting to kill op");
+        fields.string("info", info);
         Ok(fields.into())
     })
 }

@@ -2,6 +2,7 @@
 //! resources that a client with few privileges can hold.
 
 mod idle_cursors;
+mod leftovers;
 mod long_names;
 mod matrix;
 mod scenarios;

@@ -70,7 +70,8 @@ pub enum Error {
     /// The source no longer has the changes since the checkpoint.
     #[error(
         "the source's oplog no longer reaches back to the checkpoint, so changes are missing \
-         ({0}); enlarge the oplog (replSetResizeOplog) and start over with --recopy '*'"
+         ({0}); enlarge the oplog (replSetResizeOplog), or free space if the source's disk is \
+         nearly full, and start over with --recopy '*'"
     )]
     HistoryLost(String),
     /// The target rejected a document.

@@ -357,7 +357,7 @@ async fn privileges_are_checked_before_anything_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_load_that_fills_the_disk_is_repeated_in_place_only_if_that_can_succeed() {
+async fn a_full_disk_keeps_the_old_collection_unless_the_user_drops_it_first() {
     let shop = Shop::new().await;
     let documents =
         Vec::from_iter((0..6).map(|id| doc! { "_id": id, "text": "x".repeat(600_000) }));
@@ -367,48 +367,28 @@ async fn a_load_that_fills_the_disk_is_repeated_in_place_only_if_that_can_succee
         "plain.json",
         String::from_iter(documents.iter().map(Document::to_string)).as_bytes(),
     );
-    let fill_disk = |commands: &[&str], mode: Document| {
-        let data = doc! { "failCommands": commands, "errorCode": 14031 };
+    let fill_disk = |command: &str, skip: i32| {
+        let data = doc! { "failCommands": [command], "errorCode": 14031 };
+        let mode = doc! { "skip": skip };
         shop.admin(doc! { "configureFailPoint": "failCommand", "mode": mode, "data": data })
     };
     let lines = [
         "restore -d shop -c plain --drop dump",
         "import -d shop --drop plain.json",
     ];
-    // A third of the input fits, and dropping the small old collection would not change that.
-    for line in lines {
-        fill_disk(&["insert"], doc! { "skip": 3 }).await;
-        assert!(
-            !shop
-                .run(&format!("{line} --batch-size 1"), b"", 1)
-                .contains(NOTICE)
-        );
-        shop.assert_whole(LIVE).await;
+    // The first insert and the first rename are probes.
+    for (command, skip) in [("create", 0), ("insert", 6), ("renameCollection", 1)] {
+        for line in lines {
+            fill_disk(command, skip).await;
+            let said = shop.run(&format!("{line} --batch-size 1"), b"", 1);
+            assert!(said.contains("add --drop-first"), "{command}: {said}");
+            shop.assert_whole(LIVE).await;
+        }
     }
-    // The first rename is a probe, and the second would publish the collection.
     for line in lines {
-        fill_disk(&["renameCollection"], doc! { "skip": 1 }).await;
-        assert!(shop.run(line, b"", 0).contains(NOTICE));
+        let said = shop.run(&format!("{line} --drop-first"), b"", 0);
+        assert!(said.contains(NOTICE), "{said}");
         assert_eq!(shop.count("shop", "plain").await, 6);
-        assert_eq!(shop.temporary().await, [""; 0]);
-    }
-    // The input would fit in place, but the server has already rejected a duplicate in it.
-    for (line, file, first) in [
-        (
-            lines[0],
-            "dump/shop/plain.bson",
-            documents[0].to_vec().expect("valid"),
-        ),
-        (
-            lines[1],
-            "plain.json",
-            documents[0].to_string().into_bytes(),
-        ),
-    ] {
-        shop.write(file, &[first, shop.read(file)].concat());
-        fill_disk(&["insert"], doc! { "skip": 5 }).await;
-        let said = shop.run(&format!("{line} --batch-size 1 --connections 1"), b"", 1);
-        assert_eq!(shop.count("shop", "plain").await, 6, "{said}");
     }
 }
 

@@ -37,7 +37,6 @@ mod tests;
 #[cfg(test)]
 pub(crate) use {document_size::lower_bound, tests::read_back};
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
 use std::path::Path;
@@ -152,11 +151,7 @@ pub fn run(
         write: &write,
         warn: &warn,
     });
-    // A repeated load may drop the old collection, and would be rejected in the same way.
-    let is_accepted = Cell::new(true);
-    let mut load = |client: &mut Client,
-                    replacements: &mut Replacements<'_>|
-     -> Result<Imported, TransferError> {
+    let mut load = |client: &mut Client| -> Result<Imported, TransferError> {
         if args.drop && (bytes == 0 || args.mode == Some(Mode::Delete)) {
             // The result has no documents, so the drop is the whole replacement.
             drop_collection(client, &target)?;
@@ -187,23 +182,16 @@ pub fn run(
         for error in &mut done.errors {
             *error = replacements.reworded(&target, error);
         }
-        is_accepted.set(done.rejected == 0 || (args.mongo_tool && done.is_tolerable));
         acknowledged?;
-        if is_accepted.get() && done.interruption.is_none() {
+        let is_accepted = done.rejected == 0 || (args.mongo_tool && done.is_tolerable);
+        if is_accepted && done.interruption.is_none() {
             replacements.publish(client, std::slice::from_ref(&target))?;
         } else if replacements.is_staged(&target) {
             done.documents = 0;
         }
         Ok(done)
     };
-    let mut done = load(&mut client, &mut replacements);
-    if let Err(error) = &done
-        && is_accepted.get()
-        && matches!(replacements.restart(&mut client, error), Ok(true))
-    {
-        progress.at_of(input.length, 2 * input.length);
-        done = load(&mut client, &mut replacements);
-    }
+    let done = load(&mut client);
     replacements.finish(&mut client, done.as_ref().err());
     progress.finish();
     Ok(Imported {

@@ -1,12 +1,12 @@
 //! `--drop`: replaces existing collections so that each is whole, old or new, after any failure.
 //!
-//! The new documents are *staged* in a temporary collection, which one rename *publishes*. If the
-//! user lacks the privileges for that or the server the room, a collection is replaced *in place*:
+//! The new documents are *staged* in a temporary collection, which one rename *publishes*. With
+//! `--drop-first`, or if the user or the server cannot do that, a collection is replaced *in place*:
 //! it is dropped when its own load begins, after a check that the load is allowed, and with a notice.
+//! Lack of room is never a reason: no client can know that the load would then fit, so the run fails.
 //!
 //! The caller calls `prepare`; then, for each target, `begin`, writes to `stored`, and `publish`;
-//! and `finish` whatever has happened. Targets that do not exist are left to the caller. After a
-//! failure, `restart` may allow another round, from `prepare`, for the unpublished targets.
+//! and `finish` whatever has happened. Targets that do not exist are left to the caller.
 
 mod probes;
 mod room;
@@ -25,12 +25,10 @@ use crate::target_catalog::{
     is_disk_full, rename,
 };
 use probes::WriteCommand;
-use room::{Observed, Room, Sizes};
+use room::Room;
+pub(crate) use room::retry_while_full;
 pub use staging::is_staging;
 use staging::{Heartbeat, Run};
-
-/// The space of a smaller collection is not worth waiting for.
-const WAIT_BYTES_MIN: i64 = 1 << 20;
 
 /// The new contents of a collection.
 #[derive(Default)]
@@ -58,22 +56,20 @@ pub(crate) struct Replacements<'a> {
     /// The targets that existed at the start and are not published yet.
     pending: BTreeMap<Namespace, Replacement>,
     room: Room,
-    observed: Observed,
-    /// The number of unpublished targets at the last restart. Another restart needs progress.
-    pending_at_restart: Option<usize>,
-    /// Whether the server may still be reclaiming space that `room` counts as free.
-    has_freed: bool,
+    /// The bytes of dropped collections that the server may still be reclaiming.
+    freed_bytes: i64,
     heartbeat: Option<Heartbeat>,
 }
 
 struct Replacement {
     contents: Contents,
-    sizes: Sizes,
+    /// The stored size of the old collection, if a later load may wait for its space.
+    old_bytes: i64,
     state: State,
 }
 
 enum State {
-    /// Untouched, and to be staged if there is room.
+    /// Untouched, and to be staged.
     Waiting,
     /// Untouched, and to be replaced in place for this reason.
     Obstructed(&'static str),
@@ -118,9 +114,7 @@ impl<'a> Replacements<'a> {
             run: Run::new(),
             pending: BTreeMap::new(),
             room: Room::Ample,
-            observed: Observed::default(),
-            pending_at_restart: None,
-            has_freed: false,
+            freed_bytes: 0,
             heartbeat: None,
         }
     }
@@ -135,17 +129,14 @@ impl<'a> Replacements<'a> {
         let Settings { access, warn, .. } = self.settings;
         let had_leftovers = staging::remove_leftovers(client, existing, targets.keys(), warn)?;
         let bytes: Option<u64> = targets.values().map(|contents| contents.bytes).sum();
-        let mut added_bytes = 0;
         for (name, contents) in targets {
             if existing.contains_key(&name) {
                 let replacement = Replacement {
                     contents,
-                    sizes: Sizes::default(),
+                    old_bytes: 0,
                     state: State::Waiting,
                 };
                 self.pending.insert(name, replacement);
-            } else {
-                added_bytes += contents.bytes.unwrap_or(0).cast_signed();
             }
         }
         let databases = self.find_obstacles(client)?;
@@ -161,16 +152,16 @@ impl<'a> Replacements<'a> {
             )?;
         }
         self.room = Room::measure(client, &databases, bytes)?;
-        self.room.add(-added_bytes);
-        if let Some(free) = self.observed.free {
-            self.room = self.room.at_most(free);
-        }
         self.heartbeat = Some(Heartbeat::start(access, self.run, databases));
         if self.is_room_scarce() {
             return Ok(());
         }
         let waiting = self.names_where(|state| matches!(state, State::Waiting));
         self.stage(client, &waiting)
+    }
+
+    pub fn access(&self) -> &'a Access {
+        self.settings.access
     }
 
     /// Whether `target` existed and is not published yet.
@@ -202,7 +193,7 @@ impl<'a> Replacements<'a> {
 
     /// Whether targets should be loaded one at a time.
     pub fn is_room_scarce(&self) -> bool {
-        matches!(self.room, Room::Scarce(_))
+        self.room == Room::Scarce
     }
 
     /// The collection that takes the writes for `target`.
@@ -228,32 +219,10 @@ impl<'a> Replacements<'a> {
         if !matches!(replacement.state, State::Waiting | State::Obstructed(_)) {
             return Ok(());
         }
-        let mut sizes = Sizes::of(client, target, replacement.contents.bytes)?;
-        if let Some(observed) = self.observed.sizes.get(target) {
-            sizes.new = *observed;
-        }
-        replacement.sizes = sizes;
-        let requires_drop = self.room.requires_drop(sizes)
-            && room::leaves_headroom(client, &target.database, sizes)?;
-        self.room.add(-sizes.new);
-        let reason = match replacement.state {
-            State::Obstructed(reason) => reason,
-            _ if requires_drop => {
-                check_in_place(
-                    client,
-                    target,
-                    &replacement.contents,
-                    self.settings.write,
-                    true,
-                )?;
-                "the server has no room for a second copy"
-            }
-            _ => {
-                if std::mem::take(&mut self.has_freed) {
-                    room::wait_for(client, self.settings.access, &target.database, sizes.new)?;
-                }
-                return self.stage(client, std::slice::from_ref(target));
-            }
+        replacement.old_bytes = room::freed_by_drop(client, target)?;
+        let State::Obstructed(reason) = replacement.state else {
+            self.wait_for_freed_space(client, target)?;
+            return self.stage(client, std::slice::from_ref(target));
         };
         (self.settings.warn)(&not_atomic(target, reason));
         let dropped = drop_collection(client, target);
@@ -261,17 +230,10 @@ impl<'a> Replacements<'a> {
             replacement.state = State::InPlace;
         }
         dropped.map_err(|error| about(target, error))?;
-        self.room.add(sizes.old);
-        if sizes.old >= WAIT_BYTES_MIN {
-            room::wait_for(
-                client,
-                self.settings.access,
-                &target.database,
-                sizes.new.min(sizes.old),
-            )?;
-        }
-        let definition = &replacement.contents.definition;
-        let created = room::create_once_freed(client, self.settings.access, target, definition);
+        self.freed_bytes += replacement.old_bytes;
+        self.wait_for_freed_space(client, target)?;
+        let definition = &self.pending[target].contents.definition;
+        let created = retry_while_full(self.access(), || definition.create(client, target));
         created.map_err(|error| about(target, error))
     }
 
@@ -314,75 +276,11 @@ impl<'a> Replacements<'a> {
             if result.is_ok()
                 && let Some(published) = self.pending.remove(target)
             {
-                self.room.add(published.sizes.old);
-                self.has_freed |= published.sizes.old >= WAIT_BYTES_MIN;
+                self.freed_bytes += published.old_bytes;
             }
             outcome = outcome.and(result.map(drop));
         }
         outcome
-    }
-
-    /// Returns whether to load the unpublished targets again after `error`, having dropped their
-    /// staging collections. That requires that those have filled the disk, that the input was checked
-    /// in advance, and that each new collection should fit without its old one. No write may be in
-    /// flight.
-    pub fn restart(
-        &mut self,
-        client: &mut Client,
-        error: &TransferError,
-    ) -> Result<bool, TransferError> {
-        let is_repeatable =
-            |it: &Replacement| it.contents.bytes.is_some() && !matches!(it.state, State::InPlace);
-        if !is_disk_full(error)
-            || !self.pending.values().all(is_repeatable)
-            || self
-                .pending_at_restart
-                .is_some_and(|before| self.pending.len() >= before)
-        {
-            return Ok(false);
-        }
-        let begun =
-            self.names_where(|state| !matches!(state, State::Waiting | State::Obstructed(_)));
-        let (mut staged_bytes, mut growth_max) = (0, 0);
-        for target in &begun {
-            let staged = Sizes::of(
-                client,
-                &self.run.staged(target),
-                self.pending[target].contents.bytes,
-            )?;
-            staged_bytes += staged.old;
-            if staged.old >= WAIT_BYTES_MIN {
-                let new = staged.new.max(staged.old);
-                growth_max = growth_max.max(new - Sizes::of(client, target, None)?.old);
-                self.observed.sizes.insert(target.clone(), new);
-            }
-        }
-        if staged_bytes < WAIT_BYTES_MIN || growth_max >= staged_bytes {
-            return Ok(false);
-        }
-        for target in &begun {
-            drop_collection(client, &self.run.staged(target))?;
-        }
-        // If other data have filled the disk, it stays full, and the run ends here.
-        let (access, probe) = (self.settings.access, self.run.staged(&begun[0]));
-        room::create_once_freed(client, access, &probe, &Definition::default())?;
-        drop_collection(client, &probe)?;
-        // The WAL may keep a part of the space.
-        room::wait_for(client, access, &probe.database, staged_bytes / 2)?;
-        for name in self
-            .heartbeat
-            .take()
-            .map(Heartbeat::stop)
-            .unwrap_or_default()
-        {
-            drop_collection(client, &name)?;
-        }
-        (self.settings.warn)(
-            "the temporary collections have filled the server's disk; loading again with less space",
-        );
-        self.observed.free = Some(staged_bytes - 1);
-        self.pending_at_restart = Some(std::mem::take(&mut self.pending).len());
-        Ok(true)
     }
 
     /// Reports the state of each target that was not published, and drops the run's collections.
@@ -410,7 +308,10 @@ impl<'a> Replacements<'a> {
             }
         }
         if has_staged && error.is_some_and(is_disk_full) {
-            warn("free space on the server, or add --drop-first to do without a second copy");
+            warn(
+                "the server has no room for a second copy; free space, or add --drop-first, with \
+                 which a failure leaves a collection incomplete",
+            );
         } else if has_staged && error.is_none() {
             warn("add --drop-first to replace a collection although part of its input is rejected");
         }
@@ -469,6 +370,20 @@ impl<'a> Replacements<'a> {
         Ok(databases.into_iter().collect())
     }
 
+    fn wait_for_freed_space(
+        &mut self,
+        client: &mut Client,
+        target: &Namespace,
+    ) -> Result<(), TransferError> {
+        let freed = std::mem::take(&mut self.freed_bytes);
+        if freed > 0 {
+            let input = self.pending[target].contents.bytes;
+            let needed = input.map_or(freed, |bytes| freed.min(bytes.cast_signed()));
+            room::wait_for(client, self.access(), &target.database, needed)?;
+        }
+        Ok(())
+    }
+
     fn stage(&mut self, client: &mut Client, targets: &[Namespace]) -> Result<(), TransferError> {
         for target in targets {
             self.set_state(target, State::Creating);
@@ -506,7 +421,8 @@ impl<'a> Replacements<'a> {
         (self.settings.warn)(&not_atomic(target, reason));
         self.set_state(target, State::InPlace);
         drop_collection(client, target)?;
-        match swap(client, &self.run.staged(target), target, identity)? {
+        let staged = self.run.staged(target);
+        match retry_while_full(self.access(), || swap(client, &staged, target, identity))? {
             Swap::Done => Ok(Swap::Done),
             Swap::Blocked => Err(TransferError::Failed(format!("{target}: {reason}"))),
         }

@@ -21,7 +21,7 @@ use crate::replacement::{Contents, Replacements, not_atomic};
 use crate::search_indexes::NO_SEARCH_CODES;
 use crate::senders::Senders;
 use crate::supported::raw;
-use crate::target_catalog::{Listing, about, drop_collection, in_parallel, statistics, visible};
+use crate::target_catalog::{Listing, about, in_parallel, statistics, visible};
 
 /// Completing targets stalls the reader, so small ones wait until this much has been read.
 const COMPLETION_INTERVAL_BYTES: usize = 32 << 20;
@@ -32,8 +32,6 @@ pub(super) struct Loader<'a> {
     pub restored: Restored,
     /// The targets that have received documents.
     pub filled: Vec<&'a Target>,
-    /// The collections that are complete under their final names, which a restart skips.
-    pub published: BTreeSet<Namespace>,
     dump: &'a RestoreOptions,
     plan: &'a Plan,
     warn: &'a dyn Fn(&str),
@@ -49,8 +47,6 @@ pub(super) struct Loader<'a> {
     bytes_since_completion: usize,
     /// The collections that lack a document or an index.
     flawed: BTreeSet<Namespace>,
-    /// The documents that `restored` counts for each collection that is not published yet.
-    unpublished_documents: BTreeMap<Namespace, u64>,
 }
 
 impl<'a> Loader<'a> {
@@ -80,8 +76,6 @@ impl<'a> Loader<'a> {
             ended: Vec::new(),
             bytes_since_completion: 0,
             flawed: BTreeSet::new(),
-            published: BTreeSet::new(),
-            unpublished_documents: BTreeMap::new(),
         }
     }
 
@@ -98,7 +92,6 @@ impl<'a> Loader<'a> {
             }
         }
         let mut collections = Vec::from_iter(plan.targets.iter().filter(|it| !it.is_view));
-        collections.retain(|target| !self.published.contains(&target.namespace()));
         if dump.drop {
             let mut all = BTreeMap::new();
             for target in collections.iter().filter(|it| !it.holds_accounts()) {
@@ -135,13 +128,14 @@ impl<'a> Loader<'a> {
     }
 
     pub fn create_views(&mut self) -> Result<(), TransferError> {
+        let access = self.replacements.access();
         // An old view can form a cycle with a new one until it is replaced too, so failures are
         // repeated as long as other views succeed.
         let mut waiting = Vec::from_iter(self.plan.targets.iter().filter(|it| it.is_view));
         loop {
             let (count, mut failure) = (waiting.len(), None);
             for view in std::mem::take(&mut waiting) {
-                match views::restore(&mut self.client, view, self.dump, self.warn) {
+                match views::restore(&mut self.client, access, view, self.dump, self.warn) {
                     Err(TransferError::Client(
                         error @ ClientError::Command {
                             retryable: false, ..
@@ -291,44 +285,7 @@ impl<'a> Loader<'a> {
     /// Publishes those of the collections that lack nothing.
     pub fn publish(&mut self, names: BTreeSet<Namespace>) -> Result<(), TransferError> {
         let whole = Vec::from_iter(names.difference(&self.flawed).cloned());
-        let outcome = self.replacements.publish(&mut self.client, &whole);
-        for name in whole {
-            if !self.replacements.replaces(&name) {
-                self.unpublished_documents.remove(&name);
-                self.published.insert(name);
-            }
-        }
-        outcome
-    }
-
-    /// Returns whether the unpublished targets should be loaded again after `error`, and if so
-    /// forgets their progress.
-    pub fn restart(&mut self, error: &TransferError) -> Result<bool, TransferError> {
-        // A failure of the batches in flight is `error` itself, or is reported by `finish`.
-        self.count_all().ok();
-        if !self.flawed.is_empty() || !self.replacements.restart(&mut self.client, error)? {
-            return Ok(false);
-        }
-        self.senders = Senders::start(self.client.sibling(), self.dump.senders());
-        self.restored.documents -= std::mem::take(&mut self.unpublished_documents)
-            .values()
-            .sum::<u64>();
-        self.filled
-            .retain(|target| self.published.contains(&target.namespace()));
-        self.ended.clear();
-        let existing = std::mem::take(&mut self.existing);
-        for (number, target) in self.plan.targets.iter().enumerate() {
-            let name = target.namespace();
-            if self.published.contains(&name) {
-                continue;
-            }
-            // This run has created the collection, and may have filled a part of it.
-            if !target.is_view && !existing.contains_key(&name) {
-                drop_collection(&mut self.client, &name)?;
-            }
-            self.unread.entry(name).or_default().insert(number);
-        }
-        Ok(true)
+        self.replacements.publish(&mut self.client, &whole)
     }
 
     /// Whether a user or role of the dump was rejected.
@@ -400,7 +357,6 @@ impl<'a> Loader<'a> {
         }
         if totals.failed == 0 || !self.replacements.is_staged(name) {
             self.restored.documents += totals.written;
-            *self.unpublished_documents.entry(name.clone()).or_default() += totals.written;
         }
         acknowledged.map(|()| totals.written)
     }

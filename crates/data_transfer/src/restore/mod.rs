@@ -253,32 +253,22 @@ impl Steps<'_> {
         loader: &mut Loader<'_>,
         source: &mut Source,
         sizes: Option<&[u64]>,
-        mut oplog_buffers: Option<(File, TimeSeries)>,
+        oplog_buffers: Option<(File, TimeSeries)>,
     ) -> Result<(), TransferError> {
-        let Steps {
-            dump,
-            progress,
-            warn,
-            ..
-        } = *self;
-        let mut accounts = DeferredAccounts::default();
-        while let Err(error) =
-            self.load(loader, source, sizes, oplog_buffers.as_mut(), &mut accounts)
-        {
-            if !matches!(loader.restart(&error), Ok(true)) {
-                return Err(error);
-            }
-            progress.count(Unit::Bytes);
-            progress.at_of(source.bytes, 2 * source.bytes);
-            if let Some(buffers) = &mut oplog_buffers {
-                // Nothing is published before a replay, so everything is read again.
-                *buffers = open_oplog_buffers()?;
-                accounts = DeferredAccounts::default();
-                loader.restored.documents = 0;
-            }
+        let Steps { dump, progress, .. } = *self;
+        progress.say("creating collections");
+        loader.create_collections(sizes)?;
+        if !dump.drop {
+            loader.create_views()?;
         }
-        if let Some((entries, series)) = oplog_buffers {
+        progress.say("restoring");
+        source.parallel_files = loader.parallelism();
+        let mut accounts = DeferredAccounts::default();
+        if let Some((mut entries, mut series)) = oplog_buffers {
+            self.load_for_replay(loader, source, &mut entries, &mut series, &mut accounts)?;
             self.replay(loader, entries, series, &mut accounts)?;
+        } else {
+            self.load(loader, source)?;
         }
         loader.clean_up();
         if dump.drop && loader.lacks_accounts() {
@@ -292,45 +282,17 @@ impl Steps<'_> {
             .unwrap_or_default();
         // Last, because `--drop` may remove the user who runs the restore.
         access::merge_restored_accounts(&mut loader.client, &loader.filled, database, dump.drop)?;
-        accounts.import(&mut loader.client, dump.drop, warn)
+        accounts.import(&mut loader.client, dump.drop, self.warn)
     }
 
-    /// Creates and fills the targets that are not published yet.
-    fn load(
-        &self,
-        loader: &mut Loader<'_>,
-        source: &mut Source,
-        sizes: Option<&[u64]>,
-        oplog_buffers: Option<&mut (File, TimeSeries)>,
-        accounts: &mut DeferredAccounts,
-    ) -> Result<(), TransferError> {
-        let Steps {
-            dump,
-            plan,
-            progress,
-            ..
-        } = *self;
-        progress.say("creating collections");
-        loader.create_collections(sizes)?;
-        if !dump.drop {
-            loader.create_views()?;
-        }
-        progress.say("restoring");
-        source.parallel_files = loader.parallelism();
-        if let Some((entries, series)) = oplog_buffers {
-            self.load_for_replay(loader, source, entries, series, accounts)?;
-        } else {
-            let mut is_wanted = vec![false; source.entries.len()];
-            for target in &plan.targets {
-                is_wanted[target.place] = !loader.published.contains(&target.namespace());
-            }
-            let mut take = |place, document| match (plan.target_of(place), document) {
-                (Some(target), Some(document)) => loader.push(target, document),
-                (Some(target), None) => loader.end(target),
-                (None, _) => Ok(()),
-            };
-            source.read(&|place| is_wanted[place], progress, &mut take)?;
-        }
+    fn load(&self, loader: &mut Loader<'_>, source: &mut Source) -> Result<(), TransferError> {
+        let Steps { dump, plan, .. } = *self;
+        let mut take = |place, document| match (plan.target_of(place), document) {
+            (Some(target), Some(document)) => loader.push(target, document),
+            (Some(target), None) => loader.end(target),
+            (None, _) => Ok(()),
+        };
+        source.read(&|place| plan.reads(place, dump), self.progress, &mut take)?;
         self.end_input(loader)
     }
 
@@ -369,7 +331,8 @@ impl Steps<'_> {
                 }
                 _ => Ok(()),
             };
-        source.read_packed(&|place| plan.reads(place, dump), self.progress, &mut take)
+        source.read_packed(&|place| plan.reads(place, dump), self.progress, &mut take)?;
+        self.end_input(loader)
     }
 
     fn end_input(&self, loader: &mut Loader<'_>) -> Result<(), TransferError> {

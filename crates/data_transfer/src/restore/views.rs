@@ -1,18 +1,19 @@
 //! Creates and replaces views, which cannot be renamed and so cannot be staged.
 
 use bson::{Document, doc};
-use client::{Client, ClientError};
+use client::{Access, Client, ClientError};
 use requests::failure::Code;
 
 use super::RestoreOptions;
 use super::plan::Target;
 use crate::TransferError;
-use crate::replacement::not_atomic;
+use crate::replacement::{not_atomic, retry_while_full};
 use crate::supported::raw;
 use crate::target_catalog::{describe, drop_collection, has_code};
 
 pub(super) fn restore(
     client: &mut Client,
+    access: &Access,
     view: &Target,
     dump: &RestoreOptions,
     warn: &dyn Fn(&str),
@@ -40,8 +41,7 @@ pub(super) fn restore(
         "collMod cannot or may not turn it into the dumped view",
     ));
     drop_collection(client, &name)?;
-    client.run(&name.database, &create)?;
-    Ok(())
+    retry_while_full(access, || Ok(client.run(&name.database, &create)?)).map(drop)
 }
 
 /// Changes an existing view in one step, if it has the right collation.

@@ -218,7 +218,7 @@ fn exchange(
     let mut buffer = Vec::new();
     frame::encode(&mut buffer, kind, GroupId(0), body);
     let exchanged = (|| {
-        let _slot = REQUEST_SLOTS.acquire(timeout)?;
+        let _slot = REQUEST_SLOTS.acquire(address, timeout)?;
         let Opened {
             channel,
             mut reader,

@@ -3,6 +3,10 @@
 //!
 //! An open backup pins its version, so the number of backups and their idle time are limited. Only
 //! one command at a time may use a backup.
+//!
+//! A backup is *abandoned* once the client that last used it has disconnected. It then yields its
+//! slot to a new backup, and expires early. It does not end at once, because a driver may continue
+//! it on another connection of its pool.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -25,6 +29,8 @@ const READY_CHUNKS_MAX: usize = 2;
 const REPLY_BYTES_MAX: usize = 1 << 20;
 /// A backup that is idle for this long is aborted.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+/// An abandoned backup is aborted after this long.
+const ABANDONED_MAX: Duration = Duration::from_secs(5);
 /// Exports run at a lower priority than client requests.
 const NICENESS: i32 = 10;
 
@@ -32,7 +38,9 @@ type Chunks = mpsc::Receiver<Result<Vec<u8>, StorageFault>>;
 
 struct Idle {
     chunks: Chunks,
-    since: Instant,
+    expires: Instant,
+    /// The id of the connection that last used the backup; `None` if it is abandoned.
+    connection: Option<i64>,
 }
 
 /// The backups of one node.
@@ -53,10 +61,17 @@ impl Backups {
     }
 
     /// Starts a backup and returns its id.
-    pub fn begin(&self, export: Export, notices: &Notices) -> Result<i64, Error> {
+    pub fn begin(&self, export: Export, connection: i64, notices: &Notices) -> Result<i64, Error> {
         let mut open = self.open.lock();
         if open.len() >= BACKUPS_MAX {
-            return Err(ErrorKind::TooManyBackups(BACKUPS_MAX).into());
+            let abandoned = open.iter().filter_map(|(id, backup)| {
+                let idle = backup.as_ref().filter(|idle| idle.connection.is_none())?;
+                Some((idle.expires, *id))
+            });
+            let (_, oldest) = abandoned
+                .min()
+                .ok_or(ErrorKind::TooManyBackups(BACKUPS_MAX))?;
+            open.remove(&oldest);
         }
         let (sender, chunks) = mpsc::channel(READY_CHUNKS_MAX);
         let notices = notices.clone();
@@ -74,13 +89,12 @@ impl Backups {
             Error::internal(what)
         })?;
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        let since = self.runtime.now();
-        open.insert(id, Some(Idle { chunks, since }));
+        open.insert(id, Some(self.idle(chunks, connection)));
         Ok(id)
     }
 
     /// Returns the next chunks or pieces of chunks, at least one. A finished backup is removed.
-    pub async fn next(&self, id: i64) -> Result<Vec<Vec<u8>>, Error> {
+    pub async fn next(&self, id: i64, connection: i64) -> Result<Vec<Vec<u8>>, Error> {
         let idle = match self.open.lock().get_mut(&id) {
             None => return Err(unknown(id)),
             Some(place) => place.take(),
@@ -111,8 +125,10 @@ impl Backups {
         }
         if !(chunks.is_closed() && chunks.is_empty()) {
             guard.armed = false;
-            let since = self.runtime.now();
-            self.open.lock().insert(id, Some(Idle { chunks, since }));
+            // Another command may have aborted the backup meanwhile.
+            if let Some(place) = self.open.lock().get_mut(&id) {
+                *place = Some(self.idle(chunks, connection));
+            }
         }
         Ok(ready)
     }
@@ -122,13 +138,31 @@ impl Backups {
         self.open.lock().remove(&id).is_some()
     }
 
+    /// Abandons the backups that were last used on a connection that has closed.
+    pub fn abandon(&self, connection: i64) {
+        for idle in self.open.lock().values_mut().flatten() {
+            if idle.connection == Some(connection) {
+                idle.connection = None;
+                idle.expires = idle.expires.min(self.runtime.now() + ABANDONED_MAX);
+            }
+        }
+    }
+
     /// Aborts the backups that have been idle for too long.
     pub fn close_idle(&self) {
         self.open.lock().retain(|_, backup| {
             backup
                 .as_ref()
-                .is_none_or(|idle| self.runtime.since(idle.since) < IDLE_MAX)
+                .is_none_or(|idle| self.runtime.now() < idle.expires)
         });
+    }
+
+    fn idle(&self, chunks: Chunks, connection: i64) -> Idle {
+        Idle {
+            chunks,
+            expires: self.runtime.now() + IDLE_MAX,
+            connection: Some(connection),
+        }
     }
 }
 
@@ -159,7 +193,7 @@ impl Drop for ForgetGuard<'_> {
 
 fn unknown(id: i64) -> Error {
     ErrorKind::CursorNotFound(format!(
-        "backup {id} not found: it has finished, or expired after {} s of inactivity",
+        "backup {id} not found: it has finished, lost its connection, or expired after {} s of inactivity",
         IDLE_MAX.as_secs()
     ))
     .into()

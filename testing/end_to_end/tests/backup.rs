@@ -90,9 +90,15 @@ fn stamped_insert(address: &str) -> Document {
         "insert": "stamped", "documents": [{ "_id": 1 }], "$db": "shop",
         "lsid": { "id": session }, "txnNumber": 1_i64,
     };
+    exchange(
+        &mut TcpStream::connect(address).expect("it listens"),
+        &command,
+    )
+}
+
+fn exchange(stream: &mut TcpStream, command: &Document) -> Document {
     let body = command.to_vec().expect("it can be encoded");
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    let reply = wire_protocol::frame::exchange(&mut stream, &body).expect("it answers");
+    let reply = wire_protocol::frame::exchange(stream, &body).expect("it answers");
     Document::from_reader(&reply[..]).expect("a reply")
 }
 
@@ -399,5 +405,42 @@ async fn a_backup_is_written_through_a_symbolic_link() {
         }
         succeeds(&["backup", "--verify", text(&file)]);
         std::fs::write(&file, "").expect("writable");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_backup_whose_client_has_gone_yields_its_slot() {
+    let cluster = Cluster::start(1).await;
+    insert(&cluster.client().await, "items", 0..10).await;
+    let connect = || TcpStream::connect(cluster.listen(0)).expect("it listens");
+    let begin = doc! { "cstoreBackup": 1, "$db": "admin" };
+    let mut client = connect();
+    let ids = [(); 3].map(|()| {
+        exchange(&mut client, &begin)
+            .get_i64("backup")
+            .expect("an id")
+    });
+    let mut last = 0;
+    for _ in 0..6 {
+        let mut leaving = connect();
+        last = exchange(&mut leaving, &begin)
+            .get_i64("backup")
+            .expect("a slot");
+        assert_eq!(
+            exchange(&mut client, &begin).get_i32("code").ok(),
+            Some(117)
+        );
+        // The server closes its end after it has abandoned the backup.
+        leaving
+            .shutdown(std::net::Shutdown::Write)
+            .expect("connected");
+        std::io::copy(&mut leaving, &mut std::io::sink()).expect("closed");
+    }
+    for id in [last].into_iter().chain(ids) {
+        let reply = exchange(
+            &mut client,
+            &doc! { "cstoreBackupNext": id, "$db": "admin" },
+        );
+        assert!(reply.contains_key("chunks"), "{reply}");
     }
 }

@@ -112,6 +112,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
             .security
             .subject(&connection.session.operation.identity),
     );
+    server.database.backups().abandon(id);
     server.diagnostics.operations.close(id);
 }
 

@@ -73,10 +73,11 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let database = server.database.clone();
         let digest = move || database.log_entry(index).map(Sha256::digest);
         let digest = blocking(&server.database, "the start of a backup", digest).await?;
-        let id = server
-            .database
-            .backups()
-            .begin(export, &server.diagnostics.notices)?;
+        let id = server.database.backups().begin(
+            export,
+            invocation.session.id,
+            &server.diagnostics.notices,
+        )?;
         let mut fields = DocumentWriter::new();
         fields.i64("backup", id);
         fields.string("cluster_id", &hex(&server.database.status().cluster_id));
@@ -116,7 +117,11 @@ fn next<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let id = values::integer(request.name, request.target)?;
         let server = invocation.server;
-        let chunks = server.database.backups().next(id).await?;
+        let chunks = server
+            .database
+            .backups()
+            .next(id, invocation.session.id)
+            .await?;
         let mut fields = DocumentWriter::new();
         fields.open_array("chunks");
         for chunk in &chunks {

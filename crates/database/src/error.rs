@@ -221,6 +221,11 @@ pub enum Resource {
         "writes are suspended: the members' data differs, and no majority agrees with the leader; see `cstore status`"
     )]
     AgreeingMajority,
+    /// File descriptors, of the process or of the system.
+    #[error(
+        "too many open files to read the change history: try again later, or raise the open-files limit"
+    )]
+    Descriptors,
 }
 
 impl Error {

@@ -9,6 +9,7 @@ use platform::{Disk, DiskFile, FilePool, FileSystemSpace, OpenOptions};
 use search_segments::ReadAt;
 
 use crate::encoding::invalid;
+use crate::read_only_file::ReadOnlyFile;
 
 /// The extension of checkpoint files. When this module or `node` cleans up the directory, it
 /// deletes only files whose names contain this extension.
@@ -108,10 +109,8 @@ impl<D: Disk> Files for OnDisk<D> {
 
     fn open_segment(&self, name: &str) -> io::Result<OpenSegment> {
         let path = self.path.join(name);
-        let file = self
-            .disk
-            .open_pooled(&path, OpenOptions::default(), FilePool::Search)?;
-        Ok((file.len()?, Box::new(Positioned(file))))
+        let file = ReadOnlyFile::open(&self.disk, &path)?;
+        Ok((file.bytes()?, Box::new(file)))
     }
 
     fn open(
@@ -123,10 +122,8 @@ impl<D: Disk> Files for OnDisk<D> {
         if !self.disk.exists(&path)? {
             return Ok(None);
         }
-        let file = self
-            .disk
-            .open_pooled(&path, OpenOptions::default(), FilePool::Search)?;
-        let (bytes, mut stored) = (file.len()?, [0; CHECKSUM_BYTES as usize]);
+        let file = ReadOnlyFile::open(&self.disk, &path)?;
+        let (bytes, mut stored) = (file.bytes()?, [0; CHECKSUM_BYTES as usize]);
         let end = bytes.checked_sub(CHECKSUM_BYTES);
         let end = end.ok_or_else(|| invalid("the file is truncated"))?;
         file.read_at(&mut stored, end)?;
@@ -203,10 +200,8 @@ impl<D: Disk> OnDisk<D> {
     }
 }
 
-struct Positioned<F>(F);
-
 struct Reader<F> {
-    file: F,
+    file: ReadOnlyFile<F>,
     offset: u64,
 }
 
@@ -218,18 +213,18 @@ struct Writer<'a, D: Disk> {
     checksum: u32,
 }
 
-impl<F: DiskFile> ReadAt for Positioned<F> {
+impl<F: DiskFile> ReadAt for ReadOnlyFile<F> {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        if self.0.read_at(buffer, offset)? < buffer.len() {
+        if self.read_at(buffer, offset)? < buffer.len() {
             return Err(invalid("the file is truncated"));
         }
         Ok(())
     }
 }
 
-impl<F: DiskFile> SegmentFile for Positioned<F> {
+impl<F: DiskFile> SegmentFile for ReadOnlyFile<F> {
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
+        self.sync_all()
     }
 }
 

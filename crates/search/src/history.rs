@@ -12,7 +12,7 @@ pub trait Host: Send + Sync {
     fn snapshot(&self) -> Arc<dyn ReadableState>;
 
     /// Returns the next batch of change records after the log index `index`. The history may
-    /// briefly lag behind the applied index.
+    /// briefly lag behind the applied index, or be unreadable; the batch then ends at `index`.
     fn changes_after(&self, index: u64) -> Result<Records, HistoryLost>;
 
     /// A monotonic time.

@@ -33,6 +33,7 @@ mod indexes;
 mod maintenance;
 mod memory;
 mod merging;
+mod read_only_file;
 mod registry;
 mod searching;
 mod segments;

@@ -281,3 +281,73 @@ async fn foreign_files_in_any_directory_are_ignored_and_kept() {
         "{log}"
     );
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_stream_resumes_without_a_gap_after_a_shortage_of_descriptors() {
+    const LIMIT: u64 = 256;
+    const EVENTS: i32 = 20;
+    let setup = format!("ulimit -n {LIMIT} && set -- \"$@\" --change-history-mib=4");
+    let mut cluster = Cluster::start(1).await;
+    let running = restart_after(&mut cluster, &setup).await;
+    let set_limit = |current| {
+        let process = rustix::process::Pid::from_child(&running.0);
+        let limit = Rlimit {
+            current: Some(current),
+            maximum: Some(LIMIT),
+        };
+        rustix::process::prlimit(Some(process), Resource::Nofile, limit).expect("it is our child");
+    };
+    let shop = cluster.direct(0).await.database("shop");
+    let items = shop.collection::<Document>("items");
+    let created = shop
+        .run_command(doc! { "create": "items" })
+        .await
+        .expect("created");
+    let start = created.get_timestamp("operationTime").expect("a time");
+    // Each event fills a segment, so the first ones are closed.
+    for id in 0..EVENTS {
+        let item = doc! { "_id": id, "text": "x".repeat(70_000) };
+        items.insert_one(item).await.expect("written");
+    }
+    // A flush during the shortage would stop the member.
+    admin(shop.client(), doc! { "fsync": 1 }).await;
+    let watch = || items.watch().start_at_operation_time(start);
+    let token = watch().batch_size(0).await.expect("opened").resume_token();
+    let token = bson::serialize_to_bson(&token.expect("a token")).expect("BSON");
+    let mut connection = TcpStream::connect(cluster.listen(0)).expect("it listens");
+    let mut run = |command: Document| {
+        let reply =
+            wire_protocol::frame::exchange(&mut connection, &command.to_vec().expect("BSON"));
+        Document::from_reader(&reply.expect("it answers")[..]).expect("a reply")
+    };
+    run(doc! { "ping": 1, "$db": "shop" });
+
+    set_limit(3);
+    for options in [
+        doc! { "resumeAfter": token },
+        doc! { "startAtOperationTime": start },
+    ] {
+        let pipeline = vec![doc! { "$changeStream": options }];
+        let mut reply =
+            run(doc! { "aggregate": "items", "pipeline": pipeline, "cursor": {}, "$db": "shop" });
+        for _ in 0..EVENTS {
+            if let Ok(cursor) = reply.get_document("cursor") {
+                let id = cursor.get_i64("id").expect("an id");
+                reply = run(doc! { "getMore": id, "collection": "items", "$db": "shop" });
+            }
+        }
+        let labels = reply.get_array("errorLabels").expect("an error");
+        assert!(
+            labels.contains(&"ResumableChangeStreamError".into()),
+            "{reply}"
+        );
+    }
+    set_limit(LIMIT);
+
+    let mut stream = watch().await.expect("the history is retained");
+    for id in 0..EVENTS {
+        let event = stream.try_next().await.expect("read").expect("an event");
+        assert_eq!(event.document_key, Some(doc! { "_id": id }));
+    }
+}

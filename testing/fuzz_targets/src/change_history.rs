@@ -29,6 +29,7 @@ const PART_BYTES: usize = 150;
 fn open(disk: &SimulatedDisk, durable: u64) -> ChangeHistory<SimulatedDisk> {
     let (directory, notices) = (DIRECTORY.into(), Notices::default());
     ChangeHistory::open(disk.clone(), directory, CLUSTER, LIMITS, notices, durable)
+        .expect("descriptors are available")
 }
 
 /// Segments as they are. Input: [`crate::files`].

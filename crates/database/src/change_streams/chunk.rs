@@ -10,7 +10,7 @@ use query::Row;
 use state_machine::{Change, ChangeDecoder, ChangedEntry, DecodeError, timestamp_of};
 
 use super::options::EventShape;
-use crate::{Database, Error, ErrorKind};
+use crate::{Database, Error, ErrorKind, Resource};
 
 /// The number of record bytes that are read for one chunk.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
@@ -258,8 +258,11 @@ impl FedEntry {
 }
 
 impl From<HistoryError> for ReadError {
-    fn from(HistoryError::Lost { .. }: HistoryError) -> Self {
-        ReadError::Lost
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Lost { .. } => ReadError::Lost,
+            HistoryError::OutOfDescriptors => ReadError::Failed(Resource::Descriptors.into()),
+        }
     }
 }
 

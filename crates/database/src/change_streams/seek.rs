@@ -5,10 +5,10 @@
 //! planning times (the leader's clock when it planned the write).
 
 use bson::Timestamp;
-use node::{HistoryError, HistoryPart, HistoryPosition, HistorySize};
+use node::{HistoryPart, HistoryPosition, HistorySize};
 use state_machine::{ChangeDecoder, ChangeTimes, ChangedEntry};
 
-use super::chunk::{CHUNK_BYTES, history_lost, undecodable};
+use super::chunk::{CHUNK_BYTES, ReadError, history_lost, undecodable};
 use super::reader::await_backfill;
 use crate::cluster_time::{self, index_of, is_wall_time, timestamp_of};
 use crate::{Database, Error, OperationContext, read_point};
@@ -32,12 +32,6 @@ pub struct Location {
 struct RecordHead {
     index: u64,
     times: Option<ChangeTimes>,
-}
-
-enum SearchError {
-    /// The history was trimmed during the search.
-    Trimmed,
-    Failed(Error),
 }
 
 /// Finds `time` in the currently retained history, without waiting for a backfill.
@@ -69,8 +63,9 @@ pub async fn locate(context: &OperationContext<'_>, time: Timestamp) -> Result<L
                 return Ok(location);
             }
             Ok(None) => return Ok(location),
-            Err(SearchError::Trimmed) => {}
-            Err(SearchError::Failed(failure)) => return Err(failure),
+            // The history was trimmed during the search.
+            Err(ReadError::Lost) => {}
+            Err(ReadError::Failed(failure)) => return Err(failure),
         }
     }
 }
@@ -134,7 +129,7 @@ fn first_from(
     time: Timestamp,
     mut low: u64,
     mut high: u64,
-) -> Result<Option<RecordHead>, SearchError> {
+) -> Result<Option<RecordHead>, ReadError> {
     let mut found = None;
     while low < high {
         let middle = low + (high - low) / 2;
@@ -153,11 +148,11 @@ fn next_record(
     database: &Database,
     mut after: u64,
     last: u64,
-) -> Result<Option<RecordHead>, SearchError> {
+) -> Result<Option<RecordHead>, ReadError> {
     while after < last {
         let at = HistoryPosition::after(after);
         let part = database.node.change_part(at, HEADER_BYTES);
-        let (index, bytes) = match part.map_err(|HistoryError::Lost { .. }| SearchError::Trimmed)? {
+        let (index, bytes) = match part? {
             HistoryPart::Fragment { bytes, .. } => (after + 1, bytes),
             HistoryPart::Records(batch) => match batch.records.into_iter().next() {
                 Some(record) => record,
@@ -169,7 +164,7 @@ fn next_record(
             },
         };
         let decoder = ChangeDecoder::new(&mut &bytes[..]);
-        let decoder = decoder.map_err(|error| SearchError::Failed(undecodable(index, &error)))?;
+        let decoder = decoder.map_err(|error| undecodable(index, &error))?;
         let times = decoder.entry(Vec::new()).times;
         return Ok((index <= last).then_some(RecordHead { index, times }));
     }
@@ -215,7 +210,11 @@ async fn by_planning_time(context: &OperationContext<'_>, time_ms: i64) -> Resul
             let part = database
                 .node
                 .change_part(HistoryPosition::after(index), CHUNK_BYTES);
-            index = match part.map_err(|_| lost())? {
+            let part = part.map_err(|error| match ReadError::from(error) {
+                ReadError::Lost => lost(),
+                ReadError::Failed(failure) => failure,
+            });
+            index = match part? {
                 HistoryPart::Fragment { bytes, .. } if is_later(&bytes) => return Ok(index),
                 HistoryPart::Fragment { .. } => index + 1,
                 HistoryPart::Records(batch) => {

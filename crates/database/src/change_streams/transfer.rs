@@ -66,6 +66,7 @@ pub fn answer_within(node: &Node, request: &[u8], bytes_max: usize) -> Result<Ve
             part: Some(part),
         },
         Err(HistoryError::Lost { since }) => Reply { since, part: None },
+        Err(error @ HistoryError::OutOfDescriptors) => return Err(error.to_string()),
     };
     Ok(reply.encode(version, node.status().cluster_id))
 }

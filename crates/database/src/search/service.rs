@@ -182,6 +182,11 @@ impl Host for Member {
                 until: batch.until,
             }),
             Err(HistoryError::Lost { since }) => Err(HistoryLost { since }),
+            // The indexes wait as for a history that lags, and keep their backlogs.
+            Err(HistoryError::OutOfDescriptors) => Ok(Records {
+                records: Vec::new(),
+                until: index,
+            }),
         }
     }
 

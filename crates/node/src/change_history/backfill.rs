@@ -77,7 +77,15 @@ impl<D: Disk> ChangeHistory<D> {
             let directory = self.directory.display();
             let text = format!("{directory}: cannot store fetched change history: {error}");
             self.notices.warn(Part::Storage, text);
-            self.end_backfill(&mut self.state.lock());
+            let state = &mut *self.state.lock();
+            match &mut state.backfill {
+                // The last segment may end in part of a record, so the backfill starts again.
+                Some(backfill) if platform::is_descriptor_shortage(&error) => {
+                    backfill.record = None;
+                    self.discard(backfill, ..);
+                }
+                _ => self.end_backfill(state),
+            }
             false
         })
     }

@@ -5,6 +5,8 @@
 //! are appended, fetched and read. After a crash the history is complete up to the engine's durable
 //! index, and log replay rewrites the rest. A gap is never hidden: on any failure the history is
 //! reset, and readers of the discarded part get [`HistoryError::Lost`]. The member keeps running.
+//! A shortage of file descriptors is not such a failure: reads can be repeated, and writes stay
+//! buffered.
 //!
 //! The apply thread buffers small records and writes full blocks. The engine's flush thread syncs
 //! and deletes old segments.
@@ -44,6 +46,8 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// The number of segments that the size limit is divided into. Retention deletes only whole files,
 /// so this sets its granularity.
 const SEGMENTS: u64 = 64;
+/// The records that may wait for a file descriptor. Beyond this, the history is reset.
+const DEFERRED_BYTES_MAX: usize = 16 << 20;
 
 impl HistoryLimits {
     fn segment_bytes(&self) -> u64 {
@@ -73,6 +77,9 @@ pub enum HistoryError {
         /// The history is complete after this index.
         since: u64,
     },
+    /// The changes are retained, and a later read may succeed.
+    #[error("no file descriptor is available to read the change history")]
+    OutOfDescriptors,
 }
 
 /// Records, and the log index up to which they are complete.
@@ -232,6 +239,7 @@ struct State<D: Disk> {
 
 impl<D: Disk> ChangeHistory<D> {
     /// Recovers the history up to the engine's durable index; log replay rewrites the rest.
+    /// Fails only for lack of a file descriptor.
     pub fn open(
         disk: D,
         directory: PathBuf,
@@ -239,20 +247,21 @@ impl<D: Disk> ChangeHistory<D> {
         limits: HistoryLimits,
         notices: Notices,
         durable: u64,
-    ) -> ChangeHistory<D> {
-        let found = segment::open_all(&disk, &directory, cluster_id, durable);
-        let segments = found.unwrap_or_else(|error| {
-            notices.warn(
-                Part::Storage,
-                format!(
-                    "{}: discarding the change history: {error}",
-                    directory.display()
-                ),
-            );
-            VecDeque::new()
-        });
+    ) -> Result<ChangeHistory<D>, StartError> {
+        let segments = match segment::open_all(&disk, &directory, cluster_id, durable) {
+            Ok(segments) => segments,
+            Err(error) if platform::is_descriptor_shortage(&error) => {
+                return Err(StartError::io("open", &directory, error));
+            }
+            Err(error) => {
+                let directory = directory.display();
+                let text = format!("{directory}: discarding the change history: {error}");
+                notices.warn(Part::Storage, text);
+                VecDeque::new()
+            }
+        };
         let history = ChangeHistory {
-            retention: Retention::load(&disk, &directory, limits, &notices),
+            retention: Retention::load(&disk, &directory, limits, &notices)?,
             disk,
             directory,
             cluster_id,
@@ -279,7 +288,7 @@ impl<D: Disk> ChangeHistory<D> {
             history.begin_backfill(&mut state);
         }
         drop(state);
-        history
+        Ok(history)
     }
 
     /// Records the changes of the entry at `index`. Must be called for every entry, in order;
@@ -305,16 +314,24 @@ impl<D: Disk> ChangeHistory<D> {
                 state.until
             )));
         }
-        if record.len() >= self.retention.limits().block_bytes() {
+        let block_bytes = self.retention.limits().block_bytes();
+        let full_blocks = state.block.bytes() / block_bytes;
+        if record.len() >= block_bytes {
             let writer = RecordWriter::new(index, time_ms, record.len())?;
-            self.write_block(state)?;
-            self.newest(state)?.write_fragment(writer, record)?;
+            let written = self
+                .write_block(state)
+                .and_then(|()| self.newest(state)?.write_fragment(writer, record));
+            if let Err(error) = written {
+                defer(error, state.block.bytes() + record.len())?;
+                state.block.push(index, time_ms, record);
+            }
         } else if !record.is_empty() {
             state.block.push(index, time_ms, record);
         }
         state.until = index;
-        if state.block.bytes() >= self.retention.limits().block_bytes() {
-            self.write_block(state)?;
+        // Each attempt encodes the whole buffer, so a deferred write is retried once per block.
+        if state.block.bytes() / block_bytes > full_blocks {
+            self.write_or_defer_block(state)?;
         }
         Ok(())
     }
@@ -344,8 +361,9 @@ impl<D: Disk> ChangeHistory<D> {
             if index <= state.since {
                 return;
             }
-            // Write even an empty block: recovery treats a missing end index as lost data.
-            if let Err(error) = self.write_block(&mut state) {
+            // Write even an empty block: recovery treats a missing end index as lost data. That
+            // also detects a crash while the block is deferred.
+            if let Err(error) = self.write_or_defer_block(&mut state) {
                 self.fail(&mut state, &error);
             }
             self.trim(&mut state);
@@ -369,7 +387,15 @@ impl<D: Disk> ChangeHistory<D> {
     fn write_block(&self, state: &mut State<D>) -> io::Result<()> {
         let block = std::mem::take(&mut state.block);
         let until = state.until;
-        self.newest(state)?.write(&block, until)
+        let written = self
+            .newest(state)
+            .and_then(|segment| segment.write(&block, until));
+        written.inspect_err(|_| state.block = block)
+    }
+
+    fn write_or_defer_block(&self, state: &mut State<D>) -> io::Result<()> {
+        self.write_block(state)
+            .or_else(|error| defer(error, state.block.bytes()))
     }
 
     /// Returns the segment to which applied entries are written. If there is no file descriptor for
@@ -515,6 +541,9 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
                 .and_then(|reader| reader.read(at, bytes_max))
         };
         read.map_err(|error| {
+            if platform::is_descriptor_shortage(&error) {
+                return HistoryError::OutOfDescriptors;
+            }
             let mut state = self.state.lock();
             // A segment that retention has deleted meanwhile says nothing about the others.
             if at.after >= state.since {
@@ -580,6 +609,14 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
 /// The directory of the segment files.
 pub(crate) fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join(crate::directory::layout::CHANGES)
+}
+
+/// Returns a write's error, unless its `bytes` can stay buffered until a descriptor is available.
+fn defer(error: io::Error, bytes: usize) -> io::Result<()> {
+    if platform::is_descriptor_shortage(&error) && bytes <= DEFERRED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(error)
 }
 
 #[cfg(test)]

@@ -38,18 +38,21 @@ pub(super) struct Retention {
 
 impl Retention {
     /// Loads the stored settings. If the file is unreadable or corrupt, logs a warning and uses the
-    /// configured limits.
+    /// configured limits. Fails only for lack of a file descriptor.
     pub fn load<D: Disk>(
         disk: &D,
         directory: &Path,
         configured: HistoryLimits,
         notices: &Notices,
-    ) -> Retention {
+    ) -> Result<Retention, StartError> {
         let path = directory.join(FILE);
         let stored = match small_file::read(disk, &path) {
             Ok(None) => Ok((configured.bytes, 0)),
             Ok(Some(text)) => {
                 parse(&text, configured).ok_or_else(|| format!("{} is corrupt", path.display()))
+            }
+            Err(StartError::Io { source, .. }) if platform::is_descriptor_shortage(&source) => {
+                return Err(StartError::io("read", &path, source));
             }
             Err(error) => Err(error.to_string()),
         };
@@ -58,12 +61,12 @@ impl Retention {
             notices.warn(Part::Storage, text);
             (configured.bytes, 0)
         });
-        Retention {
+        Ok(Retention {
             configured,
             bytes: bytes.into(),
             age_min_ms: age_min_ms.into(),
             changing: Mutex::new(()),
-        }
+        })
     }
 
     pub fn limits(&self) -> HistoryLimits {

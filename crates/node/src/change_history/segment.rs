@@ -335,7 +335,11 @@ fn records_up_to(last: u64, records: &mut impl Records, time_ms: i64) -> io::Res
 }
 
 pub(super) fn sync<D: Disk>(file: &Arc<D::File>) -> io::Result<()> {
-    file.sync_data()
+    match file.sync_data() {
+        // The file's pool has closed it, and synced it first.
+        Err(error) if platform::is_descriptor_shortage(&error) => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Opens the segments in log order, and discards the records after `durable`. Fails if the newest

@@ -1,4 +1,4 @@
-use platform::{DirEntry, OpenOptions, SimulatedDisk, splitmix64};
+use platform::{DirEntry, DiskFile, OpenOptions, SimulatedDisk, splitmix64};
 
 use super::*;
 
@@ -12,6 +12,7 @@ fn open(disk: &SimulatedDisk, durable: u64) -> ChangeHistory<SimulatedDisk> {
     let directory = PathBuf::from("/member/changes");
     let notices = Notices::default();
     ChangeHistory::open(disk.clone(), directory, CLUSTER, SMALL, notices, durable)
+        .expect("descriptors are available")
 }
 
 /// The change record of the entry at `index`; some are empty.
@@ -85,7 +86,8 @@ fn a_changed_retention_takes_effect_and_survives_a_restart() {
         ..SMALL
     };
     let directory = PathBuf::from("/member/changes");
-    let history = ChangeHistory::open(disk, directory, CLUSTER, limits, Notices::default(), 2_000);
+    let history = ChangeHistory::open(disk, directory, CLUSTER, limits, Notices::default(), 2_000)
+        .expect("descriptors are available");
     assert_eq!(history.size().bytes_max, 3 << 20);
 }
 
@@ -183,7 +185,8 @@ fn corruption_resets_the_history_instead_of_leaving_a_silent_gap() {
         SMALL,
         Notices::default(),
         500,
-    );
+    )
+    .expect("descriptors are available");
     assert_eq!(other.size().since, 500);
     other.append(501, 1, &[1]);
     assert_eq!(other.after(500, 1).map(|batch| batch.until), Ok(501));
@@ -383,12 +386,13 @@ fn a_corrupt_block_header_does_not_hide_its_records() {
     );
 }
 
-/// A disk whose operations that need a file descriptor fail with EMFILE while the flag is set.
+/// A disk or a pooled file whose operations that need a file descriptor fail with EMFILE while the
+/// flag is set.
 #[derive(Clone)]
-struct ShortOfDescriptors(SimulatedDisk, std::sync::Arc<AtomicBool>);
+struct ShortOfDescriptors<T = SimulatedDisk>(T, std::sync::Arc<AtomicBool>);
 
-impl ShortOfDescriptors {
-    fn with_descriptor(&self) -> io::Result<&SimulatedDisk> {
+impl<T> ShortOfDescriptors<T> {
+    fn with_descriptor(&self) -> io::Result<&T> {
         const EMFILE: i32 = 24;
         if self.1.load(Ordering::Relaxed) {
             return Err(io::Error::from_raw_os_error(EMFILE));
@@ -397,15 +401,40 @@ impl ShortOfDescriptors {
     }
 }
 
+impl<F: DiskFile> DiskFile for ShortOfDescriptors<F> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.with_descriptor()?.read_at(buffer, offset)
+    }
+    fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.with_descriptor()?.write_all_at(bytes, offset)
+    }
+    fn sync_data(&self) -> io::Result<()> {
+        self.with_descriptor()?.sync_data()
+    }
+    fn sync_all(&self) -> io::Result<()> {
+        self.with_descriptor()?.sync_all()
+    }
+    fn allocate(&self, len: u64) -> io::Result<()> {
+        self.with_descriptor()?.allocate(len)
+    }
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.with_descriptor()?.set_len(len)
+    }
+    fn len(&self) -> io::Result<u64> {
+        self.with_descriptor()?.len()
+    }
+}
+
 impl Disk for ShortOfDescriptors {
-    type File = <SimulatedDisk as Disk>::File;
+    type File = ShortOfDescriptors<<SimulatedDisk as Disk>::File>;
     type Lock = <SimulatedDisk as Disk>::Lock;
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.with_descriptor()?.create_dir_all(path)
     }
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Self::File> {
-        self.with_descriptor()?.open(path, options)
+        let file = self.with_descriptor()?.open(path, options)?;
+        Ok(ShortOfDescriptors(file, self.1.clone()))
     }
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.with_descriptor()?.list(path)
@@ -433,22 +462,80 @@ impl Disk for ShortOfDescriptors {
     }
 }
 
+impl ShortOfDescriptors {
+    fn history(&self, durable: u64) -> Result<ChangeHistory<Self>, StartError> {
+        let (directory, notices) = (PathBuf::from("/member/changes"), Notices::default());
+        ChangeHistory::open(self.clone(), directory, CLUSTER, SMALL, notices, durable)
+    }
+}
+
 #[test]
 fn a_shortage_of_descriptors_loses_no_history() {
-    let disk = ShortOfDescriptors(SimulatedDisk::new(1), std::sync::Arc::default());
-    let (directory, notices) = (PathBuf::from("/member/changes"), Notices::default());
-    let history = ChangeHistory::open(disk.clone(), directory, CLUSTER, SMALL, notices, 0);
-    for (end, is_short) in [(100, false), (200, true), (300, false)] {
-        disk.1.store(is_short, Ordering::Relaxed);
-        let before = history.size().bytes;
-        apply(&history, end - 99..=end);
-        history.sync(end);
-        assert_eq!(read(&history, 0, end, 50_000), Ok(expected(0, end)));
-        assert!(history.size().bytes - before > SMALL.segment_bytes());
+    for start in [0, 1, 37, 100] {
+        let disk = ShortOfDescriptors(SimulatedDisk::new(start), std::sync::Arc::default());
+        let history = disk.history(0).expect("descriptors are available");
+        apply(&history, 1..=start);
+        history.sync(start);
+
+        disk.1.store(true, Ordering::Relaxed);
+        apply(&history, start + 1..=200);
+        history.sync(200);
+        assert_eq!(read(&history, start, 200, 5_000), Ok(expected(start, 200)));
+        if !expected(0, start).is_empty() {
+            assert_eq!(
+                read(&history, 0, 200, 5_000),
+                Err(HistoryError::OutOfDescriptors)
+            );
+        }
+
+        disk.1.store(false, Ordering::Relaxed);
+        apply(&history, 201..=300);
+        history.sync(300);
+        assert_eq!(read(&history, 0, 300, 5_000), Ok(expected(0, 300)));
+
+        disk.0.crash();
+        disk.1.store(true, Ordering::Relaxed);
+        assert!(disk.history(300).is_err());
+        assert_eq!(
+            read(&open(&disk.0, 300), 0, 300, 5_000),
+            Ok(expected(0, 300))
+        );
     }
+}
+
+#[test]
+fn deferred_records_are_reported_as_lost_after_a_crash_or_beyond_their_limit() {
+    let disk = ShortOfDescriptors(SimulatedDisk::new(1), std::sync::Arc::default());
+    let history = disk.history(0).expect("descriptors are available");
+    apply(&history, 1..=50);
+    history.sync(50);
+    disk.1.store(true, Ordering::Relaxed);
+    apply(&history, 51..=60);
+    history.sync(60);
+    history.append(61, 61, &vec![0; DEFERRED_BYTES_MAX]);
+    assert_eq!(history.after(50, 1), Err(HistoryError::Lost { since: 61 }));
     disk.0.crash();
-    let history = open(&disk.0, 300);
-    assert_eq!(read(&history, 0, 300, 50_000), Ok(expected(0, 300)));
+    assert_eq!(
+        open(&disk.0, 60).after(50, 1),
+        Err(HistoryError::Lost { since: 60 })
+    );
+}
+
+#[test]
+fn a_backfill_outlasts_a_shortage_of_descriptors() {
+    let disk = ShortOfDescriptors(SimulatedDisk::new(1), std::sync::Arc::default());
+    let history = disk.history(20).expect("descriptors are available");
+    let add = |after, until| {
+        let records = expected(after, until);
+        let part = HistoryPart::Records(ChangeBatch { records, until });
+        history.add_earlier(0, HistoryPosition::after(after), &part)
+    };
+    assert!(add(0, 10));
+    disk.1.store(true, Ordering::Relaxed);
+    assert!(!add(10, 20));
+    disk.1.store(false, Ordering::Relaxed);
+    assert!(add(0, 10) && add(10, 20));
+    assert_eq!(read(&history, 0, 20, 5_000), Ok(expected(0, 20)));
 }
 
 #[test]

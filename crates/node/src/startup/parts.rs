@@ -130,7 +130,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         config.history,
         config.notices.clone(),
         state.machine.applied().index,
-    ));
+    )?);
     // Cannot fail: the slot is set only here.
     drop(state.history.set(history.clone()));
 

@@ -125,7 +125,10 @@ impl Step<'_> {
         work.phase = match &mut work.phase {
             Phase::Unloaded => self.load(work),
             _ if is_lost => self.start_scan(),
-            Phase::Replaying { after, until } => self.replay(*after, *until),
+            Phase::Replaying { after, until } => match self.replay(*after, *until) {
+                Some(phase) => phase,
+                None => return Ok(Outcome::Idle),
+            },
             Phase::Following => return self.index_backlog(),
             Phase::Scanning(scan) => {
                 if let Some(outcome) = self.scan(scan)? {
@@ -275,11 +278,12 @@ impl Step<'_> {
         registry.start_backlog(self.index, self.indexes.sizes)
     }
 
-    fn replay(&self, after: u64, until: u64) -> Phase {
+    /// Returns `None` if the history cannot be read yet.
+    fn replay(&self, after: u64, until: u64) -> Option<Phase> {
         let index = self.index;
         if after >= until {
             index.backlog.lock().complete();
-            return Phase::Following;
+            return Some(Phase::Following);
         }
         let read = read_changes(&*self.indexes.host, after, |change| {
             if change.collection == index.collection_uuid && change.log_index <= until {
@@ -288,8 +292,8 @@ impl Step<'_> {
             }
         });
         match read {
-            Ok(after) => Phase::Replaying { after, until },
-            Err(_) => self.start_scan(),
+            Ok(read) => (read > after).then_some(Phase::Replaying { after: read, until }),
+            Err(_) => Some(self.start_scan()),
         }
     }
 

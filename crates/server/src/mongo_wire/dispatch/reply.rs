@@ -96,8 +96,10 @@ fn computed_labels(failure: &Failure, context: &Context) -> Vec<&'static str> {
         // No other label applies, because only the whole transaction can be retried.
         return vec![TRANSIENT_TRANSACTION];
     }
+    let is_resumable =
+        failure.code.is_resumable() || failure.code == Code::IngressRequestRateLimitExceeded;
     // An error injected by `failCommand` gets this label only if the test specifies it.
-    if context.reads_changes && failure.code.is_resumable() && failure.injected.is_none() {
+    if context.reads_changes && is_resumable && failure.injected.is_none() {
         labels.push(RESUMABLE_CHANGE_STREAM);
     }
     if matches!(

@@ -48,8 +48,9 @@ class Case(ABC):
         # The initial files on the tool's disk, and the one among them that is piped to the tool.
         self.files: formats.Files = {}
         self.piped = ""
-        # Set by faults that take away the privilege or the room for a second copy of a collection.
-        self.is_constrained = False
+        # Set by the faults after which a tool promises less.
+        self.has_full_tool_disk = False
+        self.has_full_server_disk = False
         self.has_rival = False
         self.last_result = Result(0, b"", "")
         self.generate()
@@ -76,6 +77,10 @@ class Case(ABC):
         """Whether a repeated run fails only because the interrupted one had finished its work."""
         return False
 
+    def advised_flags(self, result: Result) -> list[str]:
+        """The flags that the error asks for, if the fault justifies that the same command cannot succeed."""
+        return []
+
     def tool(self, name: str) -> list[str]:
         """Either spelling of a tool that MongoDB has too."""
         return [*self.random.choice([["cstore", name], [f"mongo{name}"]]), "--uri", self.cluster.uri]
@@ -88,11 +93,11 @@ class Case(ABC):
 class Run:
     """A running tool. Its working and temporary directories are on the tool's disk."""
 
-    def __init__(self, case: Case, tracer: Sequence[str] = (), temporary: str = "tmp") -> None:
+    def __init__(self, case: Case, tracer: Sequence[str] = (), temporary: str = "tmp", flags: Sequence[str] = ()) -> None:
         self._case, home = case, case.site.disk.path
         self._feed = (home / case.piped).read_bytes() if case.piped else b""
         self._process = subprocess.Popen(
-            [*case.prefix(), *tracer, os.path.abspath(case.command[0]), *case.command[1:]],
+            [*case.prefix(), *tracer, os.path.abspath(case.command[0]), *case.command[1:], *flags],
             cwd=home,
             env={"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(home / temporary)},
             stdin=subprocess.PIPE,

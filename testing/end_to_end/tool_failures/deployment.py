@@ -18,19 +18,25 @@ FLAGS = ["--memory=256", "--log-segment-kib=256", "--election-timeout-ms=400"]
 
 
 class Disk:
-    """A memory disk, which lasts as long as the mount namespace."""
+    """A memory disk."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, stack: ExitStack, path: Path) -> None:
         self.path = path.absolute()
         path.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2g", "none", self.path], check=True)
+        stack.callback(self.path.rmdir)
+        stack.callback(subprocess.check_call, ["umount", "--lazy", self.path])
 
     def used(self) -> int:
         return shutil.disk_usage(self.path).used
 
     def leave_free(self, size: int = 2 << 30) -> None:
         # A size of 0 means no limit. A remount fails if the files have meanwhile outgrown the new size.
-        wait_for("a remount", lambda: subprocess.call(["mount", "-o", f"remount,size={max(1, self.used() + size)}", self.path]) == 0)
+        def remount() -> bool:
+            options = f"remount,size={max(1, self.used() + size)}"
+            return subprocess.call(["mount", "-o", options, self.path], stderr=subprocess.DEVNULL) == 0
+
+        wait_for("a remount", remount)
 
     def clear(self) -> None:
         for path in self.path.iterdir():
@@ -44,13 +50,15 @@ class Cluster:
     """Members that advertise their proxies. The check's own clients connect directly."""
 
     def __init__(self, stack: ExitStack, program: Path, name: str, size: int, auth: bool = False) -> None:
-        self.disk, self.proxy, self.auth = Disk(Path(name)), Proxy(), auth
+        self.proxy, self.auth = Proxy(), auth
+        self.disks = [Disk(stack, Path(f"{name}{number}")) for number in range(size)]
         self.members: list[Server] = []
         self._ports = [free_port() for _ in range(size)]
         for number, port in enumerate(self._ports):
             flags = [*FLAGS, f"--advertise=127.0.0.1:{port}", *(["--auth"] if auth else [])]
             first = self.members[0] if self.members else None
-            member = stack.enter_context(cstore(program, self.disk.path / f"{name}{number}", *flags, join=first, logs=Path.cwd()))
+            data = self.disks[number].path / f"{name}{number}"
+            member = stack.enter_context(cstore(program, data, *flags, join=first, logs=Path.cwd()))
             self.members.append(member)
             self.proxy.listen(port, member)
             member.wait_for_voters(number + 1)
@@ -108,12 +116,21 @@ class Cluster:
             return False
         return True
 
+    def follower_disks(self) -> list[Disk]:
+        leader = self.client()
+        return [disk for disk, client in zip(self.disks, self._clients) if client is not leader]
+
+    def grow_disks(self) -> None:
+        for disk in self.disks:
+            disk.leave_free()
+
     def fill(self) -> None:
-        self.disk.leave_free(0)
+        for disk in self.disks:
+            disk.leave_free(0)
         wait_for("a rejected write", lambda: not self.accepts(os.urandom(32 << 10)))
 
     def heal(self) -> None:
-        self.disk.leave_free()
+        self.grow_disks()
         for member in self.members:
             if member.process.poll() is not None:
                 member.spawn()
@@ -126,7 +143,7 @@ class Site:
 
     def __init__(self, stack: ExitStack, server: Path) -> None:
         self._stack, self.server = stack, server
-        self.disk, self._port = Disk(Path("tool")), free_port()
+        self.disk, self._port = Disk(stack, Path("tool")), free_port()
 
     @cached_property
     def single(self) -> Cluster:

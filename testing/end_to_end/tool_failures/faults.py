@@ -3,14 +3,16 @@
 import re
 import signal
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 from threading import Lock, Timer
 
 from case import Case, Result, Run
+from deployment import Disk
 from harness import Server
 from model import require
 from proxy import forward_all
@@ -21,6 +23,8 @@ _FILE_CALLS = "/^(write|pwrite64|f(data)?sync|rename(at2?)?|unlink(at)?|mkdir(at
 _READS = ("list", "find", "count", "aggregate", "collStats", "dbStats", "buildInfo", "connectionStatus", "killCursors")
 # A server without any space may hold a write until there is some.
 _FULL_SECONDS = 2
+# For the same reason, but long enough that a tool which gets errors gives up first.
+_SCARCE_SECONDS = 8
 
 
 class Faults:
@@ -74,29 +78,29 @@ class Faults:
             self._verify_and_repeat(self._run_until(step, interfere))
 
     def server_disk(self) -> None:
-        cluster = self.case.cluster
+        """The disk fills completely while the tool runs."""
         for step in self._choose(self._rehearse()):
             self._begin(step)
-            self.case.is_constrained = True
-            relief = Timer(_FULL_SECONDS, cluster.disk.leave_free)
+            with self._shortage(_FULL_SECONDS) as relief:
 
-            def fill(_run: Run, _member: Server) -> None:
-                cluster.fill()
-                relief.start()
+                def fill(_run: Run, _member: Server) -> None:
+                    self.case.cluster.fill()
+                    relief.start()
 
-            try:
                 result = self._run_until(step, fill)
-                require(all(member.process.poll() is None for member in cluster.members), "a full disk has stopped the server")
-            finally:
-                relief.cancel()
-                cluster.heal()
             self._verify_and_repeat(result)
+
+    def small_disk(self) -> None:
+        self._leave_little_room(lambda: self.case.cluster.disks)
+
+    def small_follower_disks(self) -> None:
+        self._leave_little_room(self.case.cluster.follower_disks)
 
     def tool_disk(self) -> None:
         disk = self.case.site.disk
         self._rehearse()
         size = disk.used()
-        self.case.is_constrained = self.case.variant == "mounted file"
+        self.case.has_full_tool_disk = True
         for number in range(self._points + 1):
             # A tool may need room for two copies.
             free = int(2 * size * max(0, number - self.case.random.random()) / self._points)
@@ -135,8 +139,36 @@ class Faults:
         role = self.case.roles[-1]
         grant = {"role": role, "db": self.case.databases[0] if role == "readWrite" else "admin"}
         self.case.cluster.client().admin.command("updateUser", "tool", roles=[grant])
-        self.case.is_constrained = True
         self.kill()
+
+    def _leave_little_room(self, disks: Callable[[], list[Disk]]) -> None:
+        """The tool starts just above the reserve, and at levels from no free space to about enough."""
+        case, random = self.case, self.case.random
+        size = sum(map(len, case.files.values()))
+        shares = [(number + random.random()) / self._points for number in range(self._points)]
+        for reserves, inputs in [(1, random.uniform(0, 0.5)), *((share, 3 * share) for share in shares)]:
+            self._begin(f"room for {reserves:.2f} reserves and {inputs:.2f} inputs")
+            with self._shortage(_SCARCE_SECONDS) as relief:
+                for disk in disks():
+                    # The reserve of a small disk is a quarter of its size.
+                    disk.leave_free(int(reserves * disk.used() / 3 + inputs * size))
+                relief.start()
+                result = Run(case, flags=["--wait=1"]).finish()
+            self.injected += result.code != 0
+            self._verify_and_repeat(result)
+
+    @contextmanager
+    def _shortage(self, seconds: float) -> Iterator[Timer]:
+        """The servers get their space back after the block, or `seconds` after it has started the timer."""
+        cluster = self.case.cluster
+        self.case.has_full_server_disk = True
+        relief = Timer(seconds, cluster.grow_disks)
+        try:
+            yield relief
+            require(all(member.process.poll() is None for member in cluster.members), "a full disk has stopped the server")
+        finally:
+            relief.cancel()
+            cluster.heal()
 
     def _outage(self, action: Callable[[Run, Server], None]) -> None:
         for step in self._choose(self._rehearse()):
@@ -235,4 +267,8 @@ class Faults:
         if result.code != 0 and self._repeats:
             self.point += ", and then repeated without a fault"
             result = Run(self.case).finish()
+            if flags := self.case.advised_flags(result):
+                self._verify(result)
+                self.point += f", and with {' '.join(flags)}"
+                result = Run(self.case, flags=flags).finish()
             self._verify(replace(result, code=0) if self.case.was_complete(result) else result, must_succeed=True)

@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import signal
 
 import formats
 import model
@@ -17,8 +18,6 @@ class Replacement(Case):
 
     old: State
     new: State
-    # How many collections the input has under way at a time.
-    parallel = 1
     waits_for_predecessor = True
 
     def reset(self) -> None:
@@ -27,18 +26,22 @@ class Replacement(Case):
 
     def verify(self, result: Result) -> None:
         found = self.cluster.read()
-        if result.code != 0 or self.has_rival:
+        has_failed_cleanup = self.has_full_server_disk and f"cannot drop the collections {STAGING_PREFIX}" in result.text
+        if result.code != 0 or self.has_rival or has_failed_cleanup:
             found = {name: content for name, content in found.items() if not name[1].startswith(STAGING_PREFIX)}
         require_equal(found | self.new, self.old | self.new, "an unselected collection has changed")
         if result.code == 0:
             require_equal(found, self.old | self.new, "exit code 0")
-        broken = [name for name in self.new if name in self.old and found.get(name) not in (self.old[name], self.new[name])]
-        for name in broken:
-            # A time series or a view cannot be renamed.
-            is_fixed = {"timeseries", "viewOn"} & {*self.old[name].options, *self.new[name].options}
-            is_announced = f"{'.'.join(name)} is not replaced atomically" in result.text
-            require((self.is_constrained or is_fixed) and is_announced, f"neither old nor new: {'.'.join(name)} has {found.get(name)}")
-        require(len(broken) <= self.parallel, f"more collections are incomplete than were being loaded: {broken}")
+        for name in self.new.keys() & self.old.keys():
+            is_whole = found.get(name) in (self.old[name], self.new[name])
+            is_excused = name not in found and self._may_be_missing(name, result)
+            require(is_whole or is_excused, f"neither old nor new: {'.'.join(name)} has {found.get(name)}")
+
+    def _may_be_missing(self, name: Name, result: Result) -> bool:
+        """No command exchanges a view and a collection, so a kill can fall between the drop and the next step."""
+        changes_kind = ("viewOn" in self.old[name].options) != ("viewOn" in self.new[name].options)
+        is_announced = f"{'.'.join(name)} is not replaced atomically" in result.text
+        return changes_kind and (self.has_rival or (result.code == -signal.SIGKILL and is_announced))
 
 
 class Restore(Replacement):
@@ -52,7 +55,7 @@ class Restore(Replacement):
         first = self.databases[0]
         self.new = model.state(random, self.databases)
         self.old = model.state(random, self.databases) | {name: model.collection(random, name[0]) for name in list(self.new)[:3]}
-        self.parallel = random.choice([1, 2])
+        parallel = random.choice([1, 2])
         files, path, flags = formats.directory(self.new), "input", []
         extra = Collection(model.documents(random, 120))
         match self.variant:
@@ -74,14 +77,14 @@ class Restore(Replacement):
                 files = formats.directory({(database + "_saved", name): content for (database, name), content in self.new.items()})
                 flags = ["--nsFrom", "$db$_saved.$name$", "--nsTo", "$db$.$name$"]
             case "archive" | "pipe":
-                files, path = {"all": formats.archive(self.new, random, self.parallel)}, "input/all"
+                files, path = {"all": formats.archive(self.new, random, parallel)}, "input/all"
         self.files = {f"input/{name}": data for name, data in files.items()}
         if random.random() < 0.3:
             path += ".gz" if path in self.files else ""
             self.files, flags = formats.compressed(self.files), [*flags, "--gzip"]
         if self.variant == "pipe":
             self.piped, path = path, "-"
-        self.command = [*self.tool("restore"), "--drop", "--batchSize=50", f"-j={self.parallel}", *flags]
+        self.command = [*self.tool("restore"), "--drop", "--batchSize=50", f"-j={parallel}", *flags]
         source = "--from" if self.command[0] == "cstore" else "--archive" if self.variant in ("archive", "pipe") else "--dir"
         self.command.append(f"{source}={path}")
 
@@ -128,6 +131,31 @@ class Import(Replacement):
         return self.site.output("export", "--uri", self.site.other.uri, "-d", name[0], "-c", name[1], "--type=parquet")
 
 
+class LargeLoad(Replacement):
+    """One collection that takes much of the disk. The old one predicts neither the size of the new one nor its compression."""
+
+    variants = ("file", "pipe", "import")
+
+    def generate(self) -> None:
+        name = (self.databases[0], "large")
+        self.old = {name: self._collection(200, self.random.choice([10_000, 10_000, 4_000]))}
+        self.new = {name: self._collection(self.random.choice([150, 200, 500]), 10_000)}
+        if self.variant == "import":
+            tool, source, path = "import", "--file", "input.json"
+            self.files = {path: json.dumps(self.new[name].documents).encode()}
+        else:
+            tool, source, path = "restore", "--from", "saved/large.bson"
+            self.files = {path: formats.collection_files(("saved", "large"), self.new[name])[path]}
+        if self.variant == "pipe":
+            self.piped, path = path, "-"
+        self.command = ["cstore", tool, "--uri", self.cluster.uri, "--db", name[0], "--collection", name[1]]
+        self.command += ["--drop", "--batchSize=10", f"{source}={path}"]
+
+    def _collection(self, count: int, random_bytes: int) -> Collection:
+        texts = (self.random.randbytes(random_bytes).hex().ljust(20_000) for _ in range(count))
+        return Collection([{"_id": number, "text": text} for number, text in enumerate(texts)])
+
+
 class Migrate(Case):
     """The variant is the side that suffers the fault."""
 
@@ -160,3 +188,8 @@ class Migrate(Case):
 
     def was_complete(self, result: Result) -> bool:
         return "was completed and verified" in result.text
+
+    def advised_flags(self, result: Result) -> list[str]:
+        """A source with a full disk releases its change history, without which no copy can be brought up to date."""
+        may_lack_history = self.has_full_server_disk and self.variant == "source"
+        return ["--recopy", "*"] if may_lack_history and "start over with --recopy '*'" in result.text else []

@@ -1,7 +1,8 @@
 """Every tool, failing at every step.
 
 After each fault, a collection or file that was to be replaced is whole, old or new, and all others are unchanged. Exit code 0 means
-that everything selected has arrived, or is named as skipped. After an interruption, the same command succeeds.
+that everything selected has arrived, or is named as skipped. After an interruption, the same command succeeds; only a
+migration whose full source has released its change history needs the flag that its error names.
 
 The seed and a scenario's name determine its data, its input files and its points of failure, but not the scheduling of threads.
 """
@@ -9,7 +10,6 @@ The seed and a scenario's name determine its data, its input files and its point
 import argparse
 import os
 import shlex
-import subprocess
 import sys
 import tempfile
 import time
@@ -20,9 +20,9 @@ from pathlib import Path
 from random import Random
 
 from case import Case
-from deployment import Disk, Site
+from deployment import Cluster, Disk, Site
 from faults import Faults
-from loading import Import, Migrate, Restore
+from loading import Import, LargeLoad, Migrate, Restore
 from model import Violation
 from offline import Recover, RestoreBackup
 from saving import Backup, Dump, Export
@@ -34,6 +34,7 @@ CALLS: list[Fault] = [Faults.kill_at_call, Faults.failed_call]
 TOOLS: dict[str, tuple[type[Case], list[Fault]]] = {
     "restore": (Restore, [*ONLINE, Faults.cut_input, Faults.overlap, Faults.kill_with_least_role]),
     "import": (Import, [*ONLINE, Faults.cut_input, Faults.overlap, Faults.kill_with_least_role]),
+    "large_load": (LargeLoad, [Faults.server_disk, Faults.small_disk, Faults.small_follower_disks]),
     "dump": (Dump, [*ONLINE, *CALLS, Faults.overlap]),
     "export": (Export, [*ONLINE, *CALLS, Faults.overlap]),
     "backup": (Backup, [*ONLINE, *CALLS, Faults.overlap]),
@@ -45,23 +46,30 @@ TOOLS: dict[str, tuple[type[Case], list[Fault]]] = {
 SLOW = (Faults.overlap, Faults.failover, Faults.server_disk, Faults.roles, Faults.kill_with_least_role)
 
 
+def cluster_for(stack: ExitStack, site: Site, kind: type[Case], fault: Fault) -> Cluster:
+    if kind is LargeLoad:
+        # A used cluster would make room by releasing the WAL and the change history of earlier scenarios.
+        return Cluster(stack, site.server, "fresh", 3 if fault == Faults.small_follower_disks else 1)
+    if fault in (Faults.roles, Faults.kill_with_least_role):
+        return site.secured
+    return site.replicated if fault == Faults.failover else site.single
+
+
 def run_scenario(site: Site, tool: str, fault: Fault, number: int, options: argparse.Namespace) -> tuple[int, bool]:
     """Returns the number of injected faults, and whether the scenario has passed."""
     kind, name = TOOLS[tool][0], f"{tool}/{fault.__name__}/{number}"
-    if fault in (Faults.roles, Faults.kill_with_least_role):
-        cluster = site.secured
-    else:
-        cluster = site.replicated if fault == Faults.failover else site.single
     variants = Random(f"{options.seed} {tool} {fault.__name__}").sample(kind.variants, len(kind.variants))
-    case = kind(site, cluster, Random(f"{options.seed} {name}"), variants[number % len(variants)])
-    faults = Faults(case, options.points, repeats=not kind.waits_for_predecessor or number % len(variants) == 0)
-    try:
-        fault(faults)
-    except (Violation, TimeoutError) as problem:
-        print(f"FAILED {name} ({case.variant}; {faults.point}): {problem}", problem.__cause__ or "")
-        print(f"    {shlex.join(case.command)}\n    exit code {case.last_result.code}: {case.last_result.text[-600:]!r}")
-        print(f"    repeat: run.sh --seed {options.seed} --rounds {options.rounds} --points {options.points} {name}")
-        return faults.injected, False
+    with ExitStack() as stack:
+        cluster = cluster_for(stack, site, kind, fault)
+        case = kind(site, cluster, Random(f"{options.seed} {name}"), variants[number % len(variants)])
+        faults = Faults(case, options.points, repeats=not kind.waits_for_predecessor or number % len(variants) == 0)
+        try:
+            fault(faults)
+        except (Violation, TimeoutError) as problem:
+            print(f"FAILED {name} ({case.variant}; {faults.point}): {problem}", problem.__cause__ or "")
+            print(f"    {shlex.join(case.command)}\n    exit code {case.last_result.code}: {case.last_result.text[-600:]!r}")
+            print(f"    repeat: run.sh --seed {options.seed} --rounds {options.rounds} --points {options.points} {name}")
+            return faults.injected, False
     return faults.injected, True
 
 
@@ -94,8 +102,7 @@ def main() -> int:
     print(f"seed {options.seed}", flush=True)
     server = options.server.resolve()
     with ExitStack() as stack:
-        home = Disk(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tool-failures-"))) / "home").path
-        stack.callback(subprocess.check_call, ["umount", "--lazy", home])
+        home = Disk(stack, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tool-failures-"))) / "home").path
         os.chdir(home)
         for name in "cstore", "mongodump", "mongorestore", "mongoimport", "mongoexport":
             Path(name).symlink_to(program)

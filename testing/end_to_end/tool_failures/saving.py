@@ -44,7 +44,7 @@ class Output(Case):
                 return self._require_rejection()
             # A mounted file cannot be replaced atomically, so the whole output stays beside it until it is copied.
             copies = [data for name, data in everything.items() if name.startswith("cstore-complete-")]
-            if copies and not self.is_constrained:
+            if copies and not self.has_full_tool_disk:
                 files = {"out": copies[0]}
         try:
             found = self.parse({"out": result.stdout} if self.variant == "stdout" else files)

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import time
 import urllib.request
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
@@ -50,8 +51,12 @@ class Cluster:
     def join_flags(self) -> list[str]:
         return [*self.flags, *(f"--join=127.0.0.1:{member.port + 1}" for member in self.members)]
 
-    def add_member(self) -> None:
-        member = self.start(self.new_path("member"), *self.join_flags(), port=self._ports[len(self.members)])
+    def add_member(self, create_data: Callable[[str, Path, int], None] | None = None) -> None:
+        """`create_data` runs first, with the program and the member's directory and port."""
+        data, port = self.new_path("member"), self._ports[len(self.members)]
+        if create_data:
+            create_data(self.program, data, port)
+        member = self.start(data, *self.join_flags(), port=port)
         self.members.append(member)
         member.wait_for_voters(len(self.members))
 

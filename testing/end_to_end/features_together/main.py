@@ -20,11 +20,12 @@ from pymongo.read_concern import ReadConcern
 import jobs
 import ledgers
 import readers
+import scans
 from cluster import Cluster
 from feature import DATABASE, Feature
 from harness import wait_for
 
-_NAMES = [kind.__name__ for kind in (*ledgers.OPTIONAL, *readers.OPTIONAL, *jobs.OPTIONAL)]
+_NAMES = [kind.__name__ for kind in (*ledgers.OPTIONAL, *readers.OPTIONAL, *jobs.OPTIONAL, *scans.OPTIONAL)]
 _SETTINGS = [
     ["--memtable-kib=1024"],
     ["--memory=256", "--search-memory=8"],
@@ -60,11 +61,13 @@ def _watch(cluster: Cluster, features: list[Feature], what: str, condition: Call
 
 
 def _exercise(cluster: Cluster, rng: Random, names: list[str], fault_count: int) -> None:
-    cluster.add_member()
+    cluster.add_member(scans.ArrayScan.create_old_data if "ArrayScan" in names else None)
     writers: list[ledgers.Ledger] = [ledgers.Plain(cluster, Random(rng.random()))]
     writers += [kind(cluster, Random(rng.random())) for kind in ledgers.OPTIONAL if kind.__name__ in names]
-    kinds = [kind for kind in (*readers.OPTIONAL, *jobs.OPTIONAL) if kind.__name__ in names]
-    if "--hold-feature-level=9" not in cluster.flags:
+    kinds = [kind for kind in (*readers.OPTIONAL, *jobs.OPTIONAL, *scans.OPTIONAL) if kind.__name__ in names]
+    if "--hold-feature-level=9" in cluster.flags:
+        kinds = [kind for kind in kinds if kind is not scans.SeriesIndexes]
+    else:
         kinds.append(jobs.Comparison)
     users = [kind(cluster, Random(rng.random()), writers) for kind in kinds]
     load = [*writers, *(readers.Updates(cluster, Random(rng.random()), writers) for _ in range(_UPDATERS))]

@@ -1,6 +1,5 @@
 """The findings of `cstore doctor` that no procedure of the manual provokes, and the limits of its view."""
 
-import os
 from pathlib import Path
 
 import manual
@@ -9,7 +8,6 @@ from manual import covers
 from harness import Document
 from members import Cluster, eventually
 
-_PREVIOUS = Path(os.environ.get("CSTORE_PREVIOUS", "$CSTORE_PREVIOUS")).resolve()
 _NO_BACKUP: Document = {"backup_to": None, "backup_key_file": None}
 
 
@@ -121,13 +119,7 @@ def missing_protection(cluster: Cluster) -> None:
 @covers("needs feature level, requires feature level", "level_held")
 def previous_release(cluster: Cluster) -> None:
     first, *others = cluster.members
-    cluster.close()
-    for member in cluster.members:
-        member.wipe()
-    for member in cluster.members:
-        member.start([str(_PREVIOUS)], join=None if member is first else [first.peer], hold_feature_level=9)
-        member.wait_until_ready()
-    cluster.populate()
+    cluster.replace_with_previous_release(hold_feature_level=9)
     for member in others:
         member.restart()
         member.wait_until_ready()

@@ -20,6 +20,7 @@ from pymongo import MongoClient, timeout
 from pymongo.errors import PyMongoError
 
 CSTORE = Path(os.environ["CSTORE"]).resolve()
+_PREVIOUS = Path(os.environ.get("CSTORE_PREVIOUS", "$CSTORE_PREVIOUS")).resolve()
 ORDERS = 200
 
 
@@ -79,6 +80,17 @@ class Cluster:
         self.sh("cstore init --data-dir db1 --listen 127.0.0.11:27017 --peer-listen 127.0.0.11:17017")
         for _ in range(3):
             self.add().wait_until_ready()
+        self.populate()
+
+    def replace_with_previous_release(self, **changes: Any) -> None:
+        """Deletes the cluster, and initializes it again with that program."""
+        first = self.members[0]
+        self.close()
+        for member in self.members:
+            member.wipe()
+        for member in self.members:
+            member.start([str(_PREVIOUS)], join=None if member is first else [first.peer], **changes)
+            member.wait_until_ready()
         self.populate()
 
     def populate(self) -> None:

@@ -361,6 +361,8 @@ pub(crate) enum StoragePart {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SpaceMeasurement {
     pub free_bytes: Option<u64>,
+    /// The size of the memtables that wait to be flushed.
+    pub sealed_bytes: u64,
     pub applied: LogIndex,
 }
 

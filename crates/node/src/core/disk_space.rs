@@ -30,8 +30,9 @@ const FULL_DISK_SEGMENT_DIVISOR: u64 = 4;
 const STALLED_TICKS: u32 = 100;
 /// A longer command does not use the reserve, because decoding it would delay heartbeats.
 const REMOVAL_BYTES_MAX: usize = 8 << 20;
-/// While flushes fail, deletes continue up to this many sealed memtables.
-const SEALED_FOR_DELETES_MAX: usize = 3 * SEALED_MEMTABLES_MAX;
+/// While flushes fail, deletes continue up to this many sealed memtables, however small. One joint
+/// flush must cover them and those of later drops.
+const SEALED_FOR_DELETES_MAX: usize = 128;
 /// An entry is stored in the WAL, in the tables and in the change history.
 const COPIES: u64 = 3;
 /// Proposals wait while the unmeasured entries take more than the free space divided by this.
@@ -61,6 +62,9 @@ pub(crate) struct DiskSpace {
     /// The last measurement of the free space, and the bytes of the entries that it does not include.
     free_bytes: Option<u64>,
     unmeasured_bytes: u64,
+    /// While flushes fail: the sealed bytes at the first measurement, and their growth since.
+    blocked_bytes: Option<u64>,
+    blocked_growth_bytes: u64,
     /// Set when a memtable was sealed, because small entries can write much.
     pub is_measurement_due: bool,
 }
@@ -211,8 +215,12 @@ impl Core {
         let Ok(command) = Command::decode(encoded) else {
             return false;
         };
-        if self.disk_space.blocks_flushes() && self.backlog.sealed_count() >= SEALED_FOR_DELETES_MAX
-        {
+        let sealed = self.backlog.sealed_count();
+        let lacks_memory = sealed >= SEALED_FOR_DELETES_MAX
+            || (sealed > SEALED_MEMTABLES_MAX
+                && self.disk_space.blocked_growth_bytes
+                    >= self.backlog.unflushed_deletes_bytes_max());
+        if self.disk_space.blocks_flushes() && lacks_memory {
             // Earlier editions reclaim key by key.
             let deletes_prefixes = matches!(command, Command::Reclaim { .. })
                 && Command::edition(encoded) >= Edition::Fourth;
@@ -231,8 +239,12 @@ impl Core {
         } else {
             0
         };
-        self.disk_space.unmeasured_bytes = logged + held.sum::<u64>();
-        self.disk_space.free_bytes = measurement.free_bytes;
+        let space = &mut self.disk_space;
+        space.unmeasured_bytes = logged + held.sum::<u64>();
+        space.free_bytes = measurement.free_bytes;
+        let before = space.blocked_bytes.unwrap_or(measurement.sealed_bytes);
+        space.blocked_bytes = space.blocks_flushes().then_some(before);
+        space.blocked_growth_bytes = measurement.sealed_bytes.saturating_sub(before);
     }
 
     pub(super) fn disk_reported(

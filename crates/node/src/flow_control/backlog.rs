@@ -93,6 +93,11 @@ impl Backlog {
         self.sealed.bytes
     }
 
+    /// The memory for deletes that cannot be flushed: the share that rejected writes leave unused.
+    pub fn unflushed_deletes_bytes_max(&self) -> u64 {
+        self.limits.unsynced_bytes as u64
+    }
+
     /// Whether the log thread or the apply thread is too far behind.
     pub fn has_full_queue(&self) -> bool {
         self.unapplied.bytes >= self.limits.unapplied_bytes

@@ -142,6 +142,7 @@ impl<D: Disk> BackgroundWorker<D> {
         self.core
             .push_patiently(Event::SpaceMeasured(SpaceMeasurement {
                 free_bytes,
+                sealed_bytes: engine.sealed_bytes,
                 applied,
             }));
         if self.space.shortage() > before && before == Shortage::None {

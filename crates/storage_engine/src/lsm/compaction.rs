@@ -394,7 +394,7 @@ impl Compactor {
             shared.maintenance.awaits_readers(durable(shared));
         }
         // A few deletes of large values would otherwise stay in the memtable indefinitely.
-        if shared.maintenance.reclaim() != Reclaim::Busy {
+        if shared.maintenance.reclaim() != Reclaim::Busy && !shared.maintenance.is_full() {
             let bytes = self
                 .survey
                 .superseded_in_memory(list, &shared.views.current());

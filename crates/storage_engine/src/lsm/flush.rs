@@ -28,7 +28,7 @@ use crate::lsm::sorted_batch::Merged;
 use crate::lsm::table::{Codec, Table, TableBuilder, TableStyle, are_compressible};
 use crate::lsm::throttle::Piece;
 use crate::lsm::version_filter::VersionFilter;
-use crate::lsm::view::{RetiredViews, SealedMemtable};
+use crate::lsm::view::{RetiredViews, SealedMemtable, View};
 use crate::lsm::{MARKER_KEY, Shared, memtable};
 
 const FLUSH_NICENESS: i32 = 2;
@@ -38,6 +38,10 @@ const FLUSH_PAUSE_DIVISOR: u32 = 2;
 /// Bounds of the backoff before retrying a flush that found the disk full.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// On a full disk, deletes are sealed early once they remove the unflushed data divided by this. So
+/// slow deletes add only a logarithmic number of memtables.
+const DELETED_DIVISOR: u64 = 8;
 
 /// A large value takes at least the table size divided by this: 16 KiB by default.
 const LARGE_VALUE_DIVISOR: u64 = 1 << 10;
@@ -98,7 +102,7 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
     if let Err(error) = flushed {
         if is_disk_full(&error) {
             // The next joint flush should profit from the deletes so far.
-            if shared.views.current().has_active_tombstones() {
+            if deletes_much(&shared.views.current()) {
                 shared.want_early_flush();
             }
             let copy = io::Error::new(error.kind(), error.to_string());
@@ -120,6 +124,36 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
     }
     (options.on_flushed)(newest_version(&sealed));
     Ok(())
+}
+
+/// Whether a joint flush would be notably smaller with the tombstones of the active memtable.
+fn deletes_much(view: &View) -> bool {
+    if !view.has_active_tombstones() {
+        return false;
+    }
+    let mut live_bytes = 0;
+    let mut deleted_bytes = 0;
+    for (position, sealed) in view.sealed.iter().enumerate() {
+        let later = LaterWrites {
+            memtables: &view.sealed[..position],
+            deleted: &view.deleted,
+        };
+        for (key, mut versions) in sealed.memtable.iter() {
+            if later.superseded_at(key).is_some() {
+                continue;
+            }
+            let bytes = bytes_of(
+                key,
+                versions.next().and_then(|newest| newest.value.as_deref()),
+            );
+            live_bytes += bytes;
+            let active = view.active.get(key, memtable::hash(key), Version::MAX);
+            if active.is_some_and(|entry| entry.value.is_none()) {
+                deleted_bytes += bytes;
+            }
+        }
+    }
+    deleted_bytes > live_bytes / DELETED_DIVISOR
 }
 
 fn newest_version(sealed: &[SealedMemtable]) -> Version {

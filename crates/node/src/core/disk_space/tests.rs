@@ -326,6 +326,7 @@ fn entries_are_charged_until_a_measurement_includes_them() {
             core,
             Event::SpaceMeasured(SpaceMeasurement {
                 free_bytes,
+                sealed_bytes: 0,
                 applied,
             }),
             0,
@@ -367,4 +368,28 @@ fn the_only_reachable_follower_keeps_its_reserve() {
     answers(&mut core, THIRD, false);
     tick(&mut core);
     assert!(propose(&mut core).is_none());
+}
+
+#[test]
+fn deletes_that_cannot_be_flushed_are_bounded_by_their_own_bytes() {
+    let mut core = lone_leader();
+    let delete = Command::ExpireDocuments {
+        index_id: 1,
+        now_ms: 0,
+        entries: vec![vec![1]],
+    };
+    fail_flushes(&mut core, 50);
+    let limit = core.backlog.unflushed_deletes_bytes_max();
+    for growth in [0, limit - 1, limit] {
+        core.space_measured(SpaceMeasurement {
+            free_bytes: Some(0),
+            sealed_bytes: (1 << 30) + growth,
+            applied: LogIndex(0),
+        });
+        assert_eq!(
+            propose_command(&mut core, delete.encode()).is_some(),
+            growth == limit
+        );
+    }
+    assert!(propose_command(&mut core, drop_database()).is_none());
 }

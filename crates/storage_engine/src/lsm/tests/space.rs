@@ -241,3 +241,25 @@ fn the_oldest_memtable_is_flushed_alone_if_a_joint_flush_does_not_fit() {
     assert_eq!(engine.durable_version(), Some(1));
     assert_eq!(all(&*engine, 2).len(), 2_000);
 }
+
+#[test]
+fn slow_deletes_on_a_full_disk_seal_few_memtables() {
+    let disk = SimulatedDisk::new(0);
+    let engine = stepped(&disk, 64 << 10);
+    disk.limit_capacity(Some(disk.used_bytes() + (80 << 10)));
+    let large = batch(b"kind1", 100, |it| long_noise(it, 2_000));
+    engine.write(1, &large);
+    assert!(engine.flush_all().unwrap_err().is_disk_full());
+    let flushed = (2..).zip(large).find(|(version, (key, _))| {
+        engine.write(*version, &[(key.clone(), None)]);
+        engine.set_oldest_reader(*version);
+        if engine.wants_rotation() {
+            engine.rotate();
+        }
+        assert!(engine.stats().sealed_memtables < 20);
+        engine.flush_step().is_ok()
+    });
+    let (version, _) = flushed.expect("the rest fits");
+    assert!(version > 50);
+    assert_eq!(all(&*engine, version).len() as u64, 101 - version);
+}

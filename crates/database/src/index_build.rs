@@ -179,6 +179,12 @@ async fn scan(
         if let Some(client) = client {
             report_progress(client, index_id);
         }
+        // The core learns this only from its next measurement, which may be a step too late.
+        if !database.node.can_abort_builds() {
+            let what = "below feature level 9, an index build needs free disk space of over twice \
+                        the size of the collection's indexes; free space, or finish the upgrade";
+            return Err(ErrorKind::DiskFull(what.to_owned()).into());
+        }
         let before = applied_index();
         let step = Command::IndexBuildChunk { index_id, limit };
         match catalog_reply(propose(database, &step).await?)? {

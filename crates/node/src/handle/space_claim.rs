@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::handle::Node;
-use crate::workers::space_keeper::free_bytes;
+use crate::workers::space_keeper::{can_abort_builds, free_bytes};
 
 /// A request for disk space. While it does not fit, the member gives up its old WAL, versions and change
 /// history. Drop it once the work is applied.
@@ -35,6 +35,11 @@ impl Node {
         let engine = self.reader().engine_stats();
         let free = (self.parts().file_system)().and_then(|it| free_bytes(it, &engine));
         free.unwrap_or(u64::MAX)
+    }
+
+    /// Whether the disk has room to abort the index builds after another step.
+    pub fn can_abort_builds(&self) -> bool {
+        can_abort_builds(&self.reader(), self.free_disk_bytes())
     }
 
     /// Whether this member leads and rejects writes, because its own disk or a quorum's is full.

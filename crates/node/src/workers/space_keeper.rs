@@ -5,12 +5,12 @@
 //! core admits nothing but deletes and drops. They and compaction run on the reserve, and writes resume
 //! when it is restored. If even they find no room, the rest of the change history goes too.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use platform::FileSystemSpace;
-use state_machine::Reader;
-use state_machine::limits::SNAPSHOT_LEASE;
+use state_machine::limits::{ENTRY_BYTES_MAX, SNAPSHOT_LEASE};
+use state_machine::{Reader, keyspace};
 use storage_engine::{EngineStats, Reclaim};
 
 use crate::events::Shortage;
@@ -37,6 +37,8 @@ const HISTORY_GRACE: Duration = Duration::from_secs(5);
 const HISTORY_EXCESS_BYTES: u64 = 32 << 20;
 /// The room in which flushes and compactions can work, unless a quarter of the reserve is less.
 const WORKING_BYTES: u64 = 32 << 20;
+/// With this much free space, an index build continues whatever its size.
+const BUILD_ABORT_BYTES_MAX: u64 = 1 << 30;
 
 /// The size to which the change history is to shrink.
 pub(crate) enum HistoryCut {
@@ -77,9 +79,12 @@ impl SpaceKeeper {
         let space = space.filter(|it| it.total_bytes > 0);
         let before = self.shortage;
         self.shortage = space.map_or(Shortage::None, |it| shortage(it, &engine, before));
+        let free = space.and_then(|it| free_bytes(it, &engine));
+        if free.is_some_and(|free| !can_abort_builds(reader, free)) {
+            self.shortage = Shortage::Reserve;
+        }
         let is_full = self.shortage == Shortage::Reserve || engine.is_full;
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
-        let free = space.and_then(|it| free_bytes(it, &engine));
         let lacks_claimed = free.is_some_and(|free| free < claimed_bytes);
         if is_full || lacks_claimed {
             self.shortage = self.shortage.max(Shortage::Tight);
@@ -164,9 +169,43 @@ pub(crate) fn free_bytes(space: FileSystemSpace, engine: &EngineStats) -> Option
     (space.total_bytes > 0).then(|| space.available_bytes.saturating_sub(engine.sealed_bytes))
 }
 
+/// Whether the index builds could still be aborted after another step.
+///
+/// Below feature level 9 the reserve is not enough for that. The entries are deleted one by one, with
+/// tombstones of their own size, and a compaction frees nothing before it has copied its inputs.
+pub(crate) fn can_abort_builds(reader: &Reader, free_bytes: u64) -> bool {
+    // The checksum starts with level 9.
+    if free_bytes >= BUILD_ABORT_BYTES_MAX || reader.checksum().is_some() {
+        return true;
+    }
+    let catalog = reader.catalog();
+    // A failed request also drops those of its indexes that are ready, so all indexes count.
+    let indexes = catalog
+        .building_indexes()
+        .flat_map(|(_, collection)| collection.indexes.iter());
+    let ids: BTreeSet<u32> = indexes.map(|index| index.id).collect();
+    if ids.is_empty() {
+        return true;
+    }
+    // Read first, so that a concurrent flush is not missed.
+    let engine = reader.engine_stats();
+    // The engine reports its own faults.
+    let sizes = ids
+        .into_iter()
+        .flat_map(|id| reader.engine().disk_bytes(&keyspace::index_prefix(id)));
+    let built = sizes.sum::<u64>() + engine.memtable_bytes + engine.sealed_bytes;
+    let step = built.min(ENTRY_BYTES_MAX as u64);
+    free_bytes >= step + 2 * (built + step)
+}
+
 /// The free space that expendable files must leave, so that they cause no shortage.
 pub fn protected_space(space: FileSystemSpace) -> u64 {
-    2 * reserve_for(
+    2 * reserved_space(space)
+}
+
+/// The reserve, if all used space is taken to be tables.
+pub fn reserved_space(space: FileSystemSpace) -> u64 {
+    reserve_for(
         space,
         space.total_bytes.saturating_sub(space.available_bytes),
     )

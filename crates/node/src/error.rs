@@ -147,6 +147,17 @@ pub enum StartError {
         /// The reason why the last attempt to rejoin failed.
         last: String,
     },
+    /// This member has no disk space to catch up, and the cluster has not replaced it yet.
+    #[error(
+        "this member has no disk space to catch up, and resyncs once a majority agrees without it. \
+         Not admitted yet: {last}. Start the others, or cancel the resync by deleting {request}"
+    )]
+    AwaitingResync {
+        /// The file that requests the resync.
+        request: PathBuf,
+        /// The reason why the last attempt to rejoin failed.
+        last: String,
+    },
     /// The directory is corrupt and cannot be repaired from other members.
     #[error(
         "{path} is corrupt: {cause}. It cannot be repaired from other members: {why}. Nothing was \

@@ -307,6 +307,7 @@ impl<D: Disk> DisasterRecovery<D> {
         for name in [
             peers_file::FILE,
             layout::REPAIRING,
+            layout::RESYNCING,
             layout::DAMAGED,
             layout::DIVERGED,
         ] {

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::admin_http;
 use crate::client_listeners::ClientListeners;
-use crate::diagnostics::activity;
 use crate::diagnostics::checkup::disk_trend;
+use crate::diagnostics::{activity, space_stall};
 use crate::mongo_wire::replica_set::{invitation, maintenance};
 use crate::mongo_wire::{Server, listener};
 use crate::mongod::announce_when_ready;
@@ -108,6 +108,12 @@ impl RunningServer {
         let mut invited = self.server.invited.subscribe();
         // Waiting cannot fail, because the sender lives as long as `self`.
         let _ = invited.wait_for(|invited| *invited).await;
+    }
+
+    /// Returns once this member can catch up only by deleting its data. The caller then calls
+    /// [`node::request_resync`], and restarts the server and the node.
+    pub async fn needs_resync(&self, earlier_resyncs: u32) {
+        space_stall::wait(&self.server.diagnostics, earlier_resyncs).await;
     }
 
     /// Completes once a client has run `shutdown`. The caller then calls [`RunningServer::stop`].

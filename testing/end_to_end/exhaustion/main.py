@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random, SystemRandom
 
+import small_follower
 from cluster import Cluster
 from plan import Resource, draw
 from scenario import Scenario
@@ -34,7 +35,10 @@ def passes(seed: int, workload_name: str, resource: Resource) -> bool:
         try:
             cluster = Cluster(directory, stack, plan)
             cluster.start(workload.flags(cluster))
-            summary = Scenario(workload, plan, random, cluster, findings).run()
+            if resource is Resource.FOLLOWER_DISK:
+                summary = small_follower.run(workload, plan, random, cluster, findings)
+            else:
+                summary = Scenario(workload, plan, random, cluster, findings).run()
         except Exception:
             findings.append(traceback.format_exc(limit=4, chain=False)[:4000])
     lines = [f"{name}: {'FAILED' if findings else 'passed'} in {time.monotonic() - started:.0f} s ({plan}; {summary})"]
@@ -50,10 +54,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}.")
     parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1 << 32))
     parser.add_argument("--jobs", type=int, default=3, help="scenarios that run in parallel")
-    parser.add_argument("names", nargs="*", help="a workload, a resource (disk, descriptors), or WORKLOAD/RESOURCE")
+    parser.add_argument("names", nargs="*", help="a workload, a resource (disk, follower_disk, descriptors), or WORKLOAD/RESOURCE")
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
-    names = {(it, resource): {it, resource, f"{it}/{resource}"} for resource in Resource for it in WORKLOADS}
+    names = {
+        (it, resource): {it, resource, f"{it}/{resource}"}
+        for resource in Resource
+        for it in (small_follower.WORKLOAD_NAMES if resource is Resource.FOLLOWER_DISK else WORKLOADS)
+    }
     if unknown := set(arguments.names).difference(*names.values()):
         parser.error(f"unknown scenario: {', '.join(unknown)}")
     selected = [it for it in names if not arguments.names or names[it] & set(arguments.names)]

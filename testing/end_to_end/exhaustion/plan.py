@@ -1,6 +1,6 @@
 """The choices that a seed makes for one scenario."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum, auto
 from random import Random
 
@@ -9,6 +9,7 @@ MIB = 1 << 20
 
 
 class Resource(StrEnum):
+    FOLLOWER_DISK = auto()
     DISK = auto()
     DESCRIPTORS = auto()
 
@@ -48,11 +49,19 @@ class Plan:
     main_remedy: Remedy
 
     def __str__(self) -> str:
-        limit = f"{self.disks_mib} MiB" if self.resource is Resource.DISK else f"{len(self.disks_mib)} x {self.open_files} files"
+        limit = f"{len(self.disks_mib)} x {self.open_files} files" if self.resource is Resource.DESCRIPTORS else f"{self.disks_mib} MiB"
         return f"{limit}, level {self.held_level or 'current'}, fault {self.fault}, remedy {self.main_remedy}"
 
 
 def draw(random: Random, resource: Resource, extra_disk_mib: int) -> Plan:
+    if resource is Resource.FOLLOWER_DISK:
+        return replace(
+            draw(random, Resource.DISK, 0),
+            resource=resource,
+            disks_mib=[2048, 2048, random.randint(160, 200)],
+            fault=random.choice([Fault.NONE, Fault.CRASH, Fault.FOLLOWER_OUTAGE]),
+            main_remedy=random.choice([Remedy.DROP, Remedy.DELETE]),
+        )
     members = random.choice([1, 3])
     faults = [it for it in Fault if members > 1 or it not in (Fault.STEP_DOWN, Fault.FOLLOWER_OUTAGE)]
     flags = ["--ttl-seconds=1", "--slow-ms=60000", f"--search-memory={random.choice([2, 4, 8])}"]

@@ -3,7 +3,7 @@
 //! The client and admin ports are bound before the data directory is opened, so that a port
 //! conflict is reported at once. On a signal the server stops first, then the node, which flushes.
 //! When `rs.initiate` or `rs.add` invites this member to a replica set, the server and the node
-//! restart, while the client sockets stay open.
+//! restart, while the client sockets stay open. So they do when a full follower resyncs.
 
 use std::io::Write;
 use std::path::Path;
@@ -80,6 +80,7 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
         drop(signal(SignalKind::hangup()).map_err(ServeError::Signals)?);
     }
     let mut serves = Some(listeners::describe(&settings));
+    let mut resyncs = 0;
     loop {
         let (config, log_dir) = (settings.node.clone(), settings.log_dir.clone());
         let starting = tokio::task::spawn_blocking(move || start_node(&config, log_dir.as_deref()));
@@ -112,6 +113,11 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             () = stop.received() => {}
             () = server.shutdown_requested() => {}
             Ok(text) = removal(&node), if exits_if_removed => announce(&settings.log, text),
+            () = resync_requested(&server, &settings.node, resyncs) => {
+                resyncs += 1;
+                stop_all(server, node, backup).await?;
+                continue;
+            }
             () = server.invited() => {
                 stop_all(server, node, backup).await?;
                 continue;
@@ -120,6 +126,22 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
         drop(sockets);
         let stopped = tokio::time::timeout(STOP_TIMEOUT, stop_all(server, node, backup)).await;
         return stopped.unwrap_or(Err(ServeError::StopTimedOut));
+    }
+}
+
+/// Returns once this member has no disk space to catch up, and its next start will resync.
+async fn resync_requested(server: &RunningServer, config: &NodeConfig, earlier_resyncs: u32) {
+    loop {
+        server.needs_resync(earlier_resyncs).await;
+        let Err(error) = node::request_resync(&OsDisk, config) else {
+            let sentence = "this member has no disk space to catch up, but the leader's data fits \
+                            in place of its own: starting a resync";
+            return config.notices.warn(Part::Storage, sentence.to_owned());
+        };
+        config.notices.warn(
+            Part::Storage,
+            format!("cannot start a resync to free disk space: {error}"),
+        );
     }
 }
 

@@ -215,6 +215,9 @@ impl Core {
         if self.replica.role() == RoleName::Leader {
             let needed = self.needed_by_members().into_iter().map(|(_, index)| index);
             self.retention.needed_after = needed.min().unwrap_or(self.replica.commit());
+            if self.must_prevent_replay() {
+                self.remove_log_prefix(out);
+            }
         } else {
             // A restarted leader announces the start of its own log, which may be slightly before
             // the start of this member's log.
@@ -256,6 +259,8 @@ impl Core {
         let tail = LogIndex(by_count).max(by_bytes).min(safe);
         let tail = if self.disk_space.is_tight() {
             safe
+        } else if self.must_prevent_replay() {
+            tail.max(LogIndex(1)).min(safe)
         } else {
             tail
         };
@@ -284,6 +289,12 @@ impl Core {
             index: through,
             term,
         }));
+    }
+
+    /// Whether the log is complete while a follower is full. If that member resyncs, it must get a
+    /// snapshot: a replay from the first entry would fill its disk again.
+    fn must_prevent_replay(&self) -> bool {
+        self.removed == LogIndex(0) && self.replica.progress().values().any(|peer| peer.disk_full)
     }
 
     fn unpin_delivered_snapshots(&mut self, out: &mut Outputs) {

@@ -63,6 +63,25 @@ pub(crate) fn discard<D: Disk>(disk: &D, generation: &Path) -> std::io::Result<(
     disk.sync_dir(root)
 }
 
+/// Deletes all state, and makes an empty generation current. That has a new number, because readers
+/// of the old engine may still delete its tables by path.
+pub(crate) fn reset<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
+    let generation = read_current(disk, root)?.unwrap_or(0) + 1;
+    let entries = disk
+        .list(root)
+        .map_err(|source| StartError::io("list", root, source))?;
+    for entry in entries {
+        if entry.name == CURRENT || platform::is_system_file(&entry.name) {
+            continue;
+        }
+        let path = root.join(entry.name);
+        // A listing does not distinguish directories from empty files.
+        let removed = disk.remove_file(&path).or_else(|_| discard(disk, &path));
+        removed.map_err(|source| StartError::io("remove", &path, source))?;
+    }
+    commit(disk, root, generation)
+}
+
 /// Names of the generations' directories.
 fn generations<D: Disk>(disk: &D, root: &Path) -> Result<Vec<String>, StartError> {
     let entries = disk

@@ -46,7 +46,7 @@ pub(crate) const MEMBER: [&str; 6] = [
     DIVERGED,
 ];
 /// The other entries that the server may create.
-const BESIDE: [&str; 11] = [
+const BESIDE: [&str; 12] = [
     CHANGES,
     LOCK,
     JOINING,
@@ -57,6 +57,7 @@ const BESIDE: [&str; 11] = [
     SEARCH,
     RESTORING,
     REPAIRING,
+    RESYNCING,
     DAMAGED,
 ];
 
@@ -126,6 +127,9 @@ pub const RESTORING: &str = "restoring";
 
 /// Records the progress of a repair.
 pub const REPAIRING: &str = "repairing";
+
+/// Requests a resync that deletes the data, to make room for a snapshot.
+pub const RESYNCING: &str = "resyncing";
 
 /// Describes the corruption that a running node detected.
 pub const DAMAGED: &str = "damaged";

@@ -172,7 +172,7 @@ fn reject_pending_admission<D: Disk>(disk: &D, path: &Path) -> Result<(), StartE
         .map_err(|source| StartError::io("list", path, source))?;
     let has = |name: &str| entries.iter().any(|entry| entry.name == name);
     let has_identity = has(identity::FILE) || has(identity::COPY);
-    if has(layout::REPAIRING) || (has(layout::JOINING) && !has_identity) {
+    if has(layout::REPAIRING) || has(layout::RESYNCING) || (has(layout::JOINING) && !has_identity) {
         return Err(StartError::ClusterMember {
             path: path.to_owned(),
         });

@@ -68,6 +68,7 @@ pub(crate) fn open<D: Disk, C: Clock>(
 ) -> Result<OpenedDirectory<D>, StartError> {
     let (disk, joiner) = (&machine.disk, &machine.joiner);
     invitation::follow(disk, config)?;
+    repair::for_space::resume(disk, config, joiner)?;
     repair::resume(disk, config, joiner)?;
     let mut identity = None;
     let error = match open_once(config, machine, &mut identity) {

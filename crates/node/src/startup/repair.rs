@@ -30,13 +30,15 @@ use crate::notices::Part;
 use crate::startup::machine::Joiner;
 use crate::startup::new_log::begin_log;
 
+pub(crate) mod for_space;
+
 /// How long startup waits for readmission before it logs that it is waiting.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout per member when, after `ASK_TIMEOUT`, each member is asked individually.
 const EACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A repair in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Repair {
     /// The corruption and its location.
     cause: String,
@@ -146,7 +148,7 @@ fn rejoin<D: Disk>(
     mut repair: Repair,
 ) -> Result<(), StartError> {
     if repair.admitted.is_none() {
-        let others = others(disk, config, &repair)?;
+        let others = others(disk, config, &repair.cause)?;
         repair.store(disk, &config.data_dir)?;
         repair.admitted = Some(ask(config, joiner, &repair, &others)?);
         repair.store(disk, &config.data_dir)?;
@@ -158,7 +160,7 @@ fn rejoin<D: Disk>(
 fn others<D: Disk>(
     disk: &D,
     config: &NodeConfig,
-    repair: &Repair,
+    cause: &str,
 ) -> Result<Vec<PeerAddress>, StartError> {
     let known = KnownPeers::load(disk, &config.data_dir)?;
     let mut others: Vec<String> = config.join.clone();
@@ -182,7 +184,7 @@ fn others<D: Disk>(
     };
     Err(StartError::Unrepairable {
         path: config.data_dir.clone(),
-        cause: repair.cause.clone(),
+        cause: cause.to_owned(),
         why: why.to_owned(),
     })
 }

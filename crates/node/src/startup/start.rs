@@ -49,7 +49,10 @@ impl Node {
         let mut pause = ASK_PAUSE_MIN;
         loop {
             match Self::start_once(&config, &platform) {
-                Err(waiting @ StartError::AwaitingRepair { .. }) => {
+                Err(
+                    waiting @ (StartError::AwaitingRepair { .. }
+                    | StartError::AwaitingResync { .. }),
+                ) => {
                     config.notices.warn(Part::Storage, waiting.to_string());
                     std::thread::sleep(pause);
                     pause = (pause * 2).min(ASK_PAUSE_MAX);

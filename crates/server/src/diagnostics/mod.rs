@@ -19,6 +19,7 @@ pub(crate) mod profiler;
 mod query_shapes;
 pub(crate) mod slow_log;
 pub(crate) mod space_report;
+pub(crate) mod space_stall;
 pub(crate) mod work_totals;
 pub(crate) mod workload;
 

@@ -412,3 +412,51 @@ fn the_repair_file_round_trips_and_is_ignored_if_corrupt() {
     std::fs::write(directory.path().join(REPAIRING), text).expect("writable");
     assert_eq!(load(), None);
 }
+
+#[test]
+fn a_resync_for_space_deletes_the_data_only_after_the_member_is_replaced() {
+    let mut run = stopped(3, 30);
+    let config = run.configs[2].clone();
+    let files = |run: &Stopped| {
+        (
+            content(&run.path(2, "wal")),
+            run.path(2, "engine/1").exists(),
+        )
+    };
+    let before = files(&run);
+    for_space::request_resync(&OsDisk, &config).expect("writable");
+    let no_majority: Joiner = Box::new(|_, _, _| {
+        Ok(JoinReply::NotNow {
+            reason: "no leader".to_owned(),
+        })
+    });
+    let waiting = for_space::resume(&OsDisk, &config, &no_majority);
+    assert!(matches!(waiting, Err(StartError::AwaitingResync { .. })));
+    assert!(files(&run) == before);
+
+    // The second start finds what a crash before the change of identity leaves.
+    let identity = Identity::read(&OsDisk, &config.data_dir)
+        .expect("readable")
+        .expect("there");
+    let mut nodes = Vec::from_iter(
+        run.configs[..2]
+            .iter()
+            .map(|other| start(other.clone()).expect("starts")),
+    );
+    let security = config.security.clone();
+    let joiner: Joiner = Box::new(move |to, request, _| {
+        peer_transport::request_join(&security, to, request, PATIENCE)
+    });
+    for_space::resume(&OsDisk, &config, &joiner).expect("replaced");
+    identity.store(&OsDisk, &config.data_dir).expect("writable");
+    for_space::request_resync(&OsDisk, &config).expect("writable");
+    nodes.push(start(config).expect("starts"));
+    run.check(&nodes);
+    assert_eq!(nodes[2].status().id, NodeId(4));
+    for name in ["engine/1", "damaged-1", layout::RESYNCING] {
+        assert!(!run.path(2, name).exists(), "{name}");
+    }
+    for node in nodes {
+        node.stop();
+    }
+}

@@ -1,0 +1,72 @@
+"""A follower's disk fills completely while the majority has room. Once a client has removed the data, it must catch up unaided."""
+
+from contextlib import ExitStack
+from random import Random
+
+from cluster import WAIT_SECONDS, Cluster
+from oracle import DATABASE, Oracle
+from plan import MIB, Fault, Plan, Remedy
+from pymongo.errors import PyMongoError
+from scenario import stop_cleanly
+from workloads import Step, Workload, documents
+
+# Many entries, one large commit, and small entries that write much.
+WORKLOAD_NAMES = ["inserts", "transactions", "index_builds"]
+# The leader first frees its own copy, and the follower then waits before it resyncs.
+CATCH_UP_SECONDS = 4 * WAIT_SECONDS
+
+
+def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findings: list[str]) -> str:
+    oracle = Oracle(cluster, findings)
+    client, follower = oracle.client, cluster.members[-1]
+    kept = documents(random, random.randint(1, 12) * MIB)
+    client.kept.data.insert_many(kept)
+    steps = 0
+    with ExitStack() as held:
+        # The follower also holds up to nine memtables.
+        while cluster.members[0].bytes_in("data/engine/**/*") < follower.disk_bytes + 80 * MIB:
+            size = int(random.uniform(0.2, 0.6) * follower.disk_bytes)
+            steps += 1
+            assert steps < 30, "a majority with space must accept writes"
+            try:
+                workload.step(Step(cluster, random, steps, client[DATABASE][f"step{steps}"], size, held))
+            except PyMongoError as error:
+                oracle.is_shortage(error, may_disconnect=False)
+    oracle.eventually("the majority to accept writes", oracle.write)
+    if plan.fault is not Fault.NONE:
+        victim = cluster.leader(client) if plan.fault is Fault.CRASH else follower
+        victim.kill()
+        victim.spawn()
+
+    def remove_data() -> bool:
+        for name in client[DATABASE].list_collection_names():
+            if plan.main_remedy is Remedy.DELETE:
+                client[DATABASE][name].drop_indexes()
+                client[DATABASE][name].delete_many({})
+            else:
+                client[DATABASE][name].drop()
+        return oracle.write()
+
+    oracle.eventually(f"{plan.main_remedy} to work", remove_data)
+    with follower.client(serverSelectionTimeoutMS=1000, socketTimeoutMS=5000) as direct:
+
+        def has_recovered() -> bool:
+            is_current = direct.ledger.entries.distinct("_id") == client.ledger.entries.distinct("_id")
+            is_voter = follower.address in client.admin.command("hello")["hosts"]
+            return is_current and is_voter and follower.free_bytes() > follower.reserve_bytes
+
+        if not oracle.eventually("the follower to catch up", has_recovered, CATCH_UP_SECONDS):
+            return f"{steps} steps"
+        assert [it["body"] for it in direct.kept.data.find(sort=[("_id", 1)])] == [it["body"] for it in kept], "the kept data differs"
+    resyncs = follower.log().count("rejoins as member")
+    assert resyncs <= 1, f"the follower resynced {resyncs} times"
+
+    # The follower must count in a quorum again, also after a restart.
+    stop_cleanly(follower)
+    follower.spawn()
+    stop_cleanly(cluster.members[0])
+    oracle.stopped.append(cluster.members[0])
+    oracle.eventually("writes that need the follower", oracle.write)
+    oracle.stopped.pop().spawn()
+    oracle.every_member_has_the_ledger()
+    return f"{steps} steps, {resyncs} resyncs"

@@ -16,7 +16,7 @@ _ARRAY_SCAN_DOCUMENT: Document = {"tags": [1], "padding": bytes(70_000)}
 
 
 class OutrunScan(LedgerUser):
-    pause_seconds = 3
+    pause_seconds = 3.0
 
     def while_writing(self, write: Callable[[], object], job: Callable[[], object]) -> None:
         """Both must be safe to repeat."""

@@ -30,10 +30,9 @@ impl Catalog {
         if collection.array_scan_position().is_some() {
             self.unscanned.insert(collection.id);
         }
-        self.names
-            .insert(collection.id, collection.namespace.clone());
-        self.collections
-            .insert(collection.namespace.clone(), collection);
+        let name = Arc::new(collection.namespace.clone());
+        self.names.insert(collection.id, Arc::clone(&name));
+        self.collections.insert(name, collection);
     }
 
     pub(crate) fn remove(&mut self, collection_id: u32) {

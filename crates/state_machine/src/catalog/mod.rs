@@ -253,8 +253,9 @@ impl CollectionEntry {
 /// All collections as of one log index.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    collections: BTreeMap<Namespace, Arc<CollectionEntry>>,
-    names: BTreeMap<u32, Namespace>,
+    /// The names are shared, because each change of a definition copies both maps.
+    collections: BTreeMap<Arc<Namespace>, Arc<CollectionEntry>>,
+    names: BTreeMap<u32, Arc<Namespace>>,
     /// Maps the id of each unfinished index or shadow (`shadow.rs`), and the series id of each
     /// index that is being converted, to its collection's id.
     building: BTreeMap<u32, u32>,

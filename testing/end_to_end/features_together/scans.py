@@ -89,6 +89,8 @@ class ArrayScan(OutrunScan):
             plan = collection.find({"tags": 2, "n0": {"$gt": 1, "$lt": 5}}).hint("tags_1_n0_1").explain()
             return "(1, 5)" in str(plan["queryPlanner"]["winningPlan"])
 
+        if is_scanned():
+            return
         self.while_writing(
             lambda: collection.insert_many(dict(_ARRAY_SCAN_DOCUMENT) for _ in range(4)),
             lambda: wait_for("the scan for arrays", is_scanned, poll_seconds=0.3),

@@ -182,6 +182,21 @@ impl<D: Disk> ChangeHistory<D> {
         Ok(())
     }
 
+    /// Deletes the oldest fetched segments while more than `bytes` remain, because the donor may have
+    /// a larger disk.
+    pub(super) fn shrink_fetched(&self, backfill: &mut Backfill<D>, bytes: u64) {
+        while backfill
+            .segments
+            .iter()
+            .skip(1)
+            .map(Segment::bytes)
+            .sum::<u64>()
+            > bytes
+        {
+            self.discard(backfill, ..1);
+        }
+    }
+
     fn discard(&self, backfill: &mut Backfill<D>, segments: impl RangeBounds<usize>) {
         for segment in backfill.segments.drain(segments) {
             self.remove(&segment);

@@ -440,9 +440,12 @@ impl<D: Disk> ChangeHistory<D> {
         self.trim_to(state, self.retention.limits().bytes);
     }
 
-    /// Deletes the oldest segment, if `bytes` remain without it.
+    /// Deletes the oldest segment, if `bytes` remain without it. A pending backfill shrinks likewise.
     pub(crate) fn shrink_toward(&self, bytes: u64) {
         let mut state = self.state.lock();
+        if let Some(backfill) = &mut state.backfill {
+            self.shrink_fetched(backfill, bytes);
+        }
         let rest = state.segments.iter().skip(1).map(Segment::bytes).sum();
         if rest >= bytes {
             self.trim_to(&mut state, rest);

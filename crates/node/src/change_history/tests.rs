@@ -281,6 +281,22 @@ fn changing_donors_at_any_point_leaves_no_gap() {
 }
 
 #[test]
+fn a_backfill_on_a_nearly_full_disk_keeps_only_the_newest_history() {
+    let donor = donor(0);
+    let history = open(&SimulatedDisk::new(8), 0);
+    history.begin_at(400);
+    while history.size().fetched_until < Some(250) {
+        fetch(&history, &donor, 6);
+    }
+    assert!(history.size().is_partial);
+    history.shrink_toward(SEGMENT_BYTES_MIN);
+    fetch(&history, &donor, usize::MAX);
+    let since = history.size().since;
+    assert!((1..350).contains(&since), "{since}");
+    assert!(read(&history, since, 400, 50_000) == Ok(expected(since, 400)));
+}
+
+#[test]
 fn a_backfill_survives_a_crash() {
     let donor = donor(0);
     for seed in 0..8 {

@@ -147,10 +147,10 @@ pub enum StartError {
         /// The reason why the last attempt to rejoin failed.
         last: String,
     },
-    /// This member has no disk space to catch up, and the cluster has not replaced it yet.
+    /// This member has no disk space to catch up, and its resync must be retried.
     #[error(
         "this member has no disk space to catch up, and resyncs once a majority agrees without it. \
-         Not admitted yet: {last}. Start the others, or cancel the resync by deleting {request}"
+         Retrying: {last}. If that majority is lost, cancel the resync by deleting {request}"
     )]
     AwaitingResync {
         /// The file that requests the resync.

@@ -41,6 +41,11 @@ class Member(Server):
                 total += path.stat().st_size
         return total
 
+    def holds_deleted_files(self) -> bool:
+        with suppress(FileNotFoundError):
+            return any(os.readlink(it).endswith("(deleted)") for it in Path(f"/proc/{self.pid}/fd").iterdir())
+        return True
+
     def describe_disk(self) -> str:
         sizes = {it.name: self.bytes_in(f"data/{it.name}/**/*") // MIB for it in self.volume.glob("data/*")}
         sizes |= {"foreign": self.bytes_in("foreign") // MIB}

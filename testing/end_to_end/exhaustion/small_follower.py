@@ -1,6 +1,6 @@
 """A follower's disk fills completely while the majority has room. Once a client has removed the data, it must catch up unaided."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from random import Random
 
 from cluster import WAIT_SECONDS, Cluster
@@ -8,7 +8,7 @@ from oracle import DATABASE, Oracle
 from plan import MIB, Fault, Plan, Remedy
 from pymongo.errors import PyMongoError
 from scenario import stop_cleanly
-from workloads import Step, Workload, documents
+from workloads import SEARCH_LEVEL, Step, Workload, documents
 
 # Many entries, one large commit, and small entries that write much.
 WORKLOAD_NAMES = ["inserts", "transactions", "index_builds"]
@@ -21,6 +21,8 @@ def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findin
     client, follower = oracle.client, cluster.members[-1]
     kept = documents(random, random.randint(1, 12) * MIB)
     client.kept.data.insert_many(kept)
+    if (plan.held_level or SEARCH_LEVEL) >= SEARCH_LEVEL:
+        client.kept.data.create_search_index({"definition": {"mappings": {"dynamic": True}}})
     steps = 0
     with ExitStack() as held:
         # The follower also holds up to nine memtables.
@@ -49,6 +51,10 @@ def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findin
 
     oracle.eventually(f"{plan.main_remedy} to work", remove_data)
     with follower.client(serverSelectionTimeoutMS=1000, socketTimeoutMS=5000) as direct:
+        # Readers must not keep the old files. A follower that has restarted may not serve them yet.
+        with suppress(PyMongoError):
+            direct.kept.command("find", "data", batchSize=1)
+            direct.kept.command("aggregate", "data", pipeline=[{"$changeStream": {}}], cursor={}, maxTimeMS=1000)
 
         def has_recovered() -> bool:
             is_current = direct.ledger.entries.distinct("_id") == client.ledger.entries.distinct("_id")
@@ -58,6 +64,7 @@ def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findin
         if not oracle.eventually("the follower to catch up", has_recovered, CATCH_UP_SECONDS):
             return f"{steps} steps"
         assert [it["body"] for it in direct.kept.data.find(sort=[("_id", 1)])] == [it["body"] for it in kept], "the kept data differs"
+    oracle.eventually("the follower to close its deleted files", lambda: not follower.holds_deleted_files())
     resyncs = follower.log().count("rejoins as member")
     assert resyncs <= 1, f"the follower resynced {resyncs} times"
 

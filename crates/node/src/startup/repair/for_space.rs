@@ -23,7 +23,7 @@ use crate::startup::new_log::begin_log;
 
 /// Makes the next start delete this member's data and rejoin, once a majority agrees without it.
 pub fn request_resync<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
-    others(disk, config, "").map_err(without_corruption)?;
+    others(disk, config, "").map_err(|error| resync_error(config, error))?;
     small_file::replace(disk, &config.data_dir, RESYNCING, "")
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn resume<D: Disk>(
     // A lost identity and diverged data are left to an ordinary repair, which keeps the files.
     match Identity::read(disk, data_dir) {
         Ok(Some(old)) if !exists(disk, &data_dir.join(DIVERGED))? => {
-            replace(disk, config, joiner, &old).map_err(without_corruption)?;
+            replace(disk, config, joiner, &old).map_err(|error| resync_error(config, error))?;
         }
         Err(error) if error.damage().is_none() => return Err(error),
         _ => {}
@@ -98,14 +98,16 @@ fn remove_segments<D: Disk>(disk: &D, wal: &Path) -> io::Result<()> {
     disk.sync_dir(wal)
 }
 
-/// The errors of a repair would call the directory corrupt.
-fn without_corruption(error: StartError) -> StartError {
-    match error {
-        StartError::AwaitingRepair { path, last, .. } => StartError::AwaitingResync {
-            request: path.join(RESYNCING),
-            last,
-        },
-        StartError::Unrepairable { why, .. } => StartError::NotAdmitted { reason: why },
-        error => error,
-    }
+/// Rewords the errors of a repair, which would call the directory corrupt. A full disk is retried,
+/// because the stopped node's last readers may keep the deleted files open for a moment.
+fn resync_error(config: &NodeConfig, error: StartError) -> StartError {
+    let last = match error {
+        StartError::AwaitingRepair { last, .. } => last,
+        StartError::Log(error) if error.is_disk_full() => error.to_string(),
+        error if error.is_disk_full() => error.to_string(),
+        StartError::Unrepairable { why, .. } => return StartError::NotAdmitted { reason: why },
+        error => return error,
+    };
+    let request = config.data_dir.join(RESYNCING);
+    StartError::AwaitingResync { request, last }
 }

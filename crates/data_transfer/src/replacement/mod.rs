@@ -25,6 +25,7 @@ use crate::target_catalog::{
     is_disk_full, rename,
 };
 use probes::WriteCommand;
+pub(crate) use probes::check_view;
 use room::Room;
 pub(crate) use room::retry_while_full;
 pub use staging::is_staging;
@@ -419,8 +420,11 @@ impl<'a> Replacements<'a> {
     ) -> Result<Swap, TransferError> {
         let reason = "a rename cannot replace the view or time series of that name";
         (self.settings.warn)(&not_atomic(target, reason));
-        self.set_state(target, State::InPlace);
-        drop_collection(client, target)?;
+        let dropped = drop_collection(client, target);
+        if !dropped.as_ref().is_err_and(|error| error.is_refusal()) {
+            self.set_state(target, State::InPlace);
+        }
+        dropped.map_err(|error| about(target, error))?;
         let staged = self.run.staged(target);
         match retry_while_full(self.access(), || swap(client, &staged, target, identity))? {
             Swap::Done => Ok(Swap::Done),

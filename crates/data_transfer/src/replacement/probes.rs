@@ -117,6 +117,25 @@ pub(super) fn series_obstacle(
     }
 }
 
+/// Fails if the server rejects the definition of a view, by creating it under a temporary name.
+/// Under a name that is taken, MongoDB reports only that. Passes if the user may not use another name.
+pub(crate) fn check_view(
+    client: &mut Client,
+    database: &str,
+    view: &Definition,
+) -> Result<(), TransferError> {
+    let [name, _] = probe_names(Run::new(), database);
+    let create = view.command(&name)?;
+    // The first drop shows that the user may remove the view again.
+    let probed = drop_collection(client, &name)
+        .and_then(|()| client.run(database, &create))
+        .and_then(|_| drop_collection(client, &name));
+    match probed {
+        Ok(()) | Err(ClientError::Unauthorized { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 fn probe_names(run: Run, database: &str) -> [Namespace; 2] {
     ["probe", "renamed"].map(|suffix| run.name(database, suffix))
 }

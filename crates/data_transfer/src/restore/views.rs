@@ -7,7 +7,7 @@ use requests::failure::Code;
 use super::RestoreOptions;
 use super::plan::Target;
 use crate::TransferError;
-use crate::replacement::{not_atomic, retry_while_full};
+use crate::replacement::{check_view, not_atomic, retry_while_full};
 use crate::supported::raw;
 use crate::target_catalog::{describe, drop_collection, has_code};
 
@@ -19,8 +19,9 @@ pub(super) fn restore(
     warn: &dyn Fn(&str),
 ) -> Result<(), TransferError> {
     let name = view.namespace();
-    let create = view.definition(dump).command(&name)?;
-    // This succeeds if the view is absent or identical, and otherwise checks privileges and options.
+    let definition = view.definition(dump);
+    let create = definition.command(&name)?;
+    // This succeeds if the view is absent or identical, and otherwise checks the privileges.
     match client.run(&name.database, &create) {
         Ok(_) => return Ok(()),
         Err(error) if has_code(&error, Code::NamespaceExists) && (dump.drop || dump.mongo_tool) => {
@@ -36,6 +37,7 @@ pub(super) fn restore(
         Ok(false) | Err(TransferError::Client(ClientError::Unauthorized { .. })) => {}
         Err(error) => return Err(error),
     }
+    check_view(client, &name.database, &definition)?;
     warn(&not_atomic(
         &name,
         "collMod cannot or may not turn it into the dumped view",

@@ -21,11 +21,11 @@ use state_machine::{
     StorageFault,
 };
 
-use crate::directory::{engine_dirs, small_file};
+use crate::directory::engine_dirs::{self, PINNED};
+use crate::directory::small_file;
 use crate::error::StartError;
 use crate::hex::hex;
 
-const PINNED: &str = "pinned";
 /// How long a version is kept after the last stream of it ended.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 

@@ -17,7 +17,7 @@ use platform::Disk;
 use state_machine::{AppliedPosition, ImportError, PieceJoiner, SnapshotImport};
 use storage_engine::{CheckpointReceiver, Engines, ReceiveError, TableFormat};
 
-use crate::directory::engine_dirs;
+use crate::directory::engine_dirs::{self, INCOMING, INCOMING_TABLES};
 use crate::error::StartError;
 use crate::events::{Event, StagedSnapshot};
 use crate::mailbox::Mailbox;
@@ -25,9 +25,6 @@ use crate::mailbox::Mailbox;
 mod incoming_file;
 
 use incoming_file::IncomingFile;
-
-const INCOMING: &str = "incoming";
-const INCOMING_TABLES: &str = "incoming-tables";
 
 /// Chooses the table format for a snapshot.
 type ChooseFormat = Box<dyn Fn(&SnapshotMeta) -> std::io::Result<TableFormat> + Send + Sync>;

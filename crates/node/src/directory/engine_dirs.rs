@@ -21,6 +21,9 @@ use crate::error::StartError;
 const CURRENT: &str = "CURRENT";
 const COPIED: &str = "copied";
 const INSTALLING: &str = "installing-";
+pub(crate) const PINNED: &str = "pinned";
+pub(crate) const INCOMING: &str = "incoming";
+pub(crate) const INCOMING_TABLES: &str = "incoming-tables";
 
 /// Returns the current generation's directory and removes all other generations. On a fresh
 /// directory, makes generation 1 current.
@@ -71,7 +74,11 @@ pub(crate) fn reset<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
         .list(root)
         .map_err(|source| StartError::io("list", root, source))?;
     for entry in entries {
-        if entry.name == CURRENT || platform::is_system_file(&entry.name) {
+        // The root may be a volume that also holds the operator's files.
+        let is_state = entry.name.parse::<u64>().is_ok()
+            || entry.name.starts_with(INSTALLING)
+            || [COPIED, PINNED, INCOMING, INCOMING_TABLES].contains(&entry.name.as_str());
+        if !is_state {
             continue;
         }
         let path = root.join(entry.name);

@@ -447,7 +447,13 @@ fn a_resync_for_space_deletes_the_data_only_after_the_member_is_replaced() {
     let joiner: Joiner = Box::new(move |to, request, _| {
         peer_transport::request_join(&security, to, request, PATIENCE)
     });
+    let planted =
+        ["engine/1.tar", "engine/incoming", "engine/pinned"].map(|name| run.path(2, name));
+    for path in &planted {
+        std::fs::write(path, "x").expect("writable");
+    }
     for_space::resume(&OsDisk, &config, &joiner).expect("replaced");
+    assert_eq!(planted.map(|path| path.exists()), [true, false, false]);
     identity.store(&OsDisk, &config.data_dir).expect("writable");
     for_space::request_resync(&OsDisk, &config).expect("writable");
     nodes.push(start(config).expect("starts"));

@@ -51,9 +51,12 @@ pub(crate) async fn wait(diagnostics: &Arc<Diagnostics>, earlier_resyncs: u32) {
         }
         let status = node.status();
         let is_stalled = status.leader.is_some_and(|leader| leader != status.id)
-            && (status.disk_full.is_some() || node.transfers().failed > failed_transfers)
-            && diagnostics.database.fsync_lock().count() == 0;
-        if is_stalled && would_resync_help(diagnostics).await {
+            && (status.disk_full.is_some() || node.transfers().failed > failed_transfers);
+        // The lock is checked last, because a client may take it while the others are asked.
+        if is_stalled
+            && would_resync_help(diagnostics).await
+            && diagnostics.database.fsync_lock().count() == 0
+        {
             passes += 1;
         } else {
             passes = 0;
@@ -113,7 +116,14 @@ fn snapshot_bytes(members: &[MemberStatus], own_id: u64) -> Option<u64> {
     let is_disputed = members
         .iter()
         .any(|member| member.checksum_disputed || !member.checksum_mismatches.is_empty());
-    if is_disputed || healthy.clone().count() <= voters.count() / 2 {
+    // A resync leaves a gap in this member's archive, which its new id would not even report.
+    let is_only_archiver = own.archived_index.is_some()
+        && !members.iter().any(|member| {
+            member.archive_error.is_none()
+                && member.disk_full.is_none()
+                && member.archived_index > Some(own.applied_index)
+        });
+    if is_disputed || is_only_archiver || healthy.clone().count() <= voters.count() / 2 {
         return None;
     }
     let leader = healthy.find(|member| member.role == "leader")?;
@@ -158,5 +168,20 @@ mod tests {
         assert_eq!(estimate(|all| all[2].checksum_mismatches = vec![1]), None);
         assert_eq!(estimate(|all| all[0].role.clear()), None);
         assert_eq!(estimate(|all| all[0].space.clear()), None);
+    }
+
+    #[test]
+    fn an_archiving_member_resyncs_only_if_another_archive_continues() {
+        let beside = |archived_index: Option<u64>, error: Option<&str>| {
+            estimate(|all| {
+                all[2].archived_index = Some(10);
+                all[1].archived_index = archived_index;
+                all[1].archive_error = error.map(str::to_owned);
+            })
+        };
+        assert_eq!(beside(Some(80), None), Some(107));
+        assert_eq!(beside(None, None), None);
+        assert_eq!(beside(Some(10), None), None);
+        assert_eq!(beside(Some(80), Some("a gap")), None);
     }
 }

@@ -5,7 +5,7 @@
 //! one command at a time may use a backup.
 //!
 //! A backup is *abandoned* once the client that last used it has disconnected. It then yields its
-//! slot to a new backup, and expires early. It does not end at once, because a driver may continue
+//! slot to a new backup that finds none free. It does not end at once, because a driver may continue
 //! it on another connection of its pool.
 
 use std::collections::BTreeMap;
@@ -29,8 +29,6 @@ const READY_CHUNKS_MAX: usize = 2;
 const REPLY_BYTES_MAX: usize = 1 << 20;
 /// A backup that is idle for this long is aborted.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// An abandoned backup is aborted after this long.
-const ABANDONED_MAX: Duration = Duration::from_secs(5);
 /// Exports run at a lower priority than client requests.
 const NICENESS: i32 = 10;
 
@@ -143,7 +141,6 @@ impl Backups {
         for idle in self.open.lock().values_mut().flatten() {
             if idle.connection == Some(connection) {
                 idle.connection = None;
-                idle.expires = idle.expires.min(self.runtime.now() + ABANDONED_MAX);
             }
         }
     }

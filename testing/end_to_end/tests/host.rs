@@ -321,9 +321,15 @@ async fn a_change_stream_resumes_without_a_gap_after_a_shortage_of_descriptors()
             wire_protocol::frame::exchange(&mut connection, &command.to_vec().expect("BSON"));
         Document::from_reader(&reply.expect("it answers")[..]).expect("a reply")
     };
-    run(doc! { "ping": 1, "$db": "shop" });
+    let scan = run(
+        doc! { "aggregate": "oplog.rs", "pipeline": [], "cursor": { "batchSize": 0 }, "$db": "local" },
+    );
+    let scan = scan.get_document("cursor").expect("opened");
+    let scan = scan.get_i64("id").expect("an id");
 
     set_limit(3);
+    let failed = run(doc! { "getMore": scan, "collection": "oplog.rs", "$db": "local" });
+    assert_eq!(failed.get_i32("code").ok(), Some(462));
     for options in [
         doc! { "resumeAfter": token },
         doc! { "startAtOperationTime": start },

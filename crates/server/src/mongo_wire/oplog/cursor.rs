@@ -372,6 +372,10 @@ impl Iterator for OplogRows {
                 Ok(Look::ReadOn) => {}
                 Ok(_) => return self.cursor.take().map(Ok),
                 Err(database::ErrorKind::Command(error)) => return Some(Err(error.into())),
+                Err(database::ErrorKind::Overloaded(resource)) => {
+                    let code = ErrorKind::IngressRequestRateLimitExceeded;
+                    return Some(Err(DocumentError::new(code, resource.to_string()).into()));
+                }
                 Err(other) => {
                     let message = format!("the oplog scan lost its position: {other}");
                     let error = DocumentError::location(CAPPED_POSITION_LOST, message);

@@ -96,6 +96,31 @@ pub(crate) fn statistics(
     }
 }
 
+/// The number of measurements in a time series; `None` if the user may not ask.
+pub(crate) fn count_measurements(
+    client: &mut Client,
+    name: &Namespace,
+) -> Result<Option<u64>, ClientError> {
+    let count = match client.run(&name.database, &rawdoc! { "count": &*name.collection }) {
+        // The role `restore` may not count. Unlike MongoDB, this server has a bucket per measurement.
+        Err(ClientError::Unauthorized { .. }) => {
+            let command = rawdoc! { "collStats": &*name.collection };
+            let stats = statistics(client, &name.database, command)?;
+            let is_mongodb = stats.get_document("wiredTiger").is_ok();
+            let series = stats
+                .get_document("timeseries")
+                .ok()
+                .filter(|_| !is_mongodb);
+            series.and_then(|series| integer(series, "bucketCount"))
+        }
+        reply => {
+            let reply = reply?;
+            integer(&reply, "n")
+        }
+    };
+    Ok(count.map(i64::cast_unsigned))
+}
+
 /// The form of a statistics command that this server, unlike MongoDB, allows the role `restore`.
 pub(crate) fn for_restore(mut command: RawDocumentBuf) -> RawDocumentBuf {
     let field = <&bson::raw::CStr>::try_from(requests::RESTORE_FIELD).expect("it has no NUL");

@@ -48,7 +48,7 @@ use client::Client;
 use state_machine::Namespace;
 
 use crate::progress::TransferProgress;
-use crate::replacement::{Contents, Replacements, Settings};
+use crate::replacement::{Contents, InputSize, Replacements, Settings};
 use crate::senders::{Destination, Senders};
 use crate::target_catalog::{drop_collection, visible};
 use crate::{Connect, TransferError};
@@ -130,9 +130,10 @@ pub fn run(
     }
     let progress = TransferProgress::new(Some(2 * input.length), args.quiet).logged(args.quiet);
     progress.say("checking");
-    let mut bytes = 0;
+    let mut size = InputSize::default();
     let checked = File::new(args, &input, &progress).and_then(|mut file| {
-        let warnings = file.read(&mut |document| check(&document).map(|size| bytes += size))?;
+        let warnings =
+            file.read(&mut |document| check(&document).map(|raw| size.add(raw.as_bytes())))?;
         Ok((file, warnings))
     });
     let (mut file, warnings) = named(checked, args.file()).inspect_err(|_| progress.finish())?;
@@ -152,7 +153,7 @@ pub fn run(
         warn: &warn,
     });
     let mut load = |client: &mut Client| -> Result<Imported, TransferError> {
-        if args.drop && (bytes == 0 || args.mode == Some(Mode::Delete)) {
+        if args.drop && (size.documents == 0 || args.mode == Some(Mode::Delete)) {
             // The result has no documents, so the drop is the whole replacement.
             drop_collection(client, &target)?;
             return Ok(Imported::default());
@@ -160,7 +161,7 @@ pub fn run(
         if args.drop {
             let existing = visible(client, database)?;
             let contents = Contents {
-                bytes: Some(bytes),
+                size: Some(size.clone()),
                 ..Contents::default()
             };
             replacements.prepare(
@@ -355,12 +356,12 @@ fn format_of_text(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceEr
     }
 }
 
-/// Checks that a document is valid for storage in any collection, and returns its size.
-fn check(document: &Document) -> Result<u64, SourceError> {
+/// Checks that a document is valid for storage in any collection, and returns it as BSON.
+fn check(document: &Document) -> Result<RawDocumentBuf, SourceError> {
     let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
     let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
     document::validate::document(&raw).map_err(|error| invalid(error.to_string()))?;
-    Ok(raw.as_bytes().len() as u64)
+    Ok(raw)
 }
 
 /// Adds the file name to input errors.

@@ -3,19 +3,21 @@
 //! The new documents are *staged* in a temporary collection, which one rename *publishes*. With
 //! `--drop-first`, or if the user or the server cannot do that, a collection is replaced *in place*:
 //! it is dropped when its own load begins, after a check that the load is allowed, and with a notice.
-//! Lack of room is never a reason: no client can know that the load would then fit, so the run fails.
+//! Lack of room is a reason only if `shortage` finds, before the load, that the drop will cure it.
 //!
 //! The caller calls `prepare`; then, for each target, `begin`, writes to `stored`, and `publish`;
 //! and `finish` whatever has happened. Targets that do not exist are left to the caller.
 
+mod input_size;
 mod probes;
 mod room;
+mod shortage;
 mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawDocument;
-use client::{Access, Client};
+use client::{Access, Client, ClientError};
 use requests::failure::Code;
 use state_machine::Namespace;
 
@@ -24,6 +26,7 @@ use crate::target_catalog::{
     Definition, Listing, about, describe, drop_collection, has_code, ignoring, in_parallel,
     is_disk_full, rename,
 };
+pub(crate) use input_size::InputSize;
 use probes::WriteCommand;
 pub(crate) use probes::check_view;
 use room::Room;
@@ -32,13 +35,29 @@ pub use staging::is_staging;
 use staging::{Heartbeat, Run};
 
 /// The new contents of a collection.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Contents {
     pub definition: Definition,
-    /// Whether it gets any index, before or after its documents.
-    pub has_indexes: bool,
-    /// The BSON size of the documents; `None` for a stream.
-    pub bytes: Option<u64>,
+    /// The indexes that it gets, before or after its documents.
+    pub index_names: Vec<String>,
+    /// `None` for a stream.
+    pub size: Option<InputSize>,
+    /// Whether an oplog follows, which may grow, drop or rename the collection.
+    pub has_oplog: bool,
+}
+
+impl Contents {
+    fn bytes(&self) -> Option<u64> {
+        self.size.as_ref().map(|size| size.bytes)
+    }
+
+    fn has_indexes(&self) -> bool {
+        !self.index_names.is_empty()
+    }
+
+    fn is_series(&self) -> bool {
+        self.definition.options.contains_key("timeseries")
+    }
 }
 
 /// How a run connects, writes and reports.
@@ -57,6 +76,10 @@ pub(crate) struct Replacements<'a> {
     /// The targets that existed at the start and are not published yet.
     pending: BTreeMap<Namespace, Replacement>,
     room: Room,
+    /// The targets of which a second copy does not fit.
+    oversized: BTreeSet<Namespace>,
+    /// See [`Run::witness`].
+    witnesses: BTreeSet<Namespace>,
     /// The bytes of dropped collections that the server may still be reclaiming.
     freed_bytes: i64,
     heartbeat: Option<Heartbeat>,
@@ -79,11 +102,11 @@ enum State {
     Staged(Identity),
     /// The rename may have taken effect.
     Publishing,
-    /// The old collection may be gone.
-    InPlace,
+    /// The old collection may be gone. The new one has this identity, if that can be checked.
+    InPlace(Option<Identity>),
 }
 
-/// Distinguishes a staging collection from one that an insert has implicitly created after another
+/// Distinguishes a new collection from one that an insert has implicitly created after another
 /// client dropped it. It is the UUID, or `None` for a time series, which has none.
 #[derive(Clone, PartialEq)]
 struct Identity(Option<Vec<u8>>);
@@ -115,6 +138,8 @@ impl<'a> Replacements<'a> {
             run: Run::new(),
             pending: BTreeMap::new(),
             room: Room::Ample,
+            oversized: BTreeSet::new(),
+            witnesses: BTreeSet::new(),
             freed_bytes: 0,
             heartbeat: None,
         }
@@ -129,15 +154,15 @@ impl<'a> Replacements<'a> {
     ) -> Result<(), TransferError> {
         let Settings { access, warn, .. } = self.settings;
         let had_leftovers = staging::remove_leftovers(client, existing, targets.keys(), warn)?;
-        let bytes: Option<u64> = targets.values().map(|contents| contents.bytes).sum();
-        for (name, contents) in targets {
-            if existing.contains_key(&name) {
+        let bytes: Option<u64> = targets.values().map(|contents| contents.bytes()).sum();
+        for (name, contents) in &targets {
+            if existing.contains_key(name) {
                 let replacement = Replacement {
-                    contents,
+                    contents: contents.clone(),
                     old_bytes: 0,
                     state: State::Waiting,
                 };
-                self.pending.insert(name, replacement);
+                self.pending.insert(name.clone(), replacement);
             }
         }
         let databases = self.find_obstacles(client)?;
@@ -155,6 +180,7 @@ impl<'a> Replacements<'a> {
         self.room = Room::measure(client, &databases, bytes)?;
         self.heartbeat = Some(Heartbeat::start(access, self.run, databases));
         if self.is_room_scarce() {
+            self.oversized = shortage::choose(client, access, &targets).unwrap_or_default();
             return Ok(());
         }
         let waiting = self.names_where(|state| matches!(state, State::Waiting));
@@ -214,6 +240,12 @@ impl<'a> Replacements<'a> {
 
     /// Makes `target` ready for its first write.
     pub fn begin(&mut self, client: &mut Client, target: &Namespace) -> Result<(), TransferError> {
+        if self.oversized.contains(target) && self.may_make_room(client, target) {
+            self.set_state(
+                target,
+                State::Obstructed("the server has no room for a second copy"),
+            );
+        }
         let Some(replacement) = self.pending.get_mut(target) else {
             return Ok(());
         };
@@ -228,14 +260,28 @@ impl<'a> Replacements<'a> {
         (self.settings.warn)(&not_atomic(target, reason));
         let dropped = drop_collection(client, target);
         if !dropped.as_ref().is_err_and(|error| error.is_refusal()) {
-            replacement.state = State::InPlace;
+            replacement.state = State::InPlace(None);
         }
         dropped.map_err(|error| about(target, error))?;
         self.freed_bytes += replacement.old_bytes;
+        if self.oversized.contains(target) {
+            // The old collection is gone, so the load is attempted even after a timeout.
+            shortage::wait_for_members(client, self.access(), &target.database, self.freed_bytes);
+        }
         self.wait_for_freed_space(client, target)?;
         let definition = &self.pending[target].contents.definition;
         let created = retry_while_full(self.access(), || definition.create(client, target));
-        created.map_err(|error| about(target, error))
+        created.map_err(|error| about(target, error))?;
+        if self.pending[target].contents.has_oplog {
+            return Ok(());
+        }
+        let listing = match describe(client, std::slice::from_ref(target)) {
+            Err(TransferError::Client(ClientError::Unauthorized { .. })) => return Ok(()),
+            listing => listing?,
+        };
+        let row = listing.get(target).ok_or_else(|| target_lost(target))?;
+        self.set_state(target, State::InPlace(Some(Identity::of(row))));
+        Ok(())
     }
 
     /// Publishes targets whose writes are all acknowledged.
@@ -250,6 +296,12 @@ impl<'a> Replacements<'a> {
             assert!(!self.is_untouched(target), "{target} has not begun");
             match self.state(target) {
                 Some(State::Staged(identity)) => staged.push((target, identity.clone())),
+                Some(State::InPlace(Some(identity))) => {
+                    if !identity.is_at(target, &describe(client, std::slice::from_ref(target))?) {
+                        return Err(target_lost(target));
+                    }
+                    self.pending.remove(target);
+                }
                 _ => drop(self.pending.remove(target)),
             }
         }
@@ -265,7 +317,7 @@ impl<'a> Replacements<'a> {
             client,
             connections,
             &staged,
-            |client, (target, identity)| swap(client, &run.staged(target), target, identity),
+            |client, (target, identity)| swap(client, run, target, identity),
         );
         let mut outcome = Ok(());
         for ((target, identity), result) in staged.iter().zip(results) {
@@ -293,10 +345,11 @@ impl<'a> Replacements<'a> {
             .take()
             .map(Heartbeat::stop)
             .unwrap_or_default();
+        temporary.append(&mut self.witnesses);
         let mut has_staged = false;
         for (target, Replacement { state, .. }) in &std::mem::take(&mut self.pending) {
             warn(&match state {
-                State::InPlace => format!("{target} was dropped and is incomplete"),
+                State::InPlace(_) => format!("{target} was dropped and is incomplete"),
                 State::Publishing => format!("{target} is whole, but may not have been replaced"),
                 _ => format!("{target} was not replaced and is unchanged"),
             });
@@ -332,7 +385,7 @@ impl<'a> Replacements<'a> {
         let Settings {
             write, drop_first, ..
         } = self.settings;
-        let has_indexes = self.pending.values().any(|it| it.contents.has_indexes);
+        let has_indexes = self.pending.values().any(|it| it.contents.has_indexes());
         let mut of_databases = BTreeMap::new();
         let mut of_series = None;
         let mut renames_freely = BTreeMap::new();
@@ -355,7 +408,7 @@ impl<'a> Replacements<'a> {
             if obstacle.is_none() && !*renames_freely.entry(database).or_insert_with(probe) {
                 obstacle = probes::target_obstacle(client, self.run, target)?;
             }
-            if obstacle.is_none() && contents.definition.options.contains_key("timeseries") {
+            if obstacle.is_none() && contents.is_series() {
                 if of_series.is_none() {
                     of_series = Some(probes::series_obstacle(client, self.run, database)?);
                 }
@@ -371,6 +424,25 @@ impl<'a> Replacements<'a> {
         Ok(databases.into_iter().collect())
     }
 
+    /// Whether the oversized `target` may be dropped now, which can be long after it was chosen.
+    fn may_make_room(&self, client: &mut Client, target: &Namespace) -> bool {
+        // An earlier load that is still unpublished has failed, unless the input interleaves it.
+        let is_in_the_way = |other: &Replacement| match other.state {
+            State::Waiting | State::Obstructed(_) => false,
+            State::Staged(_) => !other
+                .contents
+                .size
+                .as_ref()
+                .is_some_and(|size| size.is_interleaved),
+            _ => true,
+        };
+        let Settings { access, write, .. } = self.settings;
+        matches!(self.state(target), Some(State::Waiting))
+            && !self.pending.values().any(is_in_the_way)
+            && shortage::wait_for_members(client, access, &target.database, 0)
+            && check_in_place(client, target, &self.pending[target].contents, write, false).is_ok()
+    }
+
     fn wait_for_freed_space(
         &mut self,
         client: &mut Client,
@@ -378,7 +450,7 @@ impl<'a> Replacements<'a> {
     ) -> Result<(), TransferError> {
         let freed = std::mem::take(&mut self.freed_bytes);
         if freed > 0 {
-            let input = self.pending[target].contents.bytes;
+            let input = self.pending[target].contents.bytes();
             let needed = input.map_or(freed, |bytes| freed.min(bytes.cast_signed()));
             room::wait_for(client, self.access(), &target.database, needed)?;
         }
@@ -388,6 +460,10 @@ impl<'a> Replacements<'a> {
     fn stage(&mut self, client: &mut Client, targets: &[Namespace]) -> Result<(), TransferError> {
         for target in targets {
             self.set_state(target, State::Creating);
+            let witness = self.run.witness(&target.database);
+            if self.pending[target].contents.is_series() && self.witnesses.insert(witness.clone()) {
+                Definition::default().create(client, &witness)?;
+            }
         }
         let (run, pending) = (self.run, &self.pending);
         let created = in_parallel(
@@ -422,11 +498,10 @@ impl<'a> Replacements<'a> {
         (self.settings.warn)(&not_atomic(target, reason));
         let dropped = drop_collection(client, target);
         if !dropped.as_ref().is_err_and(|error| error.is_refusal()) {
-            self.set_state(target, State::InPlace);
+            self.set_state(target, State::InPlace(None));
         }
         dropped.map_err(|error| about(target, error))?;
-        let staged = self.run.staged(target);
-        match retry_while_full(self.access(), || swap(client, &staged, target, identity))? {
+        match retry_while_full(self.access(), || swap(client, self.run, target, identity))? {
             Swap::Done => Ok(Swap::Done),
             Swap::Blocked => Err(TransferError::Failed(format!("{target}: {reason}"))),
         }
@@ -459,17 +534,20 @@ enum Swap {
 
 fn swap(
     client: &mut Client,
-    staged: &Namespace,
+    run: Run,
     target: &Namespace,
     identity: &Identity,
 ) -> Result<Swap, TransferError> {
-    match rename(client, staged, target) {
+    match rename(client, &run.staged(target), target) {
         Ok(()) => Ok(Swap::Done),
         Err(error) if has_code(&error, Code::NamespaceExists) => Ok(Swap::Blocked),
         // The retry after a failover finds no source if the first attempt took effect.
         Err(error) if has_code(&error, Code::NamespaceNotFound) => {
-            let listing = describe(client, std::slice::from_ref(target))?;
-            let is_done = identity.is_at(target, &listing);
+            let witness = run.witness(&target.database);
+            let listing = describe(client, &[target.clone(), witness.clone()])?;
+            // Without a UUID, the new time series looks like the old one.
+            let is_done = identity.is_at(target, &listing)
+                && (identity.0.is_some() || listing.contains_key(&witness));
             is_done
                 .then_some(Swap::Done)
                 .ok_or_else(|| staging_lost(target))
@@ -493,8 +571,14 @@ fn check_in_place(
         checked = ignoring(checked, Code::OutOfDiskSpace);
     }
     checked
-        .and_then(|()| probes::check_load(client, target, write, contents.has_indexes))
+        .and_then(|()| probes::check_load(client, target, write, contents.has_indexes()))
         .map_err(|error| about(target, error))
+}
+
+fn target_lost(target: &Namespace) -> TransferError {
+    TransferError::Failed(format!(
+        "{target}: another client has dropped or replaced the collection during the load"
+    ))
 }
 
 fn staging_lost(target: &Namespace) -> TransferError {

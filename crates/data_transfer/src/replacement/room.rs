@@ -1,9 +1,9 @@
 //! Estimates the free space on the primary's disk, and waits for the space of dropped collections.
 //!
-//! The estimate only decides how many collections are staged at a time. It never justifies a drop:
-//! it covers neither the other members' disks, nor other clients, nor how the input will compress.
+//! The estimate only decides how many collections are staged at a time. A drop needs the stricter one
+//! of `shortage`.
 
-use bson::rawdoc;
+use bson::{RawDocument, rawdoc};
 use client::{Access, Backoff, Client, ClientError, integer};
 use state_machine::Namespace;
 
@@ -92,9 +92,9 @@ pub(crate) fn retry_while_full<T>(
     }
 }
 
-struct Space {
+pub(super) struct Space {
     /// Free bytes above the reserve; negative on a full disk.
-    usable: i64,
+    pub usable: i64,
     reserve: i64,
     /// The BSON size of the database.
     data: i64,
@@ -103,14 +103,19 @@ struct Space {
 impl Space {
     fn of(client: &mut Client, database: &str) -> Result<Option<Space>, ClientError> {
         let stats = statistics(client, database, rawdoc! { "dbStats": 1 })?;
-        let field = |name| integer(&stats, name).unwrap_or(0);
+        Ok(Space::parse(&stats))
+    }
+
+    /// Reads the reply to `dbStats`.
+    pub fn parse(stats: &RawDocument) -> Option<Space> {
+        let field = |name| integer(stats, name).unwrap_or(0);
         let total = field("fsTotalSize");
         let reserve = (RESERVE_BYTES + field("totalSize") / 256).min(total / 4);
         let usable = total - field("fsUsedSize") - reserve;
-        Ok((total > 0).then(|| Space {
+        (total > 0).then(|| Space {
             usable,
             reserve,
             data: field("dataSize"),
-        }))
+        })
     }
 }

@@ -21,6 +21,7 @@ use crate::TransferError;
 use crate::target_catalog::{Definition, Listing, drop_collection, visible};
 
 const HEARTBEAT: &str = "alive";
+const WITNESS: &str = "witness";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,6 +46,12 @@ impl Run {
     /// The staging collection for `target`.
     pub fn staged(self, target: &Namespace) -> Namespace {
         self.name(&target.database, &hash(target))
+    }
+
+    /// An empty collection that is created before a time series is staged. Another run drops it
+    /// first, so while it exists, a staged series that is gone has been renamed.
+    pub fn witness(self, database: &str) -> Namespace {
+        self.name(database, WITNESS)
     }
 
     pub fn name(self, database: &str, suffix: &str) -> Namespace {
@@ -162,6 +169,7 @@ fn abandoned(
             return Ok(Vec::new());
         }
         if asked >= deadline {
+            names.sort_by_key(|name| *name != run.witness(database));
             return Ok(names);
         }
         // An outage that has delayed this reply has delayed the heartbeat too.

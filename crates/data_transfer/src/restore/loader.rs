@@ -17,11 +17,11 @@ use super::time_series::TimeSeries;
 use super::{RestoreOptions, Restored, oplog, views};
 use crate::TransferError;
 use crate::progress::{TransferProgress, Unit};
-use crate::replacement::{Contents, Replacements, not_atomic};
+use crate::replacement::{Contents, InputSize, Replacements, not_atomic};
 use crate::search_indexes::NO_SEARCH_CODES;
 use crate::senders::Senders;
 use crate::supported::raw;
-use crate::target_catalog::{Listing, about, in_parallel, statistics, visible};
+use crate::target_catalog::{Listing, about, count_measurements, in_parallel, statistics, visible};
 
 /// Completing targets stalls the reader, so small ones wait until this much has been read.
 const COMPLETION_INTERVAL_BYTES: usize = 32 << 20;
@@ -47,6 +47,8 @@ pub(super) struct Loader<'a> {
     bytes_since_completion: usize,
     /// The collections that lack a document or an index.
     flawed: BTreeSet<Namespace>,
+    /// The measurements written to each time series that `--drop` loads under its final name.
+    measurements: BTreeMap<Namespace, u64>,
 }
 
 impl<'a> Loader<'a> {
@@ -76,11 +78,12 @@ impl<'a> Loader<'a> {
             ended: Vec::new(),
             bytes_since_completion: 0,
             flawed: BTreeSet::new(),
+            measurements: BTreeMap::new(),
         }
     }
 
-    /// Creates every collection that needs no drop. `sizes` has the BSON bytes of each entry.
-    pub fn create_collections(&mut self, sizes: Option<&[u64]>) -> Result<(), TransferError> {
+    /// Creates every collection that needs no drop. `sizes` has the size of each entry.
+    pub fn create_collections(&mut self, sizes: Option<&[InputSize]>) -> Result<(), TransferError> {
         let (plan, dump) = (self.plan, self.dump);
         if dump.drop || dump.mongo_tool {
             for database in BTreeSet::from_iter(plan.targets.iter().map(|it| &it.database)) {
@@ -102,9 +105,18 @@ impl<'a> Loader<'a> {
                 let definition = target.definition(dump);
                 contents.definition.options = definition.options;
                 contents.definition.indexes.extend(definition.indexes);
-                contents.has_indexes |= !target.indexes.is_empty();
-                contents.bytes =
-                    sizes.map(|sizes| sizes[target.place] + contents.bytes.unwrap_or(0));
+                let names = target
+                    .indexes
+                    .iter()
+                    .map(|index| index.get_str("name").unwrap_or_default().to_owned());
+                contents.index_names.extend(names);
+                contents.has_oplog = dump.oplog_replay;
+                if let Some(sizes) = sizes {
+                    contents
+                        .size
+                        .get_or_insert_default()
+                        .merge(&sizes[target.place]);
+                }
             }
             self.replacements
                 .prepare(&mut self.client, all, &self.existing)?;
@@ -209,14 +221,22 @@ impl<'a> Loader<'a> {
             let batches = self.batches[number]
                 .take()
                 .expect("it began before it ended");
-            if self.count(&name, &batches)? > 0 {
+            let written = self.count(&name, &batches)?;
+            if written > 0 {
                 self.filled.push(target);
+            }
+            if self.dump.drop
+                && target.options.contains_key("timeseries")
+                && !self.replacements.is_staged(&name)
+            {
+                *self.measurements.entry(name.clone()).or_default() += written;
             }
             for index in &target.search_indexes {
                 self.create_index(&name, "createSearchIndexes", index)?;
             }
             target.defer_indexes(self.dump, &mut indexes);
             if self.unread[&name].is_empty() {
+                self.check_measurements(target)?;
                 names.insert(name);
             }
         }
@@ -359,6 +379,25 @@ impl<'a> Loader<'a> {
             self.restored.documents += totals.written;
         }
         acknowledged.map(|()| totals.written)
+    }
+
+    /// Detects an overlapping restore of a time series, which has no unique key to reject it.
+    fn check_measurements(&mut self, target: &Target) -> Result<(), TransferError> {
+        let name = target.namespace();
+        let Some(written) = self.measurements.remove(&name) else {
+            return Ok(());
+        };
+        let Some(found) = count_measurements(&mut self.client, &name)? else {
+            return Ok(());
+        };
+        let may_expire = target.options.contains_key("expireAfterSeconds");
+        if found == written || (found < written && may_expire) {
+            return Ok(());
+        }
+        Err(TransferError::Failed(format!(
+            "{name} has {found} measurements, but {written} were restored: another client has \
+             changed it during the load"
+        )))
     }
 
     /// Creates one index with the command `verb`, and records a refusal.

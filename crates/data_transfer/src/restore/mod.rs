@@ -23,6 +23,7 @@ mod source;
 mod time_series;
 mod views;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Write};
@@ -32,7 +33,7 @@ use bson::RawDocumentBuf;
 use client::Client;
 
 use crate::progress::{TransferProgress, Unit};
-use crate::replacement::{Replacements, Settings};
+use crate::replacement::{InputSize, Replacements, Settings};
 use crate::{Connect, TransferError};
 pub use access::add_accounts;
 use content::Content;
@@ -196,13 +197,25 @@ fn restore(
     progress: &TransferProgress,
     warn: &dyn Fn(&str),
 ) -> Result<Restored, TransferError> {
-    let mut sizes = (!source.is_stream()).then(|| vec![0; source.entries.len()]);
+    let mut sizes = (!source.is_stream()).then(|| vec![InputSize::default(); source.entries.len()]);
     if let Some(sizes) = &mut sizes {
+        // The entries that have begun and not ended.
+        let mut open = BTreeSet::<usize>::new();
         source.read(
             &|place| plan.reads(place, dump),
             progress,
             &mut |place, document| {
-                sizes[place] += document.map_or(0, |it| it.as_bytes().len() as u64);
+                if open.insert(place) && open.len() > 1 {
+                    // Among three or more, the others are marked already.
+                    for entry in open.iter().take(2).chain([&place]) {
+                        sizes[*entry].is_interleaved = true;
+                    }
+                }
+                if let Some(document) = document {
+                    sizes[place].add(document.as_bytes());
+                } else {
+                    open.remove(&place);
+                }
                 Ok(())
             },
         )?;
@@ -252,7 +265,7 @@ impl Steps<'_> {
         &self,
         loader: &mut Loader<'_>,
         source: &mut Source,
-        sizes: Option<&[u64]>,
+        sizes: Option<&[InputSize]>,
         oplog_buffers: Option<(File, TimeSeries)>,
     ) -> Result<(), TransferError> {
         let Steps { dump, progress, .. } = *self;

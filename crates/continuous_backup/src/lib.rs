@@ -16,6 +16,18 @@
 //!
 //! The store's listings must be strongly consistent: an object must appear as soon as its upload
 //! has succeeded. The store need not allow overwriting (`write_once.rs`).
+//!
+//! # The agent
+//!
+//! `cstore` starts an agent beside the node (`agent`), which reaches it only through
+//! `node::BackupSource`. The log records nothing about backups. Each member lists the repository to
+//! learn what is shipped, and holds the rest in its own WAL, so any member can continue.
+//!
+//! One member reads the objects back (`agent/verifier.rs`), and every member derives "restorable up
+//! to" from its findings (`agent/monitor.rs`). Raft cannot coordinate a cluster with its clones, so
+//! exclusion comes from the store: conditional PUT, or else intent objects
+//! (`object_storage/src/s3/create.rs`). `offline_tools/src/backup/restore_directory.rs` describes
+//! how a restore resumes.
 #![forbid(unsafe_code)]
 
 mod agent;

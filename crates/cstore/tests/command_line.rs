@@ -62,7 +62,7 @@ fn long_descriptions_are_shown() {
 fn the_help_explains_when_a_priority_0_member_becomes_leader() {
     let text = help(&["serve", "--help"]);
     assert!(
-        text.contains("priority 0 becomes leader only if no other member can"),
+        text.contains("priority 0 leads only to pass on log entries that the others lack"),
         "{text}"
     );
 }

@@ -10,6 +10,28 @@
 //!
 //! Knows nothing of connections, messages, command names, users or error labels. An error in a
 //! transaction aborts it only if it is a write conflict; aborting on others is the caller's policy.
+//!
+//! `Database` has no public field; the server uses `Database::node` only for membership, peer
+//! requests, compaction and diagnostics, which a rule checks. `requests/src/failure.rs` maps errors
+//! to MongoDB's codes and labels.
+//!
+//! # Read path
+//!
+//! 1. `read_point` requests a read index; a follower forwards the request, and `local` reads skip
+//!    it.
+//! 2. Once it has committed an entry in its term, the leader confirms its leadership with one
+//!    quorum round for all waiting reads. Within a tick, later rounds ask only the fastest quorum.
+//!    Under CPU contention, the round travels with the next write batch. A sole voter confirms
+//!    locally. A leader that has applied its commit index runs the query during the round, and
+//!    holds back the reply until the round succeeds (`early_read`).
+//! 3. When that index is applied, `query` chooses a plan on a snapshot (`planner/choice.rs`), tests
+//!    the filter on each document unless the index keys decide it, and streams raw BSON. A cursor
+//!    keeps its snapshot, so later batches show the same state. A query starts on the connection's
+//!    worker thread, and hands that thread's other tasks off after 0.5 ms (`hand_off`). A plain
+//!    find by `_id` is not planned (`query/src/find/by_id.rs`).
+//!
+//! A snapshot read leases its version (`state_machine/src/reader/versions.rs`), and asks the other
+//! members to do the same (`snapshot_leases.rs`).
 #![forbid(unsafe_code)]
 
 mod backups;

@@ -14,6 +14,47 @@
 //! them instead. [`EmbeddedNode`] runs them inside an application, without a network.
 //!
 //! This crate has no MongoDB, HTTP, operating-system calls (see `platform`) or test hooks.
+//!
+//! # Restart
+//!
+//! The SSTables hold everything up to the durable applied index, and the WAL everything after it.
+//! `startup` checks that the two fit together (`reconcile`) and replays from that index. The member
+//! serves no reads before `NodeStatus::caught_up`, because clients may already have seen newer
+//! state. A new member must also have applied its own addition (`core/initial_sync.rs`).
+//!
+//! A member that is behind the leader's WAL receives a snapshot: a *checkpoint* of the leader's
+//! SSTables (`storage_engine/src/checkpoint.rs`, `workers/background/snapshots.rs`) or an export of
+//! the keys, which backup files also use (`state_machine/src/snapshot_transfer`).
+//!
+//! # Divergence
+//!
+//! Apply keeps a running checksum of its writes (`state_machine/src/checksum.rs`), which members
+//! compare to detect divergence (`monitoring/divergence.rs`). The leader has the stored data hashed
+//! into it slice by slice (`monitoring/data_comparison.rs`), and acknowledges no write while its
+//! own checksum is disputed. A follower that has held another document since the index at which the
+//! leader read it skips that step alone (`state_machine/src/apply/differences.rs`).
+//!
+//! # Disk space and file descriptors
+//!
+//! The engine estimates its garbage from samples (`storage_engine/src/lsm/garbage.rs`), and frees
+//! it as eagerly as its host asks (`compaction/reclaim.rs`). `workers/space_keeper.rs` makes that
+//! choice from the free space, and releases old versions and change history. When only the reserve
+//! is left, the core admits only commands that remove data (`core/disk_space.rs`).
+//!
+//! The core charges entries against the last measurement of the free space, and a large commit
+//! claims its space first (`handle/space_claim.rs`). After a failed flush, all sealed memtables are
+//! flushed together, without what they have deleted (`storage_engine/src/lsm/flush.rs`).
+//! `database/src/supervision.rs` ends the index builds and temporary collections whose request has
+//! gone. It also adds steps to background scans in proportion to the writes that they must read
+//! (`supervision/scan_pacer.rs`, `state_machine/src/reader/scan_growth.rs`).
+//!
+//! A follower that has room neither for the log nor for a snapshot
+//! (`server/src/diagnostics/space_stall.rs`) restarts its node, is replaced like a corrupt member,
+//! and deletes its files (`startup/repair/for_space.rs`).
+//!
+//! `platform::DescriptorBudget` divides the open-files limit. Segments of the WAL, the change
+//! history and search indexes are closed while idle and reopened by path (`Disk::open_pooled`), so
+//! they must keep their names while they are in use.
 #![forbid(unsafe_code)]
 
 mod archive;

@@ -23,6 +23,32 @@
 //!
 //! This crate reads no clock: time limits and kills arrive through an [`Interrupt`] that is polled
 //! between scan steps. The same handle reports the plan and the scan statistics to the caller.
+//!
+//! # Scans
+//!
+//! A forward scan tests documents in place in their block, and takes only matches from the engine
+//! (`ForwardScan`). A long scan borrows idle cores (`scan/parallel`) through the `Workers` of its
+//! `Executor`, and never waits for them; the simulator provides none. `check`, `validate`, restores
+//! and index builds use the same kind of worker (`platform::IdleCores`), but do wait for it. A time
+//! series is read directly from its column blocks where possible
+//! (`storage_engine/src/lsm/column_scan.rs`, `column_rows.rs`).
+//!
+//! # Batch execution
+//!
+//! Batch execution has three layers. `query_language/src/batch` has typed vectors and SIMD kernels.
+//! `aggregation/batch` compiles a filter and the per-document stages before a `$group` into a
+//! program, by tracking where each path's value comes from. `scan/segments` runs it on ranges of
+//! record ids, whose vectors stay in the block cache until apply stamps the range as written
+//! (`state_machine/src/reader/write_stamps.rs`). A program never fails: it declines the batch, and
+//! the interpreter, which is also the test oracle, takes its documents. Accumulators run on the
+//! query's thread in scan order, so sums of doubles do not depend on scheduling.
+//! `planner/vector_cost.rs` compares an index scan with a scan of those vectors.
+//!
+//! # Memory
+//!
+//! Each command has a memory account (`query_language/src/resources/operation.rs`). Compiling a
+//! regular expression can wait for memory or be interrupted, so code that treats a parse error as a
+//! property of the text parses inside `outside_operation`.
 #![forbid(unsafe_code)]
 
 mod aggregate;

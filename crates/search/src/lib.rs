@@ -15,6 +15,32 @@
 //!
 //! Lock order: an index's `work`, its graph, the registry, the index's `backlog`. A search can hold
 //! a graph's lock for a long time, so waits for that lock have a timeout.
+//!
+//! # From a write to a search
+//!
+//! Indexing in apply would slow every write, so `database/src/search` runs it at a low priority.
+//!
+//! 1. One reader of the change history adds the `_id` of each written document to the *backlog* of
+//!    its collection's indexes (`backlog.rs`). The indexer reads those documents from short
+//!    snapshots, and skips one whose indexed fields are unchanged. Each step publishes a new list
+//!    of immutable segments, which searches read without a lock. Vectors go into a graph while that
+//!    fits.
+//! 2. A search first brings the backlog up to its snapshot. The index can then differ from the
+//!    snapshot only in the pending documents, in those that changed after the snapshot, and in a
+//!    transaction's own writes. The search masks these and evaluates them from the snapshot.
+//! 3. A text search puts them into a temporary segment, and computes its statistics over exactly
+//!    the searched documents, so scores are equal on all members. With a backlog it usually first
+//!    does the indexer's work itself. A vector search takes only candidates from the graph, and
+//!    scores each on its document; while the index builds, it scans the collection.
+//! 4. A restart loads a checkpoint and replays the history since.
+//!
+//! A text search evaluates one window of rows at a time, so its memory is bounded, and its hits so
+//! far let it skip rows (`text_search/src/search/pruning.rs`). A block that cannot be read marks
+//! its segment; the search then rebuilds that and starts again.
+//!
+//! The inverted index is our own because a dynamic mapping needs a field length for each path, and
+//! exact scores need statistics without the removed and masked documents. Scores and highlights
+//! travel through a pipeline as row metadata (`query_language/src/metadata.rs`).
 #![forbid(unsafe_code)]
 
 mod admission;

@@ -114,8 +114,8 @@ pub(crate) struct ServeOptions {
     /// Enable the fail points used by driver test suites; not for production.
     #[arg(long)]
     pub enable_test_commands: bool,
-    /// Number of threads that serve client connections [default: one per CPU, at most 64; beyond 4,
-    /// one per 128 MiB of --memory].
+    /// Number of threads that serve client connections, capped at 1024 [default: one per CPU, up to
+    /// 64; beyond 4, at most one per 128 MiB of --memory].
     #[arg(long, value_name = "N")]
     #[arg(help_heading = "Resources")]
     pub worker_threads: Option<usize>,
@@ -133,7 +133,7 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub heartbeat_ms: u64,
     /// Election priority: leadership moves to the available member with the highest priority. A
-    /// member with priority 0 becomes leader only if no other member can.
+    /// member with priority 0 leads only to pass on log entries that the others lack.
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(help_heading = "Replication")]
     pub priority: u32,
@@ -166,7 +166,8 @@ pub(crate) struct ServeOptions {
     #[arg(help_heading = "Replication")]
     pub hold_feature_level: Option<u32>,
     /// Memory budget shared by memtables, block cache, queues, messages, queries and cursors
-    /// [default: a quarter of the RAM or cgroup limit, or up to half to reach 1024; minimum: 128].
+    /// [default: a quarter of the RAM or cgroup limit; below 4 GiB, the smaller of 1024 and half of
+    /// it; minimum: 128].
     #[arg(
         long = "memory",
         value_name = "MIB",

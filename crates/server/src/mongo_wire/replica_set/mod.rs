@@ -7,6 +7,11 @@
 //!
 //! The configuration is stored only in the membership ([`node::Configured`]). An uninitiated member
 //! is a running cluster of one, so that authentication works, but it serves no data.
+//!
+//! One log entry changes the configuration and adds its new learners. The leader invites an
+//! uninitiated member over the peer port; it stores the invitation, and `cstore` restarts the node
+//! and the server on the same client sockets, under the new identity
+//! (`node/src/startup/invitation.rs`).
 
 pub(super) mod changes;
 pub(super) mod config;

@@ -19,6 +19,7 @@ mod edition;
 mod elements;
 pub mod encoded;
 pub mod error;
+pub mod extended_json;
 pub mod hashing;
 pub mod key_encoding;
 pub mod number;

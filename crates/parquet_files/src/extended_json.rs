@@ -6,31 +6,12 @@
 //! escape that the object is not a wrapper.
 
 use std::borrow::Cow;
-use std::fmt;
 
 use bson::{Bson, Document, JavaScriptCodeWithScope, RawBsonRef, RawDocument};
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use document::extended_json::{Dialect, Reader, WRAPPERS};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess};
 use serde_json::Value;
 
-/// The first keys of type wrappers.
-const WRAPPERS: [&str; 16] = [
-    "$binary",
-    "$code",
-    "$date",
-    "$dbPointer",
-    "$maxKey",
-    "$minKey",
-    "$numberDecimal",
-    "$numberDouble",
-    "$numberInt",
-    "$numberLong",
-    "$oid",
-    "$regularExpression",
-    "$symbol",
-    "$timestamp",
-    "$undefined",
-    "$uuid",
-];
 const VALUES_MAX: usize = document::validate::DOCUMENT_BYTES_MAX / 2;
 /// The dates that relaxed Extended JSON writes as text: the years 1970 to 9999.
 const TEXT_DATES_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
@@ -180,55 +161,22 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Parsed {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parsed, D::Error> {
-        deserializer.deserialize_any(AnyValue).map(Parsed)
+        Reader::new(Column).deserialize(deserializer).map(Parsed)
     }
 }
 
-struct AnyValue;
+#[derive(Clone, Copy)]
+struct Column;
 
-impl<'de> Visitor<'de> for AnyValue {
-    type Value = Bson;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a JSON value")
+impl Dialect for Column {
+    fn beyond_i64(value: u64) -> Bson {
+        Bson::Decimal128(crate::decimal::from_unsigned(value))
     }
 
-    fn visit_unit<E>(self) -> Result<Bson, E> {
-        Ok(Bson::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Bson, E> {
-        Ok(Bson::Boolean(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Bson, E> {
-        Ok(i32::try_from(value).map_or(Bson::Int64(value), Bson::Int32))
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Bson, E> {
-        match i64::try_from(value) {
-            Ok(value) => self.visit_i64(value),
-            Err(_) => Ok(Bson::Decimal128(crate::decimal::from_unsigned(value))),
-        }
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Bson, E> {
-        Ok(Bson::Double(value))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Bson, E> {
-        Ok(Bson::String(value.to_owned()))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Bson, A::Error> {
-        let mut array = Vec::new();
-        while let Some(Parsed(element)) = elements.next_element()? {
-            array.push(element);
-        }
-        Ok(Bson::Array(array))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Bson, A::Error> {
+    fn object<'de, A: MapAccess<'de>>(
+        mut fields: A,
+        values: Reader<Self>,
+    ) -> Result<Bson, A::Error> {
         let mut document = Document::new();
         while let Some(Name(name)) = fields.next_key()? {
             if let Cow::Borrowed(name) = name
@@ -237,7 +185,7 @@ impl<'de> Visitor<'de> for AnyValue {
             {
                 return wrapped(name, fields);
             }
-            let Parsed(value) = fields.next_value()?;
+            let value = fields.next_value_seed(values)?;
             if document.insert(&*name, value).is_some() {
                 return Err(A::Error::custom(format!("duplicate field {name:?}")));
             }

@@ -3,9 +3,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bson::oid::ObjectId;
-use bson::{
-    Binary, DateTime, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Regex, Timestamp, Uuid,
-};
+use bson::{Binary, DateTime, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, Uuid};
+use document::extended_json::{from_text, regex};
 use document::{raw, validate};
 
 /// Each wrapper's field, and the constructor that it stands for.
@@ -55,21 +54,18 @@ pub(super) fn constant(word: &str) -> Result<RawBsonRef<'static>, &'static str> 
 }
 
 pub(super) fn call(name: &str, arguments: &[RawBsonRef<'_>]) -> Option<RawBson> {
-    use RawBsonRef::{Document, Double, String as Text};
+    use RawBsonRef::{Document, Double, Int32, Int64, String as Text};
     Some(match (name, arguments) {
         ("ObjectId", []) => ObjectId::new().into(),
-        ("ObjectId", [Text(hex)]) => ObjectId::parse_str(hex).ok()?.into(),
         ("ISODate" | "Date", []) => DateTime::now().into(),
         ("ISODate" | "Date", [Text(text)]) => date(text)?.into(),
         ("ISODate" | "Date", [millis]) => DateTime::from_millis(integer(*millis)?).into(),
         ("Int32" | "NumberInt", [value]) => RawBson::Int32(integer(*value)?.try_into().ok()?),
         ("Long" | "NumberLong", [value]) => RawBson::Int64(integer(*value)?),
         ("Double", [Double(value)]) => RawBson::Double(*value),
-        ("Double", [Text(text)]) => RawBson::Double(text.parse().ok()?),
-        ("Double", [value]) => RawBson::Double(integer(*value)? as f64),
-        ("Decimal128" | "NumberDecimal", [Text(text)]) => RawBson::Decimal128(text.parse().ok()?),
+        ("Double", [value @ (Int32(_) | Int64(_))]) => RawBson::Double(integer(*value)? as f64),
+        ("NumberDecimal", _) => call("Decimal128", arguments)?,
         ("UUID", []) => Binary::from(Uuid::new()).into(),
-        ("UUID", [Text(text)]) => Binary::from(Uuid::parse_str(text).ok()?).into(),
         ("BinData", [subtype, Text(text)]) | ("Binary.createFromBase64", [Text(text), subtype]) => {
             binary(integer(*subtype)?.try_into().ok()?, text)?
         }
@@ -84,16 +80,18 @@ pub(super) fn call(name: &str, arguments: &[RawBsonRef<'_>]) -> Option<RawBson> 
             time: integer(*time)?.try_into().ok()?,
             increment: integer(*increment)?.try_into().ok()?,
         }),
-        ("RegExp", [Text(pattern)]) => regex(pattern, "")?,
-        ("RegExp", [Text(pattern), Text(options)]) => regex(pattern, options)?,
-        ("RegExp", [Document(parts)]) => regex(
-            parts.get_str("pattern").ok()?,
-            parts.get_str("options").ok()?,
-        )?,
-        ("Code", [Text(code)]) => RawBson::JavaScriptCode((*code).to_owned()),
-        ("BSONSymbol", [Text(text)]) => RawBson::Symbol((*text).to_owned()),
-        ("MinKey", [] | [RawBsonRef::Int32(1)]) => RawBson::MinKey,
-        ("MaxKey", [] | [RawBsonRef::Int32(1)]) => RawBson::MaxKey,
+        ("RegExp", [Text(pattern)]) => regex(pattern, "")?.into(),
+        ("RegExp", [Text(pattern), Text(options)]) => regex(pattern, options)?.into(),
+        ("RegExp", [Document(parts)]) => {
+            let pattern = parts.get_str("pattern").ok()?;
+            regex(pattern, parts.get_str("options").ok()?)?.into()
+        }
+        ("MinKey", [] | [Int32(1)]) => RawBson::MinKey,
+        ("MaxKey", [] | [Int32(1)]) => RawBson::MaxKey,
+        (_, [Text(text)]) => {
+            let (key, _) = WRAPPERS.iter().find(|(_, known)| *known == name)?;
+            from_text(key, text)?
+        }
         _ => return None,
     })
 }
@@ -122,15 +120,6 @@ pub(super) fn encoded(arguments: &[RawBsonRef<'_>]) -> Option<RawDocumentBuf> {
     let holder = RawDocumentBuf::from_bytes(bytes).ok()?;
     validate::well_formed(&holder, validate::NESTING_MAX).ok()?;
     (raw::elements(&holder).count() == 1).then_some(holder)
-}
-
-pub(super) fn regex(pattern: &str, options: &str) -> Option<RawBson> {
-    let mut options: Vec<char> = options.chars().collect();
-    options.sort_unstable();
-    Some(RawBson::RegularExpression(Regex {
-        pattern: pattern.to_owned().try_into().ok()?,
-        options: String::from_iter(options).try_into().ok()?,
-    }))
 }
 
 fn binary(subtype: u8, base64: &str) -> Option<RawBson> {

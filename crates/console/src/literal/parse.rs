@@ -262,7 +262,8 @@ impl<'t> Parser<'t> {
             }
         }
         let pattern = &start.rest[1..start.rest.len() - self.rest.len() - 1];
-        constructors::regex(pattern, self.word())
+        document::extended_json::regex(pattern, self.word())
+            .map(RawBson::from)
             .ok_or_else(|| start.error("invalid regular expression"))
     }
 

@@ -3,14 +3,10 @@
 //! "2017-09-02T08:07:00.069+0000"}`, `{"$regex": "^a", "$options": "i"}`, and numbers in place of
 //! strings.
 
-use std::fmt;
-
-use bson::oid::ObjectId;
-use bson::raw::CString;
 use bson::spec::BinarySubtype;
-use bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, Regex, Timestamp, Uuid};
-use document::validate::REQUEST_NESTING_MAX;
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use bson::{Binary, Bson, DateTime, Document, JavaScriptCodeWithScope, Timestamp};
+use document::extended_json::{self, Dialect, Reader};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess};
 
 use super::date_layout::iso_8601;
 
@@ -19,7 +15,7 @@ pub(crate) struct Json(pub Bson);
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json, D::Error> {
-        AnyValue { depth: 0 }.deserialize(deserializer).map(Json)
+        Reader::new(Lenient).deserialize(deserializer).map(Json)
     }
 }
 
@@ -33,87 +29,25 @@ impl Json {
     }
 }
 
-/// The levels that a type wrapper adds at most.
-const WRAPPER_LEVELS: usize = 4;
+#[derive(Clone, Copy)]
+struct Lenient;
 
-struct AnyValue {
-    depth: usize,
-}
-
-impl AnyValue {
-    fn inner(&self) -> AnyValue {
-        AnyValue {
-            depth: self.depth + 1,
-        }
-    }
-}
-
-impl<'de> DeserializeSeed<'de> for AnyValue {
-    type Value = Bson;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Bson, D::Error> {
-        if self.depth > REQUEST_NESTING_MAX + WRAPPER_LEVELS {
-            return Err(D::Error::custom("the document is nested too deeply"));
-        }
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for AnyValue {
-    type Value = Bson;
-
-    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a JSON value")
+impl Dialect for Lenient {
+    fn beyond_i64(value: u64) -> Bson {
+        Bson::Double(value as f64)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Bson, E> {
-        Ok(Bson::Boolean(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Bson, E> {
-        let short = i32::try_from(value).map(Bson::Int32);
-        Ok(short.unwrap_or(Bson::Int64(value)))
-    }
-
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Bson, E> {
-        match i64::try_from(value) {
-            Ok(value) => self.visit_i64(value),
-            Err(_) => Ok(Bson::Double(value as f64)),
-        }
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Bson, E> {
-        Ok(Bson::Double(value))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Bson, E> {
-        Ok(Bson::String(value.to_owned()))
-    }
-
-    fn visit_string<E>(self, value: String) -> Result<Bson, E> {
-        Ok(Bson::String(value))
-    }
-
-    fn visit_unit<E>(self) -> Result<Bson, E> {
-        Ok(Bson::Null)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Bson, A::Error> {
-        let mut array = Vec::new();
-        while let Some(element) = elements.next_element_seed(self.inner())? {
-            array.push(element);
-        }
-        Ok(Bson::Array(array))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Bson, A::Error> {
+    fn object<'de, A: MapAccess<'de>>(
+        mut fields: A,
+        values: Reader<Self>,
+    ) -> Result<Bson, A::Error> {
         let mut document = Document::new();
         while let Some(name) = fields.next_key::<String>()? {
             if name.contains('\0') {
                 let reason = format!("field name {name:?} contains a NUL byte");
                 return Err(A::Error::custom(reason));
             }
-            let value = fields.next_value_seed(self.inner())?;
+            let value = fields.next_value_seed(values)?;
             if document.contains_key(&name) {
                 let reason = format!("duplicate field {name:?} in one object");
                 return Err(A::Error::custom(reason));
@@ -134,35 +68,14 @@ fn typed(document: Document) -> Result<Bson, String> {
     names.sort_unstable();
     let value = |name: &str| document.get(name).expect("one of its names");
     let read = match names.as_slice() {
-        ["$oid"] => value("$oid")
-            .as_str()
-            .and_then(|text| ObjectId::parse_str(text).ok())
-            .map(Bson::ObjectId),
-        ["$symbol"] => value("$symbol")
-            .as_str()
-            .map(|text| Bson::Symbol(text.to_owned())),
-        ["$numberInt"] => integer(value("$numberInt"))
-            .and_then(|number| i32::try_from(number).ok())
-            .map(Bson::Int32),
-        ["$numberLong"] => integer(value("$numberLong")).map(Bson::Int64),
-        ["$numberDouble"] => double(value("$numberDouble")).map(Bson::Double),
-        ["$numberDecimal"] => match value("$numberDecimal") {
-            Bson::String(text) => text.parse().ok().map(Bson::Decimal128),
-            number => double(number)
-                .and_then(|number| number.to_string().parse().ok())
-                .map(Bson::Decimal128),
-        },
+        [key @ ("$oid" | "$symbol" | "$code" | "$uuid")]
+        | [key @ ("$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal")] => {
+            scalar(key, value(key))
+        }
         ["$binary"] => value("$binary")
             .as_document()
             .and_then(|inner| binary(inner.get("base64")?, inner.get("subType")?)),
         ["$binary", "$type"] => binary(value("$binary"), value("$type")),
-        ["$uuid"] => value("$uuid")
-            .as_str()
-            .and_then(|text| Uuid::parse_str(text).ok())
-            .map(|uuid| Bson::Binary(uuid.into())),
-        ["$code"] => value("$code")
-            .as_str()
-            .map(|code| Bson::JavaScriptCode(code.to_owned())),
         ["$code", "$scope"] => code_with_scope(value("$code"), value("$scope")),
         ["$timestamp"] => value("$timestamp").as_document().and_then(timestamp),
         ["$date"] => date(value("$date")).map(Bson::DateTime),
@@ -205,6 +118,18 @@ fn hint(name: &str) -> &'static str {
     }
 }
 
+/// The value of a wrapper that holds a string, or in the legacy form a number.
+fn scalar(key: &str, content: &Bson) -> Option<Bson> {
+    Some(match (key, content) {
+        (_, Bson::String(text)) => extended_json::from_text(key, text)?.try_into().ok()?,
+        ("$numberInt", _) => Bson::Int32(integer(content)?.try_into().ok()?),
+        ("$numberLong", _) => Bson::Int64(integer(content)?),
+        ("$numberDouble", _) => Bson::Double(double(content)?),
+        ("$numberDecimal", _) => Bson::Decimal128(double(content)?.to_string().parse().ok()?),
+        _ => return None,
+    })
+}
+
 fn integer(value: &Bson) -> Option<i64> {
     match value {
         Bson::String(text) => text.parse().ok(),
@@ -219,8 +144,6 @@ fn integer(value: &Bson) -> Option<i64> {
 
 fn double(value: &Bson) -> Option<f64> {
     match value {
-        // Rust's parser accepts "Infinity", "inf" and "NaN" in any case.
-        Bson::String(text) => text.parse().ok(),
         Bson::Int32(number) => Some(f64::from(*number)),
         Bson::Int64(number) => Some(*number as f64),
         Bson::Double(number) => Some(*number),
@@ -269,21 +192,11 @@ fn regular_expression(pattern: &Bson, options: Option<&Bson>) -> Option<Bson> {
         None => "",
         Some(options) => options.as_str()?,
     };
-    // BSON stores the options in alphabetical order.
-    let mut options: Vec<char> = options.chars().collect();
-    options.sort_unstable();
-    let pattern = CString::try_from(pattern.as_str()?).ok()?;
-    let options = CString::try_from(String::from_iter(options)).ok()?;
-    Some(Bson::RegularExpression(Regex { pattern, options }))
+    extended_json::regex(pattern.as_str()?, options).map(Bson::RegularExpression)
 }
 
-/// Builds a DBPointer. The `bson` crate can construct one only from canonical Extended JSON.
 fn pointer(inner: &Document) -> Option<Bson> {
-    let (namespace, id) = (
-        inner.get_str("$ref").ok()?,
-        inner.get_object_id("$id").ok()?,
-    );
-    let form =
-        serde_json::json!({ "$dbPointer": { "$ref": namespace, "$id": { "$oid": id.to_hex() } } });
-    Bson::try_from(form).ok()
+    let namespace = inner.get_str("$ref").ok()?;
+    let id = inner.get_object_id("$id").ok()?;
+    extended_json::pointer(namespace, id)?.try_into().ok()
 }

@@ -3,8 +3,9 @@
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBson, RawBsonRef, RawDocument, RawJavaScriptCodeWithScope};
-use bson::spec::{BinarySubtype, ElementType};
-use bson::{DateTime, RawDocumentBuf, Timestamp, rawbson};
+use bson::spec::BinarySubtype;
+use bson::{DateTime, Timestamp, rawbson};
+use document::extended_json::{WRAPPERS, from_text, pointer, pointer_parts};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, ErrorKind, display};
 
@@ -30,30 +31,6 @@ pub(super) const DESERIALIZE: NamedParameters = NamedParameters {
 /// The relaxed format writes dates as text from 1970 until this time, the end of the year 3000.
 const TEXT_DATE_MS_END: i64 = 32_535_215_999_000;
 
-/// The field names that make a document a wrapper.
-const KEYS: &[&str] = &[
-    "$binary",
-    "$code",
-    "$date",
-    "$dbPointer",
-    "$maxKey",
-    "$minKey",
-    "$numberDecimal",
-    "$numberDouble",
-    "$numberInt",
-    "$numberLong",
-    "$oid",
-    "$regularExpression",
-    "$scope",
-    "$symbol",
-    "$timestamp",
-    "$undefined",
-    "$uuid",
-];
-
-/// The offset of the value in a document whose first field has an empty name.
-const VALUE_AT: usize = 6;
-
 pub(super) fn serialize(operands: &Operands<'_>) -> Computation {
     let is_relaxed = match operands.value(1) {
         _ if !operands.given(1) => true,
@@ -68,27 +45,6 @@ pub(super) fn serialize(operands: &Operands<'_>) -> Computation {
 
 pub(super) fn deserialize(operands: &Operands<'_>) -> Computation {
     evaluate(operands, 1, &unwrap)
-}
-
-/// The namespace and the id of a DBPointer, which the `bson` crate does not expose.
-pub(super) fn pointer_parts(pointer: RawBsonRef<'_>) -> (String, ObjectId) {
-    let mut holder = DocumentWriter::with_capacity(64);
-    holder.append("", pointer);
-    let bytes = holder.finish().into_bytes();
-    let content = &bytes[VALUE_AT + 4..bytes.len() - 1];
-    let (text, id) = content.split_last_chunk().expect("it ends in an id");
-    let namespace = String::from_utf8_lossy(&text[..text.len() - 1]);
-    (namespace.into_owned(), ObjectId::from_bytes(*id))
-}
-
-/// The inverse of [`pointer_parts`]. A DBPointer is encoded as a string followed by the id.
-fn pointer(namespace: &str, id: ObjectId) -> Option<RawBson> {
-    let mut holder = DocumentWriter::with_capacity(64);
-    holder.append("", namespace.into());
-    holder.copy_elements(&id.bytes());
-    let mut bytes = holder.finish().into_bytes();
-    bytes[4] = ElementType::DbPointer as u8;
-    raw::field(&RawDocumentBuf::from_bytes(bytes).ok()?, "").map(raw::owned)
 }
 
 /// Returns the replacement for a value, or `None` to keep a scalar and to descend into a container.
@@ -195,7 +151,8 @@ fn unwrap(value: RawBsonRef<'_>) -> Computation {
             return conversion_failure(format!("Extended JSON has no values of type {found}"));
         }
     };
-    let Some(key) = raw::elements(document).find(|it| KEYS.contains(&it.name)) else {
+    let is_key = |name: &str| name == "$scope" || WRAPPERS.contains(&name);
+    let Some(key) = raw::elements(document).find(|it| is_key(it.name)) else {
         return Ok(None);
     };
     if let Some([Of::String(code), scope]) = exactly(document, ["$code", "$scope"])
@@ -218,8 +175,9 @@ fn unwrap(value: RawBsonRef<'_>) -> Computation {
 fn unwrapped(key: &str, content: RawBsonRef<'_>) -> Option<RawBson> {
     use RawBsonRef as Of;
     Some(match (key, content) {
-        ("$numberInt", Of::String(text)) => RawBson::Int32(text.parse().ok()?),
-        ("$numberLong", Of::String(text)) => RawBson::Int64(text.parse().ok()?),
+        ("$numberInt" | "$numberLong" | "$oid" | "$symbol" | "$code", Of::String(text)) => {
+            from_text(key, text)?
+        }
         ("$numberDouble", Of::String(text)) => {
             let is_named = matches!(text, "NaN" | "Infinity" | "-Infinity");
             RawBson::Double(
@@ -229,9 +187,6 @@ fn unwrapped(key: &str, content: RawBsonRef<'_>) -> Option<RawBson> {
             )
         }
         ("$numberDecimal", Of::String(text)) => number_text::parse_decimal(text).ok()?.into(),
-        ("$oid", Of::String(text)) => ObjectId::parse_str(text).ok()?.into(),
-        ("$symbol", Of::String(text)) => RawBson::Symbol(text.to_owned()),
-        ("$code", Of::String(text)) => RawBson::JavaScriptCode(text.to_owned()),
         ("$uuid", Of::String(text)) => Format::Uuid.decode(text, BinarySubtype::Uuid).ok()?.into(),
         ("$date", Of::String(text)) if text >= "1970" => {
             // The library's timestamps end a day before the year 9999 does.

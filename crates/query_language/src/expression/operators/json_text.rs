@@ -4,6 +4,7 @@ use std::fmt::{self, Write};
 
 use bson::RawArrayBuf;
 use bson::raw::{RawBson, RawBsonRef};
+use document::extended_json::pointer_parts;
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, Edition, display};
@@ -11,7 +12,6 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 
 use super::binary_text::Format;
 use super::convert::text_of;
-use super::extended_json::pointer_parts;
 use crate::expression::budget::Growth;
 use crate::expression::operands::conversion_failure;
 use crate::field_list::FieldList;

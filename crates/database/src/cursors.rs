@@ -12,12 +12,12 @@ mod large_reads;
 mod table;
 mod tail;
 
+pub use crate::admission::{leases::Lease, permits::Limiter};
 pub use budget::Opener;
 pub use control::Control;
-pub(crate) use fairness::interruptibly;
-pub use fairness::{Limiter, Quota, Quotas, admit};
+pub use fairness::{Quota, Quotas, admit};
 pub use large_events::{LargeEventGate, LargeEventPermit};
-pub use large_reads::{LargeReads, Lease};
+pub use large_reads::LargeReads;
 pub use table::{CursorAge, Cursors, IdleCursor, TakenCursor};
 pub use tail::{Look, Tail, await_rows};
 

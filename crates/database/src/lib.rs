@@ -34,6 +34,7 @@
 //! members to do the same (`snapshot_leases.rs`).
 #![forbid(unsafe_code)]
 
+mod admission;
 mod backups;
 pub mod capped;
 pub mod catalog;

@@ -6,18 +6,20 @@
 //! `$merge` may wait for a lock that a waiter's transaction holds. To break that deadlock, a waiter
 //! gives up if the permit does not change hands for [`WAIT_TIMEOUT`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::thread::{self, Thread};
 use std::time::Duration;
 
 use document::{DocumentError, ErrorKind};
-use parking_lot::Mutex;
-use query_language::interruption;
 use query_language::resources::{MemoryPool, Overdraft, Permit};
 
 use crate::Runtime;
+use crate::admission::leases::{LeaseQueue, Limits};
 
+const LIMITS: Limits = Limits {
+    leases_max: 1,
+    client_leases_max: 1,
+    lease_time: None,
+};
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a waiter checks for interruption and for room in the pool.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
@@ -27,46 +29,17 @@ pub(crate) struct OverdraftQueue {
     pool: Arc<MemoryPool>,
     runtime: Runtime,
     patience: Duration,
-    queue: Arc<Mutex<Queue>>,
-}
-
-#[derive(Default)]
-struct Queue {
-    last_ticket: u64,
-    /// The queued threads by ticket (arrival number): first the permit holder, then the waiters.
-    /// There is at most one waiter per thread.
-    threads: BTreeMap<u64, Thread>,
-}
-
-/// A position in the queue; released when dropped.
-struct Place {
-    queue: Arc<Mutex<Queue>>,
-    ticket: u64,
+    queue: LeaseQueue,
 }
 
 impl OverdraftQueue {
     pub(crate) fn new(pool: Arc<MemoryPool>, runtime: Runtime) -> Self {
         OverdraftQueue {
             pool,
+            queue: LeaseQueue::new(LIMITS, runtime.clone()),
             runtime,
             patience: WAIT_TIMEOUT,
-            queue: Arc::default(),
         }
-    }
-
-    fn enqueue(&self) -> Place {
-        let mut queue = self.queue.lock();
-        queue.last_ticket += 1;
-        let ticket = queue.last_ticket;
-        queue.threads.insert(ticket, thread::current());
-        Place {
-            queue: Arc::clone(&self.queue),
-            ticket,
-        }
-    }
-
-    fn holder(&self) -> Option<u64> {
-        self.queue.lock().threads.keys().next().copied()
     }
 }
 
@@ -76,21 +49,18 @@ impl Overdraft for OverdraftQueue {
     }
 
     fn try_acquire(&self) -> Option<Permit> {
-        let place = self.enqueue();
-        (self.holder() == Some(place.ticket)).then(|| Box::new(place) as Permit)
+        let lease = self.queue.enqueue(None);
+        lease.poll().then(|| Box::new(lease) as Permit)
     }
 
     fn acquire(&self) -> Result<Option<Permit>, DocumentError> {
-        let place = self.enqueue();
+        let lease = self.queue.enqueue(None);
         let (mut holder, mut since) = (None, self.runtime.now());
-        loop {
-            let current = self.holder();
-            if current == Some(place.ticket) {
-                return Ok(Some(Box::new(place)));
-            }
+        while !lease.poll() {
             if !self.pool.is_overdrawn() {
                 return Ok(None);
             }
+            let current = self.queue.first_holder();
             if current != holder {
                 (holder, since) = (current, self.runtime.now());
             }
@@ -101,32 +71,20 @@ impl Overdraft for OverdraftQueue {
                      budget",
                 ));
             }
-            self.runtime
-                .blocking(true, || thread::park_timeout(POLL_PERIOD));
-            // Counting `usize::MAX` steps forces an immediate check for interruption.
-            interruption::count(usize::MAX)?;
+            lease.park(POLL_PERIOD)?;
         }
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        let mut queue = self.queue.lock();
-        queue.threads.remove(&self.ticket);
-        if let Some((next, thread)) = queue.threads.first_key_value()
-            && *next > self.ticket
-        {
-            thread.unpark();
-        }
+        Ok(Some(Box::new(lease)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::thread;
+
     use bson::rawdoc;
     use query_language::Context;
     use query_language::expression::Expression;
-    use query_language::interruption::Requester;
+    use query_language::interruption::{self, Requester};
     use query_language::resources::{LockedWork, MemoryShare, OperationMemory};
 
     use super::*;
@@ -158,7 +116,7 @@ mod tests {
     fn outcome_after(queue: &OverdraftQueue, event: impl FnOnce()) -> Result<bool, i32> {
         thread::scope(|scope| {
             let waiter = scope.spawn(|| outcome(queue));
-            while queue.queue.lock().threads.len() < 2 {
+            while !queue.queue.has_waiters() {
                 thread::yield_now();
             }
             event();

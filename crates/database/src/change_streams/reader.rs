@@ -11,7 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::chunk::{Chunk, ChunkStart, ReadError, history_lost};
 use super::subscriptions::{Interest, Subscription};
-use crate::cursors::{Limiter, Quota, interruptibly};
+use crate::admission::permits::{Limiter, interruptibly};
+use crate::cursors::Quota;
 use crate::{Database, Error, ErrorKind, OperationContext};
 
 /// Reads the history chunk by chunk.

@@ -3,16 +3,14 @@
 //! connection.
 
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use parking_lot::Mutex;
-use query_language::interruption;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
+use crate::admission::permits::Limiter;
 use crate::limits::CLIENT_THREADS_MAX;
-use crate::{ClientId, Error, ErrorKind, Runtime, block_on};
+use crate::{ClientId, Error, Runtime};
 
 /// The number of threads that one client's lagging readers may occupy. Its up-to-date readers have
 /// a separate limit of the same size.
@@ -24,8 +22,6 @@ const TURNS_MAX: usize = 2;
 /// The number of batches with large events that may be built in parallel. Each client may build one
 /// at a time.
 const LARGE_BATCHES_MAX: usize = 3;
-/// How often a waiting command checks whether it was killed or timed out.
-const INTERRUPT_PERIOD: Duration = Duration::from_millis(100);
 
 /// The quotas of all clients.
 pub struct Quotas {
@@ -50,10 +46,6 @@ pub struct Quota {
     /// Limits the client to one batch with large events at a time.
     pub large_events: Limiter,
 }
-
-/// A semaphore whose waiters can be interrupted.
-#[derive(Clone)]
-pub struct Limiter(Arc<Semaphore>, Runtime);
 
 impl Quotas {
     pub(crate) fn new(runtime: &Runtime) -> Self {
@@ -86,49 +78,10 @@ impl Quotas {
     }
 }
 
-impl Limiter {
-    fn new(permits: usize, runtime: &Runtime) -> Limiter {
-        Limiter(Arc::new(Semaphore::new(permits)), runtime.clone())
-    }
-
-    /// A permit, if one is free.
-    pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_owned().ok()
-    }
-
-    pub(crate) async fn acquire(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let permit = interruptibly(&self.1, self.0.clone().acquire_owned()).await?;
-        permit.map_err(|_| ErrorKind::ShuttingDown.into())
-    }
-
-    /// Blocks the thread until a permit is free.
-    pub fn acquire_blocking(&self) -> Result<OwnedSemaphorePermit, Error> {
-        match self.try_acquire() {
-            Some(permit) => Ok(permit),
-            None => self.1.blocking(true, || block_on(self.acquire())),
-        }
-    }
-}
-
 /// Waits, without occupying a thread, until a batch may run; see [`super::Tail::limiter`].
 pub async fn admit(limiter: Option<Limiter>) -> Result<Option<OwnedSemaphorePermit>, Error> {
     match limiter {
         Some(limiter) => limiter.acquire().await.map(Some),
         None => Ok(None),
-    }
-}
-
-/// Awaits `work` unless the running command is killed or times out first.
-pub(crate) async fn interruptibly<T>(
-    runtime: &Runtime,
-    work: impl Future<Output = T>,
-) -> Result<T, Error> {
-    let mut work = pin!(work);
-    loop {
-        if let Ok(done) = runtime.timeout(INTERRUPT_PERIOD, &mut work).await {
-            return Ok(done);
-        }
-        // Counting `usize::MAX` steps forces an immediate check for interruption.
-        interruption::count(usize::MAX)?;
     }
 }

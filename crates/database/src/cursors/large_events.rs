@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::fairness::{Limiter, Quota};
+use super::fairness::Quota;
+use crate::admission::permits::Limiter;
 use crate::{Error, OperationContext};
 
 /// An event up to this size needs no permit.

@@ -3,14 +3,14 @@
 //! Apply copies an image for the command, which holds it until its write concern is met. A command
 //! reserves the memory between its evaluation, which finds the size, and its proposal.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::{LOCK_RECHECK_PERIOD, ended_before};
+use super::ended_before;
 use crate::OperationContext;
+use crate::admission::permits::{OnStall, SoftLimiter};
 
 /// A smaller image needs no reservation; the number of a client's commands is limited.
 const FREE_BYTES_MAX: usize = 64 << 10;
@@ -20,10 +20,9 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The memory for images, shared by all commands. Each permit is one byte.
 pub(crate) struct Images {
-    free: Arc<Semaphore>,
+    /// Makes progress when a reservation is granted after a wait.
+    free: SoftLimiter,
     bytes_max: usize,
-    /// The number of reservations that were granted after a wait.
-    granted: Mutex<u64>,
 }
 
 /// The memory of one command's image; released with the command.
@@ -47,11 +46,9 @@ impl ImageReservation {
 
 impl Images {
     pub(crate) fn new(bytes_max: usize) -> Images {
-        let bytes_max = bytes_max.min(Semaphore::MAX_PERMITS);
         Images {
-            free: Arc::new(Semaphore::new(bytes_max)),
+            free: SoftLimiter::new(bytes_max, STALL_TIMEOUT, OnStall::ReleaseWaiter),
             bytes_max,
-            granted: Mutex::new(0),
         }
     }
 
@@ -67,30 +64,18 @@ impl Images {
             Reserved::Exempt => return true,
             _ => *reserved = Reserved::Nothing,
         }
-        let permit = Arc::clone(&self.free).try_acquire_many_owned(self.permits(bytes));
-        permit.map(|it| *reserved = Reserved::Bytes(it)).is_ok()
+        let permit = self.free.try_acquire(self.permits(bytes));
+        permit.map(|it| *reserved = Reserved::Bytes(it)).is_some()
     }
 
     /// Waits until [`Images::try_reserve`] will succeed, or the command has ended. The command must
     /// hold no latch.
     pub(crate) async fn reserve(&self, context: &OperationContext<'_>, bytes: usize) {
         let (runtime, _queued) = (&context.database.runtime, context.database.queue.writer());
-        let acquiring = Arc::clone(&self.free).acquire_many_owned(self.permits(bytes));
-        let mut acquiring = std::pin::pin!(acquiring);
-        let (mut granted, mut since) = (*self.granted.lock(), runtime.now());
-        let mut reserved = Reserved::Exempt;
-        while runtime.since(since) < STALL_TIMEOUT && ended_before(context).is_none() {
-            if let Ok(permit) = runtime.timeout(LOCK_RECHECK_PERIOD, &mut acquiring).await {
-                *self.granted.lock() += 1;
-                reserved = Reserved::Bytes(permit.expect("the semaphore is never closed"));
-                break;
-            }
-            let latest = *self.granted.lock();
-            if latest != granted {
-                (granted, since) = (latest, runtime.now());
-            }
-        }
-        *context.write.image.0.lock() = reserved;
+        let has_ended = || ended_before(context).is_some();
+        let acquiring = self.free.acquire(runtime, self.permits(bytes), has_ended);
+        let permit = acquiring.await.inspect(|_| self.free.record_progress());
+        *context.write.image.0.lock() = permit.map_or(Reserved::Exempt, Reserved::Bytes);
     }
 
     fn permits(&self, bytes: usize) -> u32 {

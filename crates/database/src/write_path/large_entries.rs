@@ -7,16 +7,16 @@
 //! Such an entry can be many times the size of a memtable, and the node limits only the number of
 //! memtables. So a turn begins only once those that wait for their flush are small enough.
 
-use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use query::write::WritePlanner;
 use state_machine::limits::ENTRY_BYTES_MAX;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::OperationContext;
-use crate::proposals::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, ended_before};
+use crate::admission::permits::{OnStall, SoftLimiter};
+use crate::proposals::{OVERLOAD_PERIOD, ended_before};
 
 /// If no turn begins for this long, their holders are slow or blocked, and others continue without.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,11 +28,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(750);
 const LARGE_BYTES: usize = ENTRY_BYTES_MAX / 4;
 
 pub(crate) struct LargeEntries {
-    turns: Semaphore,
-    /// Rises when a turn is granted, and when it begins.
-    begun: AtomicU64,
-    /// The value of `begun` at which a wait has last timed out.
-    stalled_at: AtomicU64,
+    /// Makes progress when a turn is granted, and when it begins.
+    turns: SoftLimiter,
 }
 
 impl LargeEntries {
@@ -40,9 +37,7 @@ impl LargeEntries {
         // Half of an entry's limit is for the versions that it reads.
         let turns = pending_bytes_max / (ENTRY_BYTES_MAX / 2);
         LargeEntries {
-            turns: Semaphore::new(turns.min(Semaphore::MAX_PERMITS)),
-            begun: AtomicU64::new(0),
-            stalled_at: AtomicU64::new(u64::MAX),
+            turns: SoftLimiter::new(turns, STALL_TIMEOUT, OnStall::ReleaseAll),
         }
     }
 
@@ -51,45 +46,30 @@ impl LargeEntries {
         &self,
         context: &OperationContext<'_>,
         planner: &mut WritePlanner,
-    ) -> Option<SemaphorePermit<'_>> {
+    ) -> Option<OwnedSemaphorePermit> {
         let turn = &context.write.entry_turn;
         turn.is_held.store(false, Ordering::Relaxed);
         if !turn.is_needed.load(Ordering::Relaxed) && planner.rewritten_bytes() < LARGE_BYTES {
             return None;
         }
-        let mut permit = self.turns.try_acquire().ok();
+        let mut permit = self.turns.try_acquire(1);
         // A holder of a turn may be waiting for the end of this request's pause.
         if permit.is_none() && !context.write.claim_turn.holds_pause() {
             planner.release_search();
-            permit = Box::pin(self.wait(context)).await;
+            let _queued = context.database.queue.writer();
+            let has_ended = || ended_before(context).is_some();
+            permit = Box::pin(self.turns.acquire(&context.database.runtime, 1, has_ended)).await;
         }
         let fills_memtables = context.transaction.is_none();
         if permit.is_some() && fills_memtables && !context.write.claim_turn.holds_pause() {
-            self.begun.fetch_add(1, Ordering::Relaxed);
+            self.turns.record_progress();
             Box::pin(await_flushes(context)).await;
         }
-        self.begun
-            .fetch_add(permit.is_some().into(), Ordering::Relaxed);
+        if permit.is_some() {
+            self.turns.record_progress();
+        }
         turn.is_held.store(permit.is_some(), Ordering::Relaxed);
         permit
-    }
-
-    async fn wait(&self, context: &OperationContext<'_>) -> Option<SemaphorePermit<'_>> {
-        let (runtime, _queued) = (&context.database.runtime, context.database.queue.writer());
-        let mut acquiring = pin!(self.turns.acquire());
-        let (mut begun, mut since) = (self.begun.load(Ordering::Relaxed), runtime.now());
-        while self.stalled_at.load(Ordering::Relaxed) != begun && ended_before(context).is_none() {
-            if let Ok(permit) = runtime.timeout(LOCK_RECHECK_PERIOD, &mut acquiring).await {
-                return permit.ok();
-            }
-            let latest = self.begun.load(Ordering::Relaxed);
-            if latest != begun {
-                (begun, since) = (latest, runtime.now());
-            } else if runtime.since(since) >= STALL_TIMEOUT {
-                self.stalled_at.store(begun, Ordering::Relaxed);
-            }
-        }
-        None
     }
 }
 

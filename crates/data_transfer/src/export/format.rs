@@ -1,12 +1,13 @@
 //! Formats documents as JSON, CSV or TSV.
 
+use std::cell::Cell;
 use std::io::{self, Write};
 
 use bson::{Bson, DateTime, Document, JavaScriptCodeWithScope};
 use serde_json::{Value, json};
 
 use super::options::{ExportOptions, Format, JsonFormat};
-use crate::formula;
+use crate::formula::{self, Protection};
 
 /// Writes documents in one output format.
 pub(super) enum Writer {
@@ -18,24 +19,9 @@ pub(super) enum Writer {
     },
     Table {
         columns: Vec<String>,
-        delimiter: char,
         with_names: bool,
-        formulas: Formulas,
+        csv: CsvWriter,
     },
-}
-
-/// Escapes the cells that a spreadsheet would evaluate as formulas, and counts them.
-pub(super) struct Formulas {
-    raw: bool,
-    escaped: u64,
-}
-
-impl Formulas {
-    fn cell(&mut self, text: &str) -> String {
-        let escaped = formula::escape(text).filter(|_| !self.raw);
-        self.escaped += u64::from(escaped.is_some());
-        escaped.unwrap_or_else(|| text.to_owned())
-    }
 }
 
 impl Writer {
@@ -49,14 +35,18 @@ impl Writer {
             },
             Format::Csv | Format::Tsv => Writer::Table {
                 columns: fields,
-                delimiter: args.delimiter.unwrap_or(match args.format {
-                    Format::Tsv => '\t',
-                    _ => ',',
-                }),
                 with_names: !args.no_header_line,
-                formulas: Formulas {
-                    raw: args.raw_formulas,
-                    escaped: 0,
+                csv: CsvWriter {
+                    delimiter: args.delimiter.unwrap_or(match args.format {
+                        Format::Tsv => '\t',
+                        _ => ',',
+                    }),
+                    protection: if args.raw_formulas {
+                        Protection::Off
+                    } else {
+                        Protection::Formulas
+                    },
+                    escaped: Cell::new(0),
                 },
             },
             Format::Parquet => unreachable!("Parquet is not a text format"),
@@ -69,14 +59,12 @@ impl Writer {
             Writer::Json { array: true, .. } => out.write_all(b"["),
             Writer::Table {
                 columns,
-                delimiter,
                 with_names: true,
-                formulas,
-            } => line(
-                columns.iter().map(|name| formulas.cell(name)),
-                *delimiter,
-                out,
-            ),
+                csv,
+            } => {
+                let names = columns.iter().map(|name| csv.text_cell(name));
+                out.write_all(csv.line(names).as_bytes())
+            }
             _ => Ok(()),
         }
     }
@@ -106,17 +94,12 @@ impl Writer {
                     false => out.write_all(b"\n"),
                 }
             }
-            Writer::Table {
-                columns,
-                delimiter,
-                formulas,
-                ..
-            } => {
+            Writer::Table { columns, csv, .. } => {
                 let document = Bson::Document(document);
-                let cells = columns.iter().map(|path| {
-                    at(&document, path).map_or_else(String::new, |it| cell(it, formulas))
-                });
-                line(cells, *delimiter, out)
+                let cells = columns
+                    .iter()
+                    .map(|path| at(&document, path).map_or_else(String::new, |it| csv.cell(it)));
+                out.write_all(csv.line(cells).as_bytes())
             }
         }
     }
@@ -124,7 +107,7 @@ impl Writer {
     /// The number of cells that were escaped with a leading apostrophe.
     pub fn escaped_formulas(&self) -> u64 {
         match self {
-            Writer::Table { formulas, .. } => formulas.escaped,
+            Writer::Table { csv, .. } => csv.escaped.get(),
             Writer::Json { .. } => 0,
         }
     }
@@ -135,6 +118,90 @@ impl Writer {
             Writer::Json { array: true, .. } => out.write_all(b"]\n"),
             _ => Ok(()),
         }
+    }
+}
+
+/// Formats the cells and lines of CSV (RFC 4180) or TSV that `import` reads back.
+pub struct CsvWriter {
+    delimiter: char,
+    protection: Protection,
+    /// The number of cells that were escaped.
+    escaped: Cell<u64>,
+}
+
+impl CsvWriter {
+    /// A writer that quotes all text, escapes whatever a spreadsheet of any locale might evaluate,
+    /// and ends lines with CRLF.
+    pub fn for_spreadsheets() -> CsvWriter {
+        CsvWriter {
+            delimiter: ',',
+            protection: Protection::Strict,
+            escaped: Cell::new(0),
+        }
+    }
+
+    /// Formats strings and common scalars as plain text, and other values as Extended JSON.
+    pub fn cell(&self, value: &Bson) -> String {
+        let (text, is_text) = match value {
+            Bson::String(text) | Bson::Symbol(text) => return self.text_cell(text),
+            Bson::Null | Bson::Undefined => return String::new(),
+            // The `Debug` format of a finite double always has a point or an exponent, so the value
+            // is not imported as an integer.
+            Bson::Double(number) => (format!("{number:?}"), !number.is_finite()),
+            Bson::Int32(number) => (number.to_string(), false),
+            Bson::Int64(number) => (number.to_string(), false),
+            Bson::Decimal128(number) => (number.to_string(), false),
+            Bson::Boolean(truth) => (truth.to_string(), false),
+            Bson::ObjectId(id) => (id.to_hex(), true),
+            Bson::DateTime(time) => {
+                let millis = || time.timestamp_millis().to_string();
+                (calendar_text(*time).unwrap_or_else(millis), false)
+            }
+            other => (relaxed(other.clone()).to_string(), true),
+        };
+        if is_text && self.is_for_spreadsheets() {
+            return self.text_cell(&text);
+        }
+        self.quoted(text, false)
+    }
+
+    /// Formats a string or a column name.
+    pub fn text_cell(&self, text: &str) -> String {
+        let cell = formula::escape(text, self.protection);
+        if cell.len() > text.len() {
+            self.escaped.update(|count| count + 1);
+        }
+        self.quoted(cell, self.is_for_spreadsheets())
+    }
+
+    /// Joins formatted cells, and ends the line.
+    pub fn line(&self, cells: impl IntoIterator<Item = String>) -> String {
+        let mut text = String::new();
+        for (number, cell) in cells.into_iter().enumerate() {
+            if number > 0 {
+                text.push(self.delimiter);
+            }
+            text.push_str(&cell);
+        }
+        // Import skips lines whose cells are all empty and unquoted, so quote the first cell.
+        if text.chars().all(|character| character == self.delimiter) {
+            text.insert_str(0, "\"\"");
+        }
+        text.extend(self.is_for_spreadsheets().then_some('\r'));
+        text + "\n"
+    }
+
+    fn is_for_spreadsheets(&self) -> bool {
+        self.protection == Protection::Strict
+    }
+
+    fn quoted(&self, cell: String, always: bool) -> String {
+        let special = |it: char| it == self.delimiter || matches!(it, '"' | '\n' | '\r');
+        // Unquoted leading whitespace would be dropped on import.
+        if always || cell.starts_with([' ', '\t']) || cell.contains(special) {
+            return ["\"", &cell.replace('"', "\"\""), "\""].concat();
+        }
+        cell
     }
 }
 
@@ -177,53 +244,4 @@ fn calendar_text(time: DateTime) -> Option<String> {
     const KNOWN: std::ops::RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
     let known = KNOWN.contains(&time.timestamp_millis());
     known.then(|| time.try_to_rfc3339_string().ok()).flatten()
-}
-
-/// Formats a cell: strings and common scalars as plain text, and other values as Extended JSON.
-fn cell(value: &Bson, formulas: &mut Formulas) -> String {
-    match value {
-        Bson::String(text) | Bson::Symbol(text) => formulas.cell(text),
-        // The `Debug` format of a finite double always has a point or an exponent, so the value is
-        // not imported as an integer.
-        Bson::Double(number) => format!("{number:?}"),
-        Bson::Int32(number) => number.to_string(),
-        Bson::Int64(number) => number.to_string(),
-        Bson::Decimal128(number) => number.to_string(),
-        Bson::Boolean(truth) => truth.to_string(),
-        Bson::ObjectId(id) => id.to_hex(),
-        Bson::Null | Bson::Undefined => String::new(),
-        Bson::DateTime(time) => {
-            calendar_text(*time).unwrap_or_else(|| time.timestamp_millis().to_string())
-        }
-        other => relaxed(other.clone()).to_string(),
-    }
-}
-
-fn line(
-    cells: impl Iterator<Item = String>,
-    delimiter: char,
-    out: &mut impl Write,
-) -> io::Result<()> {
-    let mut text = String::new();
-    for (number, cell) in cells.enumerate() {
-        if number > 0 {
-            text.push(delimiter);
-        }
-        let special =
-            |character: char| character == delimiter || matches!(character, '"' | '\n' | '\r');
-        // Unquoted leading whitespace would be dropped on import.
-        if cell.starts_with([' ', '\t']) || cell.contains(special) {
-            text.push('"');
-            text.push_str(&cell.replace('"', "\"\""));
-            text.push('"');
-        } else {
-            text.push_str(&cell);
-        }
-    }
-    // Import skips lines whose cells are all empty and unquoted, so quote the first cell.
-    if text.chars().all(|character| character == delimiter) {
-        text.insert_str(0, "\"\"");
-    }
-    text.push('\n');
-    out.write_all(text.as_bytes())
 }

@@ -25,6 +25,7 @@ use crate::member::{Member, Results, documents};
 use crate::progress::{TransferProgress, Unit};
 use crate::remote::Remote;
 use crate::{Connect, TransferError};
+pub use format::CsvWriter;
 use format::Writer;
 pub use options::ExportOptions;
 use options::Format;

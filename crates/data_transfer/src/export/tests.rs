@@ -132,6 +132,17 @@ proptest! {
     }
 
     #[test]
+    fn escaped_text_round_trips(start in "(['=@+＝ \"\n\r\t,;a1-]|'\u{2060}){0,8}") {
+        let value = format!("{start}x");
+        let csv = CsvWriter::for_spreadsheets();
+        let lines = [["t", "p"], [value.as_str(), "+49 30 1000"]].map(|row| csv.line(row.map(|it| csv.text_cell(it))));
+        let documents = [doc! { "t": value, "p": "+49 30 1000" }];
+        for file in [lines.concat(), text(&documents, &["--type=csv", "--fields=t,p"])] {
+            prop_assert_eq!(&import::read_back("csv", &file).expect("readable"), &documents, "{}", file);
+        }
+    }
+
+    #[test]
     fn csv_and_tsv_round_trip_text_numbers_and_nested_fields(cells in proptest::collection::vec(("['=@+-]{0,3}[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
         let finite = |number: f64| if number.is_finite() { number } else { 0.5 };
         let documents: Vec<Document> = cells

@@ -2,6 +2,7 @@
 //! column names and examines every value to choose the column types. The second pass applies those
 //! types.
 
+use std::borrow::Cow;
 use std::io::BufRead;
 
 use bson::{Bson, Document};
@@ -146,10 +147,15 @@ impl<'a> CsvSource<'a> {
         notices
     }
 
-    fn unescaped<'t>(&mut self, cell: &'t str, line: u64) -> &'t str {
-        let text = formula::unescape(cell).filter(|_| !self.args.raw_formulas);
-        self.formula_line = self.formula_line.or(text.map(|_| line));
-        text.unwrap_or(cell)
+    fn unescaped<'t>(&mut self, cell: &'t str, line: u64) -> Cow<'t, str> {
+        if self.args.raw_formulas {
+            return cell.into();
+        }
+        let text = formula::unescape(cell);
+        if text.len() < cell.len() {
+            self.formula_line.get_or_insert(line);
+        }
+        text
     }
 
     /// Determines the dialect and the position of the table's start. Honors Excel's `sep=;` line
@@ -234,7 +240,7 @@ impl<'a> CsvSource<'a> {
         let mut document = Document::new();
         let named = columns.len();
         for (at, cell) in record.cells().enumerate() {
-            let text = self.unescaped(cell, line);
+            let text = &*self.unescaped(cell, line);
             // pandas and R write the row index as a first column without a name.
             if let (0, [first, ..]) = (at, &mut *columns)
                 && first.path.is_empty()

@@ -221,6 +221,7 @@ fn calls_to_a_frozen_store_time_out() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_transfer_may_take_longer_than_the_timeout() {
     let Some(minio) = Minio::start() else { return };
     let store = open(

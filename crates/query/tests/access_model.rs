@@ -280,6 +280,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn every_access_path_returns_the_same_rows_as_a_collection_scan(
         documents in select(vec!["", "a", "b", "m", "m[]", "m.x"])
             .prop_flat_map(|arrays| prop::collection::vec(document(arrays), 0..200)),

@@ -648,6 +648,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_bulk_write_equals_running_its_statements_one_by_one(case in case()) {
         let (mut apart, mut whole) = (case.database(), case.database());
         let expected = case.one_by_one(&mut apart);

@@ -326,6 +326,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn covered_queries_return_the_same_rows_as_a_collection_scan(case in case(exact_or_ambiguous())) {
         let database = database(&case, case.documents.len() % 2 == 0);
         let snapshot = database.reader().snapshot();

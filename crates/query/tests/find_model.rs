@@ -653,6 +653,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn find_equals_filter_and_sort(case in case()) {
         check_case(&case)?;
     }

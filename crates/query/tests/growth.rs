@@ -469,7 +469,7 @@ fn ten_times_the_size_is_about_ten_times_the_work() {
 #[test]
 #[ignore = "prints how long each takes; proves nothing"]
 #[allow(clippy::disallowed_methods, reason = "applies nothing: it measures")]
-fn seconds() {
+fn print_elapsed_times() {
     let size = 2_000;
     println!("{:<30} {:>10} {:>10}", "one update", size, size * 10);
     for (name, make) in CASES {

@@ -205,6 +205,7 @@ fn an_index_change_resets_the_plan_cache() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn the_plan_cache_stays_bounded_with_many_shapes() {
     let database = skewed();
     for number in 0..PLAN_CACHE_ENTRIES_MAX + 100 {

@@ -128,6 +128,7 @@ fn a_scan_replaces_an_unselective_index_unless_the_order_of_its_rows_is_visible(
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_sample_decides_between_indexes_that_are_too_long_for_their_trials() {
     let item = |n: i32| doc! { "m": [{ "x": n % 2 }], "k": n };
     let mut database = database(&doc! {}, (0..30_000).map(item));

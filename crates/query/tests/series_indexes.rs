@@ -256,6 +256,7 @@ fn write(both: &mut [Series; 2], random: &mut Random, has_arrays: bool) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn answers_equal_those_without_indexes_during_writes_builds_and_conversions() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(1, |it| it.parse().unwrap());
     let specs = [

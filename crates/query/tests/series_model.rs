@@ -286,6 +286,7 @@ fn check(snapshot: &Snapshot, random: &mut Random) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn optimized_plans_equal_running_the_stages_on_all_measurements() {
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(1, |it| it.parse().unwrap());
     let (random, mut series) = (&mut Random::new(first), Series::new());

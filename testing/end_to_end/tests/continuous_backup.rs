@@ -142,6 +142,7 @@ fn files(directory: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn the_bucket_alone_restores_every_write_after_kills_of_members_and_the_store() {
     let Some(mut minio) = Minio::start() else {
         return;

@@ -22,6 +22,7 @@ fn file(directory: &Path, name: &str, text: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn files_go_in_whole_or_not_at_all_and_come_out_as_they_were() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;

@@ -191,6 +191,7 @@ async fn insert_when_there_is_room(things: &Collection<Document>, id: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
     // The first to start leads.
     const FULL: usize = 0;
@@ -229,6 +230,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_roo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn where_all_disks_are_full_writes_are_refused_and_reads_go_on() {
     let Some((mut cluster, disks)) = start(3, 3).await else {
         return;
@@ -270,6 +272,7 @@ async fn where_all_disks_are_full_writes_are_refused_and_reads_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn a_lone_member_refuses_writes_is_stopped_started_and_goes_on() {
     let Some((mut cluster, disks)) = start(1, 1).await else {
         return;
@@ -360,16 +363,19 @@ async fn a_client_frees_full_disks(members: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn deletes_drops_and_compact_free_the_full_disk_of_one_member() {
     a_client_frees_full_disks(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn deletes_drops_and_compact_free_the_full_disks_of_three_members() {
     a_client_frees_full_disks(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn a_read_only_file_system_is_named() {
     let Some((mut cluster, disks)) = start(1, 1).await else {
         return;
@@ -400,6 +406,7 @@ fn documents(mib: i32) -> impl Iterator<Item = Document> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn a_commit_that_does_not_fit_is_rejected_before_it_fills_the_disk() {
     let Some((mut cluster, _disks)) = start_with(1, 1, DISK_MIB, &["--memory", "1024"]).await
     else {
@@ -424,6 +431,7 @@ async fn a_commit_that_does_not_fit_is_rejected_before_it_fills_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn an_index_build_that_does_not_fit_returns_its_space_after_a_restart() {
     let Some((mut cluster, _disks)) = start(1, 1).await else {
         return;
@@ -469,6 +477,7 @@ async fn an_index_build_that_does_not_fit_returns_its_space_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root; .ci/run runs it"]
 async fn every_command_that_frees_space_works_at_a_held_level_after_a_restart() {
     let Some((mut cluster, disks)) = start_with(3, 3, 128, &["--hold-feature-level", "9"]).await
     else {
@@ -546,6 +555,7 @@ async fn every_command_that_frees_space_works_at_a_held_level_after_a_restart() 
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_embedded_library_rejects_writes_until_there_is_space() {
     use collection_store::{Database, Error};
     let directory = tempfile::tempdir().expect("a temporary directory");

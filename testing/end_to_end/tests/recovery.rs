@@ -100,6 +100,7 @@ async fn counted(cluster: &Cluster, member: usize) -> Option<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn a_member_that_was_killed_never_shows_less_than_before() {
     let mut cluster = Cluster::start(3).await;
     let client = cluster.client().await;

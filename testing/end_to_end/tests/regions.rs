@@ -27,6 +27,7 @@ const WRITE_CONCERN_FAILED: i32 = 64;
 const MAX_TIME_EXPIRED: i32 = 50;
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn a_region_reads_from_its_replica_while_regions_are_cut_off() {
     let regions = match Regions::make(THREE_REGIONS, ROUND_TRIP) {
         Ok(regions) => regions,

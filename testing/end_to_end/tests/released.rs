@@ -334,6 +334,7 @@ async fn a_killed_directory_of_the_first_version_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn a_cluster_that_grew_from_a_released_directory_is_restarted_member_by_member_under_load() {
     let prepare = |member: usize, directory: &Path| {
         if member == 0 {

@@ -77,6 +77,7 @@ fn slow_disks_alone_are_no_reason_for_a_new_leader() {
 /// A leader that stands still for longer than an election timeout is replaced, until the others have learnt that this is
 /// how things are. Without that, and with candidates that give up before their votes are on disk, it was a hundred terms.
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_busy_machine_comes_to_keep_its_leader() {
     for (sync, pause) in [(0, 400_000), (200_000, 200_000), (1_000_000, 400_000)] {
         let (terms, without) = worst(Busy { sync, pause });

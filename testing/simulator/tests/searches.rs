@@ -18,6 +18,7 @@ fn judge(seed: u64) -> Report {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn searches_equal_a_brute_force_evaluation_of_their_snapshots() {
     let mut coverage = Coverage::default();
     for seed in 0..SEEDS_MAX {

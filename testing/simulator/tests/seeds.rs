@@ -64,6 +64,7 @@ fn a_seed_does_the_same_every_time() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_few_dozen_seeds_find_nothing() {
     for seed in 0..24 {
         judge(seed);
@@ -71,6 +72,7 @@ fn a_few_dozen_seeds_find_nothing() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn seeds_that_once_found_something_find_nothing() {
     for (seed, found) in REGRESSIONS {
         println!("{seed}: {found}");

@@ -34,6 +34,7 @@ fn judge(seed: u64) -> Report {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn generated_operations_equal_their_serial_replay_and_reach_every_case() {
     let mut coverage = Coverage::default();
     for seed in 0..SEEDS_MAX {

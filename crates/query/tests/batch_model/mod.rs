@@ -229,6 +229,7 @@ fn check_seed(seed: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn batches_give_the_results_of_the_interpreter() {
     let asked = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, cases) = (asked("BATCH_SEED", 0), asked("BATCH_CASES", CASES_DEFAULT));

@@ -105,6 +105,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn an_optimized_join_equals_one_query_per_input_document(
         (locals, foreign) in (documents(), documents()),
         field in select(vec!["k", "k", "k.x", "k.0", "_id"]),

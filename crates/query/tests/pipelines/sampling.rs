@@ -32,6 +32,7 @@ fn sample(database: &Database, seed: u64) -> (BTreeSet<i32>, Work) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_sample_is_uniform_after_large_deletes() {
     for is_clustered in [false, true] {
         // An unclustered collection is sampled by record id, so skewed `_id`s must not matter.

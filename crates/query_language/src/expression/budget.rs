@@ -198,6 +198,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn nested_loops_fail_at_the_iteration_limit() {
         let range = doc! { "$range": [0, 100_000] };
         let nested = |condition: Bson| {

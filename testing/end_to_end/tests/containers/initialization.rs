@@ -10,6 +10,7 @@ use super::{PASSWORD, assert_contains, count, insert, uri, with_root};
 const SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_root_user_is_created_once_and_stays_dropped() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -34,6 +35,7 @@ fn the_root_user_is_created_once_and_stays_dropped() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn an_existing_directory_gets_authentication_and_no_user() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -49,6 +51,7 @@ fn an_existing_directory_gets_authentication_and_no_user() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn a_kill_during_initialization_does_not_lose_the_root_user() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -66,6 +69,7 @@ fn a_kill_during_initialization_does_not_lose_the_root_user() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn bad_input_leaves_the_volume_empty() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -88,6 +92,7 @@ fn bad_input_leaves_the_volume_empty() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -142,6 +147,7 @@ fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn only_a_mongod_that_a_script_starts_ignores_the_root_user() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;

@@ -39,6 +39,7 @@ fn assert_contains(text: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_single_member_compose_file_serves_neighbors_and_the_host() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -63,6 +64,7 @@ fn the_single_member_compose_file_serves_neighbors_and_the_host() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_three_member_compose_file_forms_one_cluster() {
     let Some(engine) = Engine::new(&["init", "db1", "db2", "db3"]) else {
         return;
@@ -95,6 +97,7 @@ fn the_three_member_compose_file_forms_one_cluster() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn members_started_as_mongod_are_healthy_before_and_after_initiation() {
     let names = ["db1", "db2", "db3"];
     let Some(engine) = Engine::new(&names) else {
@@ -133,6 +136,7 @@ fn members_started_as_mongod_are_healthy_before_and_after_initiation() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn only_the_mongo_image_starts_without_authentication_or_an_opt_in() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -163,6 +167,7 @@ fn only_the_mongo_image_starts_without_authentication_or_an_opt_in() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_default_image_runs_serve_without_root() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -218,6 +223,7 @@ fn the_default_image_runs_serve_without_root() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn the_default_image_needs_no_volume_and_ignores_none() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -245,6 +251,7 @@ fn the_default_image_needs_no_volume_and_ignores_none() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn shutdown_does_not_signal_the_process_id_of_another_container() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -268,6 +275,7 @@ fn shutdown_does_not_signal_the_process_id_of_another_container() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn bind_mounts_and_explicit_users_work() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
@@ -307,6 +315,7 @@ fn bind_mounts_and_explicit_users_work() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn other_commands_run_or_are_reported_missing() {
     let Some(engine) = Engine::new(&[]) else {
         return;

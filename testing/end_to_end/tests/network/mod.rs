@@ -69,6 +69,7 @@ async fn settle(cluster: &Cluster, clients: Clients, outside: &Done) {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn a_leader_whose_cable_is_out_with_clients_on_both_sides() {
     on_a_network("a cable out", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
@@ -87,6 +88,7 @@ fn a_leader_whose_cable_is_out_with_clients_on_both_sides() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn a_leader_that_is_not_heard_and_one_that_does_not_hear() {
     on_a_network("one-way loss", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
@@ -114,6 +116,7 @@ fn a_leader_that_is_not_heard_and_one_that_does_not_hear() {
 
 /// A follower that one other does not hear, either way, must not unseat a leader that the third hears.
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn a_link_between_two_of_three_is_out() {
     on_a_network("one link out", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
@@ -131,6 +134,7 @@ fn a_link_between_two_of_three_is_out() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn every_path_is_slow_and_loses_packets() {
     let lossy = Link {
         loss_percent: 5,
@@ -160,6 +164,7 @@ fn every_path_is_slow_and_loses_packets() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn cables_that_come_and_go() {
     on_a_network("flapping", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;
@@ -176,6 +181,7 @@ fn cables_that_come_and_go() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run runs it"]
 fn members_are_killed_and_frozen_and_cut_off() {
     on_a_network("signals", Ok, async |network, cluster| {
         let (clients, outside) = clients_everywhere(network, cluster).await;

@@ -48,6 +48,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn concurrent_operations_equal_their_serial_replay_while_leaders_are_killed() {
     let seed = setting("CSTORE_REPLAY_SEED", 0);
     let duration = Duration::from_secs(setting("CSTORE_REPLAY_SECONDS", 10));

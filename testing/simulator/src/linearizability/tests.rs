@@ -370,6 +370,7 @@ fn long_history(count: u64, random: &mut Random) -> Vec<RegisterOperation> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn tens_of_thousands_of_operations_are_decided() {
     let mut random = Random::new(5);
     let mut operations = long_history(30_000, &mut random);

@@ -343,6 +343,7 @@ fn found(fault: Fault, activity: impl Fn(&mut Random) -> Box<dyn Activity>) -> u
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn an_increment_applied_again_is_found() {
     let count = found(Fault::ForgetsSessions, |random| {
         Box::new(counters::Counters::new(random))
@@ -355,6 +356,7 @@ fn an_increment_applied_again_is_found() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_lost_acknowledged_write_is_found() {
     let count = found(Fault::LosesWrites, |random| {
         Box::new(registers::Registers::new(random))
@@ -400,6 +402,7 @@ fn inserts_out_of_order_are_found() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn transactions_that_do_not_mind_each_other_are_found() {
     let count = found(Fault::IgnoresConflicts, |random| {
         Box::new(lists::Lists::new(random))
@@ -413,6 +416,7 @@ fn transactions_that_do_not_mind_each_other_are_found() {
 
 /// About every other run has strict transactions.
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn strict_transactions_that_forget_what_they_have_read_are_found() {
     let count = found(Fault::ForgetsReads, |random| {
         Box::new(lists::Lists::new(random))
@@ -421,6 +425,7 @@ fn strict_transactions_that_forget_what_they_have_read_are_found() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn half_a_transaction_is_found() {
     let count = found(Fault::HalfTransactions, |random| {
         Box::new(lists::Lists::new(random))
@@ -433,6 +438,7 @@ fn half_a_transaction_is_found() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_forgotten_commit_is_found() {
     let count = found(Fault::ForgetsSessions, |random| {
         Box::new(lists::Lists::new(random))
@@ -441,6 +447,7 @@ fn a_forgotten_commit_is_found() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_transaction_that_begins_on_an_old_state_is_found() {
     let count = found(Fault::StaleReads, |random| {
         Box::new(lists::Lists::new(random))

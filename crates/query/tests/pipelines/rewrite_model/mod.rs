@@ -381,6 +381,7 @@ fn templates(seed: u64) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn an_optimized_pipeline_equals_running_its_stages_one_at_a_time() {
     let asked = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, cases): (u64, u64) = (

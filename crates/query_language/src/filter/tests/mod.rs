@@ -476,6 +476,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn implication_is_sound(
         narrow in model::any_query(),
         wide in model::any_query(),

@@ -330,6 +330,7 @@ fn on_server_stack(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn nested_constructs_get_a_result_or_an_error_at_any_depth() {
     on_server_stack(run());
 }

@@ -99,6 +99,7 @@ fn load_files(engine: &LsmEngine, version: Version, kind: u64, count: u64) {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn after_50_times_the_live_data_the_tables_are_nearly_as_small_as_new_ones() {
     let workloads: [Workload; 5] = [hot_documents, replaced_files, queue, mixed_sizes, tenants];
     for (number, workload) in workloads.into_iter().enumerate() {

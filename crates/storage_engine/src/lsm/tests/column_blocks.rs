@@ -68,6 +68,7 @@ fn by_pieces(engine: &LsmEngine, mut from: Vec<u8>, to: &[u8], as_of: Version) -
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn appends_late_arrivals_overwrites_and_deletes_read_as_in_memory() {
     let mut in_columns = 0;
     for seed in 0..12_u64 {

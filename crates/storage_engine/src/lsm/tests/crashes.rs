@@ -278,6 +278,7 @@ impl Run {
 
 /// Set `ENGINE_SEEDS` to run more seeds.
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn reads_equal_the_model_through_faults_and_partial_compactions() {
     let seeds = std::env::var("ENGINE_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     let (mut truncated, mut deepest, mut has_deltas) = (0, 0, false);

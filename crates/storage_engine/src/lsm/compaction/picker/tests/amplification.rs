@@ -171,6 +171,7 @@ fn overwrite(tree_bytes: u64, speed: f64) -> Figures {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn write_amplification_is_bounded_at_any_size_and_load() {
     for gib in [20, 100, 1_024, 4_096] {
         for (load, speed) in [("light", 1_000.0), ("heavy", 14.0), ("overload", 0.0)] {

@@ -10,6 +10,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cold_sort::ColdSort;
+
 use crate::error::Error;
 use crate::repository::{ClusterDirectory, RETENTION, Repository};
 use crate::write_once::is_permitted;
@@ -68,7 +70,7 @@ impl ClusterDirectory {
     /// Deletes the numbered renewals that have a later one, unless they are locked.
     pub fn prune_declarations(&self) -> Result<(), Error> {
         let mut superseded = self.declarations()?;
-        superseded.sort_by_key(|it| Reverse(it.renewed_ms));
+        superseded.cold_sort_by_key(|it| Reverse(it.renewed_ms));
         let mut seen = BTreeSet::new();
         superseded.retain(|it| !seen.insert((it.member, it.period)) && it.serial.is_some());
         is_permitted(self.delete(superseded.iter().rev().map(Declaration::object_name))).map(drop)

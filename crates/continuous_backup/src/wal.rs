@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use cold_sort::ColdSort;
 use node::{ArchiveFile, ArchivedEntry};
 use ring::digest::{SHA256, digest};
 
@@ -29,7 +30,7 @@ pub(crate) struct Ends(Vec<SegmentName>);
 impl Ends {
     pub fn of(segments: &[Segment]) -> Self {
         let mut names: Vec<_> = segments.iter().map(|it| it.name.clone()).collect();
-        names.sort_by_key(|it| it.last);
+        names.cold_sort_by_key(|it| it.last);
         Ends(names)
     }
 

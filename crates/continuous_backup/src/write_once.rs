@@ -4,6 +4,7 @@
 //! A record that cannot be overwritten continues in a *series* of numbered revisions, of which the
 //! highest applies, even after the lock has ended. Earlier releases read only the record itself.
 
+use cold_sort::ColdSort;
 use object_storage::Object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -70,7 +71,7 @@ impl ClusterDirectory {
         mut objects: Vec<Object>,
     ) -> Result<bool, Error> {
         // A deletion stops at the first lock, and locks end in the order of the uploads.
-        objects.sort_by_key(|it| it.modified_ms);
+        objects.cold_sort_by_key(|it| it.modified_ms);
         is_permitted(self.delete(objects.iter().map(|it| format!("{directory}/{}", it.key))))
     }
 

@@ -1,21 +1,10 @@
-//! The `cstore` binary: the command line and the server process.
-//!
-//! This crate handles flags, files, terminals and signals. `server` implements the client and admin
-//! interfaces, and `node` the replication. Subcommands connect to a cluster as ordinary clients,
-//! through `client`.
+//! The entry point. The code is in the library, which Cargo compiles in parallel with its
+//! dependencies; a binary waits until all of them are complete.
 #![forbid(unsafe_code)]
-// These macros panic on a closed pipe. Use `cli::print` and `stderr::line`.
-#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
-
-mod cli;
-mod container;
-mod mongod;
-mod serve;
-mod stderr;
 
 #[global_allocator]
 static ALLOCATOR: platform::Allocator = platform::Allocator;
 
 fn main() -> std::process::ExitCode {
-    cli::main()
+    cstore::main()
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bson::RawDocument;
+use cold_sort::ColdSort;
 use state_machine::Namespace;
 
 use crate::change::{Id, Time};
@@ -159,7 +160,7 @@ impl<'a> Collections<'a> {
             return Ok(Vec::new());
         }
         // Start the largest collections first, because each is copied over a single connection.
-        pending.sort_by_key(|(count, ..)| std::cmp::Reverse(*count));
+        pending.cold_sort_by_key(|(count, ..)| std::cmp::Reverse(*count));
         progress.count(Phase::Copying, pending.iter().map(|it| it.0).sum());
         let has_failed = AtomicBool::new(false);
         let copied = parallel::map(&pending, threads, |&(_, namespace, owned)| {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
 use bson::{RawDocument, rawdoc};
+use cold_sort::ColdSort;
 use serde::{Deserialize, Serialize};
 use state_machine::Namespace;
 
@@ -220,7 +221,7 @@ impl CutOver<'_> {
             self.context.progress.count(Phase::Verifying, copied);
             comparisons.extend(compare(&outdated)?);
         }
-        comparisons.sort_by_key(|it| &it.definition.namespace);
+        comparisons.cold_sort_by_key(|it| &it.definition.namespace);
         Ok(comparisons)
     }
 

@@ -2,6 +2,7 @@
 //! and a canonical form in which the listings of different servers can be compared.
 
 use bson::{Bson, DateTime, Document, RawDocument, RawDocumentBuf, doc};
+use cold_sort::ColdSort;
 use data_transfer::Supported;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -344,7 +345,7 @@ fn adapt_collation(described: &mut Document) {
 }
 
 fn sorted(mut fields: Vec<(String, Bson)>) -> Document {
-    fields.sort_by(|left, right| left.0.cmp(&right.0));
+    fields.cold_sort_by(|left, right| left.0.cmp(&right.0));
     fields.into_iter().collect()
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use cold_sort::ColdSort;
+
 use crate::Result;
 
 /// Returns the results in the order of `jobs`. After a failure, no further job is started.
@@ -34,6 +36,6 @@ pub(crate) fn map<Job: Sync, T: Send>(
         }
         done
     });
-    done.sort_by_key(|(position, _)| *position);
+    done.cold_sort_by_key(|(position, _)| *position);
     done.into_iter().map(|(_, result)| result).collect()
 }

@@ -30,10 +30,6 @@ mod prefault;
 #[allow(unsafe_code)]
 mod process_usage;
 mod resources;
-// Calls QuickJS and `localtime_r`.
-#[cfg(feature = "shortcut")]
-#[allow(unsafe_code)]
-pub mod shortcut;
 mod simulated_disk;
 // Calls `sched_setattr`, `sched_getattr` and `getrusage`, which no library wraps safely.
 #[allow(unsafe_code)]

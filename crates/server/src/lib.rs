@@ -34,12 +34,12 @@ mod admin_http;
 mod client_listeners;
 mod command_entry;
 mod diagnostics;
-mod exposure;
 mod horizon;
 mod limits;
 mod mechanisms;
 mod mongo_wire;
 mod mongod;
+mod os_node;
 mod program_log;
 mod root_user;
 mod running;
@@ -50,15 +50,15 @@ use requests::{failure, request};
 
 pub use admin_http::NOT_INITIATED;
 pub use client_listeners::ClientListeners;
-pub use diagnostics::checkup::report as checkup;
-pub use exposure::Exposure;
 pub use horizon::{BadHorizon, Horizon};
 pub use limits::mongodb_version;
 pub use mechanisms::{Mechanisms, UnknownMechanism};
 pub use mongod::{MongodSettings, Readiness};
+pub use os_node::start_node;
 pub use program_log::{
     BadLevel, Level, LevelOption, Levels, LogFile, LogFormat, ProgramLog, Rotation, RotationError,
 };
 pub use root_user::{RootUser, RootUserError};
 pub use running::RunningServer;
+pub use server_messages::{Exposure, checkup};
 pub use settings::Settings;

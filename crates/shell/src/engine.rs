@@ -84,7 +84,7 @@ pub(crate) fn lazy_module<'js>(host: &Object<'js>, name: &str) -> rquickjs::Resu
 fn load<'js>(ctx: &Ctx<'js>, modules: &[Compiled]) -> rquickjs::Result<Object<'js>> {
     let mut last = None;
     for module in modules {
-        last = Some(platform::shortcut::load_module(ctx, module.bytecode)?);
+        last = Some(shell_shortcuts::load_module(ctx, module.bytecode)?);
     }
     let (main, done) = last.expect("there are modules").eval()?;
     done.finish::<()>()?;

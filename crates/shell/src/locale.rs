@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use icu_collator::{Collator, CollatorBorrowed};
-use platform::shortcut::{Answer, Call};
+use shell_shortcuts::{Answer, Call};
 
 /// The languages that convert the case of some letters in their own way.
 const SPECIAL_CASES: [&[u8; 2]; 4] = [b"az", b"el", b"lt", b"tr"];

@@ -3,9 +3,9 @@
 
 use std::rc::Rc;
 
-use platform::shortcut::{Answer, Call, Shortcuts, find_byte};
 use rquickjs::function::Opt;
 use rquickjs::{Function, Object, Result};
+use shell_shortcuts::{Answer, Call, Shortcuts, find_byte};
 
 use crate::date::{Dates, is_always_utc};
 use crate::locale::{bigint_text, case, compare, number_text};

@@ -462,7 +462,11 @@ fn files_open_with_their_contract() {
 
 #[test]
 fn unsafe_code_is_forbidden() {
-    for name in crates().iter().filter(|name| *name != "platform") {
+    let exempt = ["platform", "shell_shortcuts"];
+    for name in crates()
+        .iter()
+        .filter(|name| !exempt.contains(&name.as_str()))
+    {
         for root in ["src/lib.rs", "src/main.rs"] {
             let path = crate_dir(name).join(root);
             if let Ok(text) = std::fs::read_to_string(&path) {

@@ -13,6 +13,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use cold_sort::ColdSort;
 use node::Part;
 
 use super::context::Context;
@@ -300,7 +301,7 @@ impl Verifier {
         }
         let mut objects: Vec<_> = manifest.objects().cloned().collect();
         objects.retain(|it| seen.insert(data_name(&backup, &it.id)));
-        objects.sort_by(|a, b| a.id.cmp(&b.id));
+        objects.cold_sort_by(|a, b| a.id.cmp(&b.id));
         if let Some((_, last)) = self.findings.partial.as_ref().filter(|it| it.0 == backup) {
             objects.retain(|it| it.id > *last);
         }

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use continuous_backup::Agent;
-use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError, StartMode};
-use platform::{OsClock, OsDisk, OsEntropy};
+use node::{ExitReason, Node, NodeConfig, Part, StartError, StartMode};
+use platform::OsDisk;
 use server::{LogFormat, ProgramLog, RunningServer};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -179,12 +179,12 @@ async fn stop_all(
 pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeError> {
     let Some(wanted) = wanted else {
         log_dir::check_owner(&config.data_dir)?;
-        return Ok(Node::start(config.clone(), platform())?);
+        return Ok(server::start_node(config.clone())?);
     };
     let mut pause = MOUNT_BACKOFF_MIN;
     loop {
         log_dir::place(&config.data_dir, wanted, &config.notices)?;
-        match Node::start(config.clone(), platform()) {
+        match server::start_node(config.clone()) {
             Err(missing @ StartError::NotMounted { .. }) => {
                 let sentence = format!("waiting for the WAL disk: {missing}");
                 config.notices.warn(Part::Storage, sentence);
@@ -227,14 +227,6 @@ fn removal(node: &Node) -> oneshot::Receiver<String> {
         }
     }));
     receiver
-}
-
-fn platform() -> Platform<OsDisk, OsClock> {
-    Platform {
-        disk: OsDisk,
-        clock: OsClock::new(),
-        entropy: Arc::new(OsEntropy),
-    }
 }
 
 /// SIGINT and SIGTERM.

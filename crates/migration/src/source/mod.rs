@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bson::oid::ObjectId;
 use bson::raw::cstr;
 use bson::{Document, RawDocumentBuf, Timestamp, rawdoc};
+use cold_sort::ColdSort;
 use data_transfer::{SERVER_DATABASES, Selection, is_staging, search_indexes};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -419,7 +420,7 @@ impl Source for Deployment<'_> {
                 }
             }
         }
-        found.sort_by(|left, right| left.namespace.cmp(&right.namespace));
+        found.cold_sort_by(|left, right| left.namespace.cmp(&right.namespace));
         Ok(found)
     }
 

@@ -6,6 +6,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use cold_sort::ColdSort;
+
 use crate::{Object, key};
 
 /// The objects below `path` whose key is greater than `after`, sorted. Keys start with `prefix`.
@@ -32,7 +34,7 @@ pub(super) fn objects(path: &Path, prefix: &str, after: &str) -> io::Result<Vec<
             });
         }
     }
-    found.sort_by(|a, b| a.key.cmp(&b.key));
+    found.cold_sort_by(|a, b| a.key.cmp(&b.key));
     Ok(found)
 }
 

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use cold_sort::ColdSort;
 use futures_util::{StreamExt, stream};
 use object_store::aws::AmazonS3;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -377,7 +378,7 @@ impl Store for S3Store {
 
     fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<Object>, Error> {
         let (mut objects, _) = self.scan(directory, after.unwrap_or(""), None)?;
-        objects.sort_by(|a, b| a.key.cmp(&b.key));
+        objects.cold_sort_by(|a, b| a.key.cmp(&b.key));
         Ok(objects)
     }
 

@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
+use cold_sort::ColdSort;
 use document::Collation;
 use document::order::compare_missing_as_null;
 use document::path::Path;
@@ -90,7 +91,7 @@ impl Advisor<'_> {
         mut examples: Vec<Example>,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<NewIndex>, QueryError> {
-        examples.sort_by_key(|it| Reverse(it.micros));
+        examples.cold_sort_by_key(|it| Reverse(it.micros));
         let stored = |name: &str| {
             let collection = self.state.collection(&Namespace::new(self.database, name));
             collection.filter(|it| it.layout != Layout::TimeSeries && is_wanted(name))
@@ -117,7 +118,7 @@ impl Advisor<'_> {
         if let Some(reason) = self.interrupt.reason() {
             return Err(QueryError::Interrupted(reason));
         }
-        advised.sort_by(|a, b| b.saved_micros.total_cmp(&a.saved_micros));
+        advised.cold_sort_by(|a, b| b.saved_micros.total_cmp(&a.saved_micros));
         Ok(advised)
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bson::Document;
 use database::containment::blocking;
 use node::{NodeId, NodeStatus, RoleName, hex};
+use server_messages::status::{MemberStatus, Transfer};
 
-use super::member_status::MemberStatus;
-use super::{Diagnostics, memory_use, space_report};
+use super::{Diagnostics, backup_report, memory_use, space_report};
 
 /// Identifies a request for a member's status on the peer transport.
 pub(super) const MEMBER_REPORT: u8 = 1;
@@ -68,12 +68,12 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
             .transfers()
             .active
             .into_iter()
-            .map(Into::into)
+            .map(transfer)
             .collect(),
         memory: named_numbers(memory_use::report(diagnostics)),
         archived_index: archive.as_ref().map(|archive| archive.archived_index),
         archive_error: archive.and_then(|archive| archive.trouble()),
-        backup: diagnostics.node.backup_status().map(Into::into),
+        backup: diagnostics.node.backup_status().map(backup_report::of),
         disk_full: status.disk_full.clone(),
         checksum_disputed: checksums.is_disputed,
         data_compared_index: checksums.data_compared_index,
@@ -130,6 +130,16 @@ fn role_name(role: RoleName) -> &'static str {
     }
 }
 
+fn transfer(status: node::TransferStatus) -> Transfer {
+    Transfer {
+        outgoing: status.is_outgoing,
+        member: status.peer.0,
+        bytes: status.bytes,
+        percent: status.percent,
+        seconds_left: status.seconds_left,
+    }
+}
+
 /// Encodes this member's status in response to a peer's request.
 pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String> {
     answer(
@@ -141,7 +151,7 @@ pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String
 /// Encodes the status response of a member of `cluster`.
 fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
     let mut answer = bson::doc! { "cluster_id": cluster };
-    answer.extend(bson::serialize_to_document(own).map_err(|error| error.to_string())?);
+    answer.extend(own.to_document().map_err(|error| error.to_string())?);
     for field in MemberStatus::REQUESTER_FIELDS {
         answer.remove(field);
     }
@@ -178,7 +188,7 @@ fn decode_response(
         peer_listen: recorded.peer_listen,
         admin_listen: recorded.admin_listen,
         reachable: true,
-        ..bson::deserialize_from_document(answer).map_err(malformed)?
+        ..MemberStatus::from_document(answer).map_err(malformed)?
     })
 }
 

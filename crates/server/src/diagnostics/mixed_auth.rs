@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use node::Part;
 use parking_lot::Mutex;
+use server_messages::status::MemberStatus;
 
 use super::Diagnostics;
-use super::member_status::MemberStatus;
 
 /// The ids of the peers whose setting differed from this member's in their last report.
 #[derive(Default)]

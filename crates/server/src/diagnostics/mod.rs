@@ -11,7 +11,6 @@ pub(crate) mod ended_command;
 pub(crate) mod excerpt;
 pub(crate) mod latencies;
 pub(crate) mod layout_warnings;
-pub(crate) mod member_status;
 pub(crate) mod memory_use;
 pub(crate) mod mixed_auth;
 pub(crate) mod operation;

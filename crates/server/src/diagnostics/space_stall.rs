@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use database::containment::blocking;
 use node::directory::layout::{engine_root, log_dir};
+use server_messages::status::MemberStatus;
 use state_machine::FEATURE_LEVEL_IDENTITIES;
 
-use super::member_status::MemberStatus;
 use super::{Diagnostics, cluster_status};
 
 const PERIOD: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, rawdoc};
+use cold_sort::ColdSort;
 use database::containment::blocking;
 use database::wall_ms;
 use document::raw;
@@ -117,7 +118,7 @@ pub(super) fn answer(diagnostics: &Diagnostics, namespace: &[u8]) -> Vec<u8> {
     let namespace = String::from_utf8_lossy(namespace);
     let (database, collection) = namespace.split_once('.').unwrap_or_default();
     let mut all = diagnostics.query_statistics.examples(database);
-    all.sort_by_key(|it| (it.collection != collection, std::cmp::Reverse(it.micros)));
+    all.cold_sort_by_key(|it| (it.collection != collection, std::cmp::Reverse(it.micros)));
     let (mut examples, mut unused) = (RawArrayBuf::new(), RawArrayBuf::new());
     for it in all {
         if examples.as_bytes().len() < EXAMPLES_BYTES_MAX {

@@ -7,7 +7,7 @@ mod format;
 mod text;
 mod zone;
 
-use platform::shortcut::{Answer, Call};
+use shell_shortcuts::{Answer, Call};
 
 use calendar::{TIME_MAX, clock_of, fields_of};
 use format::Format;

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, OnceCell};
 
-use platform::shortcut::local_offset_seconds;
+use shell_shortcuts::local_offset_seconds;
 
 use super::calendar::{DAY, TIME_MAX, clock_of};
 

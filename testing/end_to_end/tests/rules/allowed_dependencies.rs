@@ -9,6 +9,8 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),
     ("error_codes", &[]),
+    ("cold_sort", &[]),
+    ("server_messages", &[]),
     ("document", &["error_codes"]),
     ("geometry", &["document"]),
     ("query_language", &["document", "geometry", "splitmix"]),
@@ -91,11 +93,12 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "write_ahead_log",
         ],
     ),
-    ("object_storage", &["platform"]),
+    ("object_storage", &["cold_sort", "platform"]),
     ("parquet_files", &["byte_fields", "document", "platform"]),
     (
         "continuous_backup",
         &[
+            "cold_sort",
             "node",
             "object_storage",
             "offline_tools",
@@ -144,11 +147,19 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ),
     (
         "query_statistics",
-        &["document", "query", "query_language", "state_machine"],
+        &[
+            "cold_sort",
+            "document",
+            "query",
+            "query_language",
+            "state_machine",
+        ],
     ),
     (
         "server",
         &[
+            "cold_sort",
+            "server_messages",
             "query_statistics",
             "requests",
             "database",
@@ -178,6 +189,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     (
         "migration",
         &[
+            "cold_sort",
             "client",
             "data_transfer",
             "document",
@@ -186,11 +198,20 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("load_generator", &["client"]),
-    ("console", &["client", "document", "platform", "tls"]),
-    ("shell", &["client", "platform", "query_language", "tls"]),
+    (
+        "console",
+        &["client", "data_transfer", "document", "platform", "tls"],
+    ),
+    ("shell_shortcuts", &[]),
+    (
+        "shell",
+        &["client", "query_language", "shell_shortcuts", "tls"],
+    ),
     (
         "cstore",
         &[
+            "cold_sort",
+            "server_messages",
             "client",
             "continuous_backup",
             "data_transfer",

@@ -1,5 +1,6 @@
 //! Runs the checks, and formats their results as text or JSON.
 
+use cold_sort::ColdSort;
 use serde::Serialize;
 
 use super::checks;
@@ -44,7 +45,9 @@ impl Report {
             }
             passed.extend(findings.has_passed().then_some(check.name));
         }
-        findings.problems.sort_by_key(|problem| problem.severity);
+        findings
+            .problems
+            .cold_sort_by_key(|problem| problem.severity);
         let verdict = if !findings.problems.is_empty() {
             Verdict::Problems
         } else if !findings.not_checked.is_empty() || passed.is_empty() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bson::rawdoc;
 use client::{Access, Client, ClientError};
 use server::checkup::{Facts, Report};
+use server_messages::Encoding;
 
 use crate::cli::CliError;
 use crate::cli::status::{self, MemberStatus};
@@ -82,7 +83,7 @@ impl Survey {
         let reply = connection.run("admin", rawdoc! { "cstoreStatus": 1 })?;
         let document = status::document(connection.address(), &reply)?;
         let report: Known<Report> = match connection.run("admin", rawdoc! { "cstoreCheckup": 1 }) {
-            Ok(reply) => bson::deserialize_from_slice(reply.as_bytes())
+            Ok(reply) => Report::decode(reply.as_bytes())
                 .map_err(|error| format!("malformed reply: {error}")),
             Err(ClientError::Command {
                 code: COMMAND_NOT_FOUND,

@@ -10,6 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
+use cold_sort::ColdSort;
 use node::{Notices, Part};
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -65,7 +66,7 @@ pub(super) fn find(
     };
     // Skip hidden entries, in which Kubernetes keeps the versions of a ConfigMap.
     entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
-    entries.sort_by_key(std::fs::DirEntry::file_name);
+    entries.cold_sort_by_key(std::fs::DirEntry::file_name);
     let mut scripts = Vec::new();
     for entry in entries {
         let (name, path) = (entry.file_name(), entry.path());

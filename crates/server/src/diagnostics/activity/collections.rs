@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use super::member_report::CollectionRates;
+use cold_sort::ColdSort;
+use server_messages::activity::CollectionRates;
+
 use crate::diagnostics::latencies::{Latencies, Totals};
 
 /// Maximum number of collections reported.
@@ -58,6 +60,6 @@ impl Collections {
 /// Sorts by time spent, in descending order, and keeps the first `COLLECTIONS_MAX`.
 pub(super) fn busiest(rates: &mut Vec<CollectionRates>) {
     let time = |rates: &CollectionRates| rates.read_ms + rates.write_ms;
-    rates.sort_by(|a, b| time(b).total_cmp(&time(a)));
+    rates.cold_sort_by(|a, b| time(b).total_cmp(&time(a)));
     rates.truncate(COLLECTIONS_MAX);
 }

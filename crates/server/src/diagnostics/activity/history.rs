@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use serde::{Deserialize, Serialize};
+use server_messages::activity::{Course, Sample};
 
-use super::timings::{Counts, Timings};
+use super::timings::Counts;
 
 /// Retention in seconds: 15 minutes, which typically takes less than 0.5 MB per member.
 pub(super) const SECONDS_MAX: i64 = 900;
@@ -13,18 +13,6 @@ pub(super) const SECONDS_MAX: i64 = 900;
 pub(super) const MEMBERS_MAX: usize = node::MEMBERS_MAX + 8;
 /// If a member's clock steps back by more than this many seconds, its history is reset.
 const CLOCK_STEP_BACK_S_MAX: i64 = 5;
-
-/// One member's activity during one second.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Sample {
-    /// The second that the sample covers, as a Unix timestamp.
-    pub second: i64,
-    pub reads: Timings,
-    pub writes: Timings,
-    /// Commands that neither read nor wrote documents.
-    pub commands: u64,
-}
 
 /// The recent samples of one member.
 #[derive(Debug, Default)]
@@ -34,22 +22,6 @@ struct Seconds(VecDeque<Sample>);
 #[derive(Debug, Default)]
 pub(super) struct History {
     members: BTreeMap<u64, Seconds>,
-}
-
-/// Cluster-wide time series with one value per second, starting at `first`. Latencies are in
-/// milliseconds, and `null` for seconds without operations.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(super) struct Course {
-    pub first: i64,
-    pub reads: Vec<i64>,
-    pub writes: Vec<i64>,
-    pub commands: Vec<i64>,
-    pub read_p50: Vec<Option<f64>>,
-    pub read_p95: Vec<Option<f64>>,
-    pub read_p99: Vec<Option<f64>>,
-    pub write_p50: Vec<Option<f64>>,
-    pub write_p95: Vec<Option<f64>>,
-    pub write_p99: Vec<Option<f64>>,
 }
 
 /// A member's operations per second.
@@ -123,7 +95,7 @@ impl History {
             }
         }
         for second in first..=until {
-            course.add(seconds.get(&second).map_or(&[], Vec::as_slice));
+            add_second(&mut course, seconds.get(&second).map_or(&[], Vec::as_slice));
         }
         course
     }
@@ -149,26 +121,24 @@ impl Seconds {
     }
 }
 
-impl Course {
-    /// Appends one second, aggregated from the members' samples.
-    fn add(&mut self, samples: &[&Sample]) {
-        let (mut reads, mut writes) = (Counts::default(), Counts::default());
-        for sample in samples {
-            reads.add(&sample.reads);
-            writes.add(&sample.writes);
-        }
-        let commands = samples.iter().map(|sample| sample.commands).sum();
-        self.reads.push(signed(reads.total()));
-        self.writes.push(signed(writes.total()));
-        self.commands.push(signed(commands));
-        for (share, of_reads, of_writes) in [
-            (0.5, &mut self.read_p50, &mut self.write_p50),
-            (0.95, &mut self.read_p95, &mut self.write_p95),
-            (0.99, &mut self.read_p99, &mut self.write_p99),
-        ] {
-            of_reads.push(reads.percentile(share).map(round_to_micros));
-            of_writes.push(writes.percentile(share).map(round_to_micros));
-        }
+/// Appends one second, aggregated from the members' samples.
+fn add_second(course: &mut Course, samples: &[&Sample]) {
+    let (mut reads, mut writes) = (Counts::default(), Counts::default());
+    for sample in samples {
+        reads.add(&sample.reads);
+        writes.add(&sample.writes);
+    }
+    let commands = samples.iter().map(|sample| sample.commands).sum();
+    course.reads.push(signed(reads.total()));
+    course.writes.push(signed(writes.total()));
+    course.commands.push(signed(commands));
+    for (share, of_reads, of_writes) in [
+        (0.5, &mut course.read_p50, &mut course.write_p50),
+        (0.95, &mut course.read_p95, &mut course.write_p95),
+        (0.99, &mut course.read_p99, &mut course.write_p99),
+    ] {
+        of_reads.push(reads.percentile(share).map(round_to_micros));
+        of_writes.push(writes.percentile(share).map(round_to_micros));
     }
 }
 

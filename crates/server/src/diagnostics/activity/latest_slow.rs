@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 
 use bson::{Bson, Document};
 use parking_lot::Mutex;
-
-use super::member_report::SlowCommand;
+use server_messages::activity::SlowCommand;
 
 /// Maximum number of distinct entries.
 const KEPT_MAX: usize = 50;

@@ -1,18 +1,16 @@
 //! One member's activity report, for its peers and for its own overview.
-//!
-//! Other versions ignore unknown fields, so fields may be added but must never change their
-//! meaning. A report contains no document values.
 
 use std::time::Duration;
 
-use bson::Document;
+use cold_sort::ColdSort;
 use database::search::SearchIndexState;
 use database::search_definitions::status_name;
 use database::wall_ms;
 use node::{Detail, Severity};
-use serde::{Deserialize, Serialize};
+use server_messages::activity::{
+    Event, MemberReport, OpenTransaction, Question, RunningCommand, SearchIndex,
+};
 
-use super::history::Sample;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::Happening;
 
@@ -25,121 +23,6 @@ const SEARCH_INDEXES_MAX: usize = 50;
 /// is displayed.
 const RUNNING_MIN: Duration = Duration::from_millis(100);
 
-/// A request for a member's report.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Question {
-    /// Only samples newer than this Unix timestamp, by the responder's clock, are returned.
-    pub after: i64,
-    /// Requests the full report rather than only samples. Set when a client requests the overview.
-    pub in_full: bool,
-}
-
-/// The response to a `Question`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct MemberReport {
-    /// Milliseconds since the Unix epoch by the responder's clock, like all timestamps in the
-    /// report.
-    pub now_ms: i64,
-    /// Whether the responder runs with `--auth`; earlier releases omit it.
-    pub auth: Option<bool>,
-    pub seconds: Vec<Sample>,
-    pub connections: u64,
-    pub cursors: u64,
-    pub change_streams: u64,
-    pub transactions_open: u64,
-    pub transactions: Vec<OpenTransaction>,
-    pub running: Vec<RunningCommand>,
-    /// The slow operation threshold in milliseconds; if negative, every command is slow.
-    pub slow_ms: i32,
-    pub slow: Vec<SlowCommand>,
-    pub collections: Vec<CollectionRates>,
-    pub events: Vec<Event>,
-    pub search_indexes: Vec<SearchIndex>,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct OpenTransaction {
-    pub member: u64,
-    pub open_ms: u64,
-    /// The number of documents that the transaction has written.
-    pub documents: u64,
-    pub bytes: u64,
-    /// True while the transaction runs a command; false while it waits for its client.
-    pub active: bool,
-    pub client: Option<String>,
-    pub app_name: Option<String>,
-}
-
-/// A command that has been running for at least `RUNNING_MIN`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct RunningCommand {
-    pub member: u64,
-    /// The operation id for `killOp`.
-    pub id: i32,
-    pub command: String,
-    pub namespace: String,
-    pub running_ms: u64,
-    pub plan: Option<String>,
-    pub client: String,
-}
-
-/// A group of similar slow commands: the most recent one, and their count since the group was first
-/// recorded.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct SlowCommand {
-    pub member: u64,
-    pub at_ms: i64,
-    pub command: String,
-    pub namespace: String,
-    pub took_ms: i64,
-    pub times: i64,
-    /// The duration of the slowest command in the group.
-    pub longest_ms: i64,
-    pub shape: Option<String>,
-    pub plan: Option<String>,
-    pub keys_examined: Option<i64>,
-    pub documents_examined: Option<i64>,
-    pub returned: Option<i64>,
-    pub error_code: Option<i64>,
-}
-
-/// A collection's operations per second, averaged over the last five to ten seconds.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct CollectionRates {
-    pub namespace: String,
-    pub reads: f64,
-    pub writes: f64,
-    /// Total read time per second, in milliseconds.
-    pub read_ms: f64,
-    pub write_ms: f64,
-}
-
-/// A search index on one member.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct SearchIndex {
-    pub member: u64,
-    pub namespace: String,
-    pub name: String,
-    /// `search` or `vectorSearch`.
-    pub kind: String,
-    /// `pending`, `building`, `ready` or `failed`.
-    pub state: String,
-    /// The cause of the failure, if `state` is `failed`.
-    pub error: Option<String>,
-    pub documents: u64,
-    pub memory_bytes: u64,
-    pub disk_bytes: u64,
-    pub lag_documents: u64,
-    pub queries: u64,
-}
-
 /// Sorts by collection, name and member, with failed indexes first.
 pub(super) fn sort_search_indexes(indexes: &mut [SearchIndex]) {
     indexes.sort_by_cached_key(|it| {
@@ -150,21 +33,6 @@ pub(super) fn sort_search_indexes(indexes: &mut [SearchIndex]) {
             it.member,
         )
     });
-}
-
-/// A cluster event, such as an election, an unreachable member or a repair.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Event {
-    pub at_ms: i64,
-    /// `error`, `warning` or `info`.
-    pub severity: String,
-    /// `election`, `replication` or `storage`.
-    pub part: String,
-    pub sentence: String,
-    pub details: Document,
-    /// The ids of the members that reported the event.
-    pub members: Vec<u64>,
 }
 
 /// Builds this member's report. Does no I/O.
@@ -228,7 +96,7 @@ fn open_transactions(diagnostics: &Diagnostics, member: u64) -> Vec<OpenTransact
             }
         })
         .collect();
-    open.sort_by_key(|transaction| std::cmp::Reverse(transaction.open_ms));
+    open.cold_sort_by_key(|transaction| std::cmp::Reverse(transaction.open_ms));
     open
 }
 
@@ -252,7 +120,7 @@ fn running(diagnostics: &Diagnostics, member: u64) -> Vec<RunningCommand> {
             })
         })
         .collect();
-    running.sort_by_key(|command| std::cmp::Reverse(command.running_ms));
+    running.cold_sort_by_key(|command| std::cmp::Reverse(command.running_ms));
     running.truncate(ROWS_MAX);
     running
 }

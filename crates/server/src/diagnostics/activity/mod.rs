@@ -24,11 +24,11 @@ use std::time::{Duration, Instant};
 
 use database::wall_ms;
 use parking_lot::Mutex;
+use server_messages::Encoding;
+use server_messages::activity::{MemberReport, Overview, Question, Sample};
 
 use self::collections::Collections;
-use self::history::{History, Sample};
-use self::member_report::{MemberReport, Question};
-use self::overview::Overview;
+use self::history::History;
 use self::timings::{Counters, Counts};
 use super::Diagnostics;
 use super::latencies::Kind;
@@ -122,7 +122,7 @@ fn take_sample(diagnostics: &Diagnostics, second: i64, shown: &mut Shown) {
 /// Handles a peer's request for this member's report.
 pub(super) fn answer(diagnostics: &Diagnostics, question: &[u8]) -> Result<Vec<u8>, String> {
     let malformed = |error: bson::error::Error| format!("malformed request: {error}");
-    let question: Question = bson::deserialize_from_slice(question).map_err(malformed)?;
+    let question = Question::decode(question).map_err(malformed)?;
     let report = member_report::own(diagnostics, question);
-    bson::serialize_to_vec(&report).map_err(|error| error.to_string())
+    report.encode().map_err(|error| error.to_string())
 }

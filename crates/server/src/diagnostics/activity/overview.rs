@@ -8,19 +8,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bson::Document;
+use cold_sort::ColdSort;
 use database::containment::blocking;
 use database::wall_ms;
 use node::hex;
-use serde::Serialize;
+use server_messages::Encoding;
+use server_messages::activity::{
+    CollectionRates, Event, MemberOverview, MemberReport, Overview, Question,
+};
+use server_messages::status::MemberStatus;
 
 use super::ACTIVITY;
 use super::collections::busiest;
 use super::history::MEMBERS_MAX;
-use super::member_report::{
-    self, CollectionRates, Event, MemberReport, OpenTransaction, Question, RunningCommand,
-    SearchIndex, SlowCommand,
-};
-use crate::diagnostics::member_status::MemberStatus;
+use super::member_report;
 use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings, mixed_auth};
 use crate::failure::Failure;
 
@@ -33,56 +34,18 @@ const SAME_EVENT_MS: i64 = 10_000;
 const EVENTS_MAX: usize = 100;
 const ROWS_MAX: usize = 50;
 
-/// The cluster at one point in time. Timestamps are milliseconds since the Unix epoch, by the
-/// responding member's clock.
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct Overview {
-    now_ms: i64,
-    /// The responding member.
-    member: u64,
-    cluster_id: String,
-    replica_set: String,
-    term: i64,
-    leader: Option<u64>,
-    /// A membership change is in progress.
-    joint: bool,
-    warnings: Vec<String>,
-    members: Vec<MemberOverview>,
-    transactions: Vec<OpenTransaction>,
-    running: Vec<RunningCommand>,
-    /// The lowest slow operation threshold among the members.
-    slow_ms: i32,
-    slow: Vec<SlowCommand>,
-    collections: Vec<CollectionRates>,
-    events: Vec<Event>,
-    search_indexes: Vec<SearchIndex>,
-}
-
-#[derive(Debug, Clone, Serialize)]
-struct MemberOverview {
-    #[serde(flatten)]
-    status: MemberStatus,
-    /// Read and write commands per second.
-    reads: f64,
-    writes: f64,
-    connections: u64,
-    cursors: u64,
-    change_streams: u64,
-    transactions_open: u64,
-}
-
 /// The cluster overview, with the time series after the second `since`.
 pub(crate) async fn document(
     diagnostics: &Arc<Diagnostics>,
     since: i64,
 ) -> Result<Document, Failure> {
     let overview = overview(diagnostics).await;
-    let mut document = bson::serialize_to_document(&*overview)?;
+    let mut document = overview.to_document()?;
     let course = {
         let history = diagnostics.activity.history.lock();
         history.course(since, last_complete())
     };
-    document.insert("course", bson::serialize_to_document(&course)?);
+    document.insert("course", course.to_document()?);
     Ok(document)
 }
 
@@ -158,7 +121,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
         after: known + ahead.unwrap_or(0),
         in_full,
     };
-    let question = bson::serialize_to_vec(&question).ok()?;
+    let question = question.encode().ok()?;
     let answer = diagnostics
         .node
         .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT);
@@ -168,7 +131,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
         diagnostics.notices.warn(node::Part::Network, sentence);
     }
     let answer = answer.ok()?;
-    let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
+    let mut report = MemberReport::decode(&answer).ok()?;
     if let Some(has_auth) = report.auth {
         mixed_auth::note(diagnostics, id, has_auth);
     }
@@ -176,7 +139,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
     // shift the samples.
     let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
     diagnostics.activity.clocks.lock().insert(id, ahead);
-    report.subtract_clock_offset(ahead);
+    subtract_clock_offset(&mut report, ahead);
     let mut history = diagnostics.activity.history.lock();
     for sample in std::mem::take(&mut report.seconds) {
         history.note(id, sample);
@@ -184,17 +147,15 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
     Some(report)
 }
 
-impl MemberReport {
-    fn subtract_clock_offset(&mut self, seconds: i64) {
-        for sample in &mut self.seconds {
-            sample.second -= seconds;
-        }
-        for slow in &mut self.slow {
-            slow.at_ms -= seconds * 1_000;
-        }
-        for event in &mut self.events {
-            event.at_ms -= seconds * 1_000;
-        }
+fn subtract_clock_offset(report: &mut MemberReport, seconds: i64) {
+    for sample in &mut report.seconds {
+        sample.second -= seconds;
+    }
+    for slow in &mut report.slow {
+        slow.at_ms -= seconds * 1_000;
+    }
+    for event in &mut report.events {
+        event.at_ms -= seconds * 1_000;
     }
 }
 
@@ -232,12 +193,12 @@ fn merge_reports(
         all.search_indexes.append(&mut report.search_indexes);
     }
     all.transactions
-        .sort_by_key(|it| std::cmp::Reverse(it.open_ms));
+        .cold_sort_by_key(|it| std::cmp::Reverse(it.open_ms));
     all.transactions.truncate(ROWS_MAX);
     all.running
-        .sort_by_key(|it| std::cmp::Reverse(it.running_ms));
+        .cold_sort_by_key(|it| std::cmp::Reverse(it.running_ms));
     all.running.truncate(ROWS_MAX);
-    all.slow.sort_by_key(|it| std::cmp::Reverse(it.at_ms));
+    all.slow.cold_sort_by_key(|it| std::cmp::Reverse(it.at_ms));
     all.slow.truncate(ROWS_MAX);
     member_report::sort_search_indexes(&mut all.search_indexes);
     Overview {
@@ -304,7 +265,7 @@ fn sum(rates: Vec<CollectionRates>) -> Vec<CollectionRates> {
 
 /// Sorts newest first, and merges matching events of several members into one that lists them all.
 fn merge_events(mut events: Vec<Event>) -> Vec<Event> {
-    events.sort_by_key(|event| event.at_ms);
+    events.cold_sort_by_key(|event| event.at_ms);
     let mut once: Vec<Event> = Vec::new();
     for event in events {
         let recent = once.iter_mut().rev();

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use server_messages::activity::Timings;
 
 /// The number of buckets. They cover up to 2^27 µs (over two minutes), and the last bucket also
 /// counts longer times.
@@ -17,10 +17,6 @@ pub(super) struct Counters([AtomicU64; CLASSES]);
 /// A snapshot of the counters, or their increase over an interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Counts([u64; CLASSES]);
-
-/// A sparse histogram of the non-empty buckets and their counts, for storage and for peers.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Timings(Vec<(u8, u64)>);
 
 impl Default for Counters {
     fn default() -> Self {
@@ -86,12 +82,6 @@ impl Counts {
             before += count;
         }
         None
-    }
-}
-
-impl Timings {
-    pub(super) fn total(&self) -> u64 {
-        self.0.iter().map(|(_, count)| count).sum()
     }
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use database::containment::blocking;
 use parking_lot::Mutex;
+use server_messages::checkup::Disk;
 
-use super::report::Disk;
 use crate::diagnostics::Diagnostics;
 
 const SAMPLE_PERIOD: Duration = Duration::from_secs(60);

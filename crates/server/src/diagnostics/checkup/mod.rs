@@ -1,7 +1,6 @@
 //! Collects each member's facts for `cstore doctor` over the peer port.
 
 pub(crate) mod disk_trend;
-pub mod report;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,8 +9,9 @@ use std::time::{Duration, Instant};
 use database::containment::blocking;
 use database::wall_ms;
 use node::{NodeId, hex};
+use server_messages::Encoding;
+use server_messages::checkup::{Cursor, Facts, MemberReport, Report};
 
-use self::report::{Cursor, Facts, MemberReport, Report};
 use super::{Diagnostics, layout_warnings};
 use crate::mechanisms::X509;
 
@@ -47,7 +47,7 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Report {
 
 /// Handles a peer's request for this member's facts.
 pub(super) fn answer(diagnostics: &Diagnostics) -> Result<Vec<u8>, String> {
-    bson::serialize_to_vec(&own(diagnostics)).map_err(|error| error.to_string())
+    own(diagnostics).encode().map_err(|error| error.to_string())
 }
 
 fn ask(diagnostics: &Diagnostics, id: NodeId) -> Result<Facts, String> {
@@ -67,8 +67,7 @@ fn ask(diagnostics: &Diagnostics, id: NodeId) -> Result<Facts, String> {
         answer => answer?,
     };
     let half_ms = sent.elapsed().as_millis().div_ceil(2) as i64;
-    let facts: Facts = bson::deserialize_from_slice(&answer)
-        .map_err(|error| format!("malformed response: {error}"))?;
+    let facts = Facts::decode(&answer).map_err(|error| format!("malformed response: {error}"))?;
     if facts.id != id.0 || facts.cluster_id != hex(&status.cluster_id) {
         return Err(format!("another node answers at {peer}"));
     }

@@ -35,7 +35,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let document = control
             .wait(activity::document(&invocation.server.diagnostics, since))
             .await?;
-        let document = bson::serialize_to_raw_document_buf(&document)?;
+        let document = bson::RawDocumentBuf::try_from(&document)?;
         let mut fields = DocumentWriter::new();
         for element in &document {
             let (name, value) = element?;

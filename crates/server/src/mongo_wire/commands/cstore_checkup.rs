@@ -2,6 +2,7 @@
 //! by polling the other members.
 
 use document::raw::DocumentWriter;
+use server_messages::Encoding;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::Class;
@@ -23,7 +24,7 @@ pub(super) static COMMAND: Command = Command {
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let report = checkup::collect(&invocation.server.diagnostics).await;
-        let report = bson::serialize_to_raw_document_buf(&report)?;
+        let report = bson::RawDocumentBuf::from_bytes(report.encode()?)?;
         let mut fields = DocumentWriter::new();
         for element in &report {
             let (name, value) = element?;

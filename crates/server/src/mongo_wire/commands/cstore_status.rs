@@ -1,5 +1,6 @@
 //! `cstoreStatus`: the data of `cstore status`. Any member serves it by polling the other members.
 
+use cold_sort::ColdSort;
 use database::containment;
 use document::raw::DocumentWriter;
 use node::hex;
@@ -46,7 +47,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         fields.close();
         fields.open_array("members");
         for member in &members {
-            fields.push_document(&bson::serialize_to_raw_document_buf(member)?);
+            fields.push_document(&member.to_raw_document()?);
         }
         fields.close();
         let collections = {
@@ -101,7 +102,7 @@ fn largest_collections(snapshot: &Snapshot) -> Vec<CollectionSize> {
             (counts.unwrap_or_default(), collection)
         })
         .collect();
-    all.sort_by_key(|(counts, _)| std::cmp::Reverse(counts.bytes));
+    all.cold_sort_by_key(|(counts, _)| std::cmp::Reverse(counts.bytes));
     all.truncate(COLLECTIONS_MAX);
     all.into_iter()
         .map(|(counts, collection)| CollectionSize {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument};
+use cold_sort::ColdSort;
 use database::cursors::IdleCursor;
 use database::index_build::{self, UnattendedBuild};
 use database::transactions::SessionTransaction;
@@ -183,7 +184,7 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
     }
     if wanted.sessions {
         let mut waiting: Vec<_> = waiting.into_values().collect();
-        waiting.sort_by_key(|transaction| transaction.id);
+        waiting.cold_sort_by_key(|transaction| transaction.id);
         for transaction in &waiting {
             rows.push(idle_session(transaction, server)?);
         }

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
+use cold_sort::ColdSort;
 use database::values;
 use document::number::Numeric;
 use document::order;
@@ -229,7 +230,7 @@ fn passes_partial_filter(index: &IndexEntry, min: &RawDocument, max: &RawDocumen
         return index.partial.is_none();
     };
     let mut ends = [min.value(), max.value()];
-    ends.sort_by(|left, right| order::compare(*left, *right));
+    ends.cold_sort_by(|left, right| order::compare(*left, *right));
     let mut range = DocumentWriter::new();
     range.open_document(min.name);
     range.append("$gte", ends[0]);

@@ -8,12 +8,12 @@ use database::topology::Kind;
 use database::wall_ms;
 use document::raw::DocumentWriter;
 use node::NodeId;
+use server_messages::status::MemberStatus;
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::diagnostics::cluster_status;
 use crate::diagnostics::elections::ElectionTimes;
-use crate::diagnostics::member_status::MemberStatus;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::parse::invalid;
 use crate::mongo_wire::replica_set::{config, require_config};
@@ -210,7 +210,11 @@ fn write_progress(fields: &mut DocumentWriter, report: &MemberStatus, term: i64)
 
 fn write_optime(fields: &mut DocumentWriter, name: &str, report: &MemberStatus, term: i64) {
     fields.open_document(name);
-    fields.timestamp("ts", report.optime());
+    let applied = match report.applied_time {
+        Some((time, increment)) => bson::Timestamp { time, increment },
+        None => state_machine::timestamp_of(report.applied_index),
+    };
+    fields.timestamp("ts", applied);
     fields.i64("t", term);
     fields.close();
 }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bson::RawDocumentBuf;
 use bson::oid::ObjectId;
 use node::NodeId;
-use serde::{Deserialize, Serialize};
+use server_messages::forwarded_output::{Job, Message, Outcome, Step};
+use server_messages::{decode, encode};
 
 use super::server::Server;
 
@@ -32,51 +32,6 @@ pub(super) const REQUEST: u8 = 8;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The reply to `Step::Rows` after the last batch. Every other reply is a sequence of documents.
 const END_OF_ROWS: &[u8] = &[0];
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-enum Step {
-    /// Asks the leader to start the job.
-    Start,
-    /// Asks the leader for the job's [`Outcome`].
-    Outcome,
-    /// Asks the leader to cancel the job.
-    Cancel,
-    /// Asks the secondary for the description of the [`Job`].
-    Job,
-    /// Asks the secondary for the next batch of rows.
-    Rows,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Message {
-    step: Step,
-    job: ObjectId,
-    /// The sender's node id.
-    from: u64,
-}
-
-/// The `$out` or `$merge` stage, with the parts of its command that the leader needs to run it.
-#[derive(Serialize, Deserialize)]
-struct Job {
-    database: String,
-    collection: String,
-    stage: RawDocumentBuf,
-    constants: RawDocumentBuf,
-    collation: Option<RawDocumentBuf>,
-    bypass_validation: bool,
-    write_concern: RawDocumentBuf,
-    remaining_ms: Option<i64>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Outcome {
-    /// The job's error, if it failed, encoded like a write error.
-    error: Option<RawDocumentBuf>,
-    /// Fields to add to the client's reply: `writeConcernError`, or none.
-    fields: RawDocumentBuf,
-    /// A log index at or after the job's last write.
-    applied_index: u64,
-}
 
 /// Answers another member's request, on the thread of its connection.
 pub(super) fn answer(server: &Arc<Server>, body: &[u8]) -> Result<Vec<u8>, String> {
@@ -128,12 +83,4 @@ impl Partner {
         let reply = database::containment::blocking(&server.database, "a forwarded write", ask);
         reply.await.map_err(|error| error.to_string())?
     }
-}
-
-fn encode(message: &impl Serialize) -> Result<Vec<u8>, String> {
-    bson::serialize_to_vec(message).map_err(|error| error.to_string())
-}
-
-fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    bson::deserialize_from_slice(bytes).map_err(|_| "malformed message".to_owned())
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawDocumentBuf;
 use bson::oid::ObjectId;
+use cold_sort::ColdSort;
 use database::topology::set_version;
 use document::raw::DocumentWriter;
 use node::{NodeId, NodeStatus, Tags, WriteConcernModes};
@@ -68,7 +69,7 @@ impl SetConfig {
 /// The members with their node ids, in the configured order.
 pub(crate) fn members(server: &Server, status: &NodeStatus) -> Vec<(NodeId, MemberConfig)> {
     let mut records: Vec<_> = status.members().collect();
-    records.sort_by_key(|(_, it)| it.configured.as_ref().map_or(u32::MAX, |it| it.position));
+    records.cold_sort_by_key(|(_, it)| it.configured.as_ref().map_or(u32::MAX, |it| it.position));
     let mut members: Vec<(NodeId, MemberConfig)> = Vec::new();
     for (node, record) in records {
         let configured = record.configured.as_ref();

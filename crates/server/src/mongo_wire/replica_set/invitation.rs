@@ -12,8 +12,8 @@ use std::time::Duration;
 use database::containment::blocking;
 use node::{Invitation, MemberContext, NodeId, NodeStatus, hex};
 use platform::{Entropy, OsDisk, OsEntropy};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use server_messages::invitation::{Description, Invite, Reach, State};
+use server_messages::{decode, encode};
 
 use super::discovery::Discovered;
 use super::has_repl_set_option;
@@ -32,33 +32,11 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 const WORK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A process that responded on its peer port.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(super) struct Candidate {
-    pub process: String,
-    replica_set: String,
-    cluster: String,
-    member: u64,
-    state: State,
-    /// The member record that the process will have in its new data directory.
-    pub record: String,
+    pub description: Description,
     /// The peer address at which the process responded.
-    #[serde(skip)]
     pub peer: String,
-}
-
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum State {
-    /// Uninitiated, without collections.
-    Empty,
-    /// Uninitiated, with user data. Holds the name of one of its collections.
-    HasData(String),
-    /// Starting, initiating or joining.
-    Busy,
-    /// The process is or was a member. Once removed, it can accept an invitation from the same
-    /// cluster.
-    Initiated,
-    /// The process was not started with `--replSet`.
-    Unavailable,
 }
 
 /// The relation of a [`Candidate`] to this cluster.
@@ -70,30 +48,16 @@ pub(super) enum Standing {
     Refused(String),
 }
 
-#[derive(Serialize, Deserialize)]
-struct Reach {
-    peer: String,
-    process: String,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Invite {
-    process: String,
-    cluster: [u8; 16],
-    member: u64,
-    directory: [u8; 16],
-}
-
 impl Candidate {
     /// Tries each possible peer address of a discovered process.
     pub(super) async fn find(server: &Server, found: &Discovered) -> Result<Candidate, String> {
         let mut reasons = Vec::new();
         for peer in &found.peers {
             let answer = ask(server, peer, DESCRIBE, Vec::new(), DESCRIBE_TIMEOUT).await;
-            match answer.and_then(|answer| decode::<Candidate>(&answer)) {
-                Ok(candidate) if candidate.process == found.process => {
+            match answer.and_then(|answer| decode::<Description>(&answer)) {
+                Ok(description) if description.process == found.process => {
                     let peer = peer.clone();
-                    return Ok(Candidate { peer, ..candidate });
+                    return Ok(Candidate { description, peer });
                 }
                 Ok(_) => reasons.push(format!("another process answers at {peer}")),
                 Err(reason) => reasons.push(reason),
@@ -108,10 +72,10 @@ impl Candidate {
     /// Classifies the candidate. [`Standing::Joinable`] is reliable only if `status` is the
     /// leader's, taken while no membership change was in progress.
     pub(super) fn standing(&self, server: &Server, status: &NodeStatus) -> Standing {
-        let (id, membership) = (NodeId(self.member), &status.membership);
-        let is_ours = self.cluster == hex(&status.cluster_id);
-        let level = MemberContext::decode(self.record.as_bytes()).feature_level;
-        Standing::Refused(match &self.state {
+        let (id, membership) = (NodeId(self.description.member), &status.membership);
+        let is_ours = self.description.cluster == hex(&status.cluster_id);
+        let level = MemberContext::decode(self.description.record.as_bytes()).feature_level;
+        Standing::Refused(match &self.description.state {
             // Matching ids identify a member only in these states: copies of one uninitiated data
             // directory share their ids, but are separate servers.
             State::Initiated | State::Unavailable
@@ -119,8 +83,8 @@ impl Candidate {
             {
                 return Standing::Member(id);
             }
-            _ if self.replica_set != server.settings.replica_set => {
-                format!("its replica set name is {:?}", self.replica_set)
+            _ if self.description.replica_set != server.settings.replica_set => {
+                format!("its replica set name is {:?}", self.description.replica_set)
             }
             _ if level < status.feature_level => format!(
                 "it is at feature level {level}, and the set at {}; upgrade it",
@@ -157,10 +121,10 @@ impl Candidate {
     /// committed.
     pub(super) async fn invite(&self, server: &Server, member: NodeId) -> Result<(), String> {
         let request = encode(&Invite {
-            process: self.process.clone(),
+            process: self.description.process.clone(),
             cluster: server.database.status().cluster_id,
             member: member.0,
-            directory: MemberContext::decode(self.record.as_bytes()).directory,
+            directory: MemberContext::decode(self.description.record.as_bytes()).directory,
         })?;
         let answer = ask(server, &self.peer, INVITE, request, WORK_TIMEOUT).await;
         answer.map(drop)
@@ -183,13 +147,13 @@ pub(crate) fn answer_members(server: &Arc<Server>) {
     }));
 }
 
-fn describe(server: &Server) -> Candidate {
+fn describe(server: &Server) -> Description {
     let status = server.database.status();
     let mut record = server.database.node().announced_record().clone();
     OsEntropy.fill(&mut record.directory);
     let is_initiating =
         server.database.topology().is_uninitiated() && server.reconfiguring.try_lock().is_err();
-    Candidate {
+    Description {
         process: server.process_id.to_hex(),
         replica_set: server.settings.replica_set.clone(),
         cluster: hex(&status.cluster_id),
@@ -200,7 +164,6 @@ fn describe(server: &Server) -> Candidate {
             state(server)
         },
         record: String::from_utf8_lossy(&record.encode()).into_owned(),
-        peer: String::new(),
     }
 }
 
@@ -233,7 +196,7 @@ fn state(server: &Server) -> State {
 fn reach(server: &Server, request: &Reach) -> Result<(), String> {
     let node = server.database.node();
     let answer = node.ask_peer(&request.peer, DESCRIBE, &[], DESCRIBE_TIMEOUT)?;
-    if decode::<Candidate>(&answer)?.process != request.process {
+    if decode::<Description>(&answer)?.process != request.process {
         return Err(format!("another process answers at {}", request.peer));
     }
     Ok(())
@@ -273,12 +236,4 @@ async fn ask(
     let asking = move || node.ask_peer(&peer, kind, &body, timeout);
     let answer = blocking(&server.database, "a replica set request", asking).await;
     answer.map_err(|error| error.to_string())?
-}
-
-fn encode(message: &impl Serialize) -> Result<Vec<u8>, String> {
-    bson::serialize_to_vec(message).map_err(|error| error.to_string())
-}
-
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    bson::deserialize_from_slice(bytes).map_err(|_| "malformed message".to_owned())
 }

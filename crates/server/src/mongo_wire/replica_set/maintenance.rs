@@ -115,7 +115,11 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
         ..configured
     };
     let non_voting = status.is_non_voting(id);
-    let record = configured_record(candidate.record.as_bytes(), &configured, non_voting);
+    let record = configured_record(
+        candidate.description.record.as_bytes(),
+        &configured,
+        non_voting,
+    );
     let successor = NodeId(status.membership.next_node_id);
     let change = MembershipChange::Replace {
         id: successor,

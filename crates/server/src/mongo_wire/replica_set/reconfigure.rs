@@ -325,7 +325,7 @@ fn check_seats(
     let members = config::members(server, status);
     for (at, seat) in seats.iter().enumerate() {
         let is_same = |other: &&Seat<'_>| match (seat.candidate(), other.candidate()) {
-            (Some(one), Some(other)) => one.process == other.process,
+            (Some(one), Some(other)) => one.description.process == other.description.process,
             _ => seat.member().is_some() && seat.member() == other.member(),
         };
         if let Some(other) = seats[..at].iter().find(is_same) {
@@ -456,7 +456,7 @@ async fn store(
                 members.insert(*id, record(&old.context));
             }
             Occupant::New(candidate) => {
-                learners.insert(next, record(candidate.record.as_bytes()));
+                learners.insert(next, record(candidate.description.record.as_bytes()));
                 joining.push((next, candidate));
             }
             Occupant::Absent => {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use cold_sort::ColdSort;
+
 use crate::cli::doctor::findings::Severity::{Critical, Warning};
 use crate::cli::doctor::findings::{Findings, members_text};
 use crate::cli::doctor::survey::Survey;
@@ -75,7 +77,7 @@ pub(super) fn clocks(survey: &Survey, findings: &mut Findings) {
         is_precise
     });
     // The median is the reference, because the polling member's own clock may be the wrong one.
-    members.sort_by_key(|(_, facts)| facts.clock_offset_ms);
+    members.cold_sort_by_key(|(_, facts)| facts.clock_offset_ms);
     let Some(&(reference, median)) = members.get(members.len() / 2) else {
         return;
     };

@@ -4,6 +4,9 @@
 //! QuickJS. A *shortcut* reads its arguments in place, so it can replace a built-in function at no
 //! cost. The calls that it declines go to a general function. A conversion that throws returns
 //! `None`; if the shortcut then declines, the call throws.
+//!
+//! This is all of the shell's unsafe code. In `platform`, it would make the build of every other
+//! crate wait for QuickJS.
 
 use std::cell::Cell;
 use std::ffi::c_int;

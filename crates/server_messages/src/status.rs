@@ -6,16 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use bson::{Document, Timestamp};
+use bson::Document;
 use serde::{Deserialize, Serialize};
-
-use super::backup_report::BackupReport;
 
 /// The status of one member: its own report, its record in the cluster membership, and whether it
 /// is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MemberStatus {
+pub struct MemberStatus {
     /// The member's id in the cluster membership.
     pub id: u64,
     /// `leader`, `follower`, `candidate`, `learner`, or `unknown` if the member is unreachable.
@@ -105,7 +103,7 @@ pub(crate) struct MemberStatus {
     /// The log index at which the last comparison of all data ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_compared_index: Option<u64>,
-    /// The member's disk usage, as computed by the `space_report` module.
+    /// The member's disk usage, as computed by the server's `space_report` module.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub space: Document,
     /// Whether the member responded. If not, all self-reported fields are empty or zero.
@@ -120,10 +118,10 @@ pub(crate) struct MemberStatus {
     pub error: Option<String>,
 }
 
-/// A snapshot transfer; see [`node::TransferStatus`].
+/// A snapshot transfer; see `node::TransferStatus`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     pub outgoing: bool,
     pub member: u64,
     pub bytes: u64,
@@ -131,28 +129,38 @@ pub(crate) struct Transfer {
     pub seconds_left: Option<u64>,
 }
 
-impl From<node::TransferStatus> for Transfer {
-    fn from(status: node::TransferStatus) -> Self {
-        Transfer {
-            outgoing: status.is_outgoing,
-            member: status.peer.0,
-            bytes: status.bytes,
-            percent: status.percent,
-            seconds_left: status.seconds_left,
-        }
-    }
+impl MemberStatus {
+    /// The fields that the requesting member fills in; a response omits them.
+    pub const REQUESTER_FIELDS: [&str; 4] = ["reachable", "lag_entries", "lag_seconds", "error"];
 }
 
-impl MemberStatus {
-    /// The cluster time of the last entry that the member has applied.
-    pub(crate) fn optime(&self) -> Timestamp {
-        match self.applied_time {
-            Some((time, increment)) => Timestamp { time, increment },
-            None => state_machine::timestamp_of(self.applied_index),
-        }
-    }
-
-    /// The fields that the requesting member fills in; a response omits them.
-    pub(crate) const REQUESTER_FIELDS: [&str; 4] =
-        ["reachable", "lag_entries", "lag_seconds", "error"];
+/// The state of continuous backup as seen by one member. It holds ages in seconds instead of
+/// timestamps, so that it does not depend on the reader's clock.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupReport {
+    /// The location of the backup repository.
+    pub location: String,
+    /// False if the report comes from, or through, a release that does not verify backups.
+    pub verifies: bool,
+    /// The age of the last point to which a verified backup can be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restorable_age_s: Option<u64>,
+    /// The age of the newest backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_age_s: Option<u64>,
+    /// The index of the last log entry that was shipped to the repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shipped_index: Option<u64>,
+    /// The age of the last shipped entry, which also grows while the cluster is idle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shipped_age_s: Option<u64>,
+    /// The age of the oldest write that is not known to be shipped; 0 if there is none.
+    pub lag_s: u64,
+    /// Why a part of the retention period before the newest backup cannot be restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub older_defect: Option<String>,
+    /// The error message, while a backup task is failing or a restore would fail.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }

@@ -1,6 +1,7 @@
 //! Tests of writes with many statements or documents: their order, their times and their cost.
 
 mod costs;
+mod recording;
 
 use std::collections::BTreeSet;
 use std::pin::pin;

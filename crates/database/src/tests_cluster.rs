@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use bson::rawdoc;
-use consensus::{Envelope, Message, SnapshotMeta};
+use consensus::{EntryKind, Envelope, Message, SnapshotMeta};
 use node::{
     Addresses, GROUP, MemoryBudget, NodeConfig, NodeId, Peers, SnapshotDone, SteppedNode,
     SteppedPlatform,
@@ -62,6 +62,7 @@ impl Clock for ManualClock {
 /// An executor whose sleeps complete at their second poll, and whose background tasks run only in
 /// [`Members::poll_tasks`].
 struct NoWaitExecutor {
+    object_ids: AtomicU64,
     skipped_ms: Arc<AtomicU64>,
     readings: Arc<Mutex<Option<i64>>>,
     tasks: Weak<Mutex<Vec<BoxFuture>>>,
@@ -79,7 +80,10 @@ impl Executor for NoWaitExecutor {
     }
 
     fn object_id(&self) -> ObjectId {
-        ObjectId::new()
+        let mut bytes = [0; 12];
+        let number = self.object_ids.fetch_add(1, Ordering::Relaxed);
+        bytes[4..].copy_from_slice(&number.to_be_bytes());
+        ObjectId::from_bytes(bytes)
     }
 
     fn sleep_until(&self, _: Instant) -> BoxFuture {
@@ -115,6 +119,8 @@ pub struct Members {
     /// The member that is partitioned from the others. Its clock is stopped.
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
+    /// If set, collects the replicated commands by their log index.
+    pub log: Option<BTreeMap<u64, Vec<u8>>>,
     memory: MemoryBudget,
     skipped_ms: Arc<AtomicU64>,
     readings: Arc<Mutex<Option<i64>>>,
@@ -154,6 +160,15 @@ impl Members {
                 return;
             }
             for envelope in envelopes {
+                if let (Some(log), Message::AppendRequest { entries, .. }) =
+                    (&mut self.log, &envelope.message)
+                {
+                    for entry in entries {
+                        if let EntryKind::Command(payload) = &entry.kind {
+                            log.insert(entry.index.0, payload.to_vec());
+                        }
+                    }
+                }
                 let is_heartbeat = matches!(envelope.message, Message::Heartbeat { .. });
                 self.heartbeats += usize::from(is_heartbeat);
                 let is_lost = [envelope.from, envelope.to]
@@ -281,6 +296,7 @@ pub fn with_cluster_of(level: u32, memory: MemoryBudget, test: impl FnOnce(&mut 
     let tasks = Arc::downgrade(&members.lock().tasks);
     let readings = members.lock().readings.clone();
     let runtime = Runtime::new(NoWaitExecutor {
+        object_ids: AtomicU64::new(1),
         skipped_ms,
         readings,
         tasks,

@@ -61,7 +61,7 @@ pub enum StartError {
         "{path} contains MongoDB data files (WiredTiger or MMAPv1), which Collection Store cannot \
          open; nothing was changed. Start MongoDB on that directory and this server on an empty \
          one, and copy the data with `cstore migrate --from MONGODB_URI --uri CSTORE_URI \
-         --cut-over` (see docs/migration.md)"
+         --cut-over` (see docs/guide/migration.md)"
     )]
     MongoDb {
         /// The data directory.
@@ -144,6 +144,17 @@ pub enum StartError {
         cause: String,
         /// The members that were contacted.
         asked: String,
+        /// The reason why the last attempt to rejoin failed.
+        last: String,
+    },
+    /// This member has no disk space to catch up, and the cluster has not replaced it yet.
+    #[error(
+        "this member has no disk space to catch up, and resyncs once a majority agrees without it. \
+         Not admitted yet: {last}. Start the others, or cancel the resync by deleting {request}"
+    )]
+    AwaitingResync {
+        /// The file that requests the resync.
+        request: PathBuf,
         /// The reason why the last attempt to rejoin failed.
         last: String,
     },

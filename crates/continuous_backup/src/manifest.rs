@@ -20,6 +20,8 @@ pub(crate) struct Manifest {
     /// The fingerprint of the last entry. Earlier releases omitted it if the WAL lacked that entry.
     pub last_entry: Option<String>,
     pub replica_set: Option<String>,
+    /// The cluster's feature level. Earlier releases omit and ignore it.
+    pub feature_level: Option<u32>,
     /// The number of content bytes that were uploaded because the repository did not have them yet.
     pub uploaded_bytes: u64,
     pub sections: Vec<Section>,

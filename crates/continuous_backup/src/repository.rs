@@ -438,6 +438,7 @@ impl ClusterDirectory {
             term: manifest.term,
             taken_ms: backup.taken_ms,
             replica_set: manifest.replica_set.clone(),
+            feature_level: manifest.feature_level,
         }
     }
 

@@ -72,6 +72,7 @@ impl BackupUpload {
                 term: head.term,
                 last_entry,
                 replica_set: head.replica_set.clone(),
+                feature_level: head.feature_level,
                 uploaded_bytes: 0,
                 sections: Vec::new(),
             },

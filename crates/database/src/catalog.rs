@@ -3,7 +3,8 @@
 use bson::raw::RawDocument;
 use document::order;
 use state_machine::{
-    CatalogReply, Command, IndexEntry, Namespace, Reply, Snapshot, describe_document,
+    CatalogReply, Command, FEATURE_LEVEL_CASE_FIRST, IndexEntry, Namespace, Reply, Snapshot,
+    describe_document,
 };
 
 use crate::proposals::unexpected;
@@ -57,7 +58,6 @@ pub fn index_name_by_key(
 /// order is the same, but a member of an earlier release would take it for another collation than
 /// `given`: it would not use the index, and would reject a repeated `create` or `createIndexes`.
 pub fn stores_collation_as_given(given: &RawDocument, feature_level: u32) -> bool {
-    const FEATURE_LEVEL_CASE_FIRST: u32 = 10;
     feature_level < FEATURE_LEVEL_CASE_FIRST
         && given.get_str("caseFirst").is_err()
         && document::collation::respelled(given).is_some_and(|it| it.get_str("caseFirst").is_ok())

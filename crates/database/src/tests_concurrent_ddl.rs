@@ -14,14 +14,13 @@ use query::write::{
 use query::{FindRequest, Row};
 use query_language::Context as Evaluation;
 use state_machine::{
-    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_IDENTITIES, IndexChange,
-    IndexSelection, Namespace, Snapshot,
+    CollectionDefinition, Command, CommandError, FEATURE_LEVEL_ANALYZERS, FEATURE_LEVEL_IDENTITIES,
+    IndexChange, IndexSelection, Namespace, Snapshot,
 };
 
 use crate::cursors::Rows;
 use crate::index_build::{self, IndexesCreated};
 use crate::pipeline_output::{self, Output};
-use crate::search::feature_level::FEATURE_LEVEL_ANALYZERS;
 use crate::supervision::Supervisor;
 use crate::supervision::scan_pacer::{Round, ScanPacer};
 use crate::tests_cluster::{Members, depose, with_cluster_at, write};

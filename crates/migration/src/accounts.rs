@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use data_transfer::TransferError;
+use state_machine::FEATURE_LEVEL_RESTRICTIONS;
 
 use crate::source::Deployment;
 use crate::source::driver::{Failure, UNAUTHORIZED};
@@ -14,7 +15,6 @@ use crate::{Error, Result};
 /// The error code with which Atlas denies a read of the users and roles collections. Hosted
 /// services may also return `Unauthorized`.
 const ATLAS_ERROR: i32 = 8000;
-const FEATURE_LEVEL_RESTRICTIONS: i64 = 9;
 
 #[derive(Default)]
 pub(crate) struct Accounts {
@@ -236,7 +236,7 @@ fn with_inheriting_roles(
 fn stores_restrictions(target: &Pool) -> bool {
     let status = target.run("admin", &rawdoc! { "cstoreStatus": 1 }).ok();
     let level = status.and_then(|it| client::integer(&it, "feature_level"));
-    level.is_none_or(|level| level >= FEATURE_LEVEL_RESTRICTIONS)
+    level.is_none_or(|level| level >= i64::from(FEATURE_LEVEL_RESTRICTIONS))
 }
 
 fn id(document: &RawDocumentBuf) -> String {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use consensus::{DEFAULT_PRIORITY, GroupId};
 use peer_transport::Security;
+use state_machine::FEATURE_LEVEL;
 
 use crate::config::tags::{Tags, WriteConcernModes};
 use crate::flow_control::memory::{MemoryBudget, QueueLimits};
@@ -105,27 +106,6 @@ pub enum StartMode {
     /// A new member is a cluster of one until it is configured or invited to another cluster.
     ReplicaSet,
 }
-
-/// The highest feature level that this release supports. Feature levels gate new formats and
-/// behavior during a rolling upgrade: a cluster runs at the lowest level of its members.
-pub const FEATURE_LEVEL: u32 = 10;
-/// From this level on, the storage engine writes table format 4.
-pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
-/// From this level on, it writes table format 5 where that saves space.
-pub const FEATURE_LEVEL_TABLE_DELTAS: u32 = 10;
-/// From this level on, a backup records the name of its replica set.
-pub const FEATURE_LEVEL_BACKUP_SET_NAME: u32 = 9;
-/// From this level on, no leader promotes a non-voting member, and heartbeat replies carry the
-/// applied index.
-pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;
-/// From this level on, leaders keep a replica set configuration in the members' records.
-pub const FEATURE_LEVEL_CONFIGURATION: u32 = 8;
-/// The lowest level that `--hold-feature-level` accepts: that of release 43f6688.
-pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
-/// From this level on, a data directory records the level that its cluster has reached.
-pub const FEATURE_LEVEL_FLOOR: u32 = 7;
-/// From this level on, joint consensus, election priorities and member replacement are available.
-pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 
 /// The largest log index or term that a backup or archive may contain. Clients receive both as
 /// signed numbers, and the bound leaves room to keep incrementing them.

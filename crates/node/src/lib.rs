@@ -57,11 +57,7 @@ pub use change_history::{
 pub use cluster::inbound::RequestHandler;
 pub use cluster::peers::{Peers, SnapshotDone};
 pub use config::tags::{TagCounts, TagError, Tags, WriteConcernModes};
-pub use config::{
-    Addresses, FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION,
-    FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING,
-    FEATURE_LEVEL_TABLE_DELTAS, GROUP, HistoryLimits, NodeConfig, POSITION_MAX, StartMode,
-};
+pub use config::{Addresses, GROUP, HistoryLimits, NodeConfig, POSITION_MAX, StartMode};
 pub use consensus::{
     DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId,
     RoleName, Term, VOTERS_MAX,
@@ -110,5 +106,9 @@ pub use startup::machine::Joiner;
 pub use startup::repair::for_space::request_resync;
 pub use startup::repair::is_readmitted;
 pub use startup::start::Platform;
+pub use state_machine::{
+    FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR,
+    FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, FEATURE_LEVEL_TABLE_DELTAS,
+};
 pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};
 pub use workers::space_keeper::{protected_space, reserved_space};

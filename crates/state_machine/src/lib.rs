@@ -31,6 +31,7 @@ mod document_rules;
 mod error;
 mod evaluation;
 mod expiry;
+mod feature_level;
 mod fields;
 pub mod keyspace;
 pub mod limits;
@@ -51,11 +52,10 @@ pub use apply::{
     ComparisonScope, ValidationWarning, Workers, is_statement_recorded, plan_comparison,
 };
 pub use catalog::{
-    Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout,
-    FEATURE_LEVEL_COLLATIONS, FEATURE_LEVEL_ENTRY_TYPES, IdKey, IndexEntry, IndexKind, IndexState,
-    Layout, Namespace, OWN_OPTIONS, Rules, SearchIndexEntry, SearchIndexKind, Sequence,
-    StoredDocument, Timestamps, ValidationLevel, Validator, View, check_index_specs,
-    describe as describe_document, parse_expire_after_seconds,
+    Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout, IdKey,
+    IndexEntry, IndexKind, IndexState, Layout, Namespace, OWN_OPTIONS, Rules, SearchIndexEntry,
+    SearchIndexKind, Sequence, StoredDocument, Timestamps, ValidationLevel, Validator, View,
+    check_index_specs, describe as describe_document, parse_expire_after_seconds,
 };
 pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,
@@ -67,15 +67,12 @@ pub use cluster_time::{
 };
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
-    DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS,
-    FormatTooNew, Image, IndexChange, IndexSelection, JournalPosition, KnownCollection,
-    NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
-    TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
+    DocumentChange, DocumentVersion, EventOrder, FormatTooNew, Image, IndexChange, IndexSelection,
+    JournalPosition, KnownCollection, NewSearchIndex, Operation, SearchIndexChange, SessionStamp,
+    Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
+    claim_sort_key,
 };
-pub use command::{
-    DocumentUpdate, EmptyTimestamps, FEATURE_LEVEL_LARGE_COMMITS, FEATURE_LEVEL_TIMING,
-    JoinedCommit, Timing,
-};
+pub use command::{DocumentUpdate, EmptyTimestamps, JoinedCommit, Timing};
 pub use document::Edition;
 pub use error::{ApplyError, CommandError, ErrorDetails};
 pub use evaluation::{
@@ -85,6 +82,7 @@ pub use evaluation::{
     field_changes,
 };
 pub use expiry::ExpiredBatch;
+pub use feature_level::*;
 pub use fields::DecodeError;
 pub use machine::StateMachine;
 pub use namespace::INTERNAL_DATABASES;

@@ -72,6 +72,7 @@ fn head(index: u64) -> BackupHead {
         taken_ms: NOW_MS,
         // Both format versions occur among the seeds.
         replica_set: index.is_multiple_of(2).then(|| "rs0".to_owned()),
+        feature_level: None,
     }
 }
 

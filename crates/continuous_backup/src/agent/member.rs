@@ -196,6 +196,7 @@ impl Member for NodeMember {
             // is ahead of this member's.
             taken_ms: self.wall_ms().max(node.written_ms().unwrap_or(0)),
             replica_set: has_name.then(|| self.replica_set.clone()),
+            feature_level: Some(status.feature_level),
         };
         let capture = match content {
             BackupContent::Export(export) => {

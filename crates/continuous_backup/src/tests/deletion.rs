@@ -90,6 +90,7 @@ pub(super) fn manual_backup(world: &Arc<World>) -> BackupName {
         term: 1,
         taken_ms: last.time_ms,
         replica_set: None,
+        feature_level: None,
     };
     let digest = ring::digest::digest(&ring::digest::SHA256, &last.payload);
     let upload = world.repository().upload(&head, Some(digest.as_ref()));

@@ -505,6 +505,7 @@ impl Member for Port {
                 term: 1,
                 taken_ms: state.wall_ms(),
                 replica_set: None,
+                feature_level: None,
             };
             let tables = state.tables(self.1, index).into_iter().enumerate();
             let sections = tables.map(|(number, chunk)| {

@@ -331,6 +331,7 @@ fn begin(member: &str, reply: &RawDocument) -> Result<(i64, BackupHead), CliErro
         term: number("term")?,
         taken_ms: taken.map_err(|_| missing("taken"))?.timestamp_millis(),
         replica_set: reply.get_str("replica_set").ok().map(str::to_owned),
+        feature_level: integer(reply, "feature_level").and_then(|level| level.try_into().ok()),
     };
     let id = integer(reply, "backup").ok_or_else(|| missing("backup"))?;
     Ok((id, head))

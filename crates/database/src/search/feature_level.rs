@@ -2,12 +2,10 @@
 
 use bson::{RawBsonRef, RawDocument};
 use document::raw;
-use state_machine::FormatTooNew;
+use state_machine::{FEATURE_LEVEL_ANALYZERS, FormatTooNew};
 
 use crate::{Database, Error, proposals};
 
-/// From this level on, every member has custom analyzers, synonyms and the other languages.
-pub(crate) const FEATURE_LEVEL_ANALYZERS: u32 = 10;
 /// The `lucene.*` analyzers below that level.
 const EARLIER_ANALYZERS: &str = "standard simple whitespace keyword arabic danish dutch english \
     finnish french german greek hungarian italian norwegian portuguese romanian russian spanish \

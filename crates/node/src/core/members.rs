@@ -12,12 +12,12 @@ use consensus::{
 };
 use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
-
-use super::{Core, Outputs};
-use crate::config::{
+use state_machine::{
     FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP,
     FEATURE_LEVEL_NON_VOTING,
 };
+
+use super::{Core, Outputs};
 use crate::events::waiter::Waiter;
 use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
 use crate::membership::member_context::{

@@ -10,9 +10,9 @@ use consensus::{
     Payload, PersistPosition, Recovered, Term,
 };
 use peer_transport::JoinRequest;
+use state_machine::FEATURE_LEVEL;
 
 use super::*;
-use crate::config::FEATURE_LEVEL;
 use crate::error::ExitReason;
 use crate::events::{ApplyWork, BackgroundWork, LogWork, ProposeDone};
 use crate::flow_control::memory::QueueLimits;

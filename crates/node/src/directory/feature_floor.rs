@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use consensus::{Membership, SnapshotContent, SnapshotMeta};
 use parking_lot::Mutex;
 use platform::Disk;
+use state_machine::{FEATURE_LEVEL_TABLE_DELTAS, FEATURE_LEVEL_TABLE_FORMAT};
 use storage_engine::TableFormat;
 
-use crate::config::{FEATURE_LEVEL_TABLE_DELTAS, FEATURE_LEVEL_TABLE_FORMAT, NodeConfig};
+use crate::config::NodeConfig;
 use crate::directory::identity::Identity;
 use crate::error::StartError;
 use crate::membership::member_context::feature_level_of;

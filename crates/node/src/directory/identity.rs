@@ -9,8 +9,8 @@ use std::path::Path;
 
 use consensus::NodeId;
 use platform::{Disk, Entropy};
+use state_machine::FEATURE_LEVEL;
 
-use crate::config::FEATURE_LEVEL;
 use crate::directory::small_file;
 use crate::error::StartError;
 use crate::hex::{hex, unhex};

@@ -12,8 +12,9 @@ use std::time::Duration;
 use consensus::{NodeId, RoleName};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
+use state_machine::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP};
 
-use crate::config::{FEATURE_LEVEL, FEATURE_LEVEL_MEMBERSHIP, StartMode};
+use crate::config::StartMode;
 use crate::events::Event;
 use crate::handle::Node;
 use crate::membership::member_context::{MemberContext, reannounced};

@@ -7,14 +7,13 @@
 use std::fmt::Write as _;
 
 use consensus::{DEFAULT_PRIORITY, Member, Membership, NodeId, Payload};
+use state_machine::FEATURE_LEVEL_FIRST;
 
 use super::configured::{self, Configured};
 use crate::config::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
 use crate::hex::{hex, unhex};
 
-/// The feature level assumed for a record without a `feature_level` line.
-const FEATURE_LEVEL_FIRST: u32 = 1;
 const NON_VOTING_LINE: &str = "non_voting=yes";
 /// The last line of a non-voting member's join request. An older leader would ignore `non_voting`
 /// and promote the member; this line makes it reject the member as too old instead. This release

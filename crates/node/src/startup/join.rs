@@ -5,8 +5,9 @@ use std::time::Duration;
 use consensus::NodeId;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress, TransportError};
 use platform::{Disk, Entropy};
+use state_machine::FEATURE_LEVEL_NON_VOTING;
 
-use crate::config::{FEATURE_LEVEL_NON_VOTING, NodeConfig};
+use crate::config::NodeConfig;
 use crate::directory::identity::{Identity, random_id};
 use crate::directory::{layout, small_file};
 use crate::error::StartError;

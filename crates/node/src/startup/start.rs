@@ -11,10 +11,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use peer_transport::{PeerAddress, Transport};
 use platform::{Clock, Disk, Entropy};
+use state_machine::FEATURE_LEVEL;
 use storage_engine::LsmEngines;
 
 use crate::cluster::inbound::Inbound;
-use crate::config::{FEATURE_LEVEL, NodeConfig};
+use crate::config::NodeConfig;
 use crate::directory::identity::Identity;
 use crate::directory::lock::take_directory;
 use crate::error::StartError;

@@ -17,7 +17,9 @@ const INDEX_AT: usize = CLUSTER_AT + 16;
 const TERM_AT: usize = INDEX_AT + 8;
 const TAKEN_AT: usize = TERM_AT + 8;
 const CHUNKS_AT: usize = TAKEN_AT + 8;
-const NAME_LENGTH_AT: usize = CHUNKS_AT + 2;
+/// Earlier releases write 0 here. They include the byte in the checksum and otherwise ignore it.
+const LEVEL_AT: usize = CHUNKS_AT + 1;
+const NAME_LENGTH_AT: usize = LEVEL_AT + 1;
 const NAME_CHECKSUM_AT: usize = NAME_LENGTH_AT + 2;
 
 pub(super) const TRAILER_MAGIC: &[u8; 8] = b"CSTOREBE";
@@ -42,6 +44,8 @@ pub struct BackupHead {
     /// The replica set name, by which drivers know the cluster. A backup without a name is written
     /// in format version 1, which earlier releases can restore.
     pub replica_set: Option<String>,
+    /// The cluster's feature level; `None` in a backup of an earlier release.
+    pub feature_level: Option<u32>,
 }
 
 /// The totals and collection hashes of a complete backup.
@@ -85,6 +89,7 @@ impl BackupHead {
         bytes[TERM_AT..TAKEN_AT].copy_from_slice(&self.term.to_le_bytes());
         bytes[TAKEN_AT..CHUNKS_AT].copy_from_slice(&self.taken_ms.to_le_bytes());
         bytes[CHUNKS_AT] = CHUNK_VERSION;
+        bytes[LEVEL_AT] = u8::try_from(self.feature_level.unwrap_or(0)).unwrap_or(u8::MAX);
         let checksum = head_checksum(&bytes);
         bytes[CHECKSUM_AT..CLUSTER_AT].copy_from_slice(&checksum.to_le_bytes());
         [&bytes, name].concat()
@@ -131,6 +136,7 @@ impl BackupHead {
             term,
             taken_ms: u64_at(bytes, TAKEN_AT).cast_signed(),
             replica_set: None,
+            feature_level: Some(u32::from(bytes[LEVEL_AT])).filter(|level| *level > 0),
         })
     }
 }

@@ -28,6 +28,7 @@ impl<R: Read> BackupReader<R> {
             term: 0,
             taken_ms: 0,
             replica_set: None,
+            feature_level: None,
         };
         let mut reader = BackupReader {
             input,

@@ -240,14 +240,14 @@ impl<D: Disk> Work<'_, D> {
         let collections = collections(&machine.reader().snapshot());
         let applied = machine.applied();
         assert_eq!(applied.index, position.index.0, "the WAL follows the state");
-        // A backup does not record its cluster's feature level, so infer the minimum level from the
-        // formats that the data uses.
+        // A backup of an earlier release records no level, and replayed entries may be of a higher
+        // one, so the formats that the data uses count too.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
         let has_level_9_formats = table_format(&head) == TableFormat::Current
             || applied.checksum.is_some()
             || machine.reader().catalog().needs_feature_level_9();
-        let feature_floor = if machine.reader().catalog().has_supplemented_collation() {
+        let inferred = if machine.reader().catalog().has_supplemented_collation() {
             Some(state_machine::FEATURE_LEVEL_COLLATIONS)
         } else if machine.reader().catalog().has_entry_types() {
             Some(state_machine::FEATURE_LEVEL_ENTRY_TYPES)
@@ -258,6 +258,10 @@ impl<D: Disk> Work<'_, D> {
         } else {
             has_new_formats.then_some(FEATURE_LEVEL_FLOOR)
         };
+        let recorded = head
+            .feature_level
+            .filter(|level| *level >= FEATURE_LEVEL_FLOOR);
+        let feature_floor = recorded.max(inferred);
         drop(machine);
         drop(engine);
         engine_dirs::installed(self.disk, &root, position.index)?;

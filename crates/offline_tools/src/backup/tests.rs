@@ -49,6 +49,7 @@ fn machine_at_level(feature_level: u32, documents: i32) -> StateMachine {
 fn head(machine: &StateMachine) -> BackupHead {
     BackupHead {
         replica_set: None,
+        feature_level: None,
         cluster_id: [7; 16],
         index: machine.applied().index,
         term: machine.applied().term,
@@ -58,8 +59,12 @@ fn head(machine: &StateMachine) -> BackupHead {
 
 /// A backup's bytes.
 fn backup(machine: &StateMachine) -> Vec<u8> {
+    backup_with(machine, &head(machine))
+}
+
+fn backup_with(machine: &StateMachine, head: &BackupHead) -> Vec<u8> {
     let export = Export::without_members(machine.reader().snapshot()).expect("the latest");
-    let mut writer = BackupWriter::new(Vec::new(), &head(machine)).expect("memory");
+    let mut writer = BackupWriter::new(Vec::new(), head).expect("memory");
     for chunk in export {
         assert!(!writer.is_whole());
         writer.chunk(&chunk.expect("sound")).expect("sound");
@@ -186,6 +191,34 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
 }
 
 #[test]
+fn a_restored_directory_needs_the_recorded_feature_level() {
+    let machine = machine_at_level(6, 2);
+    let unrecorded = backup(&machine);
+    for (feature_level, floor) in [
+        (None, None),
+        (Some(6), None),
+        (Some(8), Some(8)),
+        (Some(10), Some(10)),
+    ] {
+        let bytes = backup_with(
+            &machine,
+            &BackupHead {
+                feature_level,
+                ..head(&machine)
+            },
+        );
+        // Earlier releases can read it: only the checksum and a byte that they ignore differ.
+        let mut changed = (0..bytes.len()).filter(|at| bytes[*at] != unrecorded[*at]);
+        assert!(changed.all(|at| matches!(at, 12..16 | 57)));
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let data_dir = directory.path().join("new");
+        restore_into(&data_dir, &bytes, None).expect("restored");
+        let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
+        assert_eq!(identity.expect("present").feature_floor, floor);
+    }
+}
+
+#[test]
 fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
     for level in [8, 9, 10] {
         let mut machine = machine_at_level(8, 2);
@@ -231,6 +264,7 @@ fn a_restore_with_archive_replay_reproduces_the_checksum() {
     assert!(at_backup.checksum.is_some());
     let head = BackupHead {
         replica_set: None,
+        feature_level: None,
         cluster_id: nodes[0].status().cluster_id,
         index: at_backup.index,
         term: at_backup.term,
@@ -536,6 +570,7 @@ fn the_replica_set_name_needs_version_2_and_is_covered_by_a_checksum() {
         term: 3,
         taken_ms: 4,
         replica_set: None,
+        feature_level: None,
     };
     let read = |bytes: &[u8]| BackupReader::open(bytes).map(|reader| reader.head().clone());
     let unnamed = head.encode();

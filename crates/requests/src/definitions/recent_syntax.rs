@@ -6,13 +6,11 @@ use bson::raw::RawDocument;
 use query_language::Context;
 use query_language::aggregation::foreign_reads;
 use query_language::filter::Filter;
-use state_machine::FormatTooNew;
-
-const FEATURE_LEVEL: u32 = 10;
+use state_machine::{FEATURE_LEVEL_RECENT_SYNTAX, FormatTooNew};
 
 /// Checks the options of a collection or a view. One that is invalid at every level passes.
 pub fn check(options: &RawDocument, feature_level: u32) -> Result<(), database::Error> {
-    if feature_level >= FEATURE_LEVEL {
+    if feature_level >= FEATURE_LEVEL_RECENT_SYNTAX {
         return Ok(());
     }
     let validator = options.get_document("validator").ok();
@@ -27,7 +25,7 @@ pub fn check(options: &RawDocument, feature_level: u32) -> Result<(), database::
         .is_ok_and(|it| it == "errorAndLog");
     if logs_errors || parses(&context) && !parses(&context.without_recent_syntax()) {
         return Err(FormatTooNew {
-            needed: FEATURE_LEVEL,
+            needed: FEATURE_LEVEL_RECENT_SYNTAX,
             present: feature_level,
         }
         .into());

@@ -3,15 +3,11 @@
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use database::{ErrorKind, OperationContext, read_point, write_path};
-use state_machine::{Image, Namespace, Operation, Snapshot};
+use state_machine::{FEATURE_LEVEL_RESTRICTIONS, Image, Namespace, Operation, Snapshot};
 use tokio::sync::MutexGuard;
 
 use super::{DATABASE, Security, restrictions};
 use crate::failure::Failure;
-
-/// The feature level from which every member enforces `authenticationRestrictions`. Below it, a
-/// member may run a version that ignores them.
-const FEATURE_LEVEL_RESTRICTIONS: u32 = 9;
 
 /// A change of users or roles in progress. Holds the lock on users and roles until it is dropped,
 /// and a snapshot that was taken under that lock.

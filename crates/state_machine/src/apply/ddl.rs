@@ -14,8 +14,9 @@ use crate::catalog::{
     Namespace, Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
     validate_namespace_in,
 };
-use crate::command::{FEATURE_LEVEL_MOVES, IndexChange, IndexSelection};
+use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
+use crate::feature_level::FEATURE_LEVEL_MOVES;
 use crate::keyspace::{self, DroppedSpace};
 use crate::limits::INDEXES_PER_COLLECTION_MAX;
 use crate::namespace::INTERNAL_DATABASES;

@@ -157,7 +157,7 @@ impl<'a> Overlay<'a> {
 
     /// Whether the indexes that the command creates store types in their entries.
     pub(super) fn new_indexes_have_types(&self) -> bool {
-        self.format_level >= crate::catalog::FEATURE_LEVEL_ENTRY_TYPES
+        self.format_level >= crate::FEATURE_LEVEL_ENTRY_TYPES
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {

@@ -7,14 +7,12 @@ use document::collation::{respelled, selects_supplement};
 use document::{Collation, DocumentError};
 
 use super::{Catalog, CollectionEntry, Namespace};
+use crate::feature_level::FEATURE_LEVEL_COLLATIONS;
 use crate::fields::DecodeError;
 use crate::{CommandError, FormatTooNew};
 
 /// The option's name.
 pub(super) const OPTION: &str = "collation";
-
-/// From this level on, every member has the [supplemented](selects_supplement) collations.
-pub const FEATURE_LEVEL_COLLATIONS: u32 = 10;
 
 impl CollectionEntry {
     fn has_collation(&self, wanted: &Option<Collation>) -> bool {

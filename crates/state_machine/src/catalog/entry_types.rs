@@ -11,10 +11,6 @@ use document::key_encoding::ValueType;
 use super::{Catalog, IndexEntry};
 use crate::keyspace::IndexEntryParts;
 
-/// From this level on, new ordered indexes have [`IndexEntry::has_types`], and new wildcard indexes
-/// record ambiguous field names.
-pub const FEATURE_LEVEL_ENTRY_TYPES: u32 = 10;
-
 impl IndexEntry {
     /// The [`ValueType`] of each field in `document`, one byte each, without the trailing usual
     /// ones. All entries of a document have the same types. Empty if the index stores none.

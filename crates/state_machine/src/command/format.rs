@@ -12,9 +12,14 @@ use query_language::Context;
 use query_language::filter::Filter;
 use query_language::resources::outside_operation;
 
-use super::timing::{FEATURE_LEVEL_TIMING, Timing, VERSION_OF_TIMING};
+use super::timing::{Timing, VERSION_OF_TIMING};
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
+use crate::feature_level::{
+    FEATURE_LEVEL_COLLECTION_OPTIONS, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_INDEX_KINDS,
+    FEATURE_LEVEL_SECOND_EDITION, FEATURE_LEVEL_THIRD_EDITION, FEATURE_LEVEL_TIMING,
+    FEATURE_LEVEL_TRANSACTIONS,
+};
 
 /// One version of the encoding that [`Command::encode`] produces.
 pub(super) struct Format {
@@ -25,15 +30,8 @@ pub(super) struct Format {
     pub(super) edition: Edition,
 }
 
-/// From this level on, apply checks a command's preconditions (`expectations.rs`), and index builds
-/// have ids.
-pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
-/// From this level on, the log carries the results of writes instead of their statements.
-pub const FEATURE_LEVEL_RESULTS: u32 = FEATURE_LEVEL_IDENTITIES;
 pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
 pub(super) const VERSION_OF_COMPARISONS: u8 = 8;
-/// From this level on, a collection can be renamed into another database.
-pub(crate) const FEATURE_LEVEL_MOVES: u32 = FORMATS[VERSION_OF_MOVES as usize - 1].feature_level;
 const VERSION_OF_MOVES: u8 = 8;
 
 /// All formats, oldest first.
@@ -46,31 +44,31 @@ pub(super) const FORMATS: &[Format] = &[
     // TTL indexes, validators, views, and writes with `WriteTerms`.
     Format {
         version: 2,
-        feature_level: 3,
+        feature_level: FEATURE_LEVEL_COLLECTION_OPTIONS,
         edition: Edition::First,
     },
     // Hashed, wildcard and text indexes.
     Format {
         version: 3,
-        feature_level: 4,
+        feature_level: FEATURE_LEVEL_INDEX_KINDS,
         edition: Edition::First,
     },
     // The second edition. A feature that the second edition lacks needs a later format.
     Format {
         version: 4,
-        feature_level: 5,
+        feature_level: FEATURE_LEVEL_SECOND_EDITION,
         edition: Edition::Second,
     },
     // Transactions.
     Format {
         version: 5,
-        feature_level: 6,
+        feature_level: FEATURE_LEVEL_TRANSACTIONS,
         edition: Edition::Second,
     },
     // The third edition.
     Format {
         version: 6,
-        feature_level: 7,
+        feature_level: FEATURE_LEVEL_THIRD_EDITION,
         edition: Edition::Third,
     },
     // The log carries results instead of statements, and identifies collections and index builds by

@@ -32,17 +32,14 @@ pub use crate::fields::DecodeError;
 pub use claims::{ClaimOrder, Claims, JournalPosition, claim_sort_key};
 pub use delta::Delta;
 pub use expectations::CollectionDefinition;
-pub(crate) use format::FEATURE_LEVEL_MOVES;
-pub use format::{
-    COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS, FormatTooNew,
-};
+pub use format::{COMMAND_FEATURE_LEVEL, FormatTooNew};
 pub use results::{Digest, Ending, EvaluatedStatement, MatchChange, WriteResults, WriteStep};
 pub use search_indexes::{NewSearchIndex, SearchIndexChange};
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
-pub use timing::{FEATURE_LEVEL_TIMING, Timing};
+pub use timing::Timing;
 pub use transaction::{
-    CollectionChanges, DocumentChange, DocumentUpdate, FEATURE_LEVEL_LARGE_COMMITS, JoinedCommit,
-    KnownCollection, TransactionCommit,
+    CollectionChanges, DocumentChange, DocumentUpdate, JoinedCommit, KnownCollection,
+    TransactionCommit,
 };
 
 /// Identifies a retryable write or a transaction of a session.

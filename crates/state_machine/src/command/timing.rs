@@ -6,10 +6,9 @@ use std::sync::Arc;
 use bson::Timestamp;
 
 use crate::cluster_time::{pack, unpack};
+use crate::feature_level::FEATURE_LEVEL_TIMING;
 use crate::fields::{Input, Output};
 
-/// From this level on, a command may carry a [`Timing`].
-pub const FEATURE_LEVEL_TIMING: u32 = 10;
 pub(super) const VERSION_OF_TIMING: u8 = 8;
 
 /// The version and the command kind.

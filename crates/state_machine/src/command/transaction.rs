@@ -8,8 +8,6 @@ use super::{Delta, Digest, SessionStamp};
 use crate::catalog::Namespace;
 use crate::fields::{DecodeError, Input, Output};
 
-/// From this level on, a commit may hold deltas, and may take several log entries.
-pub const FEATURE_LEVEL_LARGE_COMMITS: u32 = 10;
 pub(super) const VERSION_OF_LARGE_COMMITS: u8 = 8;
 
 /// All writes of one transaction, which are applied atomically or rejected as a whole.

@@ -33,9 +33,10 @@ use crate::catalog::{CollectionEntry, IdKey, Layout, Namespace, StoredDocument};
 use crate::changes::{ChangeRecord, PendingEvent, PendingEvents};
 use crate::command::{
     COMMAND_FEATURE_LEVEL, CollectionChanges, Command, Delta, Digest, DocumentChange,
-    DocumentUpdate, FEATURE_LEVEL_LARGE_COMMITS, KnownCollection, SessionStamp, TransactionCommit,
+    DocumentUpdate, KnownCollection, SessionStamp, TransactionCommit,
 };
 use crate::evaluation::{Evaluator, WriteHeader};
+use crate::feature_level::FEATURE_LEVEL_LARGE_COMMITS;
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
 use crate::timestamps::WriteClock;

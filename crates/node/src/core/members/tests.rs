@@ -3,9 +3,10 @@
 use std::sync::{Arc, Mutex};
 
 use consensus::{AppendOutcome, LogIndex, Membership, MembershipRefusal, Message};
+use state_machine::FEATURE_LEVEL;
 
 use super::*;
-use crate::config::{Addresses, FEATURE_LEVEL};
+use crate::config::Addresses;
 use crate::core::tests::{LATER, OTHER, OWN, core_with, from_other, lead, step};
 use crate::events::{ApplyWork, Event, MembershipOutcome};
 

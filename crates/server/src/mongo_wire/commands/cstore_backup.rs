@@ -87,6 +87,7 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if server.database.feature_level() >= node::FEATURE_LEVEL_BACKUP_SET_NAME {
             fields.string("replica_set", &server.settings.replica_set);
         }
+        fields.i64("feature_level", server.database.feature_level().into());
         fields.i64("index", number(index));
         fields.i64("term", number(term));
         if let Some(digest) = digest {

@@ -8,12 +8,12 @@ use std::borrow::Borrow;
 use bson::oid::ObjectId;
 use bson::{Bson, Document, RawBson, RawDocument, RawDocumentBuf, rawdoc};
 use database::write_path;
-use query::write::{
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use writes::{
     BulkStatement, DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest,
     UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
 };
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::encoding::{argument, array, check_size, deserialize, field, serialize};
 use crate::error::Translate;

@@ -10,7 +10,8 @@ use node::{HistorySize, MemoryBudget, Node, NodeStatus, Notices};
 use platform::{Disk, OsDisk};
 use query_language::Context;
 use query_language::resources::{MemoryPool, OperationMemory};
-use state_machine::{Catalog, Command, Edition, PendingWrites, Snapshot, StorageFault};
+use state_machine::{Catalog, Command, Edition, Snapshot, StorageFault};
+use writes::PendingWrites;
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
@@ -19,8 +20,7 @@ use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::index_build::{BuildRegistry, IndexReservations};
 use crate::overdraft::OverdraftQueue;
-use crate::proposals::Images;
-use crate::proposals::{CatalogGate, ClaimQueues, RandomSeeds};
+use crate::proposals::{CatalogGate, ClaimQueues, Images};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
@@ -31,7 +31,7 @@ use crate::temporary::TemporaryCollections;
 use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
-use crate::write_path::LargeEntries;
+use crate::write::{LargeEntries, RandomSeeds};
 
 /// How often expired cursors, transactions and backups are closed, and the start time for
 /// `$indexStats` is recorded for new indexes.
@@ -133,8 +133,8 @@ impl Database {
             builds: BuildRegistry::default(),
             temporary: TemporaryCollections::default(),
             pending_writes: PendingWrites::default(),
-            images: Images::new(crate::proposals::pending_bytes_max(config.memory)),
-            large_entries: LargeEntries::new(crate::proposals::pending_bytes_max(config.memory)),
+            images: Images::new(crate::write::pending_bytes_max(config.memory)),
+            large_entries: LargeEntries::new(crate::write::pending_bytes_max(config.memory)),
             lease_requests: LeaseRequests::default(),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices, &runtime)),

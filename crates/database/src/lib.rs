@@ -60,6 +60,7 @@ pub mod topology;
 pub mod transactions;
 pub mod ttl;
 pub mod values;
+mod write;
 pub mod write_path;
 
 pub use backups::Backups;

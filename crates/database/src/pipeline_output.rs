@@ -16,11 +16,11 @@ use std::collections::VecDeque;
 use bson::raw::{RawDocument, RawDocumentBuf, cstr};
 use bson::rawdoc;
 use query::Row;
-use query::write::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
 use query_language::Context;
 use state_machine::{
     CollectionDefinition, Command as Replicated, CommandError, Namespace, Snapshot, WriteTerms,
 };
+use writes::{BulkStatement, StatementOutcome, WriteOptions, WritePlanner};
 
 use self::merge::Merge;
 use crate::cursors::Rows;

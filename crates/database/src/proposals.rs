@@ -7,20 +7,17 @@
 
 mod catalog_gate;
 mod claim_queue;
-pub(crate) mod evaluation;
 mod hinted;
 mod images;
 mod proposal;
 mod refusals;
-mod subject;
 pub(crate) mod unevaluated;
 
 pub(crate) use catalog_gate::CatalogGate;
 pub(crate) use claim_queue::{ClaimQueues, await_pause};
-pub(crate) use evaluation::{RandomSeeds, check_not_cut_short, pending_bytes_max};
 pub(crate) use images::Images;
-pub(crate) use proposal::Proposal;
-pub(crate) use subject::Subject;
+pub(crate) use proposal::{Proposal, Proposed};
+pub(crate) use refusals::{Refusals, Verdict};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,9 +25,8 @@ use std::time::Duration;
 use bson::RawBson;
 use node::ProposeOutcome;
 use parking_lot::Mutex;
-use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, Namespace, Operation, Reply, Window, WriteCommand, Writer,
-};
+use state_machine::{Command, Namespace, Operation, Reply, WriteCommand};
+use writes::{Window, Writer};
 
 use self::claim_queue::ClaimTurn;
 use self::images::ImageReservation;
@@ -51,14 +47,6 @@ const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 /// How long a write waits for a lock holder before it checks the lock again.
 pub(crate) const LOCK_RECHECK_PERIOD: Duration = Duration::from_millis(100);
 
-/// One request's part in the turns of large writes (`write_path::large_entries`).
-#[derive(Debug, Default)]
-pub(crate) struct EntryTurn {
-    /// Whether memory has ended one of its entries.
-    pub is_needed: AtomicBool,
-    pub is_held: AtomicBool,
-}
-
 /// The progress of one request's writes.
 #[derive(Debug, Default)]
 pub struct WriteProgress {
@@ -77,9 +65,10 @@ pub struct WriteProgress {
     /// Whether the request repeats a commit that had the write concern [`crate::VERIFIED`].
     pub(crate) repeats_verified_commit: AtomicBool,
     pub(crate) claim_turn: ClaimTurn,
-    pub(crate) entry_turn: EntryTurn,
-    image: ImageReservation,
-    window: Mutex<Window>,
+    /// Whether memory has ended one of its entries, so that it takes turns with other large writes.
+    pub(crate) needs_entry_turn: AtomicBool,
+    pub(crate) image: ImageReservation,
+    pub(crate) window: Mutex<Window>,
 }
 
 impl WriteProgress {
@@ -152,7 +141,8 @@ pub async fn finish_late<T>(
     finished.map_err(|_| ErrorKind::TimeLimitAfterProposal.into())
 }
 
-/// Proposes a command and returns the state machine's reply.
+/// Proposes a command as it is, and returns the state machine's reply. Writes of documents go through
+/// [`crate::write_path`] instead.
 pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Error> {
     propose_as(database, command, None).await
 }
@@ -165,15 +155,10 @@ pub(crate) async fn propose_as(
     context: Option<&OperationContext<'_>>,
 ) -> Result<Reply, Error> {
     let writer = &mut database.pending_writes.writer();
-    if command.needs_evaluation() && await_announcements(database).await >= FEATURE_LEVEL_RESULTS {
-        let (subject, basis) = (Subject::Command(command), evaluation::Basis::default());
-        return evaluation::propose(database, subject, context, basis, writer).await;
-    }
     Box::pin(async {
         let on_lock = OnLock::Return { term: None };
-        match unevaluated::attempt(database, command, context, on_lock, None).await? {
+        match unevaluated::attempt(database, command, context, on_lock).await? {
             Attempt::Applied(reply) => Ok(reply),
-            Attempt::StaleFrom(_) => unreachable!("it has no guard"),
             Attempt::HeldBy(_) => {
                 unevaluated::propose_blocked(database, command, context, writer).await
             }
@@ -183,7 +168,7 @@ pub(crate) async fn propose_as(
 }
 
 /// [`await_pause`] for a write to `namespace`, unless the request itself holds the pause.
-async fn await_pause_of_others(
+pub(crate) async fn await_pause_of_others(
     database: &Database,
     namespace: Option<&Namespace>,
     context: Option<&OperationContext<'_>>,
@@ -194,7 +179,7 @@ async fn await_pause_of_others(
 }
 
 /// How long a request waits for a transaction before it checks its deadline and its documents again.
-fn lock_recheck_period(context: Option<&OperationContext<'_>>) -> Duration {
+pub(crate) fn lock_recheck_period(context: Option<&OperationContext<'_>>) -> Duration {
     let left = context.and_then(OperationContext::remaining);
     left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD))
 }
@@ -225,6 +210,14 @@ pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
         false => return None,
     };
     Some(Error::from(ended).before_any_write())
+}
+
+/// Fails if an evaluation was interrupted, because an interrupted filter reports no match.
+pub(crate) fn check_not_cut_short(context: &OperationContext<'_>) -> Result<(), Error> {
+    if !context.caller.is_cut_short() {
+        return Ok(());
+    }
+    Err(ended_before(context).unwrap_or_else(|| ErrorKind::Interrupted.into()))
 }
 
 /// Applies backpressure: while the engine is behind, writes are delayed instead of rejected.
@@ -264,7 +257,7 @@ pub(crate) async fn await_announcements(database: &Database) -> u32 {
 }
 
 /// Awaits a request's proposal, past its deadline if necessary, and records whether it was late.
-async fn propose_in_time(
+pub(crate) async fn propose_in_time(
     context: Option<&OperationContext<'_>>,
     proposing: impl Future<Output = ProposeOutcome>,
 ) -> ProposeOutcome {

@@ -63,14 +63,6 @@ pub async fn view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
     })
 }
 
-/// The state for planning a write: its transaction's view, or else a linearizable snapshot.
-pub async fn planning_view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
-    Ok(match &context.transaction {
-        Some(transaction) => ReadView::Transaction(transaction.view().await?),
-        None => ReadView::Applied(leader_snapshot(context.database).await?),
-    })
-}
-
 /// The snapshot this request reads.
 pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error> {
     let database = context.database;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bson::{RawBson, RawDocumentBuf, rawbson, rawdoc};
-use query::write::{
-    BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome,
-    WritePlanner,
-};
 use query::{FindRequest, Row};
 use query_language::Context;
 use state_machine::{Command, Namespace, SessionStamp, Snapshot};
+use writes::{
+    BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome,
+    WritePlanner,
+};
 
 use crate::cursors::Rows;
 use crate::pipeline_output::{self, Output};
@@ -272,9 +272,10 @@ fn a_later_statement_takes_a_nearer_document_after_another_client_s_write() {
     });
 }
 
+/// Below feature level 9, each searched statement has an entry of its own.
 #[test]
 fn ordered_writes_of_different_documents_take_one_entry_each() {
-    at_each_level(|members| {
+    with_cluster(|members| {
         let things = Collection::create(members, "t", rawdoc! {});
         let upserts = |from: i32| {
             let filters = (from..from + 300).map(|key| rawdoc! { "tenant": 1, "key": key });
@@ -306,7 +307,13 @@ fn without_an_equality_only_a_concurrent_match_takes_another_entry() {
             let value = [rawbson!(500), rawbson!(99), rawbson!(["a", 99])][number / 4].clone();
             let things = Collection::create(members, &format!("t{number}"), rawdoc! {});
             things.fill(members, [rawdoc! { "_id": 1 }].into_iter());
-            let unrelated = (1..2_000).map(|n| BulkStatement::Insert(rawdoc! { "k": -n }));
+            // Below feature level 9, every search would scan these, and no watch holds them.
+            let count = if things.0.feature_level() < 9 {
+                20
+            } else {
+                2_000
+            };
+            let unrelated = (1..count).map(|n| BulkStatement::Insert(rawdoc! { "k": -n }));
             let searches = (0..100).map(|n| Kind::UpdateMany.increment(filter(n)));
             let bulk = things.write([set(1, rawdoc! { "b": 1 })].into_iter().chain(searches));
             let before = things.0.applied_index();

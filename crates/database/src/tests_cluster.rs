@@ -17,9 +17,9 @@ use node::{
 use parking_lot::Mutex;
 use peer_transport::{PeerAddress, PeerHealth, SnapshotSource};
 use platform::{Clock, OsDisk, OsEntropy};
-use query::write::{InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 use state_machine::Namespace;
 use storage_engine::LsmEngines;
+use writes::{InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 
 use crate::runtime::{BoxFuture, Executor, yield_now};
 use crate::{Config, Database, Error, OperationContext, Runtime, Uninterrupted, write_path};

@@ -8,14 +8,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bson::{RawBson, RawDocumentBuf, rawdoc};
-use query::write::{
-    DeleteStatement, InsertRequest, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
-};
 use query::{FindRequest, Row};
 use query_language::Context as Evaluation;
 use state_machine::{
     CollectionDefinition, Command, CommandError, FEATURE_LEVEL_ANALYZERS, FEATURE_LEVEL_IDENTITIES,
     IndexChange, IndexSelection, Namespace, Snapshot,
+};
+use writes::{
+    DeleteStatement, InsertRequest, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
 };
 
 use crate::cursors::Rows;

@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::task::Poll;
 
 use bson::{RawBson, RawDocumentBuf, Timestamp, rawdoc};
-use query::write::{InsertRequest, UpdateStatement, WritePlanner};
 use query::{FindRequest, Row};
 use query_language::Context;
 use state_machine::{Command, Namespace, Snapshot};
+use writes::{InsertRequest, UpdateStatement, WritePlanner};
 
 use crate::cursors::Rows;
 use crate::pipeline_output::{self, Output};

@@ -3,9 +3,9 @@
 use std::pin::pin;
 
 use bson::{RawDocumentBuf, rawbson, rawdoc};
-use query::write::{InsertRequest, UpdateStatement, WritePlanner};
 use query::{FindRequest, Hint};
 use state_machine::{Command, Namespace, WriteSet};
+use writes::{InsertRequest, UpdateStatement, WritePlanner};
 
 use crate::runtime::ask;
 use crate::tests_cluster::{options, with_cluster, with_cluster_at, write};

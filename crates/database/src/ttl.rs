@@ -212,8 +212,8 @@ mod tests {
 
     use bson::{DateTime, rawdoc};
     use query::FindRequest;
-    use query::write::{InsertRequest, WriteOptions, WritePlanner};
     use state_machine::{Command, Namespace};
+    use writes::{InsertRequest, WriteOptions, WritePlanner};
 
     use super::*;
     use crate::tests_cluster::with_cluster;

@@ -52,7 +52,7 @@ impl FindCursor {
     }
 
     /// Suspends the scan of a find; see [`Suspend`].
-    pub(crate) fn suspend(&self) {
+    pub fn suspend(&self) {
         if let Some(Rows::Find(rows)) = &self.rows {
             rows.0.suspend();
         }

@@ -125,7 +125,7 @@ impl Owner for CountingOwner {
 impl Interrupt {
     /// Returns a handle that also adds the number of examined index entries and documents to
     /// `examined`.
-    pub(crate) fn counted_in(self, examined: Arc<AtomicU64>) -> Self {
+    pub fn counted_in(self, examined: Arc<AtomicU64>) -> Self {
         let (search, owner) = (self.search.clone(), self);
         let counting = Interrupt::of(Arc::new(CountingOwner { owner, examined }));
         Interrupt { search, ..counting }
@@ -169,13 +169,17 @@ impl Interrupt {
         self.owner.as_ref().and_then(|owner| owner.reason())
     }
 
-    pub(crate) fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
+    /// See [`Owner::planned`].
+    #[inline]
+    pub fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
         if let Some(owner) = &self.owner {
             owner.planned(plan);
         }
     }
 
-    pub(crate) fn takes(&self, step: CostlyStep) {
+    /// See [`Owner::takes`].
+    #[inline]
+    pub fn takes(&self, step: CostlyStep) {
         if let Some(owner) = &self.owner {
             owner.takes(step);
         }
@@ -187,7 +191,9 @@ impl Interrupt {
         }
     }
 
-    pub(crate) fn opened(&self, scan: Weak<dyn Suspend>) {
+    /// See [`Owner::opened`].
+    #[inline]
+    pub fn opened(&self, scan: Weak<dyn Suspend>) {
         if let Some(owner) = &self.owner {
             owner.opened(scan);
         }
@@ -203,7 +209,8 @@ impl Interrupt {
     }
 
     /// A stage's reads are exempt, because a join plans a search to learn that it has no index.
-    pub(crate) fn requires_indexes(&self) -> bool {
+    #[inline]
+    pub fn requires_indexes(&self) -> bool {
         !self.is_for_stage && self.owner.as_ref().is_some_and(|it| it.requires_indexes())
     }
 

@@ -1,5 +1,4 @@
-//! Local planning and execution of find, count, distinct, aggregate and explain, and the planning
-//! of writes into commands that identify their documents ([`mod@write`]).
+//! Local planning and execution of find, count, distinct, aggregate and explain.
 //!
 //! All reads go through a [`ReadableState`] and see exactly that state, regardless of its origin.
 //! Rows come from pull iterators: only long scans read ahead, on idle cores ([`Workers`]), and
@@ -11,7 +10,7 @@
 //! - [`explain()`] reports both in MongoDB's format.
 //!
 //! Layers, lowest first: `error`, `interrupt`, `request`, `plan`, `scan`, `planner` and `cursor`,
-//! `find`, the inputs of pipelines, `aggregate`, `find_entry`, then `explain` and `write`.
+//! `find`, the inputs of pipelines, `aggregate`, `find_entry`, then `explain` and `write_search`.
 //!
 //! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
 //! document. Where they are exact, the index keys alone decide what matches, and are also used to
@@ -58,7 +57,7 @@ mod tailable;
 mod tests;
 mod usage;
 mod workers;
-pub mod write;
+mod write_search;
 
 pub use aggregate::{aggregate, aggregate_of, check_pipeline};
 pub use cached_plans::{
@@ -84,3 +83,4 @@ pub use state_machine::ReadableState;
 pub use tailable::{TailStep, TailableFind};
 pub use usage::{IndexUsage, collection_scans, date_indexes, tailable_scans};
 pub use workers::Workers;
+pub use write_search::{ParsedSearch, deciding_paths, parse_search, restricting_index};

@@ -54,7 +54,8 @@ impl Row {
     }
 
     /// The row's bytes, shared with the engine's cache if it is stored.
-    pub(crate) fn into_slice(self) -> Slice {
+    #[inline]
+    pub fn into_slice(self) -> Slice {
         match self.0 {
             Content::Stored(bytes) => bytes,
             Content::Computed(_) | Content::Prepared(..) => Slice::from(self.as_bytes()),

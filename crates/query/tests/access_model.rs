@@ -4,16 +4,17 @@
 //! runs of equal keys are long enough to seek over.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, bson, doc};
 use document::Collation;
 use proptest::prelude::*;
 use proptest::sample::select;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, ScanDirection};
 use query_language::Context;
 use query_language::sort::SortSpec;
 use state_machine::{Command, Snapshot};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 const PATHS: [&str; 5] = ["a", "b", "c", "m.x", "m.y"];
 const COMPARISONS: [&str; 6] = ["$eq", "$ne", "$lt", "$lte", "$gt", "$gte"];

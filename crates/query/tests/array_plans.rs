@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use bson::{Document, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{ExplainRequest, ExplainedCommand, FindRequest, Hint, Verbosity};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, namespace, raw, rows};
 

@@ -2,14 +2,15 @@
 //! planner batches them into commands.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, bson, doc};
 use proptest::prelude::*;
 use query::FindRequest;
-use query::write::{
+use state_machine::{CommandError, SessionStamp};
+use writes::{
     BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
 };
-use state_machine::{CommandError, SessionStamp};
+
+use crate::support::{Database, namespace, raw, rows};
 
 fn key() -> impl Strategy<Value = Bson> {
     prop_oneof![
@@ -474,7 +475,7 @@ fn a_search_sees_the_random_value_of_an_upserted_document() {
     for case in variants(&[upsert, delete_one(doc! {"k": 0}), delete_one(doc! {"k": 1})]) {
         for seed in 0..16 {
             let (mut database, mut planner) = (case.database(), case.together());
-            planner.seed_random_numbers(seed);
+            planner.bulk.seed_random_numbers(seed);
             assert_eq!(database.write(planner).unwrap().n(), 2, "{seed}: {case:?}");
         }
     }

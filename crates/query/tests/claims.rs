@@ -8,15 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::{Document, RawBson, doc};
 use proptest::prelude::*;
-use query::write::{
-    BulkStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest, Step,
-    UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
-};
 use query::{FindRequest, Hint, Interrupt, InterruptReason, Owner};
 use state_machine::limits::CLAIM_WRITES_MAX;
 use state_machine::{Command, IdKey, Reply, Transaction, WriteReply};
+use writes::{
+    BulkStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest, UpdateStatement,
+    WriteOptions, WriteOutcome, WritePlanner,
+};
 
-use crate::support::{Database, Proposal, delete, namespace, raw, rows, update_one};
+use crate::support::{Database, Next, Planner, Proposal, delete, namespace, raw, rows, update_one};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -116,7 +116,7 @@ fn concurrent_increments_of_the_lowest_counter_spread_evenly_without_retries() {
         insert(&mut database, (0..4).map(|id| doc! { "_id": id, "n": 0 }));
         let request = update_first(doc! { "n": 1 }, doc! { "$inc": { "n": 1 } }, false);
         let search = |_| {
-            let mut planner = claim(request.clone());
+            let mut planner = database.begin(claim(request.clone()));
             let proposal = database.plan(&mut planner).unwrap().unwrap();
             (planner, proposal, database.watch.take())
         };
@@ -311,11 +311,11 @@ fn a_restarted_strict_transaction_rebuilds_the_read_set_of_its_claim() {
     // The queue is long enough for the planner to keep its search result between commands.
     let mut database = queue(8, 600);
     let mut transaction = Transaction::strict(database.reader().snapshot());
-    let mut planner = claim(remove_first(doc! { "n": 1 }));
+    let mut planner = database.begin(claim(remove_first(doc! { "n": 1 })));
     let mut search = |database: &mut Database, transaction: &Transaction| {
         planner.snapshot(transaction.view());
         let step = database.next_step(&mut planner).unwrap();
-        assert!(matches!(step, Step::Propose(_)), "{step:?}");
+        assert!(matches!(step, Next::Propose(_)), "{step:?}");
         // The planner gets this empty reply when the statement has waited for a lock.
         let restarted = Reply::Write(WriteReply::default());
         planner.applied(restarted).unwrap();
@@ -354,13 +354,13 @@ proptest! {
         if is_indexed {
             database.create_index(raw(&doc! { "key": sort(), "name": "order" })).unwrap();
         }
-        let mut planned: Vec<(WritePlanner, Proposal, _)> = Vec::new();
+        let mut planned: Vec<(Planner, Proposal, _)> = Vec::new();
         for (kind, id, n) in steps {
             let first = column(&database, "_id", sort()).first().copied();
             let mut planner = match kind {
-                0 => claim(remove_first(sort())),
-                1 => claim(update_first(sort(), doc! { "$set": { "done": true } }, false)),
-                2 | 3 => claim(update_first(sort(), doc! { "$inc": { "n": n } }, false)),
+                0 => database.begin(claim(remove_first(sort()))),
+                1 => database.begin(claim(update_first(sort(), doc! { "$set": { "done": true } }, false))),
+                2 | 3 => database.begin(claim(update_first(sort(), doc! { "$inc": { "n": n } }, false))),
                 4..=7 if !planned.is_empty() => {
                     let (mut planner, mut proposal, watch) = planned.remove(id as usize % planned.len());
                     database.watch = watch;

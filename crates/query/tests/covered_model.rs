@@ -3,15 +3,16 @@
 //! exactly from the index entries, the query reads no documents.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::oid::ObjectId;
 use bson::{Bson, DateTime, Document, bson, doc};
 use proptest::prelude::*;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     AggregateRequest, ExplainRequest, ExplainedCommand, FindRequest, Hint, ScanDirection, Verbosity,
 };
 use state_machine::{Reader, Snapshot};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 /// Values that can be decoded exactly from an index entry.
 fn exact() -> impl Strategy<Value = Bson> {

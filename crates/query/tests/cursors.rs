@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Document, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, CountRequest, FindRequest, Interrupt, InterruptReason, QueryError};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 fn filled(count: i32) -> Database {
     let mut database = Database::new();

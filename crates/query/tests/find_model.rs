@@ -4,17 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBsonRef, bson, doc};
 use document::path::{LeafArrays, Path};
 use document::{Collation, key_encoding};
 use proptest::prelude::*;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, QueryError};
 use query_language::Context;
 use query_language::filter::Filter;
 use query_language::sort::SortSpec;
 use state_machine::{Command, IndexKind, Snapshot};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 fn scalar() -> impl Strategy<Value = Bson> {
     prop_oneof![

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::{Document, RawBson, doc};
 use proptest::prelude::*;
-use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{FindRequest, Interrupt, InterruptReason, Owner, QueryError};
+use writes::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 
@@ -151,7 +151,7 @@ fn a_claim_names_about_one_candidate_for_each_running_claim() {
             ..mark(&doc! {})
         };
         let mut planner = WritePlanner::update(options(&Arc::default()), vec![statement]);
-        planner.set_competing_claims(running);
+        planner.bulk.set_competing_claims(running);
         database.write(planner).unwrap();
         assert_eq!(candidate_counts(&database), [expected]);
     }

@@ -1,13 +1,14 @@
 //! Pipelines that read several collections, all from the same snapshot.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::raw::RawArrayBuf;
 use bson::{Document, bson, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt};
 use query_language::Context;
 use state_machine::Namespace;
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 fn other() -> Namespace {
     Namespace::new(&namespace().database, "other")

@@ -3,15 +3,16 @@
 //! the cell grid.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, delete, namespace, raw, rows};
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{ExplainRequest, ExplainedCommand, FindRequest, Hint, Verbosity};
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::{StoredDocument, Transaction, keyspace};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, delete, namespace, raw, rows};
 
 const CENTERS: &[(f64, f64)] = &[
     (0.0, 0.0),

@@ -10,8 +10,9 @@ mod pipelines;
 mod support;
 
 use bson::{Bson, Document, doc};
-use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 use state_machine::{Command, Reply};
+use writes::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
+
 use support::{Database, namespace, raw};
 
 /// One update of one document.

@@ -3,8 +3,8 @@
 
 use bson::{Document, doc};
 use query::Hint;
-use query::write::{DeleteStatement, InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use state_machine::{Command, CommandError, FEATURE_LEVEL_RESULTS};
+use writes::{DeleteStatement, InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw, update_one};
 use crate::write_planning::retryable;
@@ -146,8 +146,17 @@ fn hinted_statements_share_a_command() {
         let removals = Vec::from(["c", "a", "b"].map(|id| unset(doc! { "_id": id })));
         for (number, statements, matched) in [(1, statements, 4), (2, removals, 1)] {
             database.entries.clear();
+            // Below feature level 9, each searched statement has a command of its own.
+            let entries = if database.feature_level < 9 {
+                statements.len()
+            } else {
+                1
+            };
             let outcome = database.write(WritePlanner::update(retryable(number), statements));
-            assert_eq!((outcome.unwrap().n(), database.entries.len()), (matched, 1));
+            assert_eq!(
+                (outcome.unwrap().n(), database.entries.len()),
+                (matched, entries)
+            );
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use bson::{Document, doc};
 use query::FindRequest;
-use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use state_machine::Command;
+use writes::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 

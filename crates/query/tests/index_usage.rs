@@ -1,14 +1,15 @@
 //! Which operations count as uses of an index.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, delete, namespace, pipeline, raw, rows, update_one};
 use bson::{Document, RawBson, doc};
-use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{
     CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, IndexUsage,
     Interrupt, Verbosity,
 };
 use state_machine::Command;
+use writes::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
+
+use crate::support::{Database, delete, namespace, pipeline, raw, rows, update_one};
 
 /// Forty documents, with indexes on `a` and on `b`.
 fn indexed() -> Database {

@@ -5,13 +5,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, doc};
 use proptest::prelude::*;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     self, FindRequest, Hint, Interrupt, InterruptReason, Owner, PlanSummary, ScanDirection,
 };
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 /// A run of consecutive documents. `a` is 1 in every `a_every`-th document, and `b` in every
 /// `b_every`-th.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bson::{Document, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{DistinctRequest, FindRequest, Hint, Interrupt, ReadableState};
 use query_language::Context;
 use state_machine::{
     Catalog, CollectionCounts, EntryScan, Namespace, Slice, StorageFault, StoredDocument,
     Transaction, keyspace,
 };
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, namespace, raw, rows};
 

@@ -2,10 +2,11 @@
 //! with a quadratic algorithm, these tests would take hours.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, pipeline, raw, rows};
 use bson::{Bson, Document, doc};
-use query::write::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
 use query::{CountRequest, DistinctRequest, FindRequest, Interrupt};
+use writes::{InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, pipeline, raw, rows};
 
 const SIZE: i32 = 20_000;
 

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use crate::support::{Database, namespace, pipeline, raw, rows, update_one};
 use bson::{Bson, Document, RawBson, doc};
-use query::write::{Environment, Step, WriteOptions, WritePlanner};
+use legacy_writes::{LegacyPlanner, LegacyStep};
 use query::{
     CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, Interrupt,
     QueryError, ReadableState, Verbosity,
@@ -17,6 +16,9 @@ use state_machine::{
     Catalog, CollectionCounts, Command, EntryScan, Namespace, Operation, Slice, StorageFault,
     keyspace,
 };
+use writes::{Environment, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, pipeline, raw, rows, update_one};
 
 /// A `ReadableState` backed by a map of keys and values, with a catalog copied from a real
 /// database.
@@ -269,17 +271,17 @@ fn writes_are_planned_over_a_map() {
         &doc! {"a": 3, "b": 1},
         RawBson::Document(raw(&doc! {"$set": {"c": 1}})),
     );
-    let mut planner = WritePlanner::update(WriteOptions::new(namespace()), vec![update]);
+    let planner = WritePlanner::update(WriteOptions::new(namespace()), vec![update]);
     // A command of this edition shows its candidates.
-    planner.set_edition(state_machine::Edition::Third);
+    let mut planner = LegacyPlanner::new(planner.bulk, state_machine::Edition::Third);
     let mut environment = Environment {
         now_ms: 0,
         generate_id: &mut || unreachable!("nothing is put in"),
     };
     let step = planner.next(&mut environment).unwrap();
-    assert!(matches!(step, Step::NeedSnapshot));
-    planner.snapshot(&map);
-    let Step::Propose(command) = planner.next(&mut environment).unwrap() else {
+    assert!(matches!(step, LegacyStep::NeedSnapshot));
+    planner.bulk.set_snapshot(&map);
+    let LegacyStep::Propose(command) = planner.next(&mut environment).unwrap() else {
         panic!("there are documents to be changed");
     };
     let Operation::Update { candidates, .. } = &command.statements[0].operation else {

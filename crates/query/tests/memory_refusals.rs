@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bson::{RawArrayBuf, doc, rawdoc};
 use document::{DocumentError, ErrorKind};
-use query::write::{
-    FindAndModifyOperation, FindAndModifyRequest, InsertRequest, WriteOptions, WritePlanner,
-};
 use query_language::Context;
 use query_language::aggregation::Pipeline;
 use query_language::resources::{MemoryPool, OperationMemory, Overdraft, Permit};
+use writes::{
+    FindAndModifyOperation, FindAndModifyRequest, InsertRequest, WriteOptions, WritePlanner,
+};
 
 use crate::support::{Database, namespace, raw};
 

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Document, doc};
 use parking_lot::Mutex;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     ExplainRequest, ExplainedCommand, FindRequest, Interrupt, InterruptReason, Owner,
     PLAN_CACHE_ENTRIES_MAX, PlanSummary, Verbosity,
 };
 use state_machine::{Command, IndexSelection};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, namespace, raw, rows};
 
 #[derive(Default)]
 struct RecordingOwner {

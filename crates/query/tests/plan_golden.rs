@@ -7,17 +7,18 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use crate::support::{Database, namespace, parse_json, raw, rows, to_json};
 use bson::{Bson, Document, RawBson, RawDocumentBuf};
-use query::write::{
-    FindAndModifyOperation, FindAndModifyRequest, InsertRequest, StatementOutcome, WriteOptions,
-    WriteOutcome, WritePlanner,
-};
 use query::{
     AggregateRequest, CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest,
     Hint, Interrupt, QueryError, Verbosity,
 };
 use state_machine::{Operation, WriteCommand};
+use writes::{
+    FindAndModifyOperation, FindAndModifyRequest, InsertRequest, StatementOutcome, WriteOptions,
+    WriteOutcome, WritePlanner,
+};
+
+use crate::support::{Database, namespace, parse_json, raw, rows, to_json};
 
 #[test]
 fn golden_scripts() {

@@ -6,17 +6,17 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::support::{Database, delete, namespace, raw, rows, update_one};
 use bson::{Document, RawBson, doc};
-use query::write::{
-    BulkStatement, InsertRequest, StatementOutcome, Step, UpdateStatement, WriteOptions,
-    WritePlanner,
-};
 use query::{FindRequest, ReadableState};
 use state_machine::{
     Catalog, CollectionCounts, EntryScan, Namespace, Reply, Slice, Snapshot, StorageFault,
     WriteReply,
 };
+use writes::{
+    BulkStatement, InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
+};
+
+use crate::support::{Database, Next, delete, namespace, raw, rows, update_one};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -149,20 +149,18 @@ fn a_transaction_evaluates_no_more_statements_than_were_outlined() {
     let mut database = with_documents((0..100).map(|id| doc! { "_id": id }));
     let transaction = state_machine::Transaction::new(database.reader().snapshot());
     let deletes = (0..100).map(|id| delete(&doc! { "_id": id }, false));
-    let mut planner = WritePlanner::delete(options(), deletes.collect());
+    let mut planner = database.begin(WritePlanner::delete(options(), deletes.collect()));
     database.plan(&mut planner).unwrap();
     planner
         .applied(Reply::Write(WriteReply::default()))
         .unwrap();
     database.plan(&mut planner).unwrap();
-    let outlined = planner.outlines().count();
-    let mut environment = query::write::Environment {
+    let outlined = planner.current().outlines().count();
+    let mut environment = writes::Environment {
         now_ms: 0,
         generate_id: &mut || unreachable!("it deletes"),
     };
-    let executed = transaction.evaluate(planner.header(0), |it| {
-        planner.evaluate(it, &mut environment)
-    });
+    let executed = planner.current().execute(&transaction, &mut environment);
     let Reply::Write(reply) = executed.unwrap().reply else {
         panic!("a write is answered as a write");
     };
@@ -205,10 +203,10 @@ impl ReadableState for Watched {
 fn a_planner_releases_its_snapshot_when_it_proposes() {
     let mut database = with_documents((0..3).map(|id| doc! { "_id": id, "a": id }));
     let statement = update(doc! { "a": 1 }, doc! { "$set": { "b": 1 } });
-    let mut planner = WritePlanner::update(options(), vec![statement]);
+    let mut planner = database.begin(WritePlanner::update(options(), vec![statement]));
     assert!(matches!(
         database.next_step(&mut planner).unwrap(),
-        Step::NeedSnapshot
+        Next::NeedSnapshot
     ));
     let snapshot = Arc::new(database.reader().snapshot());
     planner.snapshot(&Watched(snapshot.clone()));
@@ -222,7 +220,7 @@ fn a_planner_releases_its_snapshot_when_it_proposes() {
     planner.applied(reply).unwrap();
     assert!(matches!(
         database.next_step(&mut planner).unwrap(),
-        Step::Finished
+        Next::Finished
     ));
     assert_eq!(planner.outcome().statements, [updated(1, 1)]);
 }

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use bson::{Bson, Document, RawBson, bson, doc, rawdoc};
-use query::write::{UpdateStatement, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Hint, Interrupt};
 use splitmix::Random;
 use state_machine::catalog::time_series::MERGED_SERIES_MAX;
@@ -14,6 +13,7 @@ use state_machine::{
     Transaction, keyspace,
 };
 use storage_engine::Engine;
+use writes::{UpdateStatement, WriteOptions, WritePlanner};
 
 use crate::parallel_model::{Client, Mode};
 use crate::pipelines::measure;
@@ -430,16 +430,16 @@ fn a_commit_keeps_the_entry_of_a_series_that_has_grown_since_its_snapshot() {
         series.create_index(doc! { "m.id": 1, "t": 1 });
         series.insert(readings(1, 1));
         let (filter, mut transaction) = (doc! { "m.id": 0 }, Transaction::new(series.snapshot()));
-        let mut planner =
-            WritePlanner::delete(WriteOptions::new(namespace()), vec![delete(&filter, false)]);
+        let mut planner = series.database.begin(WritePlanner::delete(
+            WriteOptions::new(namespace()),
+            vec![delete(&filter, false)],
+        ));
         series.database.plan(&mut planner).unwrap();
-        let mut environment = query::write::Environment {
+        let mut environment = writes::Environment {
             now_ms: 0,
             generate_id: &mut || unreachable!("it deletes"),
         };
-        let executed = transaction.evaluate(planner.header(0), |it| {
-            planner.evaluate(it, &mut environment)
-        });
+        let executed = planner.current().execute(&transaction, &mut environment);
         transaction.keep(executed.unwrap());
         if grows {
             series.insert(readings(1, 1));

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bson::{Bson, DateTime, Document, RawDocumentBuf, bson, doc, rawdoc};
 use platform::SimulatedDisk;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     AggregateRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, Interrupt,
     Row, Verbosity,
@@ -16,6 +15,7 @@ use query_language::Context;
 use splitmix::Random;
 use state_machine::{Command, Reply, SeriesSearch, Snapshot, keyspace};
 use storage_engine::{Engine, LsmEngine, Options};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::parallel_model::{Client, Mode};
 use crate::pipelines::measure;

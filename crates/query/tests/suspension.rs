@@ -6,11 +6,11 @@ use std::sync::{Arc, Weak};
 
 use bson::doc;
 use parking_lot::Mutex;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt, InterruptReason, Owner, ReadableState, Suspend};
 use state_machine::{
     Catalog, CollectionCounts, EntryScan, Lookup, Namespace, Slice, Snapshot, StorageFault,
 };
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw, rows};
 

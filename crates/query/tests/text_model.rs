@@ -2,14 +2,15 @@
 //! as a collection scan, in order of score.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, delete, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, doc};
 use proptest::prelude::*;
 use query::FindRequest;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query_language::Context;
 use query_language::filter::Filter;
 use state_machine::IndexKind;
+use writes::{InsertRequest, WriteOptions, WritePlanner};
+
+use crate::support::{Database, delete, namespace, raw, rows};
 
 const WORDS: &[&str] = &[
     "red",

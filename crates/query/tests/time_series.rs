@@ -4,10 +4,10 @@
 #![allow(clippy::unwrap_used)]
 
 use bson::{Bson, DateTime, Document, RawBson, bson, doc, rawdoc};
-use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 use query::{ExplainRequest, ExplainedCommand, FindRequest, Verbosity};
 use query_language::filter::Filter;
 use state_machine::Command;
+use writes::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw, rows, update_one};
 

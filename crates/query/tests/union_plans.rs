@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use bson::{Document, bson, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::pipelines::{database, measure};
 use crate::support::{Database, namespace, pipeline, raw};

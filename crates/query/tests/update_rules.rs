@@ -1,14 +1,15 @@
 //! Client-visible rules of updates: which updates are rejected before anything is written, and what
 //! `findAndModify` returns.
 
-use crate::support::{Database, namespace, raw};
 use bson::{Document, RawBson, doc};
 use query::FindRequest;
-use query::write::{
+use state_machine::CommandError;
+use writes::{
     FindAndModifyOperation, FindAndModifyRequest, InsertRequest, StatementOutcome, UpdateStatement,
     WriteOptions, WritePlanner,
 };
-use state_machine::CommandError;
+
+use crate::support::{Database, namespace, raw};
 
 fn statement(filter: Document, update: Document) -> UpdateStatement {
     UpdateStatement {

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use bson::{Document, RawBson, doc};
-use query::write::{WriteOptions, WritePlanner};
+use writes::{WriteOptions, WritePlanner};
 
 use crate::pipelines::{database, measure};
 use crate::support::{Database, namespace, pipeline, raw, update_one};

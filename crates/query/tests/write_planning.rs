@@ -1,14 +1,15 @@
 //! The planning loop against competing writes, retries, batches and chunks.
 #![allow(clippy::unwrap_used)]
 
-use crate::support::{Database, namespace, raw, rows};
 use bson::{Bson, Document, RawBson, doc};
-use query::write::{
+use query::{FindRequest, QueryError};
+use state_machine::{CommandError, SessionStamp};
+use writes::{
     BulkStatement, DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest,
     StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
 };
-use query::{FindRequest, QueryError};
-use state_machine::{CommandError, SessionStamp};
+
+use crate::support::{Database, namespace, raw, rows};
 
 fn options() -> WriteOptions {
     WriteOptions::new(namespace())
@@ -493,7 +494,7 @@ fn an_abandoned_write_reports_its_unfinished_statements_as_failed() {
             ..options()
         };
         let mut planner = WritePlanner::delete(options, statements);
-        planner.give_up(&error());
+        planner.bulk.give_up(&error());
         let outcome = planner.outcome();
         assert_eq!(outcome.errors().count(), failed);
         assert_eq!(outcome.statements.len(), failed);

@@ -10,9 +10,10 @@ use bson::raw::cstr;
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use database::{search_definitions, wall_ms};
 use state_machine::{
-    Command, Edition, Namespace, Operation, Reply, SearchIndexChange, StateMachine, Statement,
-    StatementResult, Transaction, WriteCommand, WriteTerms, check_index_specs,
+    Command, Edition, Namespace, Reply, SearchIndexChange, StateMachine, StatementResult,
+    Transaction, check_index_specs,
 };
+use writes::{Environment, WriteOptions, WritePlanner};
 
 use crate::accounts::roles::{self, RoleName};
 use crate::accounts::users;
@@ -106,22 +107,16 @@ impl DryRunCollection {
             None => document::validate::document_in,
         };
         validate(&document, Edition::CURRENT).map_err(rejected)?;
-        let insert = Command::Write(WriteCommand {
-            namespace: self.namespace.clone(),
-            session: None,
-            ordered: true,
+        let mut options = WriteOptions::new(self.namespace.clone());
+        options.terms.bypass_validation = bypass_validation;
+        let mut planner = WritePlanner::copy(options, vec![document]);
+        let mut environment = Environment {
             now_ms: wall_ms(),
-            terms: WriteTerms {
-                bypass_validation,
-                ..WriteTerms::default()
-            },
-            statements: vec![Statement {
-                statement_id: 0,
-                operation: Operation::Insert { document },
-            }],
-        });
-        let transaction = Transaction::new(snapshot);
-        let executed = transaction.execute(insert, Edition::CURRENT);
+            generate_id: &mut ObjectId::new,
+        };
+        // A copy needs neither a snapshot nor checks, so its first step is its evaluation.
+        planner.next(&mut environment).map_err(rejected)?;
+        let executed = planner.execute(&Transaction::new(snapshot), &mut environment);
         verdict(executed.map_err(rejected)?.reply)
     }
 

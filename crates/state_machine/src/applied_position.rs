@@ -48,7 +48,8 @@ impl AppliedPosition {
     }
 }
 
-pub(crate) fn encode_applied(applied: &AppliedPosition) -> Vec<u8> {
+/// The stored record of a position.
+pub fn encode_applied(applied: &AppliedPosition) -> Vec<u8> {
     let mut output = Output::default();
     output.u8(match applied.checksum {
         Some(_) => FORMAT_VERSION_OF_CHECKSUM,
@@ -63,7 +64,8 @@ pub(crate) fn encode_applied(applied: &AppliedPosition) -> Vec<u8> {
     output.bytes
 }
 
-pub(crate) fn decode_applied(bytes: &[u8]) -> Result<AppliedPosition, DecodeError> {
+/// The inverse of [`encode_applied`].
+pub fn decode_applied(bytes: &[u8]) -> Result<AppliedPosition, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
     if !(FORMAT_VERSION..=FORMAT_VERSION_OF_CHECKSUM).contains(&version) {

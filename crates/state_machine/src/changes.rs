@@ -187,7 +187,7 @@ impl ChangeCounts {
 }
 
 /// Builds the change record of the command that is being applied.
-pub(crate) struct ChangeRecord {
+pub struct ChangeRecord {
     output: Output,
     edition: Edition,
     /// Counts of the changes recorded so far.
@@ -208,7 +208,7 @@ impl Default for ChangeRecord {
 
 impl ChangeRecord {
     /// An empty record for an entry of `edition`.
-    pub(crate) fn new(edition: Edition) -> ChangeRecord {
+    pub fn new(edition: Edition) -> ChangeRecord {
         ChangeRecord {
             output: Output::default(),
             edition,

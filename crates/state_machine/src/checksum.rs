@@ -21,7 +21,7 @@ pub struct Checksum(pub u64);
 impl Checksum {
     /// The checksum after the entry at `index` has written `batch` and `built`. Their keys are
     /// hashed in ascending order; `batch` has none within the range of `built`.
-    pub(crate) fn after(self, index: u64, batch: &Batch, built: &SortedEntries) -> Checksum {
+    pub fn after(self, index: u64, batch: &Batch, built: &SortedEntries) -> Checksum {
         let add = |sum, key: &[u8], value: Option<&[u8]>| {
             let sum = xxh3_64_with_seed(key, sum);
             value.map_or(!sum, |value| xxh3_64_with_seed(value, sum))

@@ -12,7 +12,7 @@ use crate::error::CommandError;
 
 impl Rules {
     /// Adds the timestamps that a new document lacks.
-    pub(crate) fn stamp_inserted(
+    pub fn stamp_inserted(
         &self,
         mut document: RawDocumentBuf,
         now_ms: i64,
@@ -28,7 +28,7 @@ impl Rules {
     }
 
     /// Sets the update time, and keeps the creation time and the auto-increment value of `before`.
-    pub(crate) fn stamp_replaced(
+    pub fn stamp_replaced(
         &self,
         before: &RawDocument,
         mut document: RawDocumentBuf,
@@ -62,7 +62,7 @@ impl Rules {
     }
 
     /// Rejects a document in which a required field is missing or null.
-    pub(crate) fn check_required(&self, document: &RawDocument) -> Result<(), CommandError> {
+    pub fn check_required(&self, document: &RawDocument) -> Result<(), CommandError> {
         match self.required.iter().find(|name| !has(document, name)) {
             Some(name) => {
                 let details = missing(&self.required, document, name);
@@ -77,7 +77,7 @@ impl Sequence {
     /// Assigns `next` to a document without an auto-increment value. If the document has an
     /// explicit value, the sequence advances past that value instead. Returns the document, and the
     /// sequence's new next value if it has changed.
-    pub(crate) fn number(
+    pub fn number(
         &self,
         document: RawDocumentBuf,
         next: i64,
@@ -101,13 +101,13 @@ impl Sequence {
     }
 
     /// The document's explicit auto-increment value, if it is an integer.
-    pub(crate) fn number_of(&self, document: &RawDocument) -> Option<i64> {
+    pub fn number_of(&self, document: &RawDocument) -> Option<i64> {
         let number = field(document, &self.field)?;
         number.as_i64().or(number.as_i32().map(i64::from))
     }
 
     /// The sequence's next value after `count` values have been used, starting at `first`.
-    pub(crate) fn after(&self, first: i64, count: u32) -> Result<i64, DocumentError> {
+    pub fn after(&self, first: i64, count: u32) -> Result<i64, DocumentError> {
         let used = self.step.checked_mul(i64::from(count));
         used.and_then(|used| first.checked_add(used))
             .ok_or_else(|| {
@@ -180,7 +180,7 @@ fn missing(required: &[String], document: &RawDocument, first: &str) -> RawDocum
 }
 
 /// The error for a document that a validator or a required field rejects.
-pub(crate) fn validation_failure(document: &RawDocument, details: RawDocumentBuf) -> CommandError {
+pub fn validation_failure(document: &RawDocument, details: RawDocumentBuf) -> CommandError {
     let id = field(document, "_id").map_or(RawBson::Null, RawBson::from);
     let mut info = RawDocumentBuf::new();
     info.append(bson::raw::cstr!("failingDocumentId"), id);

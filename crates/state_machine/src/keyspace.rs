@@ -45,12 +45,14 @@ macro_rules! key_bytes {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
-        pub(crate) enum $name {
+        #[doc(hidden)]
+        pub enum $name {
             $($variant = $byte,)+
         }
 
         impl $name {
-            pub(crate) const ALL: &[$name] = &[$($name::$variant,)+];
+            #[doc(hidden)]
+            pub const ALL: &[$name] = &[$($name::$variant,)+];
         }
 
         const _: () = {
@@ -109,13 +111,18 @@ pub(crate) fn is_declared(key: &[u8]) -> bool {
 }
 
 // The key space bytes as constants, for use in `match` patterns.
-pub(crate) const CATALOG: u8 = KeySpace::Catalog as u8;
-pub(crate) const DOCUMENTS: u8 = KeySpace::Documents as u8;
-pub(crate) const INDEX_ENTRIES: u8 = KeySpace::IndexEntries as u8;
+/// The first byte of the keys of catalog records.
+pub const CATALOG: u8 = KeySpace::Catalog as u8;
+/// The first byte of the keys of documents.
+pub const DOCUMENTS: u8 = KeySpace::Documents as u8;
+/// The first byte of the keys of index entries.
+pub const INDEX_ENTRIES: u8 = KeySpace::IndexEntries as u8;
 pub(crate) const SESSIONS: u8 = KeySpace::Sessions as u8;
-pub(crate) const SESSION_DETAILS: u8 = KeySpace::SessionDetails as u8;
+/// The first byte of the keys of sessions' details.
+pub const SESSION_DETAILS: u8 = KeySpace::SessionDetails as u8;
 pub(crate) const DROPPED: u8 = KeySpace::Dropped as u8;
-pub(crate) const COUNTERS: u8 = KeySpace::Counters as u8;
+/// The first byte of the keys of collections' counts.
+pub const COUNTERS: u8 = KeySpace::Counters as u8;
 
 /// The length of a key prefix: the key space byte and an id.
 pub const PREFIX_BYTES: usize = 5;
@@ -323,15 +330,18 @@ pub(crate) fn catalog_key(collection_id: u32) -> Vec<u8> {
     prefix(KeySpace::Catalog, collection_id).to_vec()
 }
 
-pub(crate) fn sequence_key(collection_id: u32) -> Vec<u8> {
+/// The key of a collection's auto-increment counter.
+pub fn sequence_key(collection_id: u32) -> Vec<u8> {
     prefix(KeySpace::Sequences, collection_id).to_vec()
 }
 
-pub(crate) fn next_record_id_key(collection_id: u32) -> Vec<u8> {
+/// The key of a collection's next record id.
+pub fn next_record_id_key(collection_id: u32) -> Vec<u8> {
     [&prefix(KeySpace::Sequences, collection_id)[..], b"r"].concat()
 }
 
-pub(crate) fn capped_window_key(collection_id: u32) -> Vec<u8> {
+/// The key of a capped collection's window.
+pub fn capped_window_key(collection_id: u32) -> Vec<u8> {
     [&prefix(KeySpace::Sequences, collection_id)[..], b"c"].concat()
 }
 
@@ -344,7 +354,8 @@ pub(crate) fn write_journal_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::WriteJournals, collection_id)
 }
 
-pub(crate) fn session_key(lsid: &[u8]) -> Vec<u8> {
+/// The key of a session's record.
+pub fn session_key(lsid: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + lsid.len());
     key.push(SESSIONS);
     key.extend_from_slice(lsid);
@@ -424,7 +435,8 @@ pub(crate) fn next_ids_key() -> Vec<u8> {
     MetaKey::NextIds.key()
 }
 
-pub(crate) fn applied_key() -> Vec<u8> {
+/// The key of the applied position.
+pub fn applied_key() -> Vec<u8> {
     MetaKey::Applied.key()
 }
 

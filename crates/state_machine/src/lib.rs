@@ -6,8 +6,6 @@
 //!   same log.
 //! - [`Reader`] provides [`Snapshot`]s: the state as of one log index, readable concurrently with
 //!   apply.
-//! - A [`Writer`] evaluates statements on the leader, and [`PendingWrites`] holds their results
-//!   until they are applied.
 //! - [`Transaction`] is one client's snapshot with its own writes on top, on the leader.
 //! - [`ReadableState`] is the read interface of a state; query planning is the caller's job.
 //!
@@ -15,7 +13,7 @@
 //! reply; a [`StorageFault`] is local to this member, which must stop.
 //!
 //! Layers, lowest first: `namespace`, `fields`, `error`, `catalog`, `command`, `reader`, `apply`,
-//! `timestamps`, `evaluation`, `transaction`, `machine`.
+//! `timestamps`, `transaction`, `machine`.
 //!
 //! This crate knows nothing of clocks, randomness, the network, leadership or wire error codes.
 #![forbid(unsafe_code)]
@@ -29,7 +27,6 @@ mod cluster_time;
 pub mod command;
 mod document_rules;
 mod error;
-mod evaluation;
 mod expiry;
 mod feature_level;
 mod fields;
@@ -41,15 +38,14 @@ mod reader;
 mod reply;
 mod series_expiry;
 mod snapshot_transfer;
-#[cfg(test)]
-mod tests;
 mod timestamps;
 mod transaction;
 mod write_journal;
 
 pub use applied_position::AppliedPosition;
 pub use apply::{
-    ComparisonScope, ValidationWarning, Workers, is_statement_recorded, plan_comparison,
+    ComparisonScope, RecordedStatements, ValidationWarning, Workers, check_size, encode_next,
+    id_of, is_statement_recorded, plan_comparison, read_next,
 };
 pub use catalog::{
     Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout, IdKey,
@@ -72,20 +68,15 @@ pub use command::{
     Statement, StatementEvent, TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms,
     claim_sort_key,
 };
-pub use command::{DocumentUpdate, EmptyTimestamps, JoinedCommit, Timing};
+pub use command::{DocumentUpdate, EmptyTimestamps, JoinedCommit, Outline, StatementKind, Timing};
 pub use document::Edition;
+pub use document_rules::validation_failure;
 pub use error::{ApplyError, CommandError, ErrorDetails};
-pub use evaluation::{
-    Chain, CommitWrites, Evaluated, Evaluation, EvaluationOptions, Evaluator, InFlight, LatchKey,
-    LatchProbe, LegacySearches, Obstacle, Outcomes, Outline, ParsedChange, PendingWrites,
-    Reservation, StatementKind, Targets, TransactionLocks, Watch, Window, WriteHeader, Writer,
-    field_changes,
-};
 pub use expiry::ExpiredBatch;
 pub use feature_level::*;
 pub use fields::DecodeError;
 pub use machine::StateMachine;
-pub use namespace::INTERNAL_DATABASES;
+pub use namespace::{Hashes, INTERNAL_DATABASES};
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
     ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, ScanGrowth, Snapshot,
@@ -103,8 +94,18 @@ pub use storage_engine::{
     ColumnBlock, ColumnScan, DerivedCache, EngineStats, EntryTest, ForwardScan, Lookup, Piece,
     Slice, StorageFault,
 };
-pub use timestamps::LastTimestamp;
+pub use timestamps::{LastTimestamp, WriteClock};
 pub use transaction::{
-    Executed, NoOp, Overrun, Savepoint, Split, Transaction, TransactionReads, TransactionView,
-    WriteSet,
+    Byproducts, Executed, NoOp, Overrun, Savepoint, Split, Transaction, TransactionReads,
+    TransactionView, WriteSet,
 };
+
+/// For this crate's integration tests only.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::applied_position::{decode_applied, encode_applied};
+    pub use crate::apply::{Base, Effect, SessionCache, on_this_thread, run_on};
+    pub use crate::catalog::record::{decode_collection, encode_collection, load};
+    pub use crate::changes::ChangeRecord;
+    pub use crate::reader::begin_digest;
+}

@@ -59,13 +59,14 @@ impl fmt::Display for Namespace {
 
 /// Computes the hashes that identify a collection and its documents in locks and latches.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Hashes {
+pub struct Hashes {
     collection: u64,
     place: u64,
 }
 
 impl Hashes {
-    pub(crate) fn of(namespace: &Namespace) -> Hashes {
+    /// The hashes of this collection.
+    pub fn of(namespace: &Namespace) -> Hashes {
         let mut hasher = DefaultHasher::new();
         namespace.hash(&mut hasher);
         let collection = hasher.finish();
@@ -79,12 +80,14 @@ impl Hashes {
     }
 
     /// The hash that stands for all documents of the collection.
-    pub(crate) fn place(&self) -> u64 {
+    #[inline]
+    pub fn place(&self) -> u64 {
         self.place
     }
 
     /// The hash of the document with this [`crate::IdKey`].
-    pub(crate) fn document(&self, id: &[u8]) -> u64 {
+    #[inline]
+    pub fn document(&self, id: &[u8]) -> u64 {
         xxh3_64_with_seed(id, self.place)
     }
 }

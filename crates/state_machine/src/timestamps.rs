@@ -44,17 +44,23 @@ pub struct LastTimestamp {
 }
 
 /// The source of one write's timestamps.
-pub(crate) struct WriteClock<'a> {
+pub struct WriteClock<'a> {
     shared: &'a Shared,
     now_ms: i64,
     last: Cell<Option<LastTimestamp>>,
 }
 
 impl Reader {
+    /// The source of the timestamps of a write at the time `now_ms`.
+    #[inline]
+    pub fn write_clock(&self, now_ms: i64) -> WriteClock<'_> {
+        WriteClock::new(&self.shared, now_ms)
+    }
+
     /// A copy of `write` with its empty timestamps filled in; `None` if it has none. For statements
     /// that are logged unevaluated, below feature level 9.
     pub fn fill_timestamps(&self, write: &WriteCommand) -> Option<WriteCommand> {
-        WriteClock::new(&self.shared, write.now_ms).fill_statements(write)
+        self.write_clock(write.now_ms).fill_statements(write)
     }
 }
 
@@ -68,12 +74,14 @@ impl<'a> WriteClock<'a> {
         }
     }
 
-    pub(crate) fn last(&self) -> Option<LastTimestamp> {
+    /// The last timestamp that was taken, if any.
+    #[inline]
+    pub fn last(&self) -> Option<LastTimestamp> {
         self.last.get()
     }
 
     /// Replaces every empty top-level timestamp, except in `_id`; `None` if there is none.
-    pub(crate) fn fill(&self, document: &RawDocument) -> Option<RawDocumentBuf> {
+    pub fn fill(&self, document: &RawDocument) -> Option<RawDocumentBuf> {
         let is_empty = |it: &Element<'_>| {
             it.kind() == ElementType::Timestamp
                 && it.value() == RawBsonRef::Timestamp(EMPTY)

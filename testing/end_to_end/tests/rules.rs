@@ -16,6 +16,8 @@ const DETERMINISTIC: &[&str] = &[
     "query_language",
     "state_machine",
     "query",
+    "writes",
+    "legacy_writes",
     "vector_index",
     "vector_search",
     "search_syntax",
@@ -172,10 +174,49 @@ fn only_the_frozen_part_of_apply_knows_the_query_language() {
     assert!(files.contains(&apply.join("results.rs")));
     for path in files {
         let text = std::fs::read_to_string(&path).expect("readable");
-        for name in ["query_language", "evaluation::", "document_rules"] {
+        for name in ["query_language", "document_rules"] {
             assert!(!text.contains(name), "{} names {name}", path.display());
         }
     }
+}
+
+/// What differs below feature level 9 belongs in `legacy_writes`.
+#[test]
+fn writes_have_one_home_that_knows_no_old_edition() {
+    assert!(!crate_dir("query").join("src/write").exists());
+    assert!(!crate_dir("state_machine").join("src/evaluation").exists());
+    let mut files = Vec::new();
+    sources(&crate_dir("writes").join("src"), &mut files);
+    assert!(!files.is_empty());
+    for path in files {
+        let text = std::fs::read_to_string(&path).expect("readable");
+        let text = text.replace("Edition::CURRENT", "").to_lowercase();
+        for name in [
+            "legacy",
+            "frozen",
+            "edition::",
+            "feature level",
+            "feature_level",
+            "writecommand",
+        ] {
+            assert!(!text.contains(name), "{} names {name}", path.display());
+        }
+    }
+}
+
+#[test]
+fn feature_levels_stand_in_one_table() {
+    let mut files = Vec::new();
+    sources(&root().join("crates"), &mut files);
+    files.retain(|path| {
+        std::fs::read_to_string(path)
+            .expect("readable")
+            .contains("const FEATURE_LEVEL")
+    });
+    assert_eq!(
+        files,
+        [crate_dir("state_machine").join("src/feature_level.rs")]
+    );
 }
 
 /// Methods of `f64` and `f32` whose results differ between platforms or Rust versions.
@@ -375,6 +416,7 @@ fn modules_form_no_cycle() {
         ("requests", "definitions", "request"),
         ("server", "mongo_wire", "security"),
         ("state_machine", "apply", "catalog"),
+        ("writes", "planner", "evaluate"),
     ] {
         let siblings = sibling_imports(name);
         let is_seen = siblings[&vec![from.to_owned()]].contains(&vec![to.to_owned()]);

@@ -368,9 +368,9 @@ pub(crate) fn command_seeds() -> Vec<Vec<u8>> {
     let (commands, reader) = (commands(), seed_machine().reader());
     let writes = commands.iter().filter(|it| matches!(it, Command::Write(_)));
     let results = writes.map(|write| {
-        let mut writer = state_machine::PendingWrites::default().writer();
-        match writer.evaluate_command(write, &reader, Default::default()) {
-            Ok(state_machine::Evaluation::Ready(evaluated)) => evaluated.command().encode(),
+        let mut writer = writes::PendingWrites::default().writer();
+        match test_writes::evaluate(&mut writer, write, &reader, Default::default()) {
+            Ok(writes::Evaluation::Ready(evaluated)) => evaluated.command().encode(),
             _ => unreachable!("there is no other writer, and no fault"),
         }
     });

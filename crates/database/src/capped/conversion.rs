@@ -13,13 +13,13 @@ use bson::{RawBson, RawDocumentBuf};
 use state_machine::catalog::validate_namespace;
 use state_machine::{
     Cap, CollectionDefinition, CollectionEntry, Command, CommandError, EmptyTimestamps, EntryScan,
-    Namespace, Operation, Reply, Snapshot, Statement, StatementResult, WriteCommand, WriteTerms,
-    keyspace,
+    Namespace, Snapshot, WriteTerms, keyspace,
 };
+use writes::{WriteOptions, WritePlanner};
 
 use crate::temporary::TemporaryCollection;
 use crate::transactions::CollectionLock;
-use crate::{Error, ErrorKind, OperationContext, catalog, proposals, read_point, write_path};
+use crate::{Error, ErrorKind, OperationContext, catalog, read_point, write_path};
 
 /// The maximum number of documents, and of bytes, that one log entry copies.
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
@@ -155,39 +155,18 @@ async fn fill(
 async fn insert(
     context: &OperationContext<'_>,
     copy: &CollectionEntry,
-    statements: Vec<Statement>,
+    documents: Vec<RawDocumentBuf>,
 ) -> Result<(), Error> {
-    let mut command = Command::Write(WriteCommand {
-        namespace: copy.namespace.clone(),
-        session: None,
-        ordered: true,
-        now_ms: context.database.runtime.wall_ms(),
+    let options = WriteOptions {
         terms: WriteTerms {
             empty_timestamps: EmptyTimestamps::Keep,
             bypass_validation: true,
             collection_id: Some(copy.id),
             ..WriteTerms::default()
         },
-        statements,
-    });
-    loop {
-        let results = match write_path::propose_for(context, &command).await? {
-            Reply::Write(reply) => reply.results,
-            Reply::Failed(error) => return Err(error.into()),
-            other => return Err(proposals::unexpected(&other)),
-        };
-        if let Some((_, StatementResult::Failed(error))) = results.last() {
-            return Err(error.clone().into());
-        }
-        // Apply stops when a log entry exhausts its work budget, so the remaining statements are
-        // proposed again.
-        match &mut command {
-            Command::Write(write) if results.len() < write.statements.len() => {
-                write.statements.drain(..results.len());
-            }
-            _ => return Ok(()),
-        }
-    }
+        ..WriteOptions::new(copy.namespace.clone())
+    };
+    write_path::run_internal(context, WritePlanner::copy(options, documents)).await
 }
 
 /// The source's options with the new size. A capped collection is never clustered, so its
@@ -235,15 +214,12 @@ fn newest(
     Ok(scan(&from))
 }
 
-fn next_batch(documents: &mut EntryScan) -> Result<Vec<Statement>, Error> {
+fn next_batch(documents: &mut EntryScan) -> Result<Vec<RawDocumentBuf>, Error> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    for (statement_id, entry) in (0..).zip(documents.take(BATCH_DOCUMENTS_MAX)) {
+    for entry in documents.take(BATCH_DOCUMENTS_MAX) {
         let document = RawDocumentBuf::from_bytes(entry?.1.to_vec())?;
         bytes += document.as_bytes().len();
-        batch.push(Statement {
-            statement_id,
-            operation: Operation::Insert { document },
-        });
+        batch.push(document);
         if bytes >= BATCH_BYTES_MAX {
             break;
         }

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use bson::{RawArrayBuf, RawDocument, rawdoc};
-use query::write::{DeleteStatement, WriteOptions, WritePlanner};
 use state_machine::{CappedWindow, Namespace, Snapshot, keyspace};
+use writes::{DeleteStatement, WriteOptions, WritePlanner};
 
 use crate::{Error, OperationContext, write_path};
 

@@ -5,10 +5,10 @@ use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError};
-use query::write::{BulkStatement, StatementOutcome, UpdateStatement};
 use query_language::update::{Update, compare_field_names};
 use query_language::{Context, check_path};
 use state_machine::{CommandError, EmptyTimestamps, IndexEntry, Namespace, Snapshot};
+use writes::{BulkStatement, StatementOutcome, UpdateStatement};
 
 use super::{Effects, RowWrite, TargetErrors, checked};
 use crate::{Error, Runtime, values};

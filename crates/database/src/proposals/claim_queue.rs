@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use query::write::WritePlanner;
-use state_machine::{Namespace, PendingWrites, TransactionLocks, Writer};
+use state_machine::Namespace;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use writes::{Bulk, PendingWrites, TransactionLocks, Writer};
 
 use crate::Database;
 use crate::runtime::wake_signal;
@@ -115,19 +115,19 @@ impl std::fmt::Debug for ClaimTurn {
 impl ClaimTurn {
     /// Waits for a turn if the planner's next statement is a claim. Call before taking the
     /// planner's snapshot. The request keeps its current turn only to retry a stale claim.
-    pub(crate) async fn wait(&self, database: &Database, planner: &mut WritePlanner) {
-        if let Some(stale_attempts) = planner.stale_claim_attempts() {
-            let namespace = planner.namespace().clone();
+    pub(crate) async fn wait(&self, database: &Database, bulk: &mut Bulk) {
+        if let Some(stale_attempts) = bulk.stale_claim_attempts() {
+            let namespace = bulk.namespace().clone();
             let (queues, pending) = (&database.claims, &database.pending_writes);
             let running = self.acquire(queues, pending, &namespace, stale_attempts);
-            planner.set_competing_claims(running.await);
+            bulk.set_competing_claims(running.await);
         }
     }
 
     /// Releases the turn unless the planner's next statement is a claim. Call after each step of
     /// the planner, so that later statements do not run in a claim's turn.
-    pub(crate) fn release_unless_claiming(&self, planner: &WritePlanner) {
-        if planner.stale_claim_attempts().is_none() {
+    pub(crate) fn release_unless_claiming(&self, bulk: &Bulk) {
+        if bulk.stale_claim_attempts().is_none() {
             self.release();
         }
     }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use node::{ProposalKind, ProposeOutcome};
-use state_machine::InFlight;
+use node::{Node, ProposalKind, ProposeOutcome};
 use tokio::sync::oneshot;
+use writes::InFlight;
 
 use crate::Database;
 
@@ -36,7 +36,7 @@ impl Proposal {
 
     /// Queues the proposal in the node without processing it. Safe to call while the pending writes
     /// are locked.
-    pub(crate) fn enqueue(self, database: &Database, mut in_flight: InFlight) {
+    pub(crate) fn enqueue(self, node: &Node, mut in_flight: InFlight) {
         let done = move |outcome: ProposeOutcome| {
             in_flight.settle(match &outcome {
                 ProposeOutcome::Applied { reply, .. } => Some(reply),
@@ -45,9 +45,7 @@ impl Proposal {
             // The client may have stopped waiting.
             drop(self.sender.send((outcome, in_flight)));
         };
-        database
-            .node
-            .enqueue(self.payload, self.kind, Box::new(done));
+        node.enqueue(self.payload, self.kind, Box::new(done));
     }
 }
 

@@ -19,14 +19,14 @@ const EVALUATED_OVERLOADS_MAX: u32 = 100;
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What follows from the outcome of a proposal, unless that is an error.
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Applied(Reply),
     HeldBy(TransactionId),
     Again,
 }
 
 /// The rejections of one command so far.
-pub(super) struct Refusals<'a> {
+pub(crate) struct Refusals<'a> {
     database: &'a Database,
     /// Timeouts are measured from the first rejection, because the evaluation before it may take
     /// arbitrarily long.
@@ -40,7 +40,7 @@ pub(super) struct Refusals<'a> {
 }
 
 impl<'a> Refusals<'a> {
-    pub(super) fn new(database: &'a Database) -> Self {
+    pub(crate) fn new(database: &'a Database) -> Self {
         Refusals {
             database,
             since: None,
@@ -53,7 +53,7 @@ impl<'a> Refusals<'a> {
 
     /// A small entry can cause much work for apply, so an evaluated write restarts its timeout while
     /// apply makes progress. It also backs off, because each attempt costs another evaluation.
-    pub(super) fn of_evaluated_write(database: &'a Database) -> Self {
+    pub(crate) fn of_evaluated_write(database: &'a Database) -> Self {
         Refusals {
             overloads_max: EVALUATED_OVERLOADS_MAX,
             ..Refusals::new(database)
@@ -61,7 +61,7 @@ impl<'a> Refusals<'a> {
     }
 
     /// `asked_in` is the topology from before the proposal, and `term` the one to which it was restricted.
-    pub(super) async fn judge(
+    pub(crate) async fn judge(
         &mut self,
         outcome: ProposeOutcome,
         asked_in: &View,
@@ -98,7 +98,7 @@ impl<'a> Refusals<'a> {
     }
 
     /// Pauses because the node is overloaded, or fails if it has been for too long.
-    pub(super) async fn back_off(&mut self) -> Result<(), Error> {
+    pub(crate) async fn back_off(&mut self) -> Result<(), Error> {
         let database = self.database;
         let applied = Some(database.applied_index());
         if self.overloads < self.overloads_max
@@ -116,13 +116,13 @@ impl<'a> Refusals<'a> {
     }
 
     /// Starts the timeouts anew, after a wait that was not caused by a rejection.
-    pub(super) fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.since = None;
     }
 
     /// Waits briefly for the end of a transaction because of which the node has rejected the command.
     /// Returns whether it has ended.
-    pub(super) async fn await_end(
+    pub(crate) async fn await_end(
         &mut self,
         holder: TransactionId,
         context: Option<&OperationContext<'_>>,

@@ -3,21 +3,17 @@
 //! Such a command takes no locks. The node's core rejects it while a transaction holds a part of its
 //! write set.
 
-use std::ops::Range;
-use std::sync::Arc;
-
 use node::{BlockedWrite, ProposalKind, ProposeDone, ProposeOutcome, Term, TransactionId};
 use state_machine::{
-    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, LegacySearches, NoOp, Reply, Reservation,
-    Watch, WriteCommand, WriteSet, Writer,
+    Command, FEATURE_LEVEL_RESULTS, FEATURE_LEVEL_TIMING, NoOp, Reply, WriteCommand, WriteSet,
 };
+use writes::{Reservation, Writer};
 
 use super::proposal::Outcome;
 use super::refusals::{Refusals, Verdict};
 use super::{
-    Proposal, Subject, apply_backpressure, await_announcements, await_pause_of_others,
-    changes_catalog, ended_before, hinted, lock_recheck_period, propose_in_time,
-    refresh_current_date,
+    Proposal, apply_backpressure, await_announcements, await_pause_of_others, changes_catalog,
+    ended_before, hinted, lock_recheck_period, propose_in_time, refresh_current_date,
 };
 use crate::runtime::ask;
 use crate::{Database, Error, OperationContext, cluster_time};
@@ -26,15 +22,6 @@ use crate::{Database, Error, OperationContext, cluster_time};
 pub(crate) enum Attempt {
     Applied(Reply),
     HeldBy(TransactionId),
-    /// Nothing was proposed, because the search at this position of the [`Guard`] is stale.
-    StaleFrom(usize),
-}
-
-/// The searches that must still be valid when a write gets its place in the log.
-pub(crate) struct Guard<'a> {
-    pub searches: &'a mut LegacySearches,
-    pub watch: &'a Watch,
-    pub positions: Range<usize>,
 }
 
 /// The behavior of a proposal that touches a locked document.
@@ -60,8 +47,7 @@ pub(crate) async fn propose_blocked(
         if let Command::Write(write) = &mut command {
             refresh_current_date(write, database.runtime.wall_ms());
         }
-        match attempt(database, &command, context, OnLock::Wait, None).await? {
-            Attempt::StaleFrom(_) => unreachable!("it has no guard"),
+        match attempt(database, &command, context, OnLock::Wait).await? {
             Attempt::Applied(reply) => {
                 writer.weaken_reservations();
                 return Ok(reply);
@@ -86,7 +72,6 @@ pub(crate) async fn attempt(
     command: &Command,
     context: Option<&OperationContext<'_>>,
     on_lock: OnLock,
-    mut guard: Option<Guard<'_>>,
 ) -> Result<Attempt, Error> {
     let mut feature_level = await_announcements(database).await;
     let term = match on_lock {
@@ -94,7 +79,7 @@ pub(crate) async fn attempt(
         OnLock::Wait => None,
     };
     // The level may have risen since the write began. Entries of the older format remain valid.
-    if command.needs_evaluation() {
+    if matches!(command, Command::Write(_) | Command::DrawNumbers { .. }) {
         feature_level = feature_level.min(FEATURE_LEVEL_RESULTS - 1);
     }
     let filled = match command {
@@ -110,15 +95,16 @@ pub(crate) async fn attempt(
     };
     let command = filled.as_ref().unwrap_or(command);
     let mut refusals = Refusals::new(database);
-    let subject = Subject::Command(command);
+    let namespace = match command {
+        Command::Write(write) => Some(&write.namespace),
+        _ => None,
+    };
     loop {
         let encoded = command.encode_for(feature_level)?;
         context.and_then(ended_before).map_or(Ok(()), Err)?;
         apply_backpressure(database, encoded.len()).await;
         let unpaused = match on_lock {
-            OnLock::Return { .. } => {
-                await_pause_of_others(database, subject.namespace(), context).await
-            }
+            OnLock::Return { .. } => await_pause_of_others(database, namespace, context).await,
             // A write that waits for a lock must neither hold nor delay a pause, which would block the
             // commit that releases the lock.
             OnLock::Wait => {
@@ -142,13 +128,13 @@ pub(crate) async fn attempt(
             };
             let asked_in = database.topology.view();
             let encoded = cluster_time::timed(database, encoded);
-            let proposed = if let Some(write) = hinted::restricted(command) {
+            let outcome = if let Some(write) = hinted::restricted(command) {
                 match Box::pin(hinted::prepare(database, write, feature_level, term)).await? {
                     Ok((locks, encoded)) => {
-                        let queued = enqueue(database, write, encoded, locks.commit(), &mut guard);
-                        await_outcome(context, queued).await.map(hinted::as_write)
+                        let queued = enqueue(database, write, encoded, locks.commit());
+                        hinted::as_write(propose_in_time(context, queued.wait()).await)
                     }
-                    Err(outcome) => Ok(outcome),
+                    Err(outcome) => outcome,
                 }
             } else if let (Command::Write(write), None) = (command, &blocked) {
                 let written = database
@@ -156,15 +142,12 @@ pub(crate) async fn attempt(
                     .has_open_transactions()
                     .then(|| WriteSet::of(command));
                 let kind = ProposalKind::Write { term, written };
-                await_outcome(context, enqueue(database, write, encoded, kind, &mut guard)).await
+                propose_in_time(context, enqueue(database, write, encoded, kind).wait()).await
             } else {
                 let proposing = propose_once(database, command, encoded, blocked, term);
-                Ok(propose_in_time(context, proposing).await)
+                propose_in_time(context, proposing).await
             };
-            match proposed {
-                Ok(outcome) => (asked_in, outcome),
-                Err(position) => return Ok(Attempt::StaleFrom(position)),
-            }
+            (asked_in, outcome)
         };
         match refusals.judge(outcome, &asked_in, term).await? {
             Verdict::Applied(reply) => return Ok(Attempt::Applied(reply)),
@@ -201,29 +184,17 @@ fn blocked_write(
     }))
 }
 
-/// Registers and proposes a write. Fails with the position of a stale search.
+/// Registers and proposes a write.
 fn enqueue(
     database: &Database,
     write: &WriteCommand,
     encoded: Vec<u8>,
     kind: ProposalKind,
-    guard: &mut Option<Guard<'_>>,
-) -> Result<Outcome, usize> {
-    let (encoded, pending) = (Arc::<[u8]>::from(encoded), &database.pending_writes);
-    let (proposal, proposed) = Proposal::new(encoded.clone(), kind);
-    let enqueue = |in_flight| proposal.enqueue(database, in_flight);
-    match guard {
-        Some(it) => (it.searches).submit(it.watch, it.positions.clone(), &encoded, enqueue)?,
-        None => enqueue(pending.register_statements(&write.namespace, encoded)),
-    }
-    Ok(proposed.start(database))
-}
-
-async fn await_outcome(
-    context: Option<&OperationContext<'_>>,
-    queued: Result<Outcome, usize>,
-) -> Result<ProposeOutcome, usize> {
-    Ok(propose_in_time(context, queued?.wait()).await)
+) -> Outcome {
+    let (proposal, proposed) = Proposal::new(encoded.into(), kind);
+    let in_flight = database.pending_writes.register_opaque(&write.namespace);
+    proposal.enqueue(&database.node, in_flight);
+    proposed.start(database)
 }
 
 /// Proposes a command that is not a write, or that is to wait for a lock in the node's core.
@@ -236,7 +207,7 @@ async fn propose_once(
 ) -> ProposeOutcome {
     let node = &database.node;
     let outcome = ask(|done| {
-        let done = registered(database, command, &encoded, done);
+        let done = registered(database, command, done);
         if let Some(write) = blocked {
             return node.propose_blocked(encoded, write, done);
         }
@@ -252,20 +223,13 @@ async fn propose_once(
 
 /// Shows a command that can add documents to a collection to the writes that watch it, until `done` is
 /// called. Its client may stop waiting before that.
-pub(crate) fn registered(
-    database: &Database,
-    command: &Command,
-    encoded: &[u8],
-    done: ProposeDone,
-) -> ProposeDone {
+pub(crate) fn registered(database: &Database, command: &Command, done: ProposeDone) -> ProposeDone {
     let namespace = match command {
         Command::Write(write) => &write.namespace,
         Command::RenameCollection { to, .. } | Command::PublishCollection { to, .. } => to,
         _ => return done,
     };
-    let in_flight = database
-        .pending_writes
-        .register_statements(namespace, encoded.into());
+    let in_flight = database.pending_writes.register_opaque(namespace);
     Box::new(move |outcome| {
         drop(in_flight);
         done(outcome);

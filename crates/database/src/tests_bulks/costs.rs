@@ -150,7 +150,7 @@ fn parallel_update_manys_fit_a_small_budget_in_few_entries() {
         let database = &all[0].0;
         let update = || [Kind::UpdateMany.increment(rawdoc! {})];
         let mut writes = Vec::from_iter(all.iter().map(|it| Box::pin(it.write(update()))));
-        let limit = proposals::pending_bytes_max(database.config.memory) + ENTRY_BYTES_MAX / 2;
+        let limit = crate::write::pending_bytes_max(database.config.memory) + ENTRY_BYTES_MAX / 2;
         let before = database.applied_index();
         members.tick_until(|members| {
             writes.retain_mut(|write| poll(write.as_mut()).is_pending());

@@ -6,7 +6,7 @@
 use std::fmt::Write;
 
 use query::Hint;
-use query::write::{FindAndModifyOperation, FindAndModifyRequest};
+use writes::{FindAndModifyOperation, FindAndModifyRequest};
 
 use super::*;
 
@@ -244,19 +244,13 @@ impl Recorder<'_> {
         let database = self.members.all[0].database.clone();
         let users = Collection(database, Namespace::new("admin", "system.users"));
         let context = OperationContext::new(&users.0, &Uninterrupted);
-        let removal = |id: &str| state_machine::Operation::Delete {
-            filter: rawdoc! { "_id": id },
-            candidates: Vec::new(),
-            multi: false,
-            image: state_machine::Image::None,
-        };
         for statement in [
             write_path::replacement("a", rawdoc! { "_id": "a", "n": 1 }),
             write_path::replacement("a", rawdoc! { "n": 2 }),
             write_path::replacement("b", rawdoc! { "$inc": { "n": 1 } }),
             write_path::replacement("b", rawdoc! { "_id": "other" }),
-            removal("a"),
-            removal("missing"),
+            write_path::removal("a"),
+            write_path::removal("missing"),
         ] {
             self.run(write_path::write_one(&context, users.1.clone(), statement));
         }

@@ -78,7 +78,7 @@ impl<'a> CollectionLock<'a> {
             let condition = Some(unchanged_since(snapshot, names));
             let node = &database.node;
             let outcome = ask(|done| {
-                let done = registered(database, &command, &encoded, done);
+                let done = registered(database, &command, done);
                 node.propose_commit(self.id, encoded, condition, done);
             });
             let outcome = outcome.await.unwrap_or(ProposeOutcome::Unknown);

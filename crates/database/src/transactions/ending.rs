@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use node::{ProposalKind, ProposeOutcome};
-use state_machine::{
-    Command, CommitWrites, FEATURE_LEVEL_LARGE_COMMITS, Reply, SessionStamp, Timing,
-};
+use state_machine::{Command, FEATURE_LEVEL_LARGE_COMMITS, Reply, SessionStamp, Timing};
+use writes::CommitWrites;
 
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
@@ -281,7 +280,7 @@ async fn write(
         let id = transaction.id;
         let (proposal, proposed) =
             Proposal::new(encoded.clone(), ProposalKind::Commit { id, condition });
-        let enqueue = |in_flight| proposal.enqueue(database, in_flight);
+        let enqueue = |in_flight| proposal.enqueue(&database.node, in_flight);
         transaction.is_proposed.store(true, Ordering::Relaxed);
         database.pending_writes.submit_commit(&writes, enqueue);
         let outcome = proposed.start(database).wait().await;

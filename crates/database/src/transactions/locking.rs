@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use node::{HoldOutcome, TransactionId};
-use state_machine::{Obstacle, Reservation, TransactionLocks, WriteSet};
+use state_machine::WriteSet;
+use writes::{Obstacle, Reservation, TransactionLocks};
 
 use crate::Database;
 use crate::runtime::{ask, wake_signal};

@@ -14,6 +14,7 @@
 //! - `collection_lock`: an exclusive lock on a whole collection.
 //! - `report`: monitoring data.
 
+mod change;
 mod collection_lock;
 mod disk_space;
 mod ending;
@@ -44,6 +45,7 @@ use crate::{
     Resource, Runtime,
 };
 
+pub(crate) use change::Change;
 pub(crate) use collection_lock::CollectionLock;
 pub use ending::{abort, commit, commit_in_place};
 pub(crate) use parts::has_unused_parts;

@@ -1,25 +1,29 @@
 //! Reserves the auto-increment values of a transaction's write. The reservations are log entries
 //! outside the transaction, so an abort leaves a gap.
 
-use state_machine::{Command, Executed, Reply, Transaction};
+use std::sync::Arc;
 
-use crate::proposals::Subject;
-use crate::{Database, Error, proposals};
+use state_machine::{Command, Executed, FEATURE_LEVEL_RESULTS, Reply, Transaction};
+use writes::WritePlanner;
+
+use super::change::Change;
+use crate::write::{Progress, Request, retry};
+use crate::{Database, Error, OperationContext, Uninterrupted, proposals};
 
 /// How often a write is executed. The second time succeeds unless its explicit values have changed.
 const EXECUTIONS_MAX: u32 = 4;
 
-/// Calls `execute` until all values that `subject` has assigned are reserved. Returns `None` if
+/// Calls `execute` until all values that `change` has assigned are reserved. Returns `None` if
 /// other clients took some of them each time.
 pub(super) async fn with_reserved(
-    database: &Database,
+    database: &Arc<Database>,
     transaction: &mut Transaction,
-    subject: &mut Subject<'_>,
-    mut execute: impl FnMut(&Transaction, &mut Subject<'_>) -> Result<Executed, Error>,
+    change: &mut Change<'_>,
+    mut execute: impl FnMut(&Transaction, &mut Change<'_>) -> Result<Executed, Error>,
 ) -> Result<Option<Executed>, Error> {
-    let draw = subject
+    let draw = change
         .namespace()
-        .map(|it| transaction.draw_numbers(it, subject.outlines()));
+        .map(|it| transaction.draw_numbers(it, change.outlines()));
     let mut reservation = draw.transpose()?.flatten();
     for _ in 0..EXECUTIONS_MAX {
         let Some(
@@ -28,15 +32,15 @@ pub(super) async fn with_reserved(
             },
         ) = &reservation
         else {
-            return execute(transaction, subject).map(Some);
+            return execute(transaction, change).map(Some);
         };
         // The collection or its counter was removed after the snapshot.
         let Some(first) = Box::pin(reserve(database, draw)).await? else {
-            return execute(transaction, subject).map(Some);
+            return execute(transaction, change).map(Some);
         };
         transaction.use_numbers(namespace, first);
-        let executed = execute(transaction, subject)?;
-        let statements = subject.outlines().count();
+        let executed = execute(transaction, change)?;
+        let statements = change.outlines().count();
         let Some(overrun) = transaction.overrun(namespace, statements, &executed, *count)? else {
             return Ok(Some(executed));
         };
@@ -51,7 +55,24 @@ pub(super) async fn with_reserved(
 }
 
 /// Returns the first reserved value.
-async fn reserve(database: &Database, draw: &Command) -> Result<Option<i64>, Error> {
+async fn reserve(database: &Arc<Database>, draw: &Command) -> Result<Option<i64>, Error> {
+    // The leader must predict the counter for the inserts that it evaluates meanwhile.
+    if let Command::DrawNumbers {
+        namespace,
+        least,
+        count,
+    } = draw
+        && proposals::await_announcements(database).await >= FEATURE_LEVEL_RESULTS
+    {
+        let context = OperationContext::new(database, &Uninterrupted);
+        let mut planner = WritePlanner::draw_numbers(namespace.clone(), *least, *count);
+        retry::run(
+            &mut Request::new(&context, Progress::Internal),
+            &mut planner,
+        )
+        .await?;
+        return Ok(planner.first_number());
+    }
     match proposals::propose(database, draw).await? {
         Reply::NumbersDrawn { first } => Ok(first),
         Reply::Failed(error) => Err(error.into()),

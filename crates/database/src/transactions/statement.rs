@@ -19,11 +19,11 @@ use state_machine::{
     StatementKind, Transaction, WriteReply, WriteSet,
 };
 
+use super::change::Change;
 use super::locking::{HOLDERS_MAX, Purpose};
 use super::session_transaction::{Restart, SessionTransaction, Work};
 use super::{abort_quietly, no_such, numbers, write_conflict};
 use crate::limits::TRANSACTION_MEMORY_BYTES_MAX;
-use crate::proposals::Subject;
 use crate::read_point::wait_applied_as_leader;
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, cluster_time, definition_size,
@@ -44,9 +44,9 @@ pub(super) const UNCOUNTED_BYTES: usize = 4 << 10;
 pub(crate) async fn execute(
     context: &OperationContext<'_>,
     transaction: &Arc<SessionTransaction>,
-    subject: Subject<'_>,
+    change: Change<'_>,
 ) -> Result<Reply, Error> {
-    let outcome = execute_unless_killed(context, transaction, subject).await;
+    let outcome = execute_unless_killed(context, transaction, change).await;
     // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
     // error would make the driver retry the transaction.
     match context.caller.is_killed() {
@@ -58,12 +58,12 @@ pub(crate) async fn execute(
 async fn execute_unless_killed(
     context: &OperationContext<'_>,
     transaction: &Arc<SessionTransaction>,
-    subject: Subject<'_>,
+    change: Change<'_>,
 ) -> Result<Reply, Error> {
     let database = context.database;
     cluster_time::catch_up_unless_locked(database).await;
     let outcome = transaction
-        .with_work(async |work| write(context, transaction, work, subject).await)
+        .with_work(async |work| write(context, transaction, work, change).await)
         .await?;
     match outcome {
         Written::Kept(reply) => Ok(reply),
@@ -94,19 +94,19 @@ async fn write(
     context: &OperationContext<'_>,
     transaction: &SessionTransaction,
     work: &mut Work,
-    mut subject: Subject<'_>,
+    mut change: Change<'_>,
 ) -> Result<Written, Error> {
     let database = context.database;
-    if let Subject::Command(command) = subject {
+    if let Change::Command(command) = change {
         check_is_new(&work.transaction, command)?;
         definition_size::check(command, work.transaction.view().catalog())?;
     }
-    check_time_series(&work.transaction, &subject)?;
+    check_time_series(&work.transaction, &change)?;
     let restart = transaction.take_restart();
-    let (is_short, mut is_overtaken) = (is_short(&subject), false);
-    let execute = |transaction: &Transaction, subject: &mut Subject<'_>| {
+    let (is_short, mut is_overtaken) = (is_short(&change), false);
+    let execute = |transaction: &Transaction, change: &mut Change<'_>| {
         let execute = || {
-            let executed = subject.execute(database, transaction)?;
+            let executed = change.execute(database, transaction)?;
             let latest = || database.local_snapshot();
             is_overtaken = transaction.takes_newer_key(&executed, latest)?;
             Ok::<_, Error>(executed)
@@ -119,11 +119,11 @@ async fn write(
         proposals::check_not_cut_short(context)?;
         Ok(executed)
     };
-    let executed = numbers::with_reserved(database, &mut work.transaction, &mut subject, execute);
+    let executed = numbers::with_reserved(database, &mut work.transaction, &mut change, execute);
     let Some(executed) = executed.await? else {
         return Ok(Written::Lost(None));
     };
-    if let Subject::Command(command) = subject {
+    if let Change::Command(command) = change {
         check_indexes(&work.transaction, command, &executed.reply)?;
     }
     let read_index = work.transaction.view().read_index();
@@ -166,12 +166,12 @@ async fn write(
 }
 
 /// Whether evaluating the command costs no more than handing off this thread's other tasks.
-fn is_short(subject: &Subject<'_>) -> bool {
+fn is_short(change: &Change<'_>) -> bool {
     // A single-document statement counts as one: a transaction's view does not change concurrently,
     // so its first candidate still matches.
-    let outlines = subject.outlines().take(SHORT_DOCUMENTS_MAX + 1);
+    let outlines = change.outlines().take(SHORT_DOCUMENTS_MAX + 1);
     let named = outlines.map(|it| 1 + it.candidates * usize::from(it.multi));
-    subject.namespace().is_some() && named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
+    change.namespace().is_some() && named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
 }
 
 /// Locks the documents as soon as they are free, and restarts on a newer snapshot.
@@ -220,19 +220,19 @@ fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Erro
 
 /// Rejects every write to a time series collection in a transaction, except the delete of one
 /// measurement, as MongoDB does.
-fn check_time_series(transaction: &Transaction, subject: &Subject<'_>) -> Result<(), Error> {
+fn check_time_series(transaction: &Transaction, change: &Change<'_>) -> Result<(), Error> {
     let catalog = transaction.view().catalog();
-    let what = match subject {
-        Subject::Command(Command::CreateCollection { options, .. })
+    let what = match change {
+        Change::Command(Command::CreateCollection { options, .. })
             if options.get_document("timeseries").is_ok() =>
         {
             Some("create")
         }
-        _ if subject
+        _ if change
             .namespace()
             .is_some_and(|it| catalog.time_series(it).is_some()) =>
         {
-            subject.outlines().find_map(|it| match it.kind {
+            change.outlines().find_map(|it| match it.kind {
                 StatementKind::Insert => Some("insert into"),
                 StatementKind::Update => Some("update"),
                 StatementKind::Delete => it.multi.then_some("perform a multi delete on"),

@@ -11,8 +11,8 @@ use document::raw;
 use query::{FindCursor, FindRequest, Hint, QueryError, ScanDirection};
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
-    CollectionEntry, Command, CommandError, Image, Operation, Reply, Snapshot, Statement,
-    StatementResult, WriteCommand, WriteTerms,
+    CollectionEntry, Command, CommandError, FEATURE_LEVEL_RESULTS, Image, Operation, Reply,
+    Snapshot, Statement, StatementResult, WriteCommand, WriteTerms,
 };
 
 use crate::proposals::{propose, unexpected};
@@ -69,7 +69,9 @@ impl Expiry {
     /// over.
     pub async fn step(&mut self, database: &Database) -> Result<Option<u64>, Error> {
         let candidates = self.next_batch(database).await?;
-        if candidates.is_empty() || !self.is_current(database) {
+        // After an upgrade, the next pass deletes the rest by key ranges.
+        let is_upgraded = database.feature_level() >= FEATURE_LEVEL_RESULTS;
+        if candidates.is_empty() || is_upgraded || !self.is_current(database) {
             return Ok(None);
         }
         let operation = Operation::Delete {

@@ -6,25 +6,13 @@ use std::time::Duration;
 
 use bson::rawdoc;
 use node::MemoryBudget;
-use query::write::{
+use state_machine::SessionStamp;
+use writes::{
     FindAndModifyOperation, FindAndModifyRequest, InsertRequest, WriteOptions, WritePlanner,
 };
-use state_machine::SessionStamp;
 
-use super::steps::after_partial_write;
 use crate::tests_cluster::{options, with_cluster, with_cluster_of};
-use crate::{OperationContext, Resource, Uninterrupted};
-
-/// If the second chunk of an `updateMany` is rejected, a retry would apply the first chunk twice.
-#[test]
-fn an_overload_after_a_partial_write_is_retryable_only_for_retryable_writes() {
-    let failure = after_partial_write(Resource::Queue.into(), false);
-    assert_eq!(failure.retry, None);
-    assert!(!failure.nothing_written);
-    let remembered = after_partial_write(Resource::Queue.into(), true);
-    assert_eq!(remembered.retry, Some(crate::Retry::Operation));
-    assert!(!remembered.nothing_written);
-}
+use crate::{OperationContext, Uninterrupted};
 
 /// The planner's clock is frozen in this fixture, so it falls far behind the node's clock, which
 /// session expiry reads.
@@ -82,7 +70,7 @@ fn a_large_image_waits_until_earlier_commands_release_theirs_or_stall() {
         let database = members.all[0].database.clone();
         let [first, second, third, fourth] =
             [(); 4].map(|()| OperationContext::new(&database, &Uninterrupted));
-        let has_image = |poll: Poll<Result<query::write::WriteOutcome, _>>| matches!(poll, Poll::Ready(Ok(outcome)) if outcome.value.is_some());
+        let has_image = |poll: Poll<Result<writes::WriteOutcome, _>>| matches!(poll, Poll::Ready(Ok(outcome)) if outcome.value.is_some());
         for (id, context) in [(0, &first), (1, &second)] {
             let removal = pin!(super::run(context, remove(rawdoc! { "_id": id })));
             assert!(has_image(members.drive(removal)));

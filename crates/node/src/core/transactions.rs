@@ -1,7 +1,7 @@
 //! Conflict detection for transactions. It acts on writes before they get a log index, which is where
 //! their order is decided.
 //!
-//! Evaluated writes wait in `state_machine::PendingWrites`, and the locks here only check that. They
+//! Evaluated writes wait in `writes::PendingWrites`, and the locks here only check that. They
 //! block the commands that take no lock there: catalog changes, and writes below feature level 9.
 //!
 //! Guarantees, for a transaction with a snapshot at one index: the documents that it has locked

@@ -9,16 +9,17 @@ mod grammar;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bson::{Bson, Document, RawBson, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{InterruptReason, QueryError, ReadableState};
 use splitmix::Random;
 use state_machine::{
     Catalog, CollectionCounts, Command, DerivedCache, EntryScan, Namespace, Slice, Snapshot,
     StorageFault,
 };
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::parallel_model::{Client, Mode, Query};
 use crate::support::{Database, delete, namespace, raw, update_one};

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, doc};
 use document::{DocumentError, ErrorKind};
-use query::write::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 use query_language::interruption::{self, Requester};
 use query_language::resources::{MemoryPool, OperationMemory, Overdraft, Permit};
 use state_machine::limits::ENTRY_BYTES_MAX;
 use state_machine::{
     Command, CommandError, Edition, FEATURE_LEVEL_RESULTS, Reply, SessionStamp, Transaction,
 };
+use writes::{InsertRequest, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner};
 
 use super::support::{Database, Proposal, delete, namespace, raw, update_one};
 use super::{Case, array, execute, fields, number, prepare, run, update, word};

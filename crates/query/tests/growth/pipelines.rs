@@ -2,8 +2,8 @@
 //! Work is counted in steps and allocated bytes, at one size and at four times that size.
 
 use bson::{Bson, Document, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query_language::Vocabulary;
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, namespace, parse_json, pipeline, raw, rows};
 

@@ -6,19 +6,22 @@ mod client;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, ThreadId};
 
-use bson::{Bson, Document, doc, oid::ObjectId};
+use bson::oid::ObjectId;
+use bson::{Bson, Document, doc};
 use parking_lot::RwLock;
 use proptest::prelude::*;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{Hint, InterruptReason, QueryError, ReadableState, ScanDirection};
 use state_machine::{
     Catalog, CollectionCounts, Command, EntryScan, Namespace, Slice, Snapshot, StorageFault,
 };
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, delete, namespace, raw};
+
 pub use client::{Client, Mode, Query};
 
 fn find(filter: Document, limit: Option<u64>) -> Query {

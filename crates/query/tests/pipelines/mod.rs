@@ -14,9 +14,9 @@ mod stage_statistics;
 use std::sync::{Arc, Mutex};
 
 use bson::{Document, doc};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{AggregateRequest, Interrupt, InterruptReason, Owner, PlanSummary};
 use state_machine::{Command, Namespace, Reply};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::support::{Database, namespace, raw, rows};
 

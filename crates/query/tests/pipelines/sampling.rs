@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use bson::{Bson, Document, doc};
-use query::write::{WriteOptions, WritePlanner};
 use query_language::Context;
+use writes::{WriteOptions, WritePlanner};
 
 use super::{Work, database, layout, measure};
 use crate::support::{Database, delete, namespace, pipeline};

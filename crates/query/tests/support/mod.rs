@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use bson::oid::ObjectId;
 use bson::{Bson, Document, RawBson, RawDocumentBuf, doc};
-use query::write::{
-    DeleteStatement, Environment, InsertRequest, Step, UpdateStatement, WriteOptions, WriteOutcome,
-    WritePlanner,
-};
+use legacy_writes::{LegacyPlanner, LegacyStep};
 use query::{AggregateRequest, FindCursor, Interrupt, QueryError};
 use state_machine::{
-    Command, CommandError, Evaluation, EvaluationOptions, FEATURE_LEVEL_RESULTS, Namespace,
-    Outline, PendingWrites, Reader, Reply, StateMachine, Watch, WriteCommand, Writer,
+    Command, CommandError, FEATURE_LEVEL_RESULTS, Namespace, Outline, ReadableState, Reader, Reply,
+    StateMachine, WriteCommand,
 };
 use storage_engine::{Engine, MemoryEngine};
+use writes::{
+    Bulk, DeleteStatement, Environment, Evaluation, EvaluationOptions, InsertRequest,
+    PendingWrites, Step, UpdateStatement, Watch, WriteOptions, WriteOutcome, WritePlanner, Writer,
+};
 
 const NOW_MS: i64 = 1_000;
 
@@ -47,9 +48,61 @@ pub struct Entry {
 }
 
 /// The next entry of a write, whose first statement has been searched.
+#[derive(Debug)]
 pub enum Proposal {
     Evaluation,
     Command(Box<WriteCommand>),
+}
+
+/// The step of a [`Planner`].
+#[derive(Debug)]
+pub enum Next {
+    NeedSnapshot,
+    Propose(Proposal),
+    Finished,
+}
+
+/// A write in progress, so that one test can run at any feature level.
+pub enum Planner {
+    Current(Box<WritePlanner>),
+    Legacy(Box<LegacyPlanner>),
+}
+
+impl Planner {
+    pub fn current(&mut self) -> &mut WritePlanner {
+        match self {
+            Planner::Current(planner) => planner,
+            Planner::Legacy(_) => panic!("the feature level is below 9"),
+        }
+    }
+
+    pub fn bulk(&self) -> &Bulk {
+        match self {
+            Planner::Current(planner) => &planner.bulk,
+            Planner::Legacy(planner) => &planner.bulk,
+        }
+    }
+
+    pub fn snapshot(&mut self, state: &dyn ReadableState) {
+        match self {
+            Planner::Current(planner) => planner.snapshot(state),
+            Planner::Legacy(planner) => planner.bulk.set_snapshot(state),
+        }
+    }
+
+    pub fn applied(&mut self, reply: Reply) -> Result<(), CommandError> {
+        match self {
+            Planner::Current(planner) => planner.applied(reply),
+            Planner::Legacy(planner) => planner.applied(reply),
+        }
+    }
+
+    pub fn outcome(self) -> WriteOutcome {
+        match self {
+            Planner::Current(planner) => planner.bulk.outcome(),
+            Planner::Legacy(planner) => planner.bulk.outcome(),
+        }
+    }
 }
 
 pub fn namespace() -> Namespace {
@@ -77,17 +130,6 @@ impl Database {
         self.machine.reader()
     }
 
-    pub fn apply(&mut self, command: Command) -> Reply {
-        if matches!(command, Command::Write(_)) && self.feature_level >= FEATURE_LEVEL_RESULTS {
-            let evaluate =
-                |writer: &mut Writer, reader: &Reader, options: EvaluationOptions<'_>| {
-                    Ok(writer.evaluate_command(&command, reader, options)?)
-                };
-            return self.evaluate_and_apply(evaluate).unwrap().0;
-        }
-        self.apply_entry(&command)
-    }
-
     /// Returns the reply and the ids of the entry's statements.
     fn evaluate_and_apply(
         &mut self,
@@ -109,10 +151,10 @@ impl Database {
             let enqueue = |it| in_flight = Some(it);
             let outcomes = evaluated.submit(&mut writer, &reader, options.watch, enqueue);
             if let (Some(outcomes), Command::Results(results)) = (outcomes.unwrap(), &command) {
-                let reply = self.apply_entry(&command);
+                let ids = Vec::from_iter(results.statements.iter().map(|it| it.statement_id));
+                let reply = self.apply(command);
                 in_flight.unwrap().settle(Some(&reply));
-                let ids = results.statements.iter().map(|it| it.statement_id);
-                return Ok((outcomes.resolve(reply).unwrap(), ids.collect()));
+                return Ok((outcomes.resolve(reply).unwrap(), ids));
             }
         }
         panic!("nothing was written between the evaluations");
@@ -121,7 +163,7 @@ impl Database {
     /// Proposes and applies the next entry of a write.
     pub fn propose(
         &mut self,
-        planner: &mut WritePlanner,
+        planner: &mut Planner,
         proposal: Proposal,
     ) -> Result<Reply, QueryError> {
         if let Proposal::Command(command) = proposal {
@@ -136,6 +178,7 @@ impl Database {
             });
             return Ok(self.apply(Command::Write(*command)));
         }
+        let planner = planner.current();
         let candidates = planner.outlines().next().unwrap().candidates;
         let mut next_id = self.next_object_id;
         let (reply, statements) = self.evaluate_and_apply(|writer, reader, options| {
@@ -143,10 +186,7 @@ impl Database {
                 now_ms: NOW_MS,
                 generate_id: &mut || object_id(&mut next_id),
             };
-            let header = planner.header(NOW_MS);
-            writer.evaluate(header, reader, options, |it| {
-                planner.evaluate(it, &mut environment)
-            })
+            planner.evaluate(writer, reader, options, &mut environment)
         })?;
         self.next_object_id = next_id;
         self.entries.push(Entry {
@@ -168,10 +208,9 @@ impl Database {
                 generate_id: &mut || unreachable!("it deletes"),
             };
             planner.next(&mut environment).unwrap();
-            let (mut writer, header) = (pending.writer(), planner.header(NOW_MS));
-            let evaluation = writer.evaluate(header, &reader, Default::default(), |it| {
-                planner.evaluate(it, &mut environment)
-            });
+            let mut writer = pending.writer();
+            let evaluation =
+                planner.evaluate(&mut writer, &reader, Default::default(), &mut environment);
             if let Evaluation::Busy(key) = evaluation.unwrap() {
                 writer.await_latch(key, Box::new(|| {}));
             }
@@ -179,16 +218,7 @@ impl Database {
         }
     }
 
-    /// Hands a planner the latest snapshot.
-    pub fn give_snapshot(&mut self, planner: &mut WritePlanner) {
-        let watch = self
-            .pending
-            .watch(planner.namespace(), &self.reader().catalog());
-        self.watch = Some(Arc::new(watch));
-        planner.snapshot(&self.reader().snapshot());
-    }
-
-    fn apply_entry(&mut self, command: &Command) -> Reply {
+    pub fn apply(&mut self, command: Command) -> Reply {
         let index = self.machine.applied().index + 1;
         let reply = self
             .machine
@@ -216,11 +246,12 @@ impl Database {
     /// Runs a write to completion. `answer` handles each proposal and returns its reply.
     pub fn write_through(
         &mut self,
-        mut planner: WritePlanner,
-        mut answer: impl FnMut(&mut Database, &mut WritePlanner, Proposal) -> Result<Reply, QueryError>,
+        planner: WritePlanner,
+        mut answer: impl FnMut(&mut Database, &mut Planner, Proposal) -> Result<Reply, QueryError>,
     ) -> Result<WriteOutcome, QueryError> {
         // This write may run inside another write's `interfere`, so save that write's watch.
         let outer_watch = self.watch.take();
+        let mut planner = self.begin(planner);
         while let Some(proposal) = self.plan(&mut planner)? {
             let reply = answer(self, &mut planner, proposal)?;
             planner.applied(reply)?;
@@ -229,24 +260,49 @@ impl Database {
         Ok(planner.outcome())
     }
 
+    /// Begins a write with the planner of the current feature level.
+    pub fn begin(&self, planner: WritePlanner) -> Planner {
+        if self.feature_level >= FEATURE_LEVEL_RESULTS {
+            return Planner::Current(Box::new(planner));
+        }
+        let edition = Command::edition_for(self.feature_level);
+        Planner::Legacy(Box::new(LegacyPlanner::new(planner.bulk, edition)))
+    }
+
     /// Advances the planner to its next entry; `None` if the write is finished.
-    pub fn plan(&mut self, planner: &mut WritePlanner) -> Result<Option<Proposal>, QueryError> {
+    pub fn plan(&mut self, planner: &mut Planner) -> Result<Option<Proposal>, QueryError> {
         loop {
             match self.next_step(planner)? {
-                Step::NeedSnapshot => self.give_snapshot(planner),
-                Step::Evaluate => return Ok(Some(Proposal::Evaluation)),
-                Step::Propose(command) => return Ok(Some(Proposal::Command(Box::new(command)))),
-                Step::Finished => return Ok(None),
+                Next::NeedSnapshot => {
+                    let watch = self
+                        .pending
+                        .watch(planner.bulk().namespace(), &self.reader().catalog());
+                    self.watch = Some(Arc::new(watch));
+                    planner.snapshot(&self.reader().snapshot());
+                }
+                Next::Propose(proposal) => return Ok(Some(proposal)),
+                Next::Finished => return Ok(None),
             }
         }
     }
 
     /// Advances the planner and returns its next step.
-    pub fn next_step(&mut self, planner: &mut WritePlanner) -> Result<Step, QueryError> {
-        planner.set_edition(Command::edition_for(self.feature_level));
-        planner.next(&mut Environment {
+    pub fn next_step(&mut self, planner: &mut Planner) -> Result<Next, QueryError> {
+        let environment = &mut Environment {
             now_ms: NOW_MS,
             generate_id: &mut || object_id(&mut self.next_object_id),
+        };
+        Ok(match planner {
+            Planner::Current(planner) => match planner.next(environment)? {
+                Step::NeedSnapshot => Next::NeedSnapshot,
+                Step::Evaluate => Next::Propose(Proposal::Evaluation),
+                Step::Finished => Next::Finished,
+            },
+            Planner::Legacy(planner) => match planner.next(environment)? {
+                LegacyStep::NeedSnapshot => Next::NeedSnapshot,
+                LegacyStep::Propose(command) => Next::Propose(Proposal::Command(command)),
+                LegacyStep::Finished => Next::Finished,
+            },
         })
     }
 

@@ -12,9 +12,9 @@ use bson::Document;
 use database::cursors::Control;
 use database::{Caller, ClientId, Runtime};
 use parking_lot::Mutex;
-use query::write::WriteOutcome;
 use query::{Interrupt, Owner, PlanSummary};
 use query_language::interruption::Requester;
+use writes::WriteOutcome;
 
 use super::excerpt::Excerpt;
 use super::work_totals::WorkTotals;

@@ -6,7 +6,7 @@
 
 use database::cursors::Control;
 use query::CostlyStep;
-use query::write::{StatementOutcome, WriteOutcome};
+use writes::{StatementOutcome, WriteOutcome};
 
 /// The work counters of one connection, or their sum over several connections.
 #[derive(Debug, Clone, Default)]

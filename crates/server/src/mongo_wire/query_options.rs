@@ -7,10 +7,10 @@ use database::{values, wall_ms};
 use document::Collation;
 use memchr::memmem::Finder;
 use query::Hint;
-use query::write::BulkStatement;
 use query_language::Context;
 use requests::definitions::collation::normalized_collation;
 use state_machine::Namespace;
+use writes::BulkStatement;
 
 use super::server::Server;
 use super::system_version;

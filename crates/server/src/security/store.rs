@@ -1,10 +1,11 @@
 //! Changes of users and roles: serialized read-modify-write operations on the primary, one document
 //! at a time.
 
-use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use bson::{RawDocument, RawDocumentBuf};
 use database::{ErrorKind, OperationContext, read_point, write_path};
-use state_machine::{FEATURE_LEVEL_RESTRICTIONS, Image, Namespace, Operation, Snapshot};
+use state_machine::{FEATURE_LEVEL_RESTRICTIONS, Namespace, Snapshot};
 use tokio::sync::MutexGuard;
+use writes::BulkStatement;
 
 use super::{DATABASE, Security, restrictions};
 use crate::failure::Failure;
@@ -57,20 +58,11 @@ impl<'a> Change<'a> {
     }
 
     pub(crate) async fn remove(&self, collection: &str, id: &str) -> Result<(), Failure> {
-        self.write(
-            collection,
-            Operation::Delete {
-                filter: rawdoc! { "_id": id },
-                candidates: Vec::new(),
-                multi: false,
-                image: Image::None,
-            },
-        )
-        .await
+        self.write(collection, write_path::removal(id)).await
     }
 
-    async fn write(&self, collection: &str, operation: Operation) -> Result<(), Failure> {
+    async fn write(&self, collection: &str, statement: BulkStatement) -> Result<(), Failure> {
         let namespace = Namespace::new(DATABASE, collection);
-        Ok(write_path::write_one(self.context, namespace, operation).await?)
+        Ok(write_path::write_one(self.context, namespace, statement).await?)
     }
 }

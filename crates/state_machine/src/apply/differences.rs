@@ -32,7 +32,7 @@ pub(crate) struct LeaderRead<'a> {
 }
 
 /// Checks the leader's reads against this member's versions.
-pub(crate) struct Differences {
+pub struct Differences {
     reader: Reader,
     /// No document without a version of its own was written after this log index.
     loaded_by: u64,

@@ -51,7 +51,9 @@ pub(super) fn id_key_if_any(
     (bytes <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(id)
 }
 
-pub(crate) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
+/// The `_id` of a document that must have one.
+#[inline]
+pub fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
     if let Some(id) = document::raw::field(document, "_id") {
         return Ok(id);
     }
@@ -215,7 +217,9 @@ pub(super) fn remove(
     Ok(())
 }
 
-pub(crate) fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
+/// Rejects a document that is too large to store.
+#[inline]
+pub fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     let bytes = document.as_bytes().len();
     if bytes > DOCUMENT_BYTES_MAX {
         return Err(DocumentError::new(

@@ -56,34 +56,36 @@ pub(crate) use ceilings::KeyCeilings;
 pub(crate) use commit_parts::join as join_commit_parts;
 pub use compare_data::{ComparisonScope, plan_comparison};
 pub(crate) use differences::{Differences, KnownDifferences};
-pub(crate) use documents::{check_size, id_of};
+pub use documents::{check_size, id_of};
 pub(crate) use reclaim::pending as reclaim_pending;
-pub(crate) use sequences::{encode_next, read_next};
-pub(crate) use sessions::RecordedStatements;
-pub(crate) use sessions::SessionCache;
+pub use sequences::{encode_next, read_next};
+pub use sessions::RecordedStatements;
+pub use sessions::SessionCache;
 pub use sessions::is_statement_recorded;
 pub use validation_warning::ValidationWarning;
 
+pub(crate) use overlay::AppliedEntries;
+pub use overlay::Base;
 use overlay::Overlay;
-pub(crate) use overlay::{AppliedEntries, Base};
 
 /// Calls a step until it returns false, on the calling thread and concurrently on any others.
 /// Returns once all calls have finished.
 pub type Workers = fn(&(dyn Fn() -> bool + Sync));
 
 /// [`Workers`] without another thread.
-pub(crate) fn on_this_thread(step: &(dyn Fn() -> bool + Sync)) {
+pub fn on_this_thread(step: &(dyn Fn() -> bool + Sync)) {
     while step() {}
 }
 
 /// All effects of one command.
-pub(crate) struct Effect {
-    pub(crate) reply: Reply,
+pub struct Effect {
+    /// The answer to the client.
+    pub reply: Reply,
     pub(crate) validation_warning: Option<ValidationWarning>,
     /// The keys to write or delete, in key order and without duplicates.
-    pub(crate) batch: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub batch: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The index entries of a build step. If there are any, `batch` has none.
-    pub(crate) built: SortedEntries,
+    pub built: SortedEntries,
     pub(crate) catalog: Option<Catalog>,
     pub(crate) counts: BTreeMap<u32, CountsChange>,
     pub(crate) reclaim_pending: Option<bool>,
@@ -139,7 +141,7 @@ pub(crate) fn run(
 }
 
 /// Like `run`, but reads from any `Base`, such as a transaction's view.
-pub(crate) fn run_on(
+pub fn run_on(
     base: &dyn Base,
     catalog: &Arc<Catalog>,
     sessions: &mut SessionCache,

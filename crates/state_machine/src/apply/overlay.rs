@@ -23,7 +23,7 @@ use crate::reader::EntryScan;
 use crate::reply::Reply;
 
 /// The state that a command reads, and on top of which its writes are buffered.
-pub(crate) trait Base {
+pub trait Base {
     /// The value at a key.
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
 

@@ -62,7 +62,7 @@ pub(super) fn draw_numbers(
 }
 
 /// Encodes a sequence's record, which holds its next value.
-pub(crate) fn encode_next(next: i64) -> Vec<u8> {
+pub fn encode_next(next: i64) -> Vec<u8> {
     let mut record = Output::default();
     record.u8(SEQUENCE_VERSION);
     record.i64(next);
@@ -72,7 +72,7 @@ pub(crate) fn encode_next(next: i64) -> Vec<u8> {
 const SEQUENCE_VERSION: u8 = 1;
 
 /// Decodes the next value from a sequence's record.
-pub(crate) fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
+pub fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
     Input::of_version(record, SEQUENCE_VERSION)
         .and_then(|mut input| input.i64("next number"))
         .map_err(|error| crate::catalog::damaged("reading a sequence", error))

@@ -238,11 +238,11 @@ pub fn is_statement_recorded(
 
 /// The statements of a retryable write that apply would answer from the session's record.
 #[derive(Default)]
-pub(crate) struct RecordedStatements(BTreeMap<i32, i32>);
+pub struct RecordedStatements(BTreeMap<i32, i32>);
 
 impl RecordedStatements {
     /// May omit the statements whose id is below `first`.
-    pub(crate) fn read(
+    pub fn read(
         state: &dyn ReadableState,
         stamp: &SessionStamp,
         first: i32,
@@ -261,7 +261,9 @@ impl RecordedStatements {
         Ok(recorded)
     }
 
-    pub(crate) fn contains(&self, statement_id: i32) -> bool {
+    /// Whether the statement has been executed.
+    #[inline]
+    pub fn contains(&self, statement_id: i32) -> bool {
         let run = self.0.range(..=statement_id).next_back();
         run.is_some_and(|(_, last)| statement_id <= *last)
     }
@@ -469,7 +471,7 @@ fn decode_result(input: &mut Input<'_>) -> Result<StatementResult, DecodeError> 
 
 /// A two-generation cache of session records. It never changes an outcome, and only saves reads.
 #[derive(Default)]
-pub(crate) struct SessionCache {
+pub struct SessionCache {
     young: BTreeMap<Vec<u8>, Record>,
     young_bytes: usize,
     old: BTreeMap<Vec<u8>, Record>,

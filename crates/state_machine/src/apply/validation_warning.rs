@@ -23,7 +23,7 @@ pub struct ValidationWarning {
 
 impl ValidationWarning {
     /// Adds a document to the command's warning.
-    pub(crate) fn record(slot: &mut Option<Self>, namespace: &Namespace, document: &RawDocument) {
+    pub fn record(slot: &mut Option<Self>, namespace: &Namespace, document: &RawDocument) {
         let warning = slot.get_or_insert_with(|| ValidationWarning {
             namespace: namespace.clone(),
             documents: 0,

@@ -167,6 +167,7 @@ impl CappedWindow {
 impl CollectionEntry {
     /// The collection's limits, if it is capped. Log entries before the third edition stored the
     /// capped options on clustered collections, where they have no effect.
+    #[inline]
     pub fn cap(&self) -> Option<Cap> {
         self.rules.cap.filter(|_| self.layout != Layout::Clustered)
     }

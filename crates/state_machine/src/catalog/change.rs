@@ -145,6 +145,7 @@ impl CollectionEntry {
     }
 
     /// The index with this id.
+    #[inline]
     pub fn index_by_id(&self, index_id: u32) -> Option<&Arc<IndexEntry>> {
         self.indexes.iter().find(|index| index.id == index_id)
     }

@@ -18,7 +18,7 @@ const FIELDS_MAX: usize = 32;
 const DEPTH_MAX: usize = 4;
 
 /// The fields in which two documents differ. Arrays are compared as a whole.
-pub(crate) struct ChangedFields {
+pub struct ChangedFields {
     /// `None` means that all fields count as changed.
     fields: Option<Vec<ChangedField>>,
 }
@@ -30,7 +30,8 @@ struct ChangedField {
 }
 
 impl ChangedFields {
-    pub(crate) fn between(old: &RawDocument, new: &RawDocument) -> ChangedFields {
+    /// Compares two versions of a document.
+    pub fn between(old: &RawDocument, new: &RawDocument) -> ChangedFields {
         let mut fields = Vec::new();
         let compared = compare(old, new, &mut Vec::new(), &mut fields);
         ChangedFields {
@@ -39,13 +40,13 @@ impl ChangedFields {
     }
 
     /// The top-level fields that contain the changes; `None` for all.
-    pub(crate) fn top_level(&self) -> Option<impl Iterator<Item = &str>> {
+    pub fn top_level(&self) -> Option<impl Iterator<Item = &str>> {
         let fields = self.fields.as_ref()?.iter();
         Some(fields.filter_map(|it| it.path.split('.').next()))
     }
 
     /// Returns false only if both versions of the document have the same keys in `index`.
-    pub(crate) fn affect(&self, index: &IndexEntry) -> bool {
+    pub fn affect(&self, index: &IndexEntry) -> bool {
         let fields = self.fields.as_ref();
         fields.is_none_or(|fields| fields.iter().any(|field| field.affects(index)))
     }

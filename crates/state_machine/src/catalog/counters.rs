@@ -15,7 +15,7 @@ pub struct CollectionCounts {
 /// The live counters, shared by all versions of a collection's catalog entry. They change only
 /// while the applied index is being published.
 #[derive(Debug, Default)]
-pub(crate) struct CountersCell {
+pub struct CountersCell {
     documents: AtomicU64,
     bytes: AtomicU64,
 }

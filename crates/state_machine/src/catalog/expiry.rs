@@ -85,7 +85,7 @@ impl CollectionEntry {
 
 impl IndexEntry {
     /// This index with `expireAfterSeconds` set to `seconds`.
-    pub(crate) fn expiring_after(&self, seconds: i32) -> IndexEntry {
+    pub fn expiring_after(&self, seconds: i32) -> IndexEntry {
         let mut spec = RawDocumentBuf::new();
         for (name, value) in self.spec.iter().flatten() {
             if name.as_str() != OPTION {

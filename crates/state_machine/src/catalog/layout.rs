@@ -33,6 +33,7 @@ pub struct IdKey(Vec<u8>);
 
 impl IdKey {
     /// Encodes an `_id`.
+    #[inline]
     pub fn of(id: RawBsonRef<'_>) -> IdKey {
         IdKey(keyspace::id_part_of(id))
     }
@@ -70,6 +71,7 @@ pub struct StoredDocument {
 
 impl CollectionEntry {
     /// The key that exists if and only if a document with this `_id` does.
+    #[inline]
     pub fn lookup_key(&self, id: &IdKey) -> Vec<u8> {
         match self.layout {
             Layout::Clustered | Layout::TimeSeries => {
@@ -109,7 +111,7 @@ impl CollectionEntry {
 
     /// Finds a stored `_id` that differs from `id` but is equal to it under the collation of the
     /// `_id_` index.
-    pub(crate) fn equivalent_id(
+    pub fn equivalent_id(
         &self,
         id: RawBsonRef<'_>,
         read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
@@ -129,7 +131,7 @@ impl CollectionEntry {
     }
 
     /// See [`Layout::RecordId`].
-    pub(crate) fn id_map(&self) -> Option<u32> {
+    pub fn id_map(&self) -> Option<u32> {
         match self.layout {
             Layout::Clustered | Layout::TimeSeries => None,
             Layout::RecordId { id_map } => Some(id_map),

@@ -31,7 +31,7 @@ mod option_versions;
 mod options;
 mod partial;
 mod partial_equivalence;
-mod record;
+pub(crate) mod record;
 mod search_indexes;
 mod shadow;
 mod spec;
@@ -40,6 +40,7 @@ mod spec_check;
 mod tests;
 mod text;
 pub mod time_series;
+mod unique_entries;
 mod views;
 mod wildcard;
 
@@ -73,7 +74,7 @@ pub use wildcard::Wildcard;
 
 pub(crate) use array_paths::{ArrayPaths, NewArrays};
 pub(crate) use change::new_collection;
-pub(crate) use changed_fields::ChangedFields;
+pub use changed_fields::ChangedFields;
 pub(crate) use counters::{CountersCell, CountsChange};
 pub(crate) use layout::next_record_id;
 pub(crate) use option_versions::option_versions;
@@ -164,6 +165,7 @@ impl IndexEntry {
 
     /// Whether this is `_id_`, with or without entries. It is created and dropped with its
     /// collection.
+    #[inline]
     pub fn is_primary_key(&self) -> bool {
         self.name == "_id_"
     }
@@ -231,6 +233,7 @@ impl CollectionEntry {
     }
 
     /// Whether this is a view, which has no documents of its own.
+    #[inline]
     pub fn is_view(&self) -> bool {
         self.rules.view.is_some()
     }
@@ -276,6 +279,7 @@ impl Catalog {
     }
 
     /// Whether this namespace is a view.
+    #[inline]
     pub fn is_view(&self, namespace: &Namespace) -> bool {
         self.collection(namespace)
             .is_some_and(|collection| collection.is_view())

@@ -131,6 +131,7 @@ impl Rules {
     }
 
     /// Whether writes are subject to generated fields, required fields or a validator.
+    #[inline]
     pub fn touch_documents(&self) -> bool {
         self.validator.is_some()
             || self.sequence.is_some()

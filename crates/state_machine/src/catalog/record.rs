@@ -73,7 +73,8 @@ pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFau
     }
 }
 
-pub(crate) fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
+/// The catalog record of a collection.
+pub fn encode_collection(collection: &CollectionEntry) -> Vec<u8> {
     let mut output = Output::default();
     let version = version_of(collection);
     output.u8(version);
@@ -297,7 +298,8 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     }
 }
 
-pub(crate) fn decode_collection(
+/// The inverse of [`encode_collection`].
+pub fn decode_collection(
     id: u32,
     bytes: &[u8],
     counts: CollectionCounts,
@@ -486,7 +488,7 @@ fn decode_next_ids(bytes: &[u8]) -> Result<(u32, u32), DecodeError> {
 
 /// Reads the catalog as of the log index `as_of`. The counters have their last persisted values;
 /// see [`crate::StateMachine::before_rotate`].
-pub(crate) fn load(engine: &dyn Engine, as_of: u64) -> Result<Catalog, StorageFault> {
+pub fn load(engine: &dyn Engine, as_of: u64) -> Result<Catalog, StorageFault> {
     const ACTION: &str = "reading the catalog";
     let mut catalog = Catalog::empty();
     let from = [keyspace::CATALOG];

@@ -73,8 +73,7 @@ impl Command {
 
     /// Encodes the command in the oldest format that has the rules of `edition` and can express the
     /// command.
-    #[cfg(test)]
-    pub(crate) fn encode_in(&self, edition: document::Edition) -> Vec<u8> {
+    pub fn encode_in(&self, edition: document::Edition) -> Vec<u8> {
         self.encode_as(self.version_in(edition))
     }
 

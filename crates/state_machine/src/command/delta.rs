@@ -33,7 +33,7 @@ pub struct Delta(pub(super) Vec<u8>);
 
 impl Delta {
     /// Encodes `new` relative to `old` and `diff`. `diff` is empty for a replacement.
-    pub(crate) fn between(old: &[u8], diff: &[u8], new: &[u8]) -> Delta {
+    pub fn between(old: &[u8], diff: &[u8], new: &[u8]) -> Delta {
         let mut matcher = Matcher {
             old,
             diff,
@@ -89,7 +89,8 @@ impl Delta {
     }
 
     /// The delta's size in the log.
-    pub(crate) fn bytes(&self) -> usize {
+    #[inline]
+    pub fn bytes(&self) -> usize {
         self.0.len()
     }
 }

@@ -129,12 +129,13 @@ pub struct Digest(pub(super) u64);
 impl Digest {
     /// The digest of a document. It is seeded with the entry's time, so that two documents that
     /// collide once do not collide in every entry.
-    pub(crate) fn of_document(document: &[u8], now_ms: i64) -> Digest {
+    #[inline]
+    pub fn of_document(document: &[u8], now_ms: i64) -> Digest {
         Digest(xxh3_64_with_seed(document, now_ms.cast_unsigned()))
     }
 
     /// The digest of all collection metadata that evaluation uses: id, options and text index.
-    pub(crate) fn of_definition(collection: &CollectionEntry) -> Digest {
+    pub fn of_definition(collection: &CollectionEntry) -> Digest {
         let text_index = collection.text_index().map_or(0, |(index, _)| index.id);
         let ids = u64::from(collection.id) << 32 | u64::from(text_index);
         Digest(xxh3_64_with_seed(collection.options.as_bytes(), ids))
@@ -143,7 +144,7 @@ impl Digest {
 
 impl WriteResults {
     /// The steps of all statements.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = &WriteStep> {
+    pub fn steps(&self) -> impl Iterator<Item = &WriteStep> {
         self.statements.iter().flat_map(|it| &it.steps)
     }
 }

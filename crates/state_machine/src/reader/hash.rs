@@ -16,7 +16,7 @@ impl Snapshot {
 }
 
 /// Starts a collection's hash with its name and indexes; the caller adds the documents.
-pub(crate) fn begin_digest(collection: &CollectionEntry) -> Md5 {
+pub fn begin_digest(collection: &CollectionEntry) -> Md5 {
     let mut digest = Md5::new();
     digest.update(collection.namespace.to_string().as_bytes());
     let mut indexes: Vec<_> = collection.indexes.iter().collect();

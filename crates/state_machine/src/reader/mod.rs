@@ -24,7 +24,7 @@ mod write_stamps;
 
 pub use extended::ExtendedSnapshot;
 pub use full_scan::FullScan;
-pub(crate) use hash::begin_digest;
+pub use hash::begin_digest;
 pub use inspect::Inspection;
 pub use prefetch::PrefetchKey;
 pub use scan_growth::ScanGrowth;
@@ -60,6 +60,7 @@ impl Reader {
     }
 
     /// The last log index whose effects [`Reader::snapshot`] shows.
+    #[inline]
     pub fn applied_index(&self) -> u64 {
         self.shared.applied_index()
     }

@@ -15,7 +15,8 @@ use crate::keyspace;
 /// The lookup of one `_id`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefetchKey {
-    pub(crate) key: Vec<u8>,
+    /// The storage key.
+    pub key: Vec<u8>,
     /// The collection's id, if the value at `key` is a record id. The document with that record id
     /// is then prefetched too.
     record_of: Option<u32>,

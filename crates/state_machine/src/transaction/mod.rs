@@ -3,7 +3,7 @@
 //! ```text
 //! let mut transaction = Transaction::new(snapshot);
 //! query::find(transaction.view(), …)                    its reads, which see its own writes
-//! let executed = transaction.execute(command, edition)?; a write, evaluated and applied to the view
+//! let executed = transaction.execute_results(…)?;       a write, applied to the view
 //! transaction.keep(executed);                           once its documents are locked
 //! transaction.commit(session, term, now_ms)?            the log entry
 //! ```
@@ -35,12 +35,11 @@ use crate::command::{
     COMMAND_FEATURE_LEVEL, CollectionChanges, Command, Delta, Digest, DocumentChange,
     DocumentUpdate, KnownCollection, SessionStamp, TransactionCommit,
 };
-use crate::evaluation::{Evaluator, WriteHeader};
 use crate::feature_level::FEATURE_LEVEL_LARGE_COMMITS;
+use crate::keyspace;
 use crate::reader::{ReadableState, Snapshot};
 use crate::reply::Reply;
 use crate::timestamps::WriteClock;
-use crate::{evaluation, keyspace};
 
 pub use contended::{NoOp, Split};
 pub use numbers::Overrun;
@@ -85,6 +84,16 @@ pub struct Executed {
     /// The last auto-increment value that was assigned. Known from the fourth edition on.
     last_number: Option<i64>,
     last_timestamp: Option<Timestamp>,
+}
+
+/// What the evaluation of statements has produced besides their results.
+pub struct Byproducts {
+    /// The last auto-increment value that was assigned.
+    pub last_number: Option<i64>,
+    /// The last timestamp that was filled in.
+    pub last_timestamp: Option<Timestamp>,
+    /// The documents that failed a validator in `warn` mode.
+    pub validation_warning: Option<apply::ValidationWarning>,
 }
 
 impl Executed {
@@ -177,16 +186,17 @@ impl Transaction {
         !self.view.writes().is_empty()
     }
 
-    /// Evaluates a write, or the creation of collections and indexes, without changing the
-    /// transaction; `keep` does that. `edition` is the cluster's ([`Command::edition_for`]), as for
-    /// a write outside a transaction.
+    /// Executes the creation of collections and indexes, or a write below feature level 9, without
+    /// changing the transaction; `keep` does that. `edition` is the cluster's
+    /// ([`Command::edition_for`]).
     pub fn execute(&self, command: Command, edition: Edition) -> Result<Executed, StorageFault> {
         let command = match command {
-            Command::Write(write) if edition >= Edition::Fourth => {
-                return self.evaluate(write.header(), |evaluator| write.add_to(evaluator));
-            }
             Command::Write(write) => {
-                let clock = WriteClock::new(self.view.snapshot.shared(), write.now_ms);
+                assert!(
+                    edition <= Edition::LAST_FROZEN,
+                    "apply evaluates only frozen editions"
+                );
+                let clock = self.write_clock(write.now_ms);
                 Command::Write(clock.fill_statements(&write).unwrap_or(write))
             }
             command => command,
@@ -194,26 +204,25 @@ impl Transaction {
         Ok(self.executed(self.apply(command, edition)?, edition))
     }
 
-    /// Like [`Transaction::execute`], for the statements that `add` gives to the evaluator. Needs
-    /// feature level 9.
-    pub fn evaluate<E: From<StorageFault>>(
+    /// Like [`Transaction::execute`], for the results of statements that were evaluated on the view.
+    pub fn execute_results(
         &self,
-        header: WriteHeader,
-        add: impl FnOnce(&mut Evaluator<'_>) -> Result<(), E>,
-    ) -> Result<Executed, E> {
-        let shared = self.view.snapshot.shared();
-        let (results, mut outcomes, last_timestamp) =
-            evaluation::in_isolation(header, &self.view, shared, add)?;
-        let last_number = outcomes.last_number;
+        results: Command,
+        byproducts: Byproducts,
+    ) -> Result<Executed, StorageFault> {
         let mut effect = self.apply(results, Edition::CURRENT)?;
-        effect.validation_warning = outcomes.take_warning();
-        let reply = outcomes.resolve(effect.reply);
-        effect.reply = reply.expect("a transaction's view does not change during a statement");
+        effect.validation_warning = byproducts.validation_warning;
         Ok(Executed {
-            last_number,
-            last_timestamp: last_timestamp.map(|it| it.value),
+            last_number: byproducts.last_number,
+            last_timestamp: byproducts.last_timestamp,
             ..self.executed(effect, Edition::CURRENT)
         })
+    }
+
+    /// The source of the timestamps of a write at the time `now_ms`.
+    #[inline]
+    pub fn write_clock(&self, now_ms: i64) -> WriteClock<'_> {
+        WriteClock::new(self.view.snapshot.shared(), now_ms)
     }
 
     fn apply(&self, command: Command, edition: Edition) -> Result<Effect, StorageFault> {

@@ -10,8 +10,7 @@ use storage_engine::StorageFault;
 use super::{Executed, Transaction};
 use crate::apply::{encode_next, read_next};
 use crate::catalog::{CollectionEntry, Namespace};
-use crate::command::Command;
-use crate::evaluation::{Outline, StatementKind};
+use crate::command::{Command, Outline, StatementKind};
 use crate::keyspace;
 use crate::reader::ReadableState;
 

@@ -190,7 +190,7 @@ impl WriteSet {
 
 impl WriteSet {
     /// The hash of the document with this encoded [`IdKey`].
-    pub(crate) fn document(namespace: &Namespace, id: &[u8]) -> u64 {
+    pub fn document(namespace: &Namespace, id: &[u8]) -> u64 {
         Hashes::of(namespace).document(id)
     }
 

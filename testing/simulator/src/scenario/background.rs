@@ -13,9 +13,9 @@ use database::{
     write_path,
 };
 use platform::Clock;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use state_machine::limits::READABLE_WINDOW;
 use state_machine::{Command, Namespace};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use super::{form, judge_at_rest, nothing, positions};
 use crate::Random;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bson::doc;
 use platform::mix64;
-use query::write::StatementOutcome;
 use state_machine::Namespace;
+use writes::StatementOutcome;
 
 use super::documents::{create_index, documents, namespace, number, raw, read};
 use super::{Activity, Answer, Change, Job, Request};

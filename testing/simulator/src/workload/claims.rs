@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bson::{RawDocument, doc};
-use query::write::{FindAndModifyOperation, FindAndModifyRequest, StatementOutcome};
 use state_machine::Namespace;
+use writes::{FindAndModifyOperation, FindAndModifyRequest, StatementOutcome};
 
 use super::documents::{
     create_index, documents, find_and_modify, namespace, number, raw, read, statement,

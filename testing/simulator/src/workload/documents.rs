@@ -1,12 +1,12 @@
 //! Documents and statements, shortly written.
 
 use bson::{Document, RawBson, RawDocument, RawDocumentBuf, rawdoc};
-use query::write::{
+use query::{FindRequest, QueryError};
+use state_machine::{Namespace, ReadableState};
+use writes::{
     DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
     UpdateStatement,
 };
-use query::{FindRequest, QueryError};
-use state_machine::{Namespace, ReadableState};
 
 use super::{Answer, Change, Request};
 

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bson::doc;
-use query::write::StatementOutcome;
 use state_machine::{Namespace, Snapshot};
+use writes::StatementOutcome;
 
 use super::documents::{documents, insert, namespace, number, read, update};
 use super::lists::transaction;
@@ -128,12 +128,12 @@ pub(super) fn check_state(snapshot: &Snapshot) -> Result<(), String> {
     conserved(&all).map(drop)
 }
 
-fn add(account: Account, amount: i64) -> query::write::UpdateStatement {
+fn add(account: Account, amount: i64) -> writes::UpdateStatement {
     let change = doc! { "$inc": { "balance": amount } };
     update(&doc! { "_id": account.number }, &change, false)
 }
 
-fn lend(account: Account, amount: i64) -> query::write::UpdateStatement {
+fn lend(account: Account, amount: i64) -> writes::UpdateStatement {
     let change = doc! { "$inc": { "balance": amount, "owed": -amount } };
     update(&doc! { "_id": account.number }, &change, false)
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bson::doc;
-use query::write::StatementOutcome;
 use state_machine::Namespace;
+use writes::StatementOutcome;
 
 use super::documents::{documents, find_and_modify, namespace, number, read, statement, update};
 use super::{Activity, Answer, Change, Job, Request};

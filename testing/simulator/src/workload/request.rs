@@ -1,11 +1,11 @@
 //! What clients ask of members, and what they are told.
 
 use bson::RawDocumentBuf;
-use query::write::{
+use state_machine::{Namespace, SearchIndexKind, SessionStamp};
+use writes::{
     DeleteStatement, FindAndModifyRequest, InsertRequest, UpdateStatement, WriteOptions,
     WriteOutcome, WritePlanner,
 };
-use state_machine::{Namespace, SearchIndexKind, SessionStamp};
 
 use crate::replay::{Reply, Statement};
 use crate::search_model::Search;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use query::write::{Environment, Step};
+use legacy_writes::{LegacyPlanner, LegacyStep};
 use state_machine::{
     Command, ReadableState, Reader, Reply, SessionStamp, StateMachine, Transaction, WriteSet,
 };
 use storage_engine::MemoryEngine;
+use writes::Environment;
 
 use super::*;
 
@@ -79,10 +80,7 @@ impl Lone {
     /// Makes a write a part of the client's transaction; ends that if others have written to the same.
     fn execute(&mut self, client: ClientId, command: Command) -> Option<Reply> {
         let mut open = self.transactions.remove(&client)?;
-        let executed = open
-            .transaction
-            .execute(command, state_machine::Edition::CURRENT)
-            .unwrap();
+        let executed = test_writes::execute(&open.transaction, command).unwrap();
         let written = executed.written.clone();
         let read_index = open.transaction.view().read_index();
         let mut documents = written.documents.iter();
@@ -170,7 +168,7 @@ impl Lone {
         request: Request,
         session: Option<SessionStamp>,
     ) -> Outcome<Answer> {
-        let mut planner = match request {
+        let planner = match request {
             Request::Write { namespace, change } => change.planner(&namespace, session),
             Request::Read { namespace, filter } => {
                 let found = find(&*self.view(client), &namespace, &filter).unwrap();
@@ -197,15 +195,16 @@ impl Lone {
             generate_id: &mut bson::oid::ObjectId::new,
         };
         // This model applies the statements themselves.
-        planner.set_edition(state_machine::Edition::Third);
+        let mut planner = LegacyPlanner::new(planner.bulk, state_machine::Edition::Third);
         let mut refused = Outcome::Failed;
         loop {
             let command = match planner.next(&mut environment).unwrap() {
-                Step::Finished => return Outcome::Done(Answer::Written(planner.outcome())),
-                Step::Propose(command) => Command::Write(command),
-                Step::Evaluate => unreachable!("the edition is frozen"),
-                Step::NeedSnapshot => {
-                    planner.snapshot(&*self.view(client));
+                LegacyStep::Finished => {
+                    return Outcome::Done(Answer::Written(planner.bulk.outcome()));
+                }
+                LegacyStep::Propose(command) => Command::Write(*command),
+                LegacyStep::NeedSnapshot => {
+                    planner.bulk.set_snapshot(&*self.view(client));
                     continue;
                 }
             };

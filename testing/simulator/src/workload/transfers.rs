@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bson::{RawDocumentBuf, doc};
-use query::write::StatementOutcome;
 use state_machine::{Namespace, Snapshot};
+use writes::StatementOutcome;
 
 use super::documents::{documents, insert, namespace, number, read, update};
 use super::{Activity, Answer, Change, Job, Request};

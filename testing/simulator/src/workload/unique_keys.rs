@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bson::doc;
-use query::write::StatementOutcome;
 use state_machine::{CommandError, Namespace, Snapshot};
+use writes::StatementOutcome;
 
 use super::documents::{create_index, delete, documents, namespace, number, raw, read, statement};
 use super::{Activity, Answer, Change, Job, Request};

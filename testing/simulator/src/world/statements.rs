@@ -2,14 +2,14 @@
 
 use bson::{Bson, Document, RawArrayBuf, RawBson, RawDocumentBuf, rawdoc};
 use database::{Error, OperationContext, catalog, write_path};
-use query::write::{
-    DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
-    UpdateStatement, WriteOutcome,
-};
 use query::{AggregateRequest, DistinctRequest, FindRequest, Interrupt, QueryError};
 use query_language::Context;
 use state_machine::{
     Command, IndexSelection, Namespace, ReadableState, SessionStamp, check_index_specs,
+};
+use writes::{
+    DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, StatementOutcome,
+    UpdateStatement, WriteOutcome,
 };
 
 use crate::replay::{Action, Ddl, Image, Modify, Mutation, Read, Reply, Scope, Statement};

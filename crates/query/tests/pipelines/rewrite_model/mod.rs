@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use document::Collation;
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
     CountRequest, DistinctRequest, FindRequest, Hint, Interrupt, QueryError, ScanDirection,
 };
@@ -21,6 +20,7 @@ use query_language::Context;
 use query_language::aggregation::Pipeline;
 use splitmix::Random;
 use state_machine::Namespace;
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use self::reference::{Foreign, Rows};
 use super::{Meter, case_insensitive, create, database, layout, measure, numbered};

@@ -12,11 +12,11 @@ use bson::raw::RawDocument;
 use database::{values, write_path};
 use document::raw::DocumentWriter;
 use query::Hint;
-use query::write::{
-    BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
-};
 use requests::definitions::collation::normalized_collation;
 use state_machine::Namespace;
+use writes::{
+    BulkStatement, DeleteStatement, StatementOutcome, UpdateStatement, WriteOptions, WritePlanner,
+};
 
 use super::count::write_count;
 use super::{Command, Prepared, insert, update};

@@ -4,8 +4,8 @@ use bson::raw::RawDocument;
 use database::{values, write_path};
 use document::raw::DocumentWriter;
 use query::Hint;
-use query::write::{DeleteStatement, WritePlanner};
 use requests::definitions::collation::normalized_collation;
+use writes::{DeleteStatement, WritePlanner};
 
 use super::count::write_count;
 use super::{Command, Prepared, insert};

@@ -6,14 +6,14 @@ use bson::oid::ObjectId;
 use bson::raw::RawDocument;
 use database::{values, wall_ms};
 use document::Collation;
-use query::write::{
-    BulkStatement, Environment, FindAndModifyOperation, StatementOutcome, Step, WriteOptions,
-    WritePlanner,
-};
 use query::{
     ExplainedCommand, ExplainedWrite, FindRequest, ReturnedDocument, Verbosity, WriteEffect,
 };
 use state_machine::Namespace;
+use writes::{
+    BulkStatement, Environment, FindAndModifyOperation, StatementOutcome, Step, WriteOptions,
+    WritePlanner,
+};
 
 use super::{
     Command, Prepared, aggregate, bulk_write, count, delete, distinct, explain_reply, find,

@@ -3,10 +3,10 @@
 use bson::raw::RawBsonRef;
 use database::{values, write_path};
 use document::raw::DocumentWriter;
-use query::write::{
+use requests::definitions::collation::normalized_collation;
+use writes::{
     FindAndModifyOperation, FindAndModifyRequest, StatementOutcome, WriteOutcome, WritePlanner,
 };
-use requests::definitions::collation::normalized_collation;
 
 use super::count::write_count;
 use super::{Command, Prepared, insert, update};

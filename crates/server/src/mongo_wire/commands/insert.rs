@@ -2,8 +2,8 @@
 
 use database::{values, write_path};
 use document::raw::DocumentWriter;
-use query::write::{BulkStatement, InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 use state_machine::Namespace;
+use writes::{BulkStatement, InsertRequest, WriteOptions, WriteOutcome, WritePlanner};
 
 use super::count::write_count;
 use super::{Command, Prepared, insert_buckets};
@@ -15,9 +15,8 @@ use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections;
 use crate::mongo_wire::query_options::write_context;
 use crate::request::{Fields, Type};
-use crate::security::Need;
-use crate::security::actions;
 use crate::security::actions::Actions;
+use crate::security::{Need, actions};
 
 /// The number of write errors at the start of a reply that keep their message, however long.
 const ERROR_TEXTS_MIN: usize = 2;

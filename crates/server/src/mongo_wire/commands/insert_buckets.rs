@@ -3,9 +3,9 @@
 use bson::{RawDocument, RawDocumentBuf};
 use database::time_series::buckets;
 use database::{read_point, write_path};
-use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::{CommandError, Namespace};
+use writes::{InsertRequest, WriteOptions, WritePlanner};
 
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;

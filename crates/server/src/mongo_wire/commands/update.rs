@@ -5,8 +5,8 @@ use bson::raw::{RawBsonRef, RawDocument};
 use database::{values, write_path};
 use document::raw::DocumentWriter;
 use query::Hint;
-use query::write::{BulkStatement, UpdateStatement, WritePlanner};
 use requests::definitions::collation::normalized_collation;
+use writes::{BulkStatement, UpdateStatement, WritePlanner};
 
 use super::count::write_count;
 use super::{Command, Prepared, insert};

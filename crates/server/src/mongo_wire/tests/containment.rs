@@ -4,8 +4,9 @@
 use std::pin::pin;
 
 use bson::{doc, rawdoc};
-use database::{containment, proposals};
-use state_machine::{Command, Namespace, Operation, Statement, WriteCommand, WriteTerms};
+use database::{OperationContext, Uninterrupted, containment, write_path};
+use state_machine::Namespace;
+use writes::{WriteOptions, WritePlanner};
 
 use super::harness::TestServer;
 use crate::mongo_wire::dispatch;
@@ -24,18 +25,9 @@ async fn find_and_validate_report_the_id_of_a_stored_document_with_invalid_bson(
         .expect("it is there");
     bytes[star] = 0;
     let document = bson::RawDocumentBuf::from_bytes(bytes).expect("its frame is whole");
-    let command = Command::Write(WriteCommand {
-        namespace: Namespace::new("test", "c"),
-        session: None,
-        ordered: true,
-        now_ms: 0,
-        terms: WriteTerms::default(),
-        statements: vec![Statement {
-            statement_id: 0,
-            operation: Operation::Insert { document },
-        }],
-    });
-    proposals::propose(&server.server.database, &command)
+    let options = WriteOptions::new(Namespace::new("test", "c"));
+    let context = OperationContext::new(&server.server.database, &Uninterrupted);
+    write_path::run(&context, WritePlanner::copy(options, vec![document]))
         .await
         .expect("it is applied");
 

@@ -15,6 +15,7 @@ use crate::error::CommandError;
 
 impl CollectionEntry {
     /// The time series options, if this is a time series collection.
+    #[inline]
     pub fn time_series(&self) -> Option<&TimeSeries> {
         self.rules.time_series.as_ref()
     }
@@ -71,6 +72,7 @@ impl IndexEntry {
 
 impl Catalog {
     /// The options of the time series collection of this name, if it is one.
+    #[inline]
     pub fn time_series(&self, namespace: &Namespace) -> Option<&TimeSeries> {
         self.collection(namespace)?.time_series()
     }

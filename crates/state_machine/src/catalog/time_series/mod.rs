@@ -50,7 +50,7 @@ impl TimeSeries {
     }
 
     /// The key of `measurement`, without the collection's prefix.
-    pub(crate) fn id_part(
+    pub fn id_part(
         &self,
         measurement: &RawDocument,
         record_id: u64,

@@ -1,7 +1,7 @@
 //! Generates the operations of a cost run.
 
 use bson::{RawBson, RawDocumentBuf, rawbson, rawdoc};
-use query::write::{BulkStatement, DeleteStatement, UpdateStatement};
+use writes::{BulkStatement, DeleteStatement, UpdateStatement};
 
 use super::shape::{HOT_DOCUMENTS, Shape};
 use crate::Random;

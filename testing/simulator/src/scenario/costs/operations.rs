@@ -14,12 +14,12 @@ use database::{
 };
 use document::raw::DocumentWriter;
 use query::Row;
-use query::write::{
-    BulkStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
-};
 use query_language::Context;
 use query_language::resources::MemoryShare;
 use state_machine::{Command, CommandError, IndexSelection, Namespace, SessionStamp, Snapshot};
+use writes::{
+    BulkStatement, StatementOutcome, UpdateStatement, WriteOptions, WriteOutcome, WritePlanner,
+};
 
 use super::generator::{Operation, Statement, update};
 use super::shape::Shape;

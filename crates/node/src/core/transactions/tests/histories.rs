@@ -472,9 +472,7 @@ impl Member {
         };
         loop {
             let command = change.command(open.transaction.view());
-            let executed = open
-                .transaction
-                .execute(command, state_machine::Edition::CURRENT);
+            let executed = test_writes::execute(&open.transaction, command);
             let executed = executed.expect("memory has no faults");
             let written = executed.written.clone();
             let read_index = open.transaction.view().read_index();
@@ -502,9 +500,7 @@ impl Member {
                     // With the locks and a new snapshot, the statement must not conflict again.
                     open.is_settled = true;
                     let command = change.command(open.transaction.view());
-                    let executed = open
-                        .transaction
-                        .execute(command, state_machine::Edition::CURRENT);
+                    let executed = test_writes::execute(&open.transaction, command);
                     let written = executed.expect("memory has no faults").written;
                     let read_index = open.transaction.view().read_index();
                     let again = self.hold(open.id, Some(read_index), &written);

@@ -1,0 +1,45 @@
+//! Tests of the state machine as a whole. They are not unit tests, because the entries that they
+//! apply come from `writes`, which depends on this crate.
+
+mod array_paths;
+mod capped;
+mod checksum;
+mod claims;
+mod cluster_time;
+mod counted_reads;
+mod ddl;
+mod definitions;
+mod editions;
+mod entry_types;
+mod events;
+mod expiry;
+mod extended;
+mod geo_filters;
+mod geo_indexes;
+mod host;
+mod identities;
+mod index_build;
+mod kinds;
+mod large_commits;
+mod layouts;
+mod long_keys;
+mod long_words;
+mod model;
+mod pending_writes;
+mod prefetch;
+mod recovery;
+mod rules;
+mod savepoints;
+mod search_indexes;
+mod sessions;
+mod sorted_build;
+mod transaction_limits;
+mod transaction_view;
+mod transactions;
+mod transfer;
+mod unchanged_indexes;
+mod uniqueness;
+mod upgrades;
+mod verification;
+mod versions;
+mod write;

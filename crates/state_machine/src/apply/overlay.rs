@@ -23,7 +23,7 @@ use crate::reader::EntryScan;
 use crate::reply::Reply;
 
 /// The state that a command reads, and on top of which its writes are buffered.
-pub(crate) trait Base {
+pub trait Base {
     /// The value at a key.
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
 
@@ -157,7 +157,7 @@ impl<'a> Overlay<'a> {
 
     /// Whether the indexes that the command creates store types in their entries.
     pub(super) fn new_indexes_have_types(&self) -> bool {
-        self.format_level >= crate::catalog::FEATURE_LEVEL_ENTRY_TYPES
+        self.format_level >= crate::FEATURE_LEVEL_ENTRY_TYPES
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault> {

@@ -71,9 +71,13 @@ pub(super) fn explain(request: &mut Request<'_>) -> Reply {
 /// The text of a file with the whole result. A failure never yields a partial file.
 pub(super) fn export(request: &mut Request<'_>) -> Reply {
     let documents = request.read_all(&read_command(request, None)?)?;
-    let to_json = match request.arguments.format {
+    file_text(documents, request.arguments.format)
+}
+
+fn file_text(documents: Vec<RawDocumentBuf>, format: Format) -> Reply {
+    let to_json = match format {
         Format::Csv => return Ok(csv::format(&documents)?.into()),
-        Format::Relaxed => Bson::into_relaxed_extjson,
+        Format::Relaxed => data_transfer::export::relaxed,
         Format::Canonical => Bson::into_canonical_extjson,
     };
     let mut text = String::new();
@@ -148,4 +152,26 @@ fn writes(stage: &RawDocument) -> bool {
         matches!(element.name, "$out" | "$merge")
             || raw::as_container(element.value()).is_some_and(writes)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn relaxed_json_keeps_dates_after_the_year_9999() {
+        let number = |millis: i64| (millis, json!({ "$numberLong": millis.to_string() }));
+        for (millis, content) in [
+            (253_402_300_799_999, json!("9999-12-31T23:59:59.999Z")),
+            number(253_402_300_800_000),
+            number(i64::MAX),
+            number(i64::MIN),
+        ] {
+            let date = bson::DateTime::from_millis(millis);
+            let documents = vec![rawdoc! { "a": [{ "b": date }] }];
+            let text = file_text(documents, Format::Relaxed).expect("well-formed");
+            let expected = json!({ "a": [{ "b": { "$date": content } }] });
+            assert_eq!(text, Value::String(format!("{expected}\n")));
+        }
+    }
 }

@@ -224,7 +224,7 @@ fn at<'a>(value: &'a Bson, path: &str) -> Option<&'a Bson> {
 
 /// Converts a value to relaxed Extended JSON. The `bson` crate's own conversion would clamp dates
 /// after the year 9999.
-fn relaxed(value: Bson) -> Value {
+pub fn relaxed(value: Bson) -> Value {
     match value {
         Bson::Document(document) => {
             let fields = document.into_iter();

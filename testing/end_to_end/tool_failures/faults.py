@@ -14,6 +14,7 @@ from threading import Lock, Timer
 from case import Case, Result, Run
 from deployment import Disk
 from harness import Server
+from in_place import Contested, HalfDisk
 from model import require
 from proxy import forward_all
 
@@ -95,6 +96,30 @@ class Faults:
 
     def small_follower_disks(self) -> None:
         self._leave_little_room(self.case.cluster.follower_disks)
+
+    def room_for_one_copy(self) -> None:
+        case = self.case
+        assert isinstance(case, HalfDisk)
+        for disk in case.cluster.disks:
+            disk.leave_free(case.disk_bytes - disk.used())
+        self._begin(f"a disk of {case.disk_bytes} bytes")
+        self.injected += 1
+        self._verify(Run(case).finish(), must_succeed=case.fits)
+
+    def interference(self) -> None:
+        case = self.case
+        assert isinstance(case, Contested)
+
+        def interfere(first: Run, _: Server) -> None:
+            first.send(signal.SIGSTOP)
+            case.cluster.proxy.observer = forward_all
+            try:
+                case.interfere()
+            finally:
+                first.send(signal.SIGCONT)
+
+        self._begin(case.step)
+        self._verify(self._run_until(case.step, interfere))
 
     def tool_disk(self) -> None:
         disk = self.case.site.disk

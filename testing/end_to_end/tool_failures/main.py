@@ -22,6 +22,7 @@ from random import Random
 from case import Case
 from deployment import Cluster, Disk, Site
 from faults import Faults
+from in_place import Contested, HalfDisk
 from loading import Import, LargeLoad, Migrate, Restore
 from model import Violation
 from offline import Recover, RestoreBackup
@@ -35,6 +36,8 @@ TOOLS: dict[str, tuple[type[Case], list[Fault]]] = {
     "restore": (Restore, [*ONLINE, Faults.cut_input, Faults.overlap, Faults.kill_with_least_role]),
     "import": (Import, [*ONLINE, Faults.cut_input, Faults.overlap, Faults.kill_with_least_role]),
     "large_load": (LargeLoad, [Faults.server_disk, Faults.small_disk, Faults.small_follower_disks]),
+    "half_disk": (HalfDisk, [Faults.room_for_one_copy]),
+    "contested": (Contested, [Faults.interference]),
     "dump": (Dump, [*ONLINE, *CALLS, Faults.overlap]),
     "export": (Export, [*ONLINE, *CALLS, Faults.overlap]),
     "backup": (Backup, [*ONLINE, *CALLS, Faults.overlap]),
@@ -47,7 +50,7 @@ SLOW = (Faults.overlap, Faults.failover, Faults.server_disk, Faults.roles, Fault
 
 
 def cluster_for(stack: ExitStack, site: Site, kind: type[Case], fault: Fault) -> Cluster:
-    if kind is LargeLoad:
+    if kind in (LargeLoad, HalfDisk):
         # A used cluster would make room by releasing the WAL and the change history of earlier scenarios.
         return Cluster(stack, site.server, "fresh", 3 if fault == Faults.small_follower_disks else 1)
     if fault in (Faults.roles, Faults.kill_with_least_role):

@@ -6,8 +6,8 @@
 //! Every member's apply (`state_machine`) checks the digests, and stops at the first that differs.
 //! A wrong prediction therefore costs another evaluation, and never gives a wrong result.
 //!
-//! This crate does not wait, and has no clock, thread or network. It tells its caller what to wait
-//! for; `database/src/write/retry.rs` is the loop that does so:
+//! This crate has no clock, thread or network. Only a search without latches waits here, for query
+//! memory. Every other wait is the caller's, in the loop of `database/src/write/retry.rs`:
 //!
 //! ```text
 //! match planner.next(&mut environment)? {

@@ -390,7 +390,9 @@ impl<'a> Loader<'a> {
         let Some(found) = count_measurements(&mut self.client, &name)? else {
             return Ok(());
         };
-        let may_expire = target.options.contains_key("expireAfterSeconds");
+        // A partial TTL index expires measurements even if the time series has no such option.
+        let mut definitions = target.indexes.iter().chain([&target.options]);
+        let may_expire = definitions.any(|it| it.contains_key("expireAfterSeconds"));
         if found == written || (found < written && may_expire) {
             return Ok(());
         }

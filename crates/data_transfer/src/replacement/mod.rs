@@ -291,13 +291,17 @@ impl<'a> Replacements<'a> {
         targets: &[Namespace],
     ) -> Result<(), TransferError> {
         let run = self.run;
+        let in_place = targets
+            .iter()
+            .filter(|target| matches!(self.state(target), Some(State::InPlace(Some(_)))));
+        let loaded = describe(client, &Vec::from_iter(in_place.cloned()))?;
         let mut staged = Vec::new();
         for target in targets {
             assert!(!self.is_untouched(target), "{target} has not begun");
             match self.state(target) {
                 Some(State::Staged(identity)) => staged.push((target, identity.clone())),
                 Some(State::InPlace(Some(identity))) => {
-                    if !identity.is_at(target, &describe(client, std::slice::from_ref(target))?) {
+                    if !identity.is_at(target, &loaded) {
                         return Err(target_lost(target));
                     }
                     self.pending.remove(target);

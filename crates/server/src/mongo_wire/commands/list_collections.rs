@@ -1,6 +1,8 @@
 //! `listCollections`.
 
-use bson::RawDocumentBuf;
+use std::collections::BTreeSet;
+
+use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 use requests::definitions::storage_options;
@@ -37,6 +39,7 @@ pub(super) static COMMAND: Command = Command {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let filter = request.document("filter")?.map(Filter::parse).transpose()?;
+    let names = request.document("filter")?.and_then(listed_names);
     let name_only = request.boolean("nameOnly")?;
     let authorized_only = request.boolean("authorizedCollections")?;
     let need = if name_only && authorized_only {
@@ -48,7 +51,14 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation.subject())?;
         let mut found = Vec::new();
-        for (name, row) in rows(invocation.server, &snapshot, request.database, name_only)? {
+        let rows = rows(
+            invocation.server,
+            &snapshot,
+            request.database,
+            names,
+            name_only,
+        )?;
+        for (name, row) in rows {
             let namespace = Namespace::new(request.database, name);
             let is_hidden = authorized_only && !visible.has_collection(&namespace);
             if !is_hidden
@@ -63,18 +73,39 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// The names and rows of a database's collections and views.
+/// The only names that `filter` can match, if it lists them.
+fn listed_names(filter: &RawDocument) -> Option<BTreeSet<&str>> {
+    match filter.get("name").ok()?? {
+        RawBsonRef::String(name) => Some(BTreeSet::from([name])),
+        condition => {
+            let names = condition.as_document()?.get_array("$in").ok()?;
+            names.into_iter().map(|name| name.ok()?.as_str()).collect()
+        }
+    }
+}
+
+/// The names and rows of a database's collections and views. With `names`, other rows may be missing:
+/// a tool that asks for each collection in turn would otherwise take quadratic time.
 pub(super) fn rows<'a>(
     server: &Server,
     snapshot: &'a Snapshot,
     database: &'a str,
+    names: Option<BTreeSet<&str>>,
     name_only: bool,
 ) -> Result<Vec<(&'a str, RawDocumentBuf)>, Failure> {
     let mut rows = member_collections::rows(server, database, name_only)?;
     if database == DATABASE {
         rows.push((system_version::NAME, system_version::row(name_only)));
     }
-    for collection in snapshot.catalog().collections_of(database) {
+    let catalog = snapshot.catalog();
+    let collections: Vec<_> = match names {
+        Some(names) => names
+            .into_iter()
+            .filter_map(|name| catalog.collection(&Namespace::new(database, name)))
+            .collect(),
+        None => catalog.collections_of(database).collect(),
+    };
+    for collection in collections {
         rows.push((
             &collection.namespace.collection,
             row(collection, name_only)?,

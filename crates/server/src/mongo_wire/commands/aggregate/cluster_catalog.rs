@@ -44,7 +44,7 @@ pub(super) async fn rows(
     }
     let mut rows = Vec::new();
     for database in databases {
-        let listed = list_collections::rows(invocation.server, &snapshot, database, false)?;
+        let listed = list_collections::rows(invocation.server, &snapshot, database, None, false)?;
         rows.extend(
             listed
                 .iter()

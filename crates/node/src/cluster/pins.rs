@@ -3,7 +3,8 @@
 //! Guarantees: while a version is pinned, its stream can resume from any key, even after this
 //! process restarts. A version is recorded in the file `pinned` before its stream starts, and
 //! removed from it before the engine may drop the version. A pin that no stream has used for a
-//! minute is released.
+//! minute is released. On a full disk it is released at once, because the retries of a failing transfer
+//! would otherwise keep the space of deleted data forever.
 //!
 //! When the snapshot is a checkpoint of the engine's files, the pin only prevents WAL truncation.
 //! Each stream takes a new checkpoint, so such a pin is not recorded in the file.
@@ -194,12 +195,18 @@ impl<D: Disk> Pins<D> {
     }
 
     /// Releases the pins that have been idle for too long, and returns their members.
-    pub fn give_up_idle(&mut self, now: Duration) -> Result<Vec<NodeId>, StartError> {
+    pub fn give_up_idle(
+        &mut self,
+        now: Duration,
+        is_disk_full: bool,
+    ) -> Result<Vec<NodeId>, StartError> {
         let mut idle = Vec::new();
         for (to, pin) in &mut self.pins {
             if pin.streaming.load(Ordering::Acquire) {
                 pin.idle_since = None;
-            } else if now >= *pin.idle_since.get_or_insert(now) + IDLE_MAX {
+            } else if now >= *pin.idle_since.get_or_insert(now) + IDLE_MAX
+                || (is_disk_full && pin.holds_version())
+            {
                 idle.push(*to);
             }
         }

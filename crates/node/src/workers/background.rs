@@ -198,7 +198,7 @@ impl<D: Disk> BackgroundWorker<D> {
         self.upkeep.store(false, Ordering::Release);
         self.staging.tidy(self.reader.read().applied_index())?;
         self.remove_retired();
-        let given_up = self.pins.give_up_idle(now);
+        let given_up = self.pins.give_up_idle(now, self.space.is_full());
         for to in given_up.map_err(|error| error.to_string())? {
             self.core.push(Event::SnapshotUnpinned { to });
         }

@@ -65,6 +65,10 @@ impl SpaceKeeper {
         self.shortage
     }
 
+    pub fn is_full(&self) -> bool {
+        self.full_since.is_some()
+    }
+
     /// Releases old versions and steers compaction. Precautions are also given up to make room for
     /// `claimed_bytes`.
     pub fn check(

@@ -172,6 +172,9 @@ class Scenario:
             self.oracle.eventually(f"writes to resume after {main}", self.oracle.write)
         if self.oracle.eventually("dropDatabase to work", lambda: [self.client[it].command("dropDatabase") for it in (DATABASE, main)]):
             self.oracle.eventually("writes to resume after all data is dropped", self.oracle.write)
+        # A member that was still joining has no data to drop: the other program may have its whole disk.
+        for member in self.cluster.members[len(self.plan.disks_mib) :]:
+            (member.volume / "foreign").unlink(missing_ok=True)
 
     def stop_and_restart(self) -> None:
         self.oracle.members_are_up()

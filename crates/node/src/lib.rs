@@ -63,6 +63,7 @@ mod cluster;
 mod config;
 mod core;
 pub mod directory;
+mod disk_reserve;
 mod error;
 mod events;
 mod exit;
@@ -110,6 +111,7 @@ pub use directory::layout::{
     SPILL as SPILL_DIRECTORY, is_foreign, is_mongodb, is_ours, tells_of_member,
 };
 pub use directory::space::Space;
+pub use disk_reserve::{protected_space, reserved_space};
 pub use error::{EntryTooLarge, ExitReason, StartError};
 pub use events::{
     AppliedByDone, BeginDone, BlockedWrite, HoldDone, HoldOutcome, MembershipDone,
@@ -152,4 +154,3 @@ pub use state_machine::{
     FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, FEATURE_LEVEL_TABLE_DELTAS,
 };
 pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};
-pub use workers::space_keeper::{protected_space, reserved_space};

@@ -20,7 +20,6 @@ CSTORE = os.environ["CSTORE"]
 WAIT_SECONDS = 50
 # The client connections that a flood leaves to the workload.
 SPARE_CONNECTIONS = 16
-PREALLOCATED_WAL_BYTES = 48 * MIB
 
 
 class Member(Server):
@@ -28,7 +27,6 @@ class Member(Server):
         self.volume, self.open_files = volume, open_files
         self.disk_bytes = shutil.disk_usage(volume).total
         self.reserve_bytes = min(128 * MIB, self.disk_bytes // 4)
-        self._ships_wal = any(it.startswith("--backup-to") for it in flags)
         port = free_port()
         serve = serve_arguments(volume / "data", port, join)
         super().__init__(["prlimit", f"--nofile={open_files}", CSTORE, *serve, *flags], volume.with_suffix(".log"), port)
@@ -42,11 +40,6 @@ class Member(Server):
             with suppress(FileNotFoundError):
                 total += path.stat().st_size
         return total
-
-    def kept_bytes(self) -> int:
-        """What is neither documents nor garbage: search files, and unshipped WAL up to its limit, the free space."""
-        wal = max(0, self.bytes_in("data/wal/*") - PREALLOCATED_WAL_BYTES) if self._ships_wal else 0
-        return self.bytes_in("data/search/*") + min(wal, self.free_bytes())
 
     def holds_deleted_files(self) -> bool:
         with suppress(FileNotFoundError):

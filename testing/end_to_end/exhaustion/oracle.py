@@ -106,7 +106,7 @@ class Oracle:
         def has_no_room() -> bool:
             live = sum(self.client[it].command("dbStats")["dataSize"] for it in self.client.list_database_names())
             return any(
-                1.1 * live + it.kept_bytes() + 1.125 * it.reserve_bytes + FIXED_BYTES > 0.95 * it.disk_bytes
+                1.1 * live + it.bytes_in("data/search/*") + 1.125 * it.reserve_bytes + FIXED_BYTES > 0.95 * it.disk_bytes
                 for it in self.cluster.members
             )
 

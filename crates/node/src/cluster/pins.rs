@@ -3,8 +3,7 @@
 //! Guarantees: while a version is pinned, its stream can resume from any key, even after this
 //! process restarts. A version is recorded in the file `pinned` before its stream starts, and
 //! removed from it before the engine may drop the version. A pin that no stream has used for a
-//! minute is released. On a full disk it is released at once, because the retries of a failing transfer
-//! would otherwise keep the space of deleted data forever.
+//! minute is released. A full disk ends these guarantees ([`Pins::release_idle_versions`]).
 //!
 //! When the snapshot is a checkpoint of the engine's files, the pin only prevents WAL truncation.
 //! Each stream takes a new checkpoint, so such a pin is not recorded in the file.
@@ -53,12 +52,13 @@ enum PinnedState {
         reader: Reader,
         retained: RetainedVersion,
     },
-    Checkpoint,
+    /// The snapshot is a checkpoint, or its version was released.
+    LogOnly,
 }
 
 impl Pin {
     fn holds_version(&self) -> bool {
-        !matches!(self.state, PinnedState::Checkpoint)
+        !matches!(self.state, PinnedState::LogOnly)
     }
 }
 
@@ -132,7 +132,7 @@ impl<D: Disk> Pins<D> {
         let snapshot = match &pin.state {
             PinnedState::Snapshot(snapshot) => Some(snapshot.clone()),
             PinnedState::Retained { reader, .. } => reader.snapshot_at(pin.applied.index)?,
-            PinnedState::Checkpoint => None,
+            PinnedState::LogOnly => None,
         };
         let Some(snapshot) = snapshot else {
             return Ok(None);
@@ -161,7 +161,7 @@ impl<D: Disk> Pins<D> {
         to: NodeId,
         applied: AppliedPosition,
     ) -> Result<Arc<AtomicBool>, StartError> {
-        self.replace(to, PinnedState::Checkpoint, applied)?;
+        self.replace(to, PinnedState::LogOnly, applied)?;
         let streaming = &self.pins[&to].streaming;
         streaming.store(true, Ordering::Release);
         Ok(Arc::clone(streaming))
@@ -195,18 +195,12 @@ impl<D: Disk> Pins<D> {
     }
 
     /// Releases the pins that have been idle for too long, and returns their members.
-    pub fn give_up_idle(
-        &mut self,
-        now: Duration,
-        is_disk_full: bool,
-    ) -> Result<Vec<NodeId>, StartError> {
+    pub fn give_up_idle(&mut self, now: Duration) -> Result<Vec<NodeId>, StartError> {
         let mut idle = Vec::new();
         for (to, pin) in &mut self.pins {
             if pin.streaming.load(Ordering::Acquire) {
                 pin.idle_since = None;
-            } else if now >= *pin.idle_since.get_or_insert(now) + IDLE_MAX
-                || (is_disk_full && pin.holds_version())
-            {
+            } else if now >= *pin.idle_since.get_or_insert(now) + IDLE_MAX {
                 idle.push(*to);
             }
         }
@@ -214,6 +208,30 @@ impl<D: Disk> Pins<D> {
             true => idle,
             false => Vec::new(),
         })
+    }
+
+    /// Releases the versions that no stream is using. On a full disk, the retries of a failing
+    /// transfer would otherwise keep the space of deleted data forever. The pins still prevent WAL
+    /// truncation, because a member may be installing its snapshot.
+    pub fn release_idle_versions(&mut self) -> Result<(), StartError> {
+        let is_idle = |pin: &Pin| pin.holds_version() && !pin.streaming.load(Ordering::Acquire);
+        if !self.pins.values().any(is_idle) {
+            return Ok(());
+        }
+        // Rewriting the file would need space.
+        let root = &self.engine_root;
+        let removed = small_file::remove(&self.disk, &root.join(PINNED)).and_then(|()| {
+            let synced = self.disk.sync_dir(root);
+            synced.map_err(|source| StartError::io("sync", root, source))
+        });
+        match removed {
+            Err(error) if error.is_disk_full() => return Ok(()),
+            removed => removed?,
+        }
+        for pin in self.pins.values_mut().filter(|pin| is_idle(pin)) {
+            pin.state = PinnedState::LogOnly;
+        }
+        Ok(())
     }
 
     /// Releases a member's pin, unless a stream is using it.
@@ -259,7 +277,7 @@ impl<D: Disk> Drop for Pins<D> {
             match &pin.state {
                 PinnedState::Snapshot(snapshot) => snapshot.keep_until_closed(),
                 PinnedState::Retained { retained, .. } => retained.keep_until_closed(),
-                PinnedState::Checkpoint => {}
+                PinnedState::LogOnly => {}
             }
         }
     }

@@ -17,6 +17,7 @@ use platform::FileSystemSpace;
 
 use crate::config::NodeConfig;
 use crate::core::{Core, Outputs};
+use crate::disk_reserve::reserved_space;
 use crate::events::{BackgroundWork, LogWork, OlderLog};
 use crate::flow_control::backlog::Backlog;
 use crate::flow_control::memory::QueueLimits;
@@ -30,6 +31,8 @@ const DISK_SHARE_DIVISOR: u64 = 10;
 /// The lower bound of that share, for small disks. The archive may hold this much even if space is
 /// short, because a gap in the archive is permanent, whereas a member can be sent a snapshot.
 const HELD_BYTES_MIN: u64 = 4 << 30;
+/// What continuous backup may hold of the reserve, so that a full disk alone causes no gap.
+const BACKUP_BYTES_IN_RESERVE: u64 = 16 << 20;
 /// Ticks between two measurements of the free space, while the log is held.
 const MEASURE_TICKS: u32 = 100;
 
@@ -136,7 +139,18 @@ impl LogRetention {
                 entries_max.min(limits.entries.unwrap_or(u64::MAX)),
                 bytes_max.min(limits.bytes.unwrap_or(u64::MAX)),
             ),
-            Holder::ActiveMember | Holder::Backup => (entries_max, bytes_max),
+            Holder::ActiveMember => (entries_max, bytes_max),
+            // A hold stops growing once writes are rejected. If it could use the reserve, an outage
+            // of the repository would keep the disk full.
+            Holder::Backup => {
+                let spare = space.map_or(u64::MAX, |space| {
+                    space.available_bytes.saturating_sub(reserved_space(space))
+                });
+                (
+                    entries_max,
+                    bytes_max.min(spare.max(BACKUP_BYTES_IN_RESERVE)),
+                )
+            }
             Holder::Archive => (entries_max, bytes_max.max(HELD_BYTES_MIN)),
         };
         last.0.saturating_sub(index.0) <= entries_max && self.sizes.after(index) <= bytes_max

@@ -198,7 +198,11 @@ impl<D: Disk> BackgroundWorker<D> {
         self.upkeep.store(false, Ordering::Release);
         self.staging.tidy(self.reader.read().applied_index())?;
         self.remove_retired();
-        let given_up = self.pins.give_up_idle(now, self.space.is_full());
+        if self.space.is_full() {
+            let released = self.pins.release_idle_versions();
+            released.map_err(|error| error.to_string())?;
+        }
+        let given_up = self.pins.give_up_idle(now);
         for to in given_up.map_err(|error| error.to_string())? {
             self.core.push(Event::SnapshotUnpinned { to });
         }

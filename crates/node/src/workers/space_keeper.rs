@@ -13,13 +13,9 @@ use state_machine::limits::{ENTRY_BYTES_MAX, SNAPSHOT_LEASE};
 use state_machine::{Reader, keyspace};
 use storage_engine::{EngineStats, Reclaim};
 
+use crate::disk_reserve::reserve_for;
 use crate::events::Shortage;
 
-/// The reserve is this much, and a share of the tables, whose size grows with the tree.
-const RESERVE_BYTES: u64 = 128 << 20;
-const RESERVE_TABLES_DIVISOR: u64 = 256;
-/// It takes at most the file system's size divided by this.
-const RESERVE_DISK_DIVISOR: u64 = 4;
 /// Amounts below the reserve divided by this are not worth a reaction.
 const MARGIN_DIVISOR: u64 = 8;
 /// The change history keeps the file system's size divided by this, as MongoDB's oplog does.
@@ -202,26 +198,8 @@ pub(crate) fn can_abort_builds(reader: &Reader, free_bytes: u64) -> bool {
     free_bytes >= step + 2 * (built + step)
 }
 
-/// The free space that expendable files must leave, so that they cause no shortage.
-pub fn protected_space(space: FileSystemSpace) -> u64 {
-    2 * reserved_space(space)
-}
-
-/// The reserve, if all used space is taken to be tables.
-pub fn reserved_space(space: FileSystemSpace) -> u64 {
-    reserve_for(
-        space,
-        space.total_bytes.saturating_sub(space.available_bytes),
-    )
-}
-
 fn reserve(space: FileSystemSpace, engine: &EngineStats) -> u64 {
     reserve_for(space, engine.disk_bytes)
-}
-
-fn reserve_for(space: FileSystemSpace, table_bytes: u64) -> u64 {
-    let wanted = RESERVE_BYTES + table_bytes / RESERVE_TABLES_DIVISOR;
-    wanted.min(space.total_bytes / RESERVE_DISK_DIVISOR)
 }
 
 fn shortage(space: FileSystemSpace, engine: &EngineStats, before: Shortage) -> Shortage {

@@ -491,46 +491,30 @@ fn a_pin_survives_a_restart_but_not_its_idle_timeout_or_engine_generation() {
     sender.write(11_000);
     assert!(sender.chunks(&[]) == before, "the version is as it was");
     let second = std::time::Duration::from_secs(1);
+    assert!(sender.pins.give_up_idle(second).expect("stored").is_empty());
     assert!(
         sender
             .pins
-            .give_up_idle(second, false)
-            .expect("stored")
-            .is_empty()
-    );
-    assert!(
-        sender
-            .pins
-            .give_up_idle(60 * second, false)
+            .give_up_idle(60 * second)
             .expect("stored")
             .is_empty()
     );
     let mut sender = sender.restart();
     assert!(!sender.pins.is_empty(), "a restart gives it time again");
-    assert!(
-        sender
-            .pins
-            .give_up_idle(second, false)
-            .expect("stored")
-            .is_empty()
-    );
-    assert_eq!(
-        sender
-            .pins
-            .give_up_idle(62 * second, false)
-            .expect("stored"),
-        [TO]
-    );
+    assert!(sender.pins.give_up_idle(second).expect("stored").is_empty());
+    assert_eq!(sender.pins.give_up_idle(62 * second).expect("stored"), [TO]);
     let mut sender = sender.restart();
     assert!(sender.pins.is_empty());
     sender.pin();
     let (_, streaming) = sender.pins.export(TO).expect("no fault").expect("pinned");
-    assert_eq!(sender.pins.give_up_idle(second, true).expect("stored"), []);
+    sender.pins.release_idle_versions().expect("removed");
+    assert!(sender.pins.version(TO).is_some(), "a stream is using it");
     streaming.store(false, std::sync::atomic::Ordering::Release);
-    assert_eq!(
-        sender.pins.give_up_idle(second, true).expect("stored"),
-        [TO]
-    );
+    sender.pins.release_idle_versions().expect("removed");
+    assert_eq!(sender.pins.version(TO), None);
+    assert!(sender.pins.contains(TO), "the WAL is still held");
+    let mut sender = sender.restart();
+    assert!(sender.pins.is_empty(), "the file lists no released version");
     sender.pin();
     sender.pins.give_up(TO).expect("stored");
     let mut sender = sender.restart();

@@ -84,8 +84,8 @@ fn listed_names(filter: &RawDocument) -> Option<BTreeSet<&str>> {
     }
 }
 
-/// The names and rows of a database's collections and views. With `names`, other rows may be missing:
-/// a tool that asks for each collection in turn would otherwise take quadratic time.
+/// The names and rows of a database's collections and views. With `names`, other rows may be
+/// missing: a tool that asks for each collection in turn would otherwise take quadratic time.
 pub(super) fn rows<'a>(
     server: &Server,
     snapshot: &'a Snapshot,

@@ -144,3 +144,22 @@ fn the_archive_keeps_its_hold_on_a_full_disk_but_not_beyond_the_memory_limit() {
     flush(&mut core);
     assert_eq!(core.removed.0, MANY - 50_000);
 }
+
+#[test]
+fn only_a_small_hold_for_continuous_backup_may_use_the_reserve() {
+    let mut core = follower(AUTOMATIC, 7);
+    core.hold_log_for_backup();
+    announce(&mut core, MANY);
+    // The reserve of this disk is about 4 GiB.
+    measure(&mut core, 1 << 30);
+    assert_eq!(core.removed.0, 7);
+    core.retention.sizes.append(&[Entry {
+        index: LogIndex(MANY + 1),
+        term: Term(1),
+        kind: EntryKind::Command(vec![0; 20 << 20].into()),
+    }]);
+    measure(&mut core, 8 << 30);
+    assert_eq!(core.removed.0, 7);
+    measure(&mut core, 1 << 30);
+    assert_eq!(core.removed.0, MANY - 50_000);
+}

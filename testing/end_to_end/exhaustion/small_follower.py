@@ -8,12 +8,15 @@ from oracle import DATABASE, Oracle
 from plan import MIB, Fault, Plan, Remedy
 from pymongo.errors import PyMongoError
 from scenario import stop_cleanly
-from workloads import SEARCH_LEVEL, Step, Workload, documents
+from workloads import SEARCH_LEVEL, Step, Workload, documents, transactions
 
 # Many entries, one large commit, and small entries that write much.
 WORKLOAD_NAMES = ["inserts", "transactions", "index_builds"]
 # The leader first frees its own copy, and the follower then waits before it resyncs.
 CATCH_UP_SECONDS = 4 * WAIT_SECONDS
+# Below this level, a transaction of over 32 MiB is rejected whatever the free space.
+LARGE_COMMIT_LEVEL = 10
+SMALL_COMMIT_BYTES = 28 * MIB
 
 
 def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findings: list[str]) -> str:
@@ -28,6 +31,8 @@ def run(workload: Workload, plan: Plan, random: Random, cluster: Cluster, findin
         # The follower also holds up to nine memtables.
         while cluster.members[0].bytes_in("data/engine/**/*") < follower.disk_bytes + 80 * MIB:
             size = int(random.uniform(0.2, 0.6) * follower.disk_bytes)
+            if workload.step is transactions and plan.held_level and plan.held_level < LARGE_COMMIT_LEVEL:
+                size = min(size, SMALL_COMMIT_BYTES)
             steps += 1
             assert steps < 30, "a majority with space must accept writes"
             try:

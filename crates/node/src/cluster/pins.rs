@@ -186,7 +186,14 @@ impl<D: Disk> Pins<D> {
         if !changes_file {
             return Ok(());
         }
-        self.store().inspect_err(|_| {
+        // The retry of a released version must not need space: the member may be needed for the
+        // majority that frees it. A version that the file lacks is only lost in a restart.
+        let is_retry = replaced.as_ref().is_some_and(|pin| !pin.holds_version());
+        let stored = match self.store() {
+            Err(error) if is_retry && error.is_disk_full() => Ok(()),
+            stored => stored,
+        };
+        stored.inspect_err(|_| {
             match replaced {
                 Some(before) => self.pins.insert(to, before),
                 None => self.pins.remove(&to),

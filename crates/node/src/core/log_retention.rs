@@ -31,7 +31,9 @@ const DISK_SHARE_DIVISOR: u64 = 10;
 /// The lower bound of that share, for small disks. The archive may hold this much even if space is
 /// short, because a gap in the archive is permanent, whereas a member can be sent a snapshot.
 const HELD_BYTES_MIN: u64 = 4 << 30;
-/// What continuous backup may hold of the reserve, so that a full disk alone causes no gap.
+/// Continuous backup is *stalled* once it has shipped nothing for this many ticks of a full disk.
+pub(super) const BACKUP_STALL_TICKS: u32 = 3_000;
+/// What it may then hold of the reserve. Releasing less would hardly help.
 const BACKUP_BYTES_IN_RESERVE: u64 = 16 << 20;
 /// Ticks between two measurements of the free space, while the log is held.
 const MEASURE_TICKS: u32 = 100;
@@ -88,6 +90,8 @@ pub(super) struct LogRetention {
     inherited: LogIndex,
     /// The index after which continuous backup needs entries, if it is enabled.
     shipped: Option<LogIndex>,
+    /// The ticks for which the disk has been full without an advance of `shipped`.
+    unshipped_ticks: u32,
     /// The free space measurements; `Some` while a hold keeps more than the tail.
     disk: Option<DiskWatch>,
 }
@@ -109,6 +113,7 @@ impl LogRetention {
             needed_after: start,
             inherited: start,
             shipped: None,
+            unshipped_ticks: 0,
             disk: None,
         }
     }
@@ -139,10 +144,9 @@ impl LogRetention {
                 entries_max.min(limits.entries.unwrap_or(u64::MAX)),
                 bytes_max.min(limits.bytes.unwrap_or(u64::MAX)),
             ),
-            Holder::ActiveMember => (entries_max, bytes_max),
             // A hold stops growing once writes are rejected. If it could use the reserve, an outage
             // of the repository would keep the disk full.
-            Holder::Backup => {
+            Holder::Backup if self.unshipped_ticks >= BACKUP_STALL_TICKS => {
                 let spare = space.map_or(u64::MAX, |space| {
                     space.available_bytes.saturating_sub(reserved_space(space))
                 });
@@ -151,6 +155,7 @@ impl LogRetention {
                     bytes_max.min(spare.max(BACKUP_BYTES_IN_RESERVE)),
                 )
             }
+            Holder::ActiveMember | Holder::Backup => (entries_max, bytes_max),
             Holder::Archive => (entries_max, bytes_max.max(HELD_BYTES_MIN)),
         };
         last.0.saturating_sub(index.0) <= entries_max && self.sizes.after(index) <= bytes_max
@@ -215,6 +220,9 @@ impl Core {
     }
 
     pub(super) fn shipped(&mut self, index: LogIndex, out: &mut Outputs) {
+        if Some(index) > self.retention.shipped {
+            self.retention.unshipped_ticks = 0;
+        }
         self.retention.shipped = Some(index.max(self.removed));
         self.remove_log_prefix(out);
     }
@@ -238,6 +246,10 @@ impl Core {
             self.retention.needed_after = self.retention.needed_after.max(self.removed);
             self.retention.inherited = self.retention.needed_after;
         }
+        self.retention.unshipped_ticks = match self.disk_space.full() {
+            Some(_) => self.retention.unshipped_ticks.saturating_add(ticks),
+            None => 0,
+        };
         inputs.push(Input::LogNeededAfter(self.retention.needed_after));
         if let Some(disk) = &mut self.retention.disk {
             disk.ticks_to_measure = disk.ticks_to_measure.saturating_sub(ticks);

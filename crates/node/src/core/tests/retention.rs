@@ -3,6 +3,8 @@
 use platform::FileSystemSpace;
 
 use super::*;
+use crate::core::log_retention::BACKUP_STALL_TICKS;
+use crate::events::Shortage;
 
 const ABSENT: NodeId = NodeId(3);
 /// More entries than are always retained (`TAIL_ENTRIES`).
@@ -146,20 +148,27 @@ fn the_archive_keeps_its_hold_on_a_full_disk_but_not_beyond_the_memory_limit() {
 }
 
 #[test]
-fn only_a_small_hold_for_continuous_backup_may_use_the_reserve() {
+fn a_stalled_backup_gives_up_the_reserve_of_a_full_disk() {
     let mut core = follower(AUTOMATIC, 7);
     core.hold_log_for_backup();
-    announce(&mut core, MANY);
-    // The reserve of this disk is about 4 GiB.
-    measure(&mut core, 1 << 30);
-    assert_eq!(core.removed.0, 7);
     core.retention.sizes.append(&[Entry {
         index: LogIndex(MANY + 1),
         term: Term(1),
         kind: EntryKind::Command(vec![0; 20 << 20].into()),
     }]);
-    measure(&mut core, 8 << 30);
-    assert_eq!(core.removed.0, 7);
-    measure(&mut core, 1 << 30);
-    assert_eq!(core.removed.0, MANY - 50_000);
+    // The reserve of this disk is about 4 GiB.
+    let start_after = |core: &mut Core, ticks: u32, free_gib: u64| {
+        for _ in 0..ticks {
+            announce(core, MANY);
+        }
+        measure(core, free_gib << 30);
+        core.removed.0
+    };
+    assert_eq!(start_after(&mut core, BACKUP_STALL_TICKS, 1), 7, "not full");
+    step(&mut core, Event::Shortage(Shortage::Reserve), 0);
+    assert_eq!(start_after(&mut core, BACKUP_STALL_TICKS - 1, 1), 7);
+    step(&mut core, Event::Shipped(LogIndex(8)), 0);
+    assert_eq!(start_after(&mut core, BACKUP_STALL_TICKS - 1, 1), 8);
+    assert_eq!(start_after(&mut core, 1, 8), 8, "the WAL's disk has room");
+    assert_eq!(start_after(&mut core, 0, 1), MANY);
 }

@@ -11,6 +11,7 @@ from random import Random
 
 from pymongo import MongoClient
 from pymongo.errors import PyMongoError
+from pymongo.server_description import ServerDescription
 
 import harness
 from harness import Argument, Client, Server
@@ -29,7 +30,14 @@ class Cluster:
         self._healed_at = 0.0
         self.members: list[Server] = []
         self.uri = f"mongodb://{','.join(f'127.0.0.1:{port}' for port in self._ports)}/?replicaSet=cstore"
-        self.client: Client = MongoClient(self.uri, heartbeatFrequencyMS=500, socketTimeoutMS=60_000)
+        self.client: Client = MongoClient(
+            self.uri, heartbeatFrequencyMS=500, socketTimeoutMS=60_000, server_selector=self._permanent
+        )
+
+    def _permanent(self, suitable: list[ServerDescription]) -> list[ServerDescription]:
+        """A member that has just joined lacks the versions of older snapshot sessions, so it gets direct reads only."""
+        addresses = {(member.host, member.port) for member in self.members}
+        return [it for it in suitable if it.address in addresses] or suitable
 
     def close(self) -> None:
         for server in list(self._clients):

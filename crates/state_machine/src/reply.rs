@@ -85,7 +85,7 @@ pub struct WriteReply {
     pub results: Vec<(i32, StatementResult)>,
 }
 
-/// Reports how much of a write that the leader evaluated was applied. [`crate::Outcomes`] turns it
+/// Reports how much of a write that the leader evaluated was applied. `writes::Outcomes` turns it
 /// into a [`WriteReply`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResultsReply {

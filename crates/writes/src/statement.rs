@@ -418,7 +418,7 @@ impl Change {
 
     /// Decides whether the next attempt may insert. An upsert is armed only if there are no
     /// candidates, so that a statement whose candidates have vanished is searched again before it
-    /// inserts. The exception is [`Change::upserts_by_id`].
+    /// inserts. The exception is `Change::upserts_by_id`.
     pub fn arm(
         &mut self,
         candidates: &[RawBson],

@@ -40,7 +40,7 @@ impl IndexEntry {
 }
 
 impl Catalog {
-    /// Whether any index needs [`FEATURE_LEVEL_ENTRY_TYPES`].
+    /// Whether any index needs `FEATURE_LEVEL_ENTRY_TYPES`.
     pub fn has_entry_types(&self) -> bool {
         let mut indexes = self.collections().flat_map(|it| &it.indexes);
         indexes.any(|index| index.has_types || index.records_ambiguous_names)

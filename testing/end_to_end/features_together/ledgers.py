@@ -28,7 +28,9 @@ class Ledger(Feature):
     initial_rows = 1000
     # Whether the collection can have change streams, search indexes and updates, and is never replaced.
     is_ordinary = True
-    acknowledged = attempted = _txn_number = 0
+    acknowledged = attempted = 0
+    # The session comes from the driver's pool. With a number that the driver has used, an insert would count as a retry.
+    _txn_number = 1 << 40
 
     def prepare(self) -> None:
         self.collection = self.database.create_collection(self.name, **self.options)

@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random, SystemRandom
 
+import held_removal
 import small_follower
 from cluster import Cluster
 from plan import Resource, draw
@@ -23,10 +24,10 @@ from workloads import WORKLOADS
 
 
 def passes(seed: int, workload_name: str, resource: Resource) -> bool:
-    name, workload = f"{workload_name}/{resource}", WORKLOADS[workload_name]
+    name, workload = f"{workload_name}/{resource}", WORKLOADS.get(workload_name)
     random = Random(f"{seed} {name}")
-    plan = draw(random, resource, workload.extra_disk_mib)
-    if plan.held_level:
+    plan = draw(random, resource, workload.extra_disk_mib) if workload else held_removal.PLANS[workload_name]
+    if workload and plan.held_level:
         plan = replace(plan, held_level=max(plan.held_level, workload.level_min))
     started, directory = time.monotonic(), Path(tempfile.mkdtemp(prefix="exhaustion-"))
     findings: list[str] = []
@@ -34,8 +35,10 @@ def passes(seed: int, workload_name: str, resource: Resource) -> bool:
     with ExitStack() as stack:
         try:
             cluster = Cluster(directory, stack, plan)
-            cluster.start(workload.flags(cluster))
-            if resource is Resource.FOLLOWER_DISK:
+            cluster.start(workload.flags(cluster) if workload else [])
+            if not workload:
+                summary = held_removal.run(plan, random, cluster, findings)
+            elif resource is Resource.FOLLOWER_DISK:
                 summary = small_follower.run(workload, plan, random, cluster, findings)
             else:
                 summary = Scenario(workload, plan, random, cluster, findings).run()
@@ -51,7 +54,7 @@ def passes(seed: int, workload_name: str, resource: Resource) -> bool:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join(WORKLOADS)}.")
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Workloads: {', '.join([*WORKLOADS, *held_removal.PLANS])}.")
     parser.add_argument("--seed", type=int, default=SystemRandom().randrange(1 << 32))
     parser.add_argument("--jobs", type=int, default=3, help="scenarios that run in parallel")
     parser.add_argument("names", nargs="*", help="a workload, a resource (disk, follower_disk, descriptors), or WORKLOAD/RESOURCE")
@@ -62,6 +65,7 @@ def main() -> None:
         for resource in Resource
         for it in (small_follower.WORKLOAD_NAMES if resource is Resource.FOLLOWER_DISK else WORKLOADS)
     }
+    names |= {(it, Resource.DISK): {it, Resource.DISK, f"{it}/{Resource.DISK}"} for it in held_removal.PLANS}
     if unknown := set(arguments.names).difference(*names.values()):
         parser.error(f"unknown scenario: {', '.join(unknown)}")
     selected = [it for it in names if not arguments.names or names[it] & set(arguments.names)]

@@ -24,11 +24,13 @@ use crate::lsm::view::RetiredViews;
 
 mod job;
 pub(crate) mod picker;
+pub(crate) mod prune;
 mod purge;
 mod reclaim;
 
 use job::Job;
 use picker::{Compaction, Reason};
+use prune::Pruner;
 use reclaim::Reclaimer;
 
 /// Level 0 compaction is deferred until the window of readable versions (`Readers::since`) passes
@@ -75,6 +77,7 @@ pub(crate) struct Compactor {
     /// Whether tables remain to be sampled.
     is_surveying: bool,
     reclaimer: Reclaimer,
+    pruner: Pruner,
 }
 
 struct Turn {
@@ -92,6 +95,7 @@ pub(crate) fn run_compactions(shared: &Shared) {
     let (mut retired, mut is_urgent) = (RetiredViews::default(), false);
     let mut written = (0, Instant::now());
     let mut full_disk_pause = FULL_DISK_PAUSE_MIN;
+    let mut bytes_at_failure = 0;
     while !maintenance.has_ended() {
         let piece = Piece::begin(is_urgent);
         let mut compactor = shared.compactor.lock();
@@ -128,6 +132,12 @@ pub(crate) fn run_compactions(shared: &Shared) {
                 shared.compactor.lock().is_outdated = true;
             }
             Err(error) if is_disk_full(&error) => {
+                // A merge that does not fit must not delay the compactions that are making room for it.
+                let bytes = shared.views.current().tables.disk_bytes;
+                if bytes < bytes_at_failure {
+                    full_disk_pause = FULL_DISK_PAUSE_MIN;
+                }
+                bytes_at_failure = bytes;
                 maintenance.pause(full_disk_pause);
                 full_disk_pause = FULL_DISK_PAUSE_MAX.min(full_disk_pause * 2);
             }
@@ -196,6 +206,7 @@ impl Compactor {
     pub fn cancel(&mut self) {
         self.turns.clear();
         self.reclaimer.cancel();
+        self.pruner.cancel();
         self.is_outdated = true;
     }
 
@@ -248,6 +259,15 @@ impl Compactor {
         self.urgency = picker.urgency();
         for turn in &mut self.turns {
             turn.weight = picker.weight(turn.job.plan.reason);
+        }
+        let is_pruning = |turn: &Turn| turn.job.plan.reason == Reason::Prune;
+        if self.turns.iter().any(is_pruning) || self.pruner.is_due(shared, &garbage, flushed) {
+            if !self.turns.is_empty() {
+                return Ok(false);
+            }
+            if let Some(plan) = self.pruner.step(shared, &list, &garbage, flushed) {
+                return self.start(shared, &list, plan, retired).map(|()| true);
+            }
         }
         let mut rewrites = Vec::new();
         if !list.deleted.is_empty() && self.purge(shared, &list, &mut rewrites, retired)? {

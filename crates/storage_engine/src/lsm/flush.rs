@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::engine::{Reclaim, TableFormat, Version};
 use crate::fault::FaultContext;
 use crate::files::is_disk_full;
+use crate::lsm::compaction::prune::{FlushPacer, is_flush_paced};
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
 use crate::lsm::deletion::Deletions;
 use crate::lsm::extent::{Extent, kind};
@@ -52,8 +53,12 @@ pub(crate) fn run_flushes(shared: &Shared) {
     let _ = platform::lower_thread_priority(FLUSH_NICENESS);
     let maintenance = &shared.maintenance;
     let (mut retired, mut pause) = (RetiredViews::default(), PAUSE_MIN);
+    let mut pacer = FlushPacer::default();
     while maintenance.wait_for(&mut retired, |state| &mut state.flush_wanted) {
         while !shared.views.current().sealed.is_empty() {
+            if !pacer.wait(shared, &mut retired) {
+                return;
+            }
             // Wait at the manifest's hard limit on runs. Writers are throttled long before it is
             // reached.
             let is_stalled = shared.views.current().tables.runs.len() >= RUNS_MAX;
@@ -85,7 +90,8 @@ pub(crate) fn run_flushes(shared: &Shared) {
 pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::Result<()> {
     let (maintenance, options) = (&shared.maintenance, &shared.options);
     let view = shared.views.current();
-    let count = if maintenance.is_full() {
+    // A joint flush of tombstones would take the space that pruning needs.
+    let count = if maintenance.is_full() && !is_flush_paced(shared) {
         RUNS_MAX.saturating_sub(view.tables.runs.len()).max(1)
     } else {
         1

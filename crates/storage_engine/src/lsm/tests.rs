@@ -16,6 +16,7 @@ mod deltas;
 mod external_sort;
 mod files;
 mod merging;
+mod pruning;
 mod rollback;
 mod space;
 mod tombstones;

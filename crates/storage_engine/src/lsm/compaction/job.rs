@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::picker::{Compaction, Picker, Reason};
+use super::prune::OtherRuns;
 use crate::Slice;
 use crate::engine::{TableFormat, Version};
 use crate::lsm::Shared;
@@ -40,6 +41,8 @@ pub(super) struct Job {
     versions: VersionFilter,
     deleted: Arc<DeletedPrefixes>,
     older: Arc<KeyRanges>,
+    /// Present if the job prunes.
+    other_runs: Option<OtherRuns>,
     checkpoint_bytes: u64,
     /// The key that is being merged.
     key: Vec<u8>,
@@ -123,6 +126,8 @@ impl Job {
         });
 
         let readers = shared.readers(format);
+        let other_runs = (plan.reason == Reason::Prune)
+            .then(|| OtherRuns::new(list, plan.target(), readers.oldest()));
         let may_checkpoint = format == TableFormat::Current
             && matches!(plan.reason, Reason::TooManyRuns | Reason::Sweep);
         let tables = if picker.options.saves_space {
@@ -137,6 +142,7 @@ impl Job {
             deleted: Arc::clone(&list.deleted),
             versions: VersionFilter::new(readers),
             older,
+            other_runs,
             checkpoint_bytes: checkpoint_bytes.unwrap_or(u64::MAX),
             key: Vec::new(),
             tombstone: None,
@@ -163,6 +169,11 @@ impl Job {
                 self.versions.next_key();
                 // A prefix deletion supersedes the key like a newer version.
                 if let Some(version) = self.deleted.deleted_at(&self.key) {
+                    self.versions.keeps(version);
+                }
+                if let Some(runs) = &mut self.other_runs
+                    && let Some(version) = runs.superseded_at(&self.key)?
+                {
                     self.versions.keeps(version);
                 }
             }
@@ -240,15 +251,18 @@ impl Job {
     /// an older run may have the key.
     #[inline]
     fn end_key(&mut self) -> io::Result<()> {
-        match self.tombstone.take() {
-            Some(deleted) if self.older.contains(&self.key) => {
-                self.writer.write(&self.key, deleted, None)
-            }
-            tombstone => {
-                self.dropped += u64::from(tombstone.is_some());
-                Ok(())
-            }
+        let Some(deleted) = self.tombstone.take() else {
+            return Ok(());
+        };
+        let is_needed = match &mut self.other_runs {
+            Some(runs) => runs.has_older(&self.key)?,
+            None => self.older.contains(&self.key),
+        };
+        if is_needed {
+            return self.writer.write(&self.key, deleted, None);
         }
+        self.dropped += 1;
+        Ok(())
     }
 
     #[inline]

@@ -75,6 +75,8 @@ pub(crate) enum Reason {
     Sweep,
     /// Tables are rewritten in their run, to drop garbage.
     Rewrite,
+    /// One table is rewritten without the entries that other runs make obsolete.
+    Prune,
 }
 
 impl Compaction {
@@ -148,7 +150,7 @@ impl Picker<'_> {
         match reason {
             Reason::Sweep => MERGE_WEIGHT + self.urgency() * (SWEEP_WEIGHT_MAX - MERGE_WEIGHT),
             Reason::TooManyRuns => MERGE_WEIGHT,
-            Reason::TrivialMove | Reason::Level0 | Reason::Rewrite => 1.0,
+            Reason::TrivialMove | Reason::Level0 | Reason::Rewrite | Reason::Prune => 1.0,
         }
     }
 

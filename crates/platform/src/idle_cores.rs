@@ -1,19 +1,27 @@
 //! Runs optional work on the machine's idle cores.
 //!
-//! A core counts as idle if the number of runnable threads on the whole machine is below the number
-//! of cores that this process may use. In a container that is conservative, so that workers do not
-//! use up the CPU quota that the Raft threads need. Where the system does not report runnable
-//! threads, no core is idle. There is no pool: each worker is a new low-priority thread that exits
-//! after its work.
+//! A core counts as idle if fewer threads are runnable than this process may use cores. Under a CPU
+//! quota, those are the threads of the container, as long as the machine has a free CPU; otherwise,
+//! they are those of the whole machine. Where the system does not report runnable threads, no core
+//! is idle. There is no pool: each worker is a new low-priority thread that exits after its work.
 
+mod container;
+
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::thread;
 
 use crate::panics;
+use container::Container;
 
 /// The nice value of a worker, high enough that Raft and client threads preempt it at once.
 const NICENESS: i32 = 15;
+
+/// The workers of all instances.
+static WORKERS: AtomicUsize = AtomicUsize::new(0);
+static CONTAINER: LazyLock<Option<Container>> =
+    LazyLock::new(|| Container::find(Path::new("/"), cores(), affinity_cpus()?));
 
 /// Starts worker threads, and keeps their number below the number of cores.
 pub struct IdleCores {
@@ -28,8 +36,8 @@ impl IdleCores {
     /// Uses this machine's cores, and gives each worker a stack of `stack_bytes`.
     pub fn of_machine(stack_bytes: usize) -> IdleCores {
         IdleCores {
-            cores: thread::available_parallelism().map_or(1, usize::from),
-            runnable_threads: crate::runnable_threads,
+            cores: cores(),
+            runnable_threads: competing_threads,
             stack_bytes,
             lowers_priority: true,
             running: Arc::default(),
@@ -97,6 +105,7 @@ impl IdleCores {
         work: W,
     ) -> Option<(thread::Builder, impl FnOnce() + Send + use<W>)> {
         let others = self.running.fetch_add(1, Relaxed);
+        WORKERS.fetch_add(1, Relaxed);
         let running = Running(Arc::clone(&self.running));
         let lowers_priority = self.lowers_priority;
         let body = move || {
@@ -110,12 +119,35 @@ impl IdleCores {
     }
 }
 
-/// A guard that decrements [`IdleCores::running`] when dropped.
+fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
+#[cfg(target_os = "linux")]
+fn affinity_cpus() -> Option<usize> {
+    Some(rustix::thread::sched_getaffinity(None).ok()?.count() as usize)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn affinity_cpus() -> Option<usize> {
+    None
+}
+
+fn competing_threads() -> Option<usize> {
+    let on_machine = crate::runnable_threads()?;
+    Some(match &*CONTAINER {
+        Some(container) => container.load(on_machine, WORKERS.load(Relaxed)),
+        None => on_machine,
+    })
+}
+
+/// A guard that decrements [`IdleCores::running`] and [`WORKERS`] when dropped.
 struct Running(Arc<AtomicUsize>);
 
 impl Drop for Running {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
+        WORKERS.fetch_sub(1, Relaxed);
     }
 }
 

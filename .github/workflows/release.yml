@@ -16,7 +16,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 150
     # The build system's glibc limits where the binary runs, and Debian 12's is older than the runner's.
     container:
       image: rust:1.95-bookworm
@@ -30,7 +30,13 @@ jobs:
           node-version: 22
       - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: cargo build --release --locked --package cstore
+      - name: Build with profile-guided optimization
+        run: |
+          rustup component add llvm-tools
+          python3 -m venv target/training
+          target/training/bin/pip install --quiet 'pymongo==4.*'
+          program=$(target/training/bin/python deploy/optimize.py)
+          echo "CSTORE=$program" >>"$GITHUB_ENV"
       - name: Package and test
         run: bash .ci/check_packages tarball deb wheel npm
       - uses: actions/upload-artifact@v6

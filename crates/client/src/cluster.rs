@@ -1,18 +1,16 @@
 //! A cluster client: discovers the primary with `hello`, and again after a failover.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 
+use super::liveness::{Greeting, HELLO_TIMEOUT, abandon_if_hung, greet, greet_each};
 use super::{Access, Backoff, ClientError, Connection, ReadMode, ReadPreference};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The default reply timeout. It is long enough for slow commands, such as hashing or dropping a
 /// large collection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The reply timeout of `hello`. The command is fast, so a member that takes longer is skipped.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The error code `InterruptedDueToReplStateChange`: the primary lost its leadership while it was
 /// replicating the command, so the outcome is unknown.
@@ -68,21 +66,38 @@ impl Client {
     /// and so does not check the name of the replica set.
     pub fn any_member(&self) -> Result<Connection, ClientError> {
         let mut last = None;
-        for host in &self.known {
-            let connected = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
-            let entered = connected.and_then(|mut connection| {
-                connection.hello()?;
-                connection.set_reply_timeout(self.reply_timeout)?;
-                connection.log_in(&self.access)?;
-                Ok(connection)
-            });
-            match entered {
+        let mut any_set = self.access.clone();
+        any_set.replica_set = None;
+        for greeting in greet_each(&any_set, self.known.clone()) {
+            match greeting.and_then(|(hello, connection)| self.enter(&hello, connection)) {
                 Err(error) if !error.is_refusal() => last = Some(error),
                 decided => return decided,
             }
         }
         let error = self.tls_mismatch().or(last);
         Err(error.expect("a connection string names at least one host"))
+    }
+
+    /// A new connection to one member, which must answer `hello` within `timeout`.
+    pub fn member(&self, host: &str, timeout: Duration) -> Result<Connection, ClientError> {
+        let (hello, connection) = greet(&self.access, host, timeout)?;
+        self.enter(&hello, connection)
+    }
+
+    /// Prepares a connection for requests, and logs in.
+    fn enter(
+        &self,
+        hello: &RawDocument,
+        mut connection: Connection,
+    ) -> Result<Connection, ClientError> {
+        let mut members = self.known.clone();
+        if !self.access.reads.is_direct {
+            members.extend(listed_members(hello).map(str::to_owned));
+        }
+        abandon_if_hung(&mut connection, hello, &self.access, members)?;
+        connection.set_reply_timeout(self.reply_timeout)?;
+        connection.log_in(&self.access)?;
+        Ok(connection)
     }
 
     fn tls_mismatch(&self) -> Option<ClientError> {
@@ -157,28 +172,22 @@ impl Client {
         known: &mut BTreeSet<String>,
         discovers: bool,
     ) -> Result<Option<Connection>, ClientError> {
-        let enter = |mut connection: Connection| {
-            connection.set_reply_timeout(self.reply_timeout)?;
-            connection.log_in(&self.access).map(|()| Some(connection))
-        };
-        let mut waiting: VecDeque<String> = known.iter().cloned().collect();
+        let mut greetings = greet_each(&self.access, known.clone());
         let (mut answered, mut errors) = (Vec::new(), Vec::new());
-        while let Some(host) = waiting.pop_front() {
-            let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
-            let asked = connected.and_then(|mut it| Ok((self.access.hello(&mut it)?, it)));
+        while let Some(asked) = greetings.next() {
             let Ok((hello, connection)) = asked.map_err(|error| errors.push(error)) else {
                 continue;
             };
             for other in listed_members(&hello).filter(|_| discovers) {
                 if known.insert(other.to_owned()) {
-                    waiting.push_back(other.to_owned());
+                    greetings.push(other.to_owned());
                 }
             }
-            if avoided == Some(&host) || !preference.is_ideal(&hello) {
+            if avoided == Some(connection.address()) || !preference.is_ideal(&hello) {
                 answered.push((hello, connection));
                 continue;
             }
-            match enter(connection) {
+            match self.enter(&hello, connection).map(Some) {
                 Err(error) if !error.is_refusal() => errors.push(error),
                 decided => return decided,
             }
@@ -192,9 +201,10 @@ impl Client {
         }
         answered.sort_by_key(|(_, connection)| avoided == Some(connection.address()));
         let hellos: Vec<&RawDocument> = answered.iter().map(|(hello, _)| &**hello).collect();
-        preference
-            .choose(&hellos)
-            .map_or(Ok(None), |best| enter(answered.swap_remove(best).1))
+        preference.choose(&hellos).map_or(Ok(None), |best| {
+            let (hello, connection) = answered.swap_remove(best);
+            self.enter(&hello, connection).map(Some)
+        })
     }
 
     /// Runs a command on the primary, with retries during a failover. For reads and idempotent
@@ -290,8 +300,8 @@ impl Client {
 
     /// A new connection to the primary, if one of the members known so far is the primary now.
     pub fn current_primary(&mut self) -> Result<Option<Connection>, ClientError> {
-        for host in self.known.clone() {
-            match self.connect_if_primary(&host) {
+        for greeting in greet_each(&self.access, self.known.clone()) {
+            match self.enter_if_primary(greeting) {
                 Err(error) if !error.is_refusal() => {}
                 Ok(None) => {}
                 decided => return decided,
@@ -309,13 +319,13 @@ impl Client {
         loop {
             let hosts = self.known.clone();
             let mut untrusted = 0;
-            for host in &hosts {
-                match self.connect_if_primary(host) {
+            for greeting in greet_each(&self.access, hosts.clone()) {
+                if let Ok((_, connection)) = &greeting {
+                    last = format!("{} is not primary", connection.address());
+                }
+                match self.enter_if_primary(greeting) {
                     Ok(Some(connection)) => return Ok(connection),
-                    Ok(None) => {
-                        probe_tls = false;
-                        last = format!("{host} is not primary");
-                    }
+                    Ok(None) => probe_tls = false,
                     Err(error) if error.is_refusal() => return Err(error),
                     Err(error @ ClientError::Encryption { .. }) => {
                         untrusted += 1;
@@ -345,12 +355,9 @@ impl Client {
         }
     }
 
-    /// Sends `hello` to one member and records the members that it lists. Returns the connection if
-    /// it is the primary.
-    fn connect_if_primary(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
-        let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
-        let hello = self.access.hello(&mut connection)?;
-        connection.set_reply_timeout(self.reply_timeout)?;
+    /// Records the members that a greeting lists. Returns its connection if that is to the primary.
+    fn enter_if_primary(&mut self, greeting: Greeting) -> Result<Option<Connection>, ClientError> {
+        let (hello, connection) = greeting?;
         if hello.get_array("hosts").is_ok() {
             let named = listed_members(&hello).map(str::to_owned);
             self.known = self.seeds.iter().cloned().chain(named).collect();
@@ -358,8 +365,7 @@ impl Client {
         if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
             return Ok(None);
         }
-        connection.log_in(&self.access)?;
-        Ok(Some(connection))
+        self.enter(&hello, connection).map(Some)
     }
 }
 

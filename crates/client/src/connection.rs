@@ -10,6 +10,7 @@ use wire_protocol::frame::{self, ReadError};
 use super::log_in::LogIn;
 use super::role_advice::role_for;
 use super::stream::{Encryption, Stream};
+use super::watched_socket::Check;
 use super::{Access, ClientError, message, reply_error, socket};
 
 /// MongoDB's error code for a missing privilege.
@@ -42,14 +43,11 @@ impl Connection {
         for socket_address in address.to_socket_addrs().map_err(network)? {
             match socket::connect_timeout(socket_address, connect_timeout) {
                 Ok(socket) => {
-                    socket
-                        .set_nodelay(true)
-                        .and_then(|()| set_timeouts(&socket, reply_timeout))
-                        .map_err(network)?;
+                    socket.set_nodelay(true).map_err(network)?;
                     return Ok(Connection {
                         address: address.to_owned(),
                         user: None,
-                        stream: Stream::new(socket, encryption).map_err(network)?,
+                        stream: Stream::new(socket, encryption, reply_timeout).map_err(network)?,
                         request_id: 0,
                         buffer: Vec::new(),
                     });
@@ -62,7 +60,17 @@ impl Connection {
 
     /// Sets the reply timeout; [`Duration::MAX`] disables it.
     pub fn set_reply_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
-        set_timeouts(&self.stream.socket, timeout)
+        self.stream
+            .socket
+            .set_timeout(timeout)
+            .map_err(|error| network_error(&self.address, &error))
+    }
+
+    /// Runs `check` periodically while a request makes no progress.
+    pub(crate) fn watch(&mut self, check: Check) -> Result<(), ClientError> {
+        self.stream
+            .socket
+            .watch(check)
             .map_err(|error| network_error(&self.address, &error))
     }
 
@@ -73,7 +81,7 @@ impl Connection {
 
     /// Whether the connection is safe from eavesdropping: it uses TLS or a loopback address.
     pub fn is_private(&self) -> bool {
-        let peer = self.stream.socket.peer_addr();
+        let peer = self.socket().peer_addr();
         let stays_here = peer.is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
         self.stream.is_encrypted() || stays_here
     }
@@ -153,7 +161,7 @@ impl Connection {
 
     /// The socket, so that another thread can end a wait by shutting it down.
     pub fn socket(&self) -> &TcpStream {
-        &self.stream.socket
+        &self.stream.socket.tcp
     }
 
     fn read_reply(&mut self) -> Result<RawDocumentBuf, ClientError> {
@@ -188,12 +196,6 @@ impl Connection {
         }
         Ok(body.to_owned())
     }
-}
-
-fn set_timeouts(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
-    let timeout = (timeout != Duration::MAX).then_some(timeout);
-    socket.set_read_timeout(timeout)?;
-    socket.set_write_timeout(timeout)
 }
 
 /// Converts a socket or TLS error.

@@ -15,6 +15,7 @@ mod address;
 mod backoff;
 mod cluster;
 mod connection;
+mod liveness;
 mod log_in;
 pub mod message;
 pub mod nonblocking;
@@ -22,7 +23,9 @@ mod password;
 mod read_preference;
 mod role_advice;
 mod socket;
+mod staggered;
 mod stream;
+mod watched_socket;
 
 #[cfg(test)]
 mod tests;
@@ -32,10 +35,12 @@ pub use address::{ConnectionString, ConnectionStringError, Login};
 pub use backoff::Backoff;
 pub use cluster::Client;
 pub use connection::Connection;
+pub use liveness::abandon_if_hung;
 pub use log_in::Credentials;
 pub use password::Password;
 pub use read_preference::{ReadMode, ReadOptions, ReadPreference};
 pub use socket::connect_timeout;
+pub use staggered::Staggered;
 pub use stream::Encryption;
 
 use bson::RawDocument;

@@ -2,9 +2,12 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tls::{ClientTls, Session, TlsError};
+
+use super::watched_socket::WatchedSocket;
 
 /// The size of one socket read: enough for a whole TLS record.
 pub const WIRE_BYTES: usize = 17 << 10;
@@ -64,13 +67,18 @@ impl Encryption {
 
 /// A blocking connection.
 pub(super) struct Stream {
-    pub socket: TcpStream,
+    pub socket: WatchedSocket,
     encryption: Option<Box<Encryption>>,
 }
 
 impl Stream {
     /// Wraps a new socket, and performs the TLS handshake if `encryption` is given.
-    pub fn new(socket: TcpStream, encryption: Option<Encryption>) -> io::Result<Stream> {
+    pub fn new(
+        socket: TcpStream,
+        encryption: Option<Encryption>,
+        timeout: Duration,
+    ) -> io::Result<Stream> {
+        let socket = WatchedSocket::new(socket, timeout)?;
         let encryption = encryption.map(Box::new);
         let mut stream = Stream { socket, encryption };
         stream.tls_handshake()?;

@@ -4,10 +4,11 @@
 //! container port. A listed loopback address then belongs to an unrelated local server.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bson::RawDocument;
-use client::{Access, Client, ClientError, Connection};
+use client::{Access, Client, ClientError, Connection, Staggered};
 use document::raw;
 use parking_lot::Mutex;
 
@@ -29,20 +30,17 @@ impl Topology {
     }
 
     /// A new connection to the primary, logged in. Waits for an election.
-    pub fn primary(&self, access: &Access) -> Result<Connection, ClientError> {
+    pub fn primary(self: &Arc<Self>, access: &Access) -> Result<Connection, ClientError> {
         let deadline = Instant::now() + access.patience;
         loop {
-            let mut hosts = access.hosts.clone();
-            hosts.extend(
-                self.members()
-                    .into_iter()
-                    .filter(|it| !access.hosts.contains(it)),
-            );
+            let hosts = self.hosts(access);
             let mut last = String::new();
-            for host in &hosts {
-                match self.enter(access, host) {
+            let topology = Arc::clone(self);
+            let user = access.clone();
+            for entered in Staggered::new(hosts.clone(), move |host| topology.enter(&user, host)) {
+                match entered {
                     Ok((connection, true)) => return Ok(connection),
-                    Ok(_) => last = format!("{host} is not primary"),
+                    Ok((other, false)) => last = format!("{} is not primary", other.address()),
                     Err(error) if error.is_refusal() => return Err(error),
                     Err(error) => last = error.to_string(),
                 }
@@ -63,6 +61,13 @@ impl Topology {
         }
     }
 
+    /// The seeds, followed by the other members.
+    fn hosts(&self, access: &Access) -> Vec<String> {
+        let mut others = self.members();
+        others.retain(|member| !access.hosts.contains(member));
+        [access.hosts.clone(), others].concat()
+    }
+
     /// Logs in to a seed or member. Also returns whether it is the primary.
     pub fn enter(&self, access: &Access, host: &str) -> Result<(Connection, bool), ClientError> {
         let mut access = access.clone();
@@ -72,6 +77,7 @@ impl Topology {
         let mut connection = access.enter(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
         let hello = connection.hello()?;
         self.learn(&access, host, &hello);
+        client::abandon_if_hung(&mut connection, &hello, &access, self.hosts(&access))?;
         Ok((
             connection,
             hello.get_bool("isWritablePrimary").unwrap_or(false),

@@ -14,6 +14,8 @@ use crc_fast::{CrcAlgorithm, Digest};
 use crate::TransferError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a further connection to the chosen member. Generous, because that member holds the snapshot.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member that returns no batch within this time is treated as unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a transfer starts over before it fails.
@@ -85,7 +87,7 @@ impl Member {
     pub fn sibling(&self) -> Member {
         Member {
             access: self.access.clone(),
-            client: self.client.sibling(),
+            client: self.client.sibling().with_reply_timeout(REPLY_TIMEOUT),
             preference: self.preference.clone(),
             address: self.address.clone(),
             connection: None,
@@ -112,9 +114,7 @@ impl Member {
         }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self
-                .access
-                .enter(&self.address, CONNECT_TIMEOUT, REPLY_TIMEOUT)?,
+            None => self.client.member(&self.address, HELLO_TIMEOUT)?,
         };
         let reply = connection.run(database, command);
         if !matches!(reply, Err(ClientError::Network { .. })) {
@@ -265,12 +265,7 @@ impl Member {
 
     /// A new connection to the same member, if that answers promptly.
     fn reconnect(&self) -> Result<Connection, ClientError> {
-        let mut connection = self
-            .access
-            .enter(&self.address, CONNECT_TIMEOUT, CONNECT_TIMEOUT)?;
-        connection.hello()?;
-        connection.set_reply_timeout(REPLY_TIMEOUT)?;
-        Ok(connection)
+        self.client.member(&self.address, CONNECT_TIMEOUT)
     }
 
     fn more(&mut self, results: &mut Results) -> Result<(), TransferError> {

@@ -13,6 +13,7 @@ use super::*;
 
 mod addresses;
 mod guarded_server;
+mod hung_members;
 mod logins;
 
 pub(crate) use guarded_server::{Certificates, GuardedServer};
@@ -42,7 +43,7 @@ fn serve_each<A: FnMut(&RawDocument) -> Option<RawDocumentBuf> + Send + 'static>
             let encryption = certificates.as_deref().map(Encryption::accept);
             std::thread::spawn(move || {
                 // The handshake fails if the client rejects the certificate.
-                if let Ok(stream) = Stream::new(socket, encryption) {
+                if let Ok(stream) = Stream::new(socket, encryption, Duration::MAX) {
                     converse(stream, &mut answer);
                 }
             });

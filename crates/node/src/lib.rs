@@ -54,7 +54,8 @@
 //!
 //! `platform::DescriptorBudget` divides the open-files limit. Segments of the WAL, the change
 //! history and search indexes are closed while idle and reopened by path (`Disk::open_pooled`), so
-//! they must keep their names while they are in use.
+//! they must keep their names while they are in use. If a running server still gets no descriptor,
+//! its disk waits for one (`platform::start_waiting_for_descriptors`).
 #![forbid(unsafe_code)]
 
 mod archive;

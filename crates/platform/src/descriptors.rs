@@ -1,7 +1,7 @@
 //! Divides the open-files limit among the parts of a server, and recognizes the errors that mean
 //! the limit was reached.
 //!
-//! The storage layer stops the process when it cannot open a file, so everything that grows with
+//! The storage layer makes no progress while it cannot open a file, so everything that grows with
 //! the data, the clients or the peers has a fixed share. Each part enforces its own share, for
 //! example through a [`crate::FilePool`]; this module counts nothing.
 
@@ -33,7 +33,7 @@ pub struct DescriptorBudget {
     /// WAL segments that are retained for lagging members. Earlier releases keep each one open, and
     /// must be able to start after a rollback.
     pub wal_segments: usize,
-    /// The capacity of [`crate::FilePool::Logs`].
+    /// The capacity of [`crate::FilePool::Logs`] and [`crate::FilePool::History`] together.
     pub log_files: usize,
     /// The capacity of [`crate::FilePool::Search`].
     pub search_files: usize,

@@ -18,11 +18,13 @@ use rustix::fs::FlockOperation;
 
 use crate::resources::{FileSystemSpace, file_system_space};
 
+mod descriptor_wait;
 mod hard_links;
 mod pool;
 
+pub use descriptor_wait::{start_waiting_for_descriptors, stop_waiting_for_descriptors};
 pub use pool::FilePool;
-use pool::Handle;
+use pool::{Handle, OnShortage};
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,6 +89,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Files and directories directly within `path`, sorted by name. An entry that is removed
     /// concurrently may or may not be listed.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
+    /// Like [`Disk::list`], but never waits for a file descriptor.
+    fn try_list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.list(path)
+    }
     /// Renames within one file system, replacing the target.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
@@ -186,14 +192,18 @@ impl Disk for OsDisk {
     }
 
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<OsFile> {
-        Handle::open(path, options, None).map(OsFile)
+        Handle::open(path, options, None, OnShortage::Wait).map(OsFile)
     }
 
     fn open_pooled(&self, path: &Path, options: OpenOptions, pool: FilePool) -> io::Result<OsFile> {
-        Handle::open(path, options, Some(pool.of_process())).map(OsFile)
+        Handle::open(path, options, Some(pool.of_process()), pool.on_shortage()).map(OsFile)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        descriptor_wait::retry(path, || self.try_list(path))
+    }
+
+    fn try_list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
@@ -219,11 +229,11 @@ impl Disk for OsDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        descriptor_wait::retry(path, || fs::remove_dir_all(path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        File::open(path)?.sync_all()
+        descriptor_wait::retry(path, || File::open(path))?.sync_all()
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
@@ -235,12 +245,9 @@ impl Disk for OsDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<OsLock> {
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .open(path)?;
+        let mut options = File::options();
+        options.read(true).write(true).create(true).truncate(false);
+        let file = descriptor_wait::retry(path, || options.open(path))?;
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(OsLock { _file: file })
     }

@@ -1,7 +1,8 @@
 //! Traits for the clock, disk and entropy, and their OS implementations, and the memory allocator.
 //!
 //! Higher layers reach the machine through these traits, so that tests and the simulator can
-//! replace it. This crate holds no policy: no retries, caching of data or file naming.
+//! replace it. This crate holds no policy: no caching of data or file naming, and no retries unless
+//! the program calls [`start_waiting_for_descriptors`].
 //!
 //! [`SimulatedDisk`] is a deterministic in-memory disk that loses unsynced data. Only tests and the
 //! simulator use it.
@@ -43,6 +44,7 @@ pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
 pub use disk::{
     DirEntry, Disk, DiskFile, FilePool, OpenOptions, OsDisk, OsFile, OsLock, is_system_file,
+    start_waiting_for_descriptors, stop_waiting_for_descriptors,
 };
 pub use entropy::{Entropy, OsEntropy};
 pub use host::Host;

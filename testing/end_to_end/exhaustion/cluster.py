@@ -79,6 +79,9 @@ class Member(Server):
         """The member then sees what it would if other programs had filled the system's file table."""
         resource.prlimit(self.pid, resource.RLIMIT_NOFILE, (3, self.open_files))
 
+    def allow_new_descriptors(self) -> None:
+        resource.prlimit(self.pid, resource.RLIMIT_NOFILE, (self.open_files, self.open_files))
+
     def terminate(self) -> int:
         self.send(signal.SIGTERM)
         wait_for("SIGTERM to end the process", lambda: self.process.poll() is not None, WAIT_SECONDS)

@@ -8,6 +8,7 @@ from functools import partial
 from random import Random
 from threading import Event
 
+import no_descriptors
 import remedies
 from cluster import Cluster, Member
 from oracle import DATABASE, Oracle
@@ -52,6 +53,8 @@ class Scenario:
         if self.is_disk:
             self.fill_disks()
         self.free_space()
+        if not self.is_disk:
+            no_descriptors.run(self.oracle, self.random)
         self.stop_and_restart()
         return f"{len(self.steps)} steps, {self.rejections} rejected"
 

@@ -310,7 +310,7 @@ async fn a_change_stream_resumes_without_a_gap_after_a_shortage_of_descriptors()
         let item = doc! { "_id": id, "text": "x".repeat(70_000) };
         items.insert_one(item).await.expect("written");
     }
-    // A flush during the shortage would stop the member.
+    // A flush during the shortage would wait for a descriptor.
     admin(shop.client(), doc! { "fsync": 1 }).await;
     let watch = || items.watch().start_at_operation_time(start);
     let token = watch().batch_size(0).await.expect("opened").resume_token();

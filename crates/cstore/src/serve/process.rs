@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use continuous_backup::Agent;
-use node::{ExitReason, Node, NodeConfig, Part, StartError, StartMode};
+use node::{ExitReason, Node, NodeConfig, Notices, Part, StartError, StartMode};
 use platform::OsDisk;
 use server::{LogFormat, ProgramLog, RunningServer};
 use tokio::signal::unix::{SignalKind, signal};
@@ -73,6 +73,9 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
     let sockets = listeners::open(&mut settings)?;
     super::exposure::warn(&settings.server, &settings.log.notices());
     let mut stop = StopSignals::new().map_err(ServeError::Signals)?;
+    end_descriptor_waits_on_signal()
+        .await
+        .map_err(ServeError::Signals)?;
     log_output::rotate_on_signal(settings.log.clone(), settings.server.audit_log.clone())
         .map_err(ServeError::Signals)?;
     if settings.server.mongod.is_some() {
@@ -102,6 +105,7 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             admins,
         );
         let backup = start_backup(&settings, &node)?;
+        wait_for_descriptors(settings.log.notices());
         // In mongod mode a removed member keeps running, as mongod does. If it exited, a supervisor
         // would restart it in a loop.
         let exits_if_removed = node.start_mode() == StartMode::Automatic;
@@ -127,6 +131,40 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
         let stopped = tokio::time::timeout(STOP_TIMEOUT, stop_all(server, node, backup)).await;
         return stopped.unwrap_or(Err(ServeError::StopTimedOut));
     }
+}
+
+fn wait_for_descriptors(notices: Notices) {
+    platform::start_waiting_for_descriptors(move |path, error| {
+        let sentence = format!(
+            "storage is waiting for a file descriptor to open {}: {error}; raise the open-files \
+             limit of the process or the system",
+            path.display()
+        );
+        notices.warn(Part::Storage, sentence);
+    });
+}
+
+/// Watches the stop signals on a runtime of its own. The server's runtime notices no signal while
+/// all of its threads are waiting to open SSTables.
+async fn end_descriptor_waits_on_signal() -> std::io::Result<()> {
+    let (sender, installed) = oneshot::channel();
+    let install = || -> std::io::Result<_> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()?;
+        let signals = runtime.block_on(async { StopSignals::new() })?;
+        Ok((runtime, signals))
+    };
+    let thread = std::thread::Builder::new().name("signals".to_owned());
+    thread.spawn(move || match install() {
+        Ok((runtime, mut signals)) => {
+            drop(sender.send(Ok(())));
+            runtime.block_on(signals.received());
+            platform::stop_waiting_for_descriptors();
+        }
+        Err(error) => drop(sender.send(Err(error))),
+    })?;
+    installed.await.expect("the thread always replies")
 }
 
 /// Returns once this member has no disk space to catch up, and its next start will resync.
@@ -159,6 +197,7 @@ async fn stop_all(
     node: Node,
     backup: Option<Agent>,
 ) -> Result<(), ServeError> {
+    platform::stop_waiting_for_descriptors();
     server.stop().await;
     let stopping = tokio::task::spawn_blocking(move || {
         let reason = node.stop();

@@ -70,7 +70,11 @@ impl<D: Disk> Segment<D> {
             write: true,
             ..OpenOptions::default()
         };
-        let file = disk.open_pooled(&directory.join(name.file_name()), options, FilePool::Logs)?;
+        let file = disk.open_pooled(
+            &directory.join(name.file_name()),
+            options,
+            FilePool::History,
+        )?;
         file.set_len(0)?;
         file.write_all_at(&name.encode(), 0)?;
         Ok(Segment {
@@ -193,7 +197,11 @@ impl<D: Disk> Segment<D> {
             write: true,
             ..OpenOptions::default()
         };
-        let file = disk.open_pooled(&directory.join(name.file_name()), options, FilePool::Logs)?;
+        let file = disk.open_pooled(
+            &directory.join(name.file_name()),
+            options,
+            FilePool::History,
+        )?;
         let mut header = [0; HEADER_BYTES];
         let read = file.read_at(&mut header, 0)?;
         if read < HEADER_BYTES || header != name.encode() {

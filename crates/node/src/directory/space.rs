@@ -86,12 +86,13 @@ impl Space {
     }
 }
 
-/// The direct entries of a directory, each with its recursive size.
+/// The direct entries of a directory, each with its recursive size. Monitoring calls this, and must
+/// still answer while the member is out of file descriptors.
 fn entries<D: Disk>(
     disk: &D,
     directory: &Path,
 ) -> impl Iterator<Item = (std::path::PathBuf, String, u64)> {
-    let listed = disk.list(directory).unwrap_or_default();
+    let listed = disk.try_list(directory).unwrap_or_default();
     listed.into_iter().map(|entry| {
         let path = directory.join(&entry.name);
         let bytes = entry.len
@@ -106,7 +107,7 @@ fn entries<D: Disk>(
 
 /// The recursive size of a directory; 0 for a file.
 fn below<D: Disk>(disk: &D, path: &Path) -> u64 {
-    let listed = disk.list(path).unwrap_or_default();
+    let listed = disk.try_list(path).unwrap_or_default();
     let sizes = listed.into_iter().map(|entry| match entry.len {
         0 => below(disk, &path.join(&entry.name)),
         bytes => bytes,

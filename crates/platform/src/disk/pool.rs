@@ -16,16 +16,27 @@ use std::sync::{
     Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
 };
 
-use super::{OpenOptions, hard_links};
+use super::{OpenOptions, descriptor_wait, hard_links};
 use crate::DescriptorBudget;
 
 /// The process's pools of descriptors. They are separate so that searches never delay the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FilePool {
-    /// Segments of the WAL and of the change history.
+    /// Segments of the WAL.
     Logs,
-    /// Segments of search indexes.
+    /// Segments of the change history, which share the WAL's pool but never wait for a descriptor.
+    History,
+    /// Segments of search indexes, which never wait for a descriptor.
     Search,
+}
+
+/// What an operation on a file does if it gets no descriptor.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OnShortage {
+    /// See [`descriptor_wait`].
+    Wait,
+    /// The file's owner handles the error without stopping the member.
+    Fail,
 }
 
 #[derive(Debug)]
@@ -42,6 +53,7 @@ type Queue = VecDeque<Arc<Slot>>;
 pub(super) struct Handle {
     slot: Arc<Slot>,
     pool: Option<&'static Pool>,
+    on_shortage: OnShortage,
 }
 
 /// Keeps a file open for one operation.
@@ -72,8 +84,24 @@ impl FilePool {
         static SEARCH: LazyLock<Pool> =
             LazyLock::new(|| Pool::new(DescriptorBudget::of_process().search_files));
         match self {
-            FilePool::Logs => &LOGS,
+            FilePool::Logs | FilePool::History => &LOGS,
             FilePool::Search => &SEARCH,
+        }
+    }
+
+    pub(super) fn on_shortage(self) -> OnShortage {
+        match self {
+            FilePool::Logs => OnShortage::Wait,
+            FilePool::History | FilePool::Search => OnShortage::Fail,
+        }
+    }
+}
+
+impl OnShortage {
+    fn run<T>(self, path: &Path, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match self {
+            OnShortage::Wait => descriptor_wait::retry(path, open),
+            OnShortage::Fail => open(),
         }
     }
 }
@@ -83,15 +111,19 @@ impl Handle {
         path: &Path,
         options: OpenOptions,
         pool: Option<&'static Pool>,
+        on_shortage: OnShortage,
     ) -> io::Result<Self> {
-        let queue = pool.map(|pool| pool.make_room(pool.lock()));
         let is_writable = options.write || options.create || options.create_new;
-        let file = fs::OpenOptions::new()
-            .read(true)
-            .write(is_writable)
-            .create(options.create)
-            .create_new(options.create_new)
-            .open(path)?;
+        let (file, queue) = on_shortage.run(path, || {
+            let queue = pool.map(|pool| pool.make_room(pool.lock()));
+            let file = fs::OpenOptions::new()
+                .read(true)
+                .write(is_writable)
+                .create(options.create)
+                .create_new(options.create_new)
+                .open(path)?;
+            Ok((file, queue))
+        })?;
         let slot = Arc::new(Slot {
             state: RwLock::new(State::Open(file)),
             path: path.to_owned(),
@@ -102,7 +134,11 @@ impl Handle {
         if let Some(mut queue) = queue {
             queue.push_back(slot.clone());
         }
-        Ok(Handle { slot, pool })
+        Ok(Handle {
+            slot,
+            pool,
+            on_shortage,
+        })
     }
 
     pub fn file(&self) -> io::Result<OpenFile<'_>> {
@@ -110,12 +146,16 @@ impl Handle {
             return Ok(file);
         }
         let pool = self.pool.expect("only a pool closes files");
-        let _queue = pool.reopen(&self.slot)?;
+        let _queue = self.reopen(pool)?;
         Ok(self.slot.file()?.expect("a locked pool closes no file"))
     }
 
     /// A file that has other hard links is first replaced by a private copy.
     pub fn file_to_change(&self) -> io::Result<OpenFile<'_>> {
+        self.on_shortage.run(&self.slot.path, || self.unshared())
+    }
+
+    fn unshared(&self) -> io::Result<OpenFile<'_>> {
         loop {
             let file = self.file()?;
             if !hard_links::is_shared(&file)? {
@@ -144,10 +184,15 @@ impl Handle {
     /// The file then stays open until the handle is dropped.
     pub fn leave_pool(&self) -> io::Result<()> {
         if let Some(pool) = self.pool {
-            pool.reopen(&self.slot)?
+            self.reopen(pool)?
                 .retain(|slot| !Arc::ptr_eq(slot, &self.slot));
         }
         Ok(())
+    }
+
+    fn reopen(&self, pool: &'static Pool) -> io::Result<MutexGuard<'static, Queue>> {
+        self.on_shortage
+            .run(&self.slot.path, || pool.reopen(&self.slot))
     }
 }
 
@@ -254,7 +299,7 @@ mod tests {
             create: true,
             ..OpenOptions::default()
         };
-        OsFile(Handle::open(path, options, Some(pool)).unwrap())
+        OsFile(Handle::open(path, options, Some(pool), OnShortage::Fail).unwrap())
     }
 
     fn is_open(file: &OsFile) -> bool {

@@ -25,6 +25,7 @@ pub(crate) struct View {
     /// Whether the member is the leader and has committed an entry in its term, so that its log
     /// contains every committed entry.
     pub is_leader: bool,
+    pub is_disk_full: bool,
     /// The index before the first entry in the WAL.
     pub log_start: u64,
     pub applied: u64,
@@ -138,6 +139,7 @@ impl Member for NodeMember {
             members: status.membership.members.keys().map(|id| id.0).collect(),
             is_ready: status.caught_up && is_member && !is_uninitiated,
             is_leader: status.role == RoleName::Leader && status.writable,
+            is_disk_full: status.disk_full.is_some(),
             log_start: self.source.log_start(),
             applied: indices.applied,
             last: indices.last,

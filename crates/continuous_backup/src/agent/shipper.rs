@@ -32,6 +32,9 @@ const RETRY_WAIT: f64 = 0.25;
 const YIELD_WAIT: f64 = 3.0;
 /// How long a leader whose log matches no history waits for a follower's upload to reveal one.
 const UNDECIDED_WAIT: f64 = 6.0;
+/// The longest WAL interval on a full disk. There the node gives up entries that stay unshipped for
+/// 30 s, which must be well above `YIELD_WAIT` intervals.
+const FULL_DISK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Shipper {
     context: Arc<Context>,
@@ -50,6 +53,8 @@ pub(crate) struct Shipper {
     /// leader.
     yields_until: Duration,
     is_failing: bool,
+    /// Whether the disk was full at the last step.
+    is_disk_full: bool,
 }
 
 impl Shipper {
@@ -63,6 +68,7 @@ impl Shipper {
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
+            is_disk_full: false,
         }
     }
 
@@ -76,6 +82,12 @@ impl Shipper {
             let checksum = context.member.log_start_checksum();
             context.progress.lock().log_start_checksum = checksum;
         }
+        if view.is_disk_full && !self.is_disk_full {
+            // These waits were computed from the configured interval.
+            self.not_before = Duration::ZERO;
+            self.yields_until = Duration::ZERO;
+        }
+        self.is_disk_full = view.is_disk_full;
         let may_write = context.progress.lock().may_write();
         let is_wanted = !may_write || self.is_failing || self.is_due(&view, is_stopping);
         let now = context.member.now();
@@ -95,8 +107,17 @@ impl Shipper {
         context.report(Task::Shipping, outcome).unwrap_or(false)
     }
 
+    fn periods(&self, count: f64) -> Duration {
+        let configured = self.context.periods(count);
+        if self.is_disk_full {
+            configured.min(FULL_DISK_INTERVAL.mul_f64(count))
+        } else {
+            configured
+        }
+    }
+
     fn wait(&mut self, periods: f64) {
-        self.not_before = self.context.member.now() + self.context.periods(periods);
+        self.not_before = self.context.member.now() + self.periods(periods);
     }
 
     fn is_due(&self, view: &View, is_stopping: bool) -> bool {
@@ -105,7 +126,7 @@ impl Shipper {
             (false, true) => (1.0, BACKLOG_ENTRIES),
             (false, false) => (FOLLOWER_WAIT, 2 * BACKLOG_ENTRIES),
         };
-        let (now, wait) = (self.context.member.now(), self.context.periods(periods));
+        let (now, wait) = (self.context.member.now(), self.periods(periods));
         let progress = self.context.progress.lock();
         let oldest = progress.timeline.first_write_after(progress.shipped);
         oldest.is_some_and(|it| it.at + wait <= now)
@@ -163,7 +184,7 @@ impl Shipper {
         let outranks = |id| Some(id) == view.leader || id < view.id;
         let mut passed = segments.iter().filter(|it| it.name.last <= shipped);
         if may_yield && !view.is_leader && passed.any(|it| outranks(it.name.member)) {
-            self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
+            self.yields_until = context.member.now() + self.periods(YIELD_WAIT);
             return Ok(false);
         }
         if shipped >= view.applied {

@@ -242,3 +242,26 @@ fn a_long_wal_interval_stays_below_the_threshold_of_the_alert() {
         assert!(best > Some(world.state.lock().wall_ms() - 300_000));
     }
 }
+
+#[test]
+fn a_member_with_a_full_disk_ships_long_before_a_long_interval_ends() {
+    for full in MEMBERS {
+        let world = World::new(1, 3_600);
+        world.run(10, "write");
+        for id in MEMBERS {
+            world.reconfigure(id, |it| {
+                it.wal_interval = std::time::Duration::from_secs(600)
+            });
+        }
+        world.run(10, "write");
+        let written = world.state.lock().log.len() as u64;
+        let is_released = || world.state.lock().members[&full].retained_after >= written;
+        world.run(10, "write");
+        assert!(!is_released());
+        let mut state = world.state.lock();
+        state.members.get_mut(&full).expect("a member").is_disk_full = true;
+        drop(state);
+        world.run(20, "write");
+        assert!(is_released(), "member {full}");
+    }
+}

@@ -71,6 +71,7 @@ pub struct Replica {
     pub retained_after: u64,
     pub is_lagging: bool,
     pub is_cut_off: bool,
+    pub is_disk_full: bool,
 }
 
 #[derive(Default)]
@@ -437,6 +438,7 @@ impl Member for Port {
                 members: MEMBERS.collect(),
                 is_ready: true,
                 is_leader: state.leader == self.1,
+                is_disk_full: own.is_disk_full,
                 log_start: own.log_start,
                 applied: own.applied,
                 last: own.applied,

@@ -90,7 +90,8 @@ pub(super) struct LogRetention {
     inherited: LogIndex,
     /// The index after which continuous backup needs entries, if it is enabled.
     shipped: Option<LogIndex>,
-    /// The ticks for which the disk has been full without an advance of `shipped`.
+    /// The ticks for which the disk has been full and the hold large, without an advance
+    /// of `shipped`.
     unshipped_ticks: u32,
     /// The free space measurements; `Some` while a hold keeps more than the tail.
     disk: Option<DiskWatch>,
@@ -246,9 +247,14 @@ impl Core {
             self.retention.needed_after = self.retention.needed_after.max(self.removed);
             self.retention.inherited = self.retention.needed_after;
         }
+        // A shipper that has had little or nothing to ship is not stalled.
+        let LogRetention { shipped, sizes, .. } = &self.retention;
+        let is_large = |index| sizes.after(index) > BACKUP_BYTES_IN_RESERVE;
         self.retention.unshipped_ticks = match self.disk_space.full() {
-            Some(_) => self.retention.unshipped_ticks.saturating_add(ticks),
-            None => 0,
+            Some(_) if shipped.is_some_and(is_large) => {
+                self.retention.unshipped_ticks.saturating_add(ticks)
+            }
+            _ => 0,
         };
         inputs.push(Input::LogNeededAfter(self.retention.needed_after));
         if let Some(disk) = &mut self.retention.disk {

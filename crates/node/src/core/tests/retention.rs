@@ -172,3 +172,21 @@ fn a_stalled_backup_gives_up_the_reserve_of_a_full_disk() {
     assert_eq!(start_after(&mut core, 1, 8), 8, "the WAL's disk has room");
     assert_eq!(start_after(&mut core, 0, 1), MANY);
 }
+
+#[test]
+fn a_backup_with_little_to_ship_is_not_stalled() {
+    let mut core = follower(AUTOMATIC, 7);
+    core.hold_log_for_backup();
+    step(&mut core, Event::Shortage(Shortage::Reserve), 0);
+    for _ in 0..BACKUP_STALL_TICKS {
+        announce(&mut core, MANY);
+    }
+    core.retention.sizes.append(&[Entry {
+        index: LogIndex(MANY + 1),
+        term: Term(1),
+        kind: EntryKind::Command(vec![0; 20 << 20].into()),
+    }]);
+    announce(&mut core, MANY);
+    measure(&mut core, 1 << 30);
+    assert_eq!(core.removed.0, 7);
+}

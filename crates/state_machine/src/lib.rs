@@ -69,6 +69,7 @@ pub use command::{
     claim_sort_key,
 };
 pub use command::{DocumentUpdate, EmptyTimestamps, JoinedCommit, Outline, StatementKind, Timing};
+pub use command::{TargetScanner, WriteTarget};
 pub use document::Edition;
 pub use document_rules::validation_failure;
 pub use error::{ApplyError, CommandError, ErrorDetails};

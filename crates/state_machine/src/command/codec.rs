@@ -9,6 +9,8 @@
 //! The version also determines the [`document::Edition`] under which the command is applied, and
 //! the feature level that can read it: see `format`.
 
+pub(super) mod targets;
+
 use std::sync::Arc;
 
 use super::format::{NEWEST, VERSION_OF_COMPARISONS, VERSION_OF_IDENTITIES};

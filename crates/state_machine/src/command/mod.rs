@@ -31,6 +31,7 @@ use crate::catalog::{Namespace, format_of};
 
 pub use crate::fields::DecodeError;
 pub use claims::{ClaimOrder, Claims, JournalPosition, claim_sort_key};
+pub use codec::targets::{TargetScanner, WriteTarget};
 pub use delta::Delta;
 pub use expectations::CollectionDefinition;
 pub use format::{COMMAND_FEATURE_LEVEL, FormatTooNew};

@@ -187,22 +187,9 @@ pub(super) fn decode_time(input: &mut Input<'_>) -> Result<i64, DecodeError> {
 }
 
 fn decode_changes(input: &mut Input<'_>, version: u8) -> Result<CollectionChanges, DecodeError> {
-    const KNOWN: &str = "collection";
     Ok(CollectionChanges {
         namespace: input.namespace()?,
-        collection: match input.u8(KNOWN)? {
-            0 => KnownCollection::Present(input.u32("collection id")?),
-            1 => KnownCollection::Created {
-                options: input.document("options")?.to_owned(),
-                indexes: input.documents("index specifications")?,
-            },
-            value => {
-                return Err(DecodeError::UnknownValue {
-                    field: KNOWN,
-                    value,
-                });
-            }
-        },
+        collection: decode_collection(input)?,
         documents: {
             let count = input.count(5, "documents")?;
             (0..count)
@@ -210,6 +197,41 @@ fn decode_changes(input: &mut Input<'_>, version: u8) -> Result<CollectionChange
                 .collect::<Result<_, DecodeError>>()?
         },
     })
+}
+
+pub(super) fn decode_collection(input: &mut Input<'_>) -> Result<KnownCollection, DecodeError> {
+    const KNOWN: &str = "collection";
+    Ok(match input.u8(KNOWN)? {
+        0 => KnownCollection::Present(input.u32("collection id")?),
+        1 => KnownCollection::Created {
+            options: input.document("options")?.to_owned(),
+            indexes: input.documents("index specifications")?,
+        },
+        value => {
+            return Err(DecodeError::UnknownValue {
+                field: KNOWN,
+                value,
+            });
+        }
+    })
+}
+
+/// Passes over the bytes that `decode_document` reads, without copying them.
+pub(super) fn skip_document(input: &mut Input<'_>) -> Result<(), DecodeError> {
+    match input.u8("change")? {
+        change::INSERT | change::REPLACE => input.document("document").map(|_| ()),
+        change::DELETE => input.bytes("id").map(|_| ()),
+        change::UPDATE => {
+            input.bytes("id")?;
+            input.u64("digest")?;
+            input.u64("read index")?;
+            input.bytes("delta").map(|_| ())
+        }
+        value => Err(DecodeError::UnknownValue {
+            field: "change",
+            value,
+        }),
+    }
 }
 
 fn decode_document(input: &mut Input<'_>, version: u8) -> Result<DocumentChange, DecodeError> {

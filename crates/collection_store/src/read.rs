@@ -1,9 +1,10 @@
 //! Queries: find, count, distinct and aggregate.
 
 use bson::{Bson, Document, RawDocument};
+use database::OperationContext;
 use database::cursors::Rows;
 use database::pipeline_output::{self, Output};
-use database::{OperationContext, read_point};
+use database::read_point::{self, ReadScope};
 use document::Collation;
 use query::{AggregateRequest, CountRequest, DistinctRequest, FindRequest, Hint};
 use serde::de::DeserializeOwned;
@@ -66,7 +67,8 @@ impl<T> Collection<T> {
                 context: self.instance.evaluation(),
                 interrupt: context.interrupt(),
             };
-            let view = read_point::view(context).await.translate()?;
+            let scope = ReadScope::Collection(&request.namespace);
+            let view = read_point::view_of(context, scope).await.translate()?;
             query::count(&*view, request).translate()
         })
     }
@@ -84,7 +86,8 @@ impl<T> Collection<T> {
                 context: self.instance.evaluation(),
                 interrupt: context.interrupt(),
             };
-            let view = read_point::view(context).await.translate()?;
+            let scope = ReadScope::Collection(&request.namespace);
+            let view = read_point::view_of(context, scope).await.translate()?;
             let values = query::distinct(&*view, request).translate()?;
             values.into_iter().map(|it| Ok(it?.try_into()?)).collect()
         })
@@ -123,11 +126,12 @@ impl<T> Collection<T> {
             context: evaluation.clone(),
             interrupt: context.interrupt(),
         };
+        let scope = ReadScope::of(source, Some(&request.pipeline));
         let rows = |state: &dyn ReadableState| -> Result<Rows, database::Error> {
             Ok(Box::new(query::aggregate(state, request)?))
         };
         let Some(output) = output else {
-            return rows(&*read_point::view(context).await.translate()?).translate();
+            return rows(&*read_point::view_of(context, scope).await.translate()?).translate();
         };
         let rows = |snapshot: &Snapshot| rows(snapshot);
         let written = pipeline_output::run(context, output, source, &evaluation, rows).await;
@@ -242,6 +246,7 @@ async fn open(context: &OperationContext<'_>, mut request: Box<FindRequest>) -> 
         return Ok(Box::new(std::iter::empty()));
     }
     request.interrupt = context.interrupt();
-    let view = read_point::view(context).await.translate()?;
+    let scope = ReadScope::Collection(&request.namespace);
+    let view = read_point::view_of(context, scope).await.translate()?;
     Ok(Box::new(query::find(&*view, *request).translate()?))
 }

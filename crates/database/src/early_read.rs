@@ -1,15 +1,17 @@
 //! Runs a linearizable read on the leader while its ReadIndex round is still in flight.
 //!
-//! The snapshot includes everything that this member had committed as the leader of its term, so the
-//! round can only show whether it still led; see [`node::Node::leader_position`]. Nothing that was
-//! read, an error included, may reach the client before [`Confirmation::holds`] returns true. If it
-//! returns false, the caller discards the result and reads through [`crate::read_point`].
+//! Within the read's scope, the snapshot includes everything that this member had committed as the
+//! leader of its term, so the round can only show whether it still led; see
+//! [`node::Node::leader_position`]. Nothing that was read, an error included, may reach the client
+//! before [`Confirmation::holds`] returns true. If it returns false, the caller discards the result
+//! and reads through [`crate::read_point`].
 
 use node::{ReadError, Term};
 use state_machine::Snapshot;
 use tokio::sync::oneshot;
 
 use crate::cluster_time::is_reached;
+use crate::read_point::{ReadScope, current_snapshot};
 use crate::{Database, OperationContext, ReadLevel};
 
 /// A ReadIndex round in flight.
@@ -21,7 +23,10 @@ pub struct Confirmation {
 
 /// Starts the round and takes a snapshot. `None` if the read needs no round, or would have to wait
 /// for something else.
-pub fn begin(context: &OperationContext<'_>) -> Option<(Snapshot, Confirmation)> {
+pub fn begin(
+    context: &OperationContext<'_>,
+    scope: ReadScope<'_>,
+) -> Option<(Snapshot, Confirmation)> {
     let (database, concern) = (context.database, context.read_concern);
     let node = &database.node;
     let needs_round = matches!(
@@ -38,15 +43,16 @@ pub fn begin(context: &OperationContext<'_>) -> Option<(Snapshot, Confirmation)>
     let (term, commit) = node.leader_position()?;
     let applied = node.reader().applied_index();
     let is_ahead = |time| !is_reached(database, time, applied);
-    if applied < commit || concern.after_time.is_some_and(is_ahead) {
+    if concern.after_time.is_some_and(is_ahead) {
         return None;
     }
+    let snapshot = current_snapshot(database, scope, commit)?;
     let (sender, round) = oneshot::channel();
-    node.read_index(Box::new(move |result| {
+    node.confirm_leader(Box::new(move |result| {
         // The read may have been abandoned.
         sender.send(result).ok();
     }));
-    Some((node.reader().snapshot(), Confirmation { term, round }))
+    Some((snapshot, Confirmation { term, round }))
 }
 
 impl Confirmation {
@@ -66,10 +72,10 @@ mod tests {
     use crate::tests_cluster::{Members, depose, insert, with_cluster};
 
     fn begin_on(members: &Members, member: usize) -> Option<(Snapshot, Confirmation)> {
-        begin(&OperationContext::new(
-            &members.all[member].database,
-            &Uninterrupted,
-        ))
+        begin(
+            &OperationContext::new(&members.all[member].database, &Uninterrupted),
+            ReadScope::Everything,
+        )
     }
 
     #[test]

@@ -30,6 +30,9 @@
 //!    worker thread, and hands that thread's other tasks off after 0.5 ms (`hand_off`). A plain
 //!    find by `_id` is not planned (`query/src/find/by_id.rs`).
 //!
+//! In steps 2 and 3, a query of one stored collection needs only the entries that it could see
+//! ([`read_point::ReadScope`]). Its result is the same as at the read index, so it is linearizable.
+//!
 //! A snapshot read leases its version (`state_machine/src/reader/versions.rs`), and asks the other
 //! members to do the same (`snapshot_leases.rs`).
 #![forbid(unsafe_code)]
@@ -75,6 +78,8 @@ mod tests_cluster;
 mod tests_concurrent_ddl;
 #[cfg(test)]
 mod tests_generated_values;
+#[cfg(test)]
+mod tests_held_apply;
 #[cfg(test)]
 mod tests_waiting_proposals;
 pub mod time_series;

@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 
-use bson::Timestamp;
+use bson::{RawArray, Timestamp};
 use node::{NodeId, ReadError};
-use state_machine::{ExtendedSnapshot, ReadableState, Snapshot, TransactionView};
+use query_language::aggregation::reads_only_input;
+use state_machine::{ExtendedSnapshot, Namespace, ReadableState, Snapshot, TransactionView};
 
 use crate::cluster_time::is_reached;
 use crate::runtime::ask;
@@ -21,6 +22,33 @@ use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, s
 /// How long a read without a deadline waits for a leader.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PERIOD: Duration = Duration::from_millis(10);
+
+/// The data that a read may use. Outside its scope, a linearizable snapshot can be stale.
+#[derive(Debug, Clone, Copy)]
+pub enum ReadScope<'a> {
+    /// Any collection, the catalog or the change history.
+    Everything,
+    /// A query of this namespace. Equivalent to `Everything` unless it is a stored collection.
+    Collection(&'a Namespace),
+}
+
+impl<'a> ReadScope<'a> {
+    /// The scope of a query or an aggregation of `namespace`.
+    pub fn of(namespace: &'a Namespace, pipeline: Option<&RawArray>) -> Self {
+        if pipeline.is_none_or(reads_only_input) {
+            ReadScope::Collection(namespace)
+        } else {
+            ReadScope::Everything
+        }
+    }
+
+    pub(crate) fn collection(self) -> Option<&'a Namespace> {
+        match self {
+            ReadScope::Everything => None,
+            ReadScope::Collection(namespace) => Some(namespace),
+        }
+    }
+}
 
 /// The state that a command reads.
 pub enum ReadView {
@@ -57,14 +85,30 @@ impl Deref for ReadView {
 
 /// The state for a read: its transaction's view, or else a snapshot.
 pub async fn view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
+    view_of(context, ReadScope::Everything).await
+}
+
+/// [`view`] for a read that stays within `scope`.
+pub async fn view_of(
+    context: &OperationContext<'_>,
+    scope: ReadScope<'_>,
+) -> Result<ReadView, Error> {
     Ok(match &context.transaction {
         Some(transaction) => ReadView::Transaction(transaction.view_for_read().await?),
-        None => ReadView::Applied(snapshot(context).await?),
+        None => ReadView::Applied(snapshot_of(context, scope).await?),
     })
 }
 
 /// The snapshot this request reads.
 pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error> {
+    snapshot_of(context, ReadScope::Everything).await
+}
+
+/// [`snapshot`] for a read that stays within `scope`.
+pub async fn snapshot_of(
+    context: &OperationContext<'_>,
+    scope: ReadScope<'_>,
+) -> Result<Snapshot, Error> {
     let database = context.database;
     let concern = context.read_concern;
     let secondary_allowed = concern.allows_follower;
@@ -93,6 +137,17 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
     let applied = database.applied_index();
     let is_ahead_of =
         |index| (concern.after_time).is_some_and(|it| !is_reached(database, it, index));
+    // The reply's `operationTime` must not precede `afterClusterTime`, whichever entry that names.
+    if confirmed && scope.collection().is_some() && !is_ahead_of(applied) {
+        let index = confirm_for(database, scope, secondary_allowed, context.deadline).await?;
+        if let Some(snapshot) = current_snapshot(database, scope, index) {
+            return Ok(snapshot);
+        }
+        // After a failure, `confirm` retries or reports the cause.
+        if wait_applied(database, index).await.is_ok() {
+            return Ok(database.local_snapshot());
+        }
+    }
     // A cluster time always refers to a committed entry. A time beyond the confirmed read index did
     // not come from this cluster, so fail instead of waiting forever.
     if (confirmed || is_ahead_of(applied))
@@ -103,6 +158,19 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
         ));
     }
     Ok(database.local_snapshot())
+}
+
+/// The applied state, unless it may lack an entry up to `index` that is visible in `scope`.
+pub(crate) fn current_snapshot(
+    database: &Database,
+    scope: ReadScope<'_>,
+    index: u64,
+) -> Option<Snapshot> {
+    let snapshot = database.local_snapshot();
+    let is_current = database
+        .node
+        .is_current(&snapshot, scope.collection(), index);
+    is_current.then_some(snapshot)
 }
 
 /// The snapshot at the requested cluster time, or else the current one.
@@ -183,6 +251,16 @@ pub async fn confirm(
     secondary_allowed: bool,
     deadline: Option<Instant>,
 ) -> Result<u64, Error> {
+    confirm_for(database, ReadScope::Everything, secondary_allowed, deadline).await
+}
+
+/// Like [`confirm`], but waits for apply only as [`node::Node::read_index_for`] does.
+async fn confirm_for(
+    database: &Database,
+    scope: ReadScope<'_>,
+    secondary_allowed: bool,
+    deadline: Option<Instant>,
+) -> Result<u64, Error> {
     if let Some(index) = database.node.read_index_alone() {
         return Ok(index);
     }
@@ -190,7 +268,8 @@ pub async fn confirm(
     let mut queued = None;
     loop {
         let asked_in = database.topology.view();
-        match read_index(database).await {
+        let index = ask(|done| database.node.read_index_for(scope.collection(), done));
+        match index.await.unwrap_or(Err(ReadError::Stopping)) {
             Ok(index) => return Ok(index),
             Err(ReadError::Stopping) => return Err(ErrorKind::ShuttingDown.into()),
             Err(ReadError::Overloaded) if database.runtime.now() >= give_up => {

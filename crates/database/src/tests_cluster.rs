@@ -118,6 +118,8 @@ pub struct Members {
     network: Arc<Network>,
     /// The member that is partitioned from the others. Its clock is stopped.
     pub isolated: Option<NodeId>,
+    /// The member whose apply worker does not run.
+    pub held_apply: Option<NodeId>,
     pub heartbeats: usize,
     /// If set, collects the replicated commands by their log index.
     pub log: Option<BTreeMap<u64, Vec<u8>>>,
@@ -153,7 +155,8 @@ impl Members {
     pub fn settle(&mut self) {
         loop {
             for Member { node, .. } in &mut self.all {
-                while node.step_core() | node.step_log() | node.step_apply() {}
+                let applies = Some(node.status().id) != self.held_apply;
+                while node.step_core() | node.step_log() | (applies && node.step_apply()) {}
             }
             let envelopes = std::mem::take(&mut *self.network.0.lock());
             if envelopes.is_empty() {

@@ -239,6 +239,7 @@ pub(crate) enum Event {
     EndTransaction {
         id: TransactionId,
     },
+    /// Asks for a read index, which need not be applied yet when `done` is called.
     Read {
         done: ReadDone,
     },

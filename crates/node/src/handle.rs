@@ -33,10 +33,12 @@ use crate::monitoring::metrics::Metrics;
 use crate::monitoring::status::{Gauges, Indices, NodeStatus, Observer, StatusBoard};
 use crate::monitoring::transfers::{TransferMetrics, Transfers};
 use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::committed_writes::CommittedWrites;
 
 pub(crate) mod announce;
 pub(crate) mod backup_source;
 pub(crate) mod files;
+mod reads;
 pub(crate) mod space_claim;
 
 /// How long a clean shutdown waits for the leadership transfer.
@@ -49,6 +51,7 @@ pub(crate) struct NodeParts {
     pub gauges: Arc<Gauges>,
     pub reader: Arc<RwLock<Reader>>,
     pub waiters: Arc<AppliedWaiters>,
+    pub committed_writes: Arc<CommittedWrites>,
     pub exit: Arc<Exit>,
     pub peers: Arc<dyn Peers>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
@@ -327,36 +330,6 @@ impl Node {
     /// Whether [`Node::write_delay`] slows writers down.
     pub fn is_throttled(&self) -> bool {
         Throttle::slows(self.parts.reader.read().runs_waiting())
-    }
-
-    /// Asks for an index at which a read is linearizable; `done` is called exactly once, after that
-    /// index is applied here. Works on every member (Raft §8, read index).
-    pub fn read_index(&self, done: ReadDone) {
-        if let Some(index) = self.read_index_alone() {
-            done(Ok(index));
-            return;
-        }
-        let urgency = match self.parts.gauges.gathers_reads.load(Ordering::Relaxed) {
-            true => Urgency::Patient,
-            false => Urgency::Urgent,
-        };
-        if let Err(Event::Read { done }) = self.submit(Event::Read { done }, urgency) {
-            done(Err(self.refusal(ReadError::Overloaded, ReadError::Stopping)));
-        }
-    }
-
-    /// The fast path of [`Node::read_index`]: returns the applied index if this member is the
-    /// leader and the only voter, and has applied every committed entry. A sole voter thus need not
-    /// wake its core for every read.
-    pub fn read_index_alone(&self) -> Option<u64> {
-        if !self.parts.board.latest().decides_alone() {
-            return None;
-        }
-        let indices = self.parts.gauges.read();
-        // Return the reader's applied index. The gauge is updated shortly after writes are
-        // acknowledged, so it could miss an acknowledged write.
-        let applied = || self.parts.reader.read().applied_index();
-        (indices.applied >= indices.commit).then(applied)
     }
 
     /// Queues an event. This may run the core on the calling thread, and so may call the callbacks

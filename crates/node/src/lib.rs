@@ -15,6 +15,13 @@
 //!
 //! This crate has no MongoDB, HTTP, operating-system calls (see `platform`) or test hooks.
 //!
+//! # Reads
+//!
+//! Before a committed entry is queued for apply, the core worker records which collections it writes
+//! (`workers/committed_writes.rs`). A snapshot from before the read index can serve a query if no
+//! entry in between writes its collection ([`Node::is_current`]). Ignoring all unapplied entries
+//! would be wrong even on the leader, because another member may already have shown them.
+//!
 //! # Restart
 //!
 //! The SSTables hold everything up to the durable applied index, and the WAL everything after it.

@@ -25,7 +25,7 @@ pub(crate) struct Outputs {
     pub status_changed: bool,
     pub lead_ended: Option<LeadEnd>,
     pub transfer_term: Option<Term>,
-    /// Reads, each with the index that must be applied before it is answered.
+    /// Confirmed reads, each with its read index.
     pub reads: Vec<(LogIndex, ReadDone)>,
     pub answers: Vec<Answer>,
     pub background: Vec<BackgroundWork>,

@@ -48,6 +48,7 @@ use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::apply_worker::{ApplySide, ApplyWorker};
 use crate::workers::background::BackgroundWorker;
+use crate::workers::committed_writes::{CommittedWrites, WriteRecorder};
 use crate::workers::core_worker::CoreWorker;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
@@ -147,6 +148,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         peers,
         reader: Arc::new(RwLock::new(state.machine.reader())),
         waiters: Arc::new(AppliedWaiters::new(gauges.clone())),
+        committed_writes: Arc::default(),
         gauges,
         transfers,
         exit: Arc::default(),
@@ -218,6 +220,7 @@ struct Wiring<'a, D, C> {
     reader: Arc<RwLock<Reader>>,
     /// Reads that wait for an index to be applied.
     waiters: Arc<AppliedWaiters>,
+    committed_writes: Arc<CommittedWrites>,
     board: Arc<StatusBoard>,
     gauges: Arc<Gauges>,
     transfers: Arc<Transfers>,
@@ -367,6 +370,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             processor_wait: ProcessorWait::default(),
             cluster_events: ClusterEvents::new(self.config.notices.clone()),
             recorded_peers: String::new(),
+            recorder: WriteRecorder::new(self.committed_writes.clone()),
             verifications: Verifications::default(),
             notices: self.config.notices.clone(),
         }
@@ -389,6 +393,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             gauges: self.gauges,
             reader: self.reader,
             waiters: self.waiters,
+            committed_writes: self.committed_writes,
             exit: self.exit,
             peers: self.peers,
             requests,

@@ -10,7 +10,7 @@ use crate::events::{ReadDone, ReadError};
 use crate::monitoring::status::Gauges;
 
 /// Maximum number of waiting reads; more are rejected as overloaded.
-const WAITERS_MAX: usize = 65_536;
+pub(super) const WAITERS_MAX: usize = 65_536;
 
 /// Waiters by the index they wait for.
 ///

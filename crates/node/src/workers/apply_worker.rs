@@ -121,6 +121,12 @@ impl<D: Disk> ApplyWorker<D> {
                             self.gauges.worked.store(index, Ordering::Release);
                         }
                         last_command = Some(command.clone());
+                        // The readers of earlier entries must not wait for a slow one.
+                        if let Some(previous) = last
+                            && !Command::is_small_write(command)
+                        {
+                            self.release(previous, &mut written);
+                        }
                     }
                     // A client's write has a waiter only on the member that proposed it.
                     let is_of_others = matches!(waiter, Waiter::Nobody);

@@ -28,6 +28,7 @@ use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard};
 use crate::notices::{Notices, Part};
 use crate::workers::applied_waiters::AppliedWaiters;
+use crate::workers::committed_writes::WriteRecorder;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::verifications::Verifications;
 
@@ -53,6 +54,7 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub inboxes: Inboxes,
     pub peers: Arc<dyn Peers>,
     pub waiters: Arc<AppliedWaiters>,
+    pub recorder: WriteRecorder,
     pub board: Arc<StatusBoard>,
     pub gauges: Arc<Gauges>,
     pub reader: Arc<RwLock<Reader>>,
@@ -379,6 +381,11 @@ impl<C: Clock> CoreWorker<C> {
             self.inboxes.log.close();
             return;
         }
+        for work in &out.apply {
+            if let ApplyWork::Entry { entry, .. } = work {
+                self.recorder.record(entry);
+            }
+        }
         // Publish the commit index before any follower can learn it; `Node::leader_position` relies
         // on that.
         self.measure();
@@ -393,9 +400,8 @@ impl<C: Clock> CoreWorker<C> {
         if out.status_changed {
             self.publish(out.lead_ended);
         }
-        for (index, done) in out.reads {
-            self.waiters.wait(index.0, done);
-        }
+        let applied = self.gauges.applied.load(Ordering::Acquire);
+        self.recorder.answer_reads(out.reads, applied);
         for answer in out.answers {
             answer();
         }
@@ -521,6 +527,7 @@ impl<C: Clock> CoreWorker<C> {
         for answer in self.core.abandon() {
             answer();
         }
+        self.recorder.abandon();
         self.waiters.abandon();
         self.verifications.abandon();
     }

@@ -3,6 +3,7 @@
 pub(crate) mod applied_waiters;
 pub(crate) mod apply_worker;
 pub(crate) mod background;
+pub(crate) mod committed_writes;
 pub(crate) mod core_worker;
 pub(crate) mod housekeeping;
 pub(crate) mod log_worker;

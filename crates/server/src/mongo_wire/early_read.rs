@@ -3,6 +3,7 @@
 
 use database::OperationContext;
 use database::early_read::{self, Confirmation};
+use database::read_point::ReadScope;
 use parking_lot::Mutex;
 use state_machine::Snapshot;
 
@@ -28,12 +29,16 @@ impl EarlyRead {
     /// Takes a snapshot before leadership is confirmed; `None` if an early read is not allowed or
     /// not possible. The command must be safe to run twice, since it is rerun if confirmation
     /// fails.
-    pub(super) fn snapshot(&self, context: &OperationContext<'_>) -> Option<Snapshot> {
+    pub(super) fn snapshot(
+        &self,
+        context: &OperationContext<'_>,
+        scope: ReadScope<'_>,
+    ) -> Option<Snapshot> {
         let mut state = self.0.lock();
         if !matches!(*state, State::Allowed) {
             return None;
         }
-        let (snapshot, confirmation) = early_read::begin(context)?;
+        let (snapshot, confirmation) = early_read::begin(context, scope)?;
         *state = State::Begun(confirmation);
         Some(snapshot)
     }

@@ -3,7 +3,7 @@
 
 use bson::RawArray;
 use database::ReadLevel;
-use database::read_point::{self, ReadView};
+use database::read_point::{self, ReadScope, ReadView};
 use database::topology::Kind;
 use state_machine::{Namespace, Snapshot};
 
@@ -21,16 +21,24 @@ pub(crate) async fn early_view(
     pipeline: Option<&RawArray>,
 ) -> Result<ReadView, Failure> {
     let context = &invocation.context;
-    let view = match invocation.early_read.snapshot(context) {
+    let scope = ReadScope::of(namespace, pipeline);
+    let view = match invocation.early_read.snapshot(context, scope) {
         Some(snapshot) => ReadView::Applied(snapshot),
         None if context.transaction.is_some() => read_point::view(context).await?,
-        None => ReadView::Applied(snapshot(invocation).await?),
+        None => ReadView::Applied(snapshot_of(invocation, scope).await?),
     };
     indirect_reads::complete(invocation.server, view, namespace, pipeline)
 }
 
 /// The snapshot that this request reads.
 pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Failure> {
+    snapshot_of(invocation, ReadScope::Everything).await
+}
+
+async fn snapshot_of(
+    invocation: &Invocation<'_>,
+    scope: ReadScope<'_>,
+) -> Result<Snapshot, Failure> {
     let concern = invocation.context.read_concern;
     // A member that is uninitiated or in maintenance mode serves no replicated data, but scripts
     // and tools still read its `local` database.
@@ -55,7 +63,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
             ),
         ));
     }
-    Ok(read_point::snapshot(&invocation.context).await?)
+    Ok(read_point::snapshot_of(&invocation.context, scope).await?)
 }
 
 /// The `atClusterTime` of the reply to a snapshot read.

@@ -30,6 +30,8 @@ pub enum Fault {
     FailedSync,
     /// Syncs take long.
     Stall,
+    /// Apply lags by another amount from now on.
+    SlowApply,
     /// The disk fills up: the process stays, and goes on when there is space again.
     DiskFull,
     /// SIGSTOP, then SIGCONT.
@@ -300,6 +302,7 @@ impl Injector {
             machine.disk.limit_capacity(None);
             world.hosts[at].disk_full = false;
             world.hosts[at].stalled_until = 0;
+            world.hosts[at].apply_delay = 0;
             world.resume(at)?;
             // Everybody gets the newest program, without which some repairs must wait.
             if std::mem::replace(&mut world.hosts[at].feature_level, node::FEATURE_LEVEL)
@@ -402,6 +405,9 @@ impl Injector {
                 world.hosts[at].sync_may_fail = true;
             }
             Fault::Stall => world.hosts[at].stalled_until = world.now + length,
+            Fault::SlowApply => {
+                world.hosts[at].apply_delay = [0, 2_000, 30_000, 150_000][self.random.index(4)];
+            }
             Fault::DiskFull => {
                 let used = machine.disk.used_bytes();
                 let free = self.random.below(20_000);

@@ -104,6 +104,9 @@ pub fn run_planned(
     if planning.chance(1, 4) {
         plan.acts.push(Act::Maintenance);
     }
+    if matches!(settings.workload, Workload::Fixed | Workload::Replay) && planning.chance(1, 4) {
+        plan.faults.push(Fault::SlowApply);
+    }
     if let Some(level) = settings.feature_level {
         plan.feature_levels.fill(level);
     }

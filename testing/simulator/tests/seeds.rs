@@ -81,6 +81,23 @@ fn seeds_that_once_found_something_find_nothing() {
 }
 
 #[test]
+fn reads_are_linearizable_on_members_that_apply_slowly() {
+    let settings = Settings {
+        members: Some(3),
+        operations: Some(200),
+        ..Settings::default()
+    };
+    for seed in 0..2 {
+        let report = run_planned(seed, &settings, checkers::all(), |plan| {
+            plan.faults = vec![Fault::SlowApply];
+            plan.acts = vec![Act::Transfer];
+            plan.fault_pause = 200_000;
+        });
+        assert_eq!(report.finding, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn members_in_maintenance_mode_do_not_campaign_and_do_not_block_a_failover() {
     let settings = Settings {
         members: Some(3),

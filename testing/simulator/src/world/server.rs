@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use database::read_point::ReadScope;
 use database::{
     Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
     early_read, index_build, read_point, transactions, write_path,
@@ -121,11 +122,11 @@ async fn run(
 ) -> Result<Answer, Error> {
     match request {
         Request::Read { namespace, filter } => {
-            let view = read_view(context, committed).await?;
+            let view = read_view(context, ReadScope::Collection(namespace), committed).await?;
             Ok(Answer::Documents(find(&*view, namespace, filter)?))
         }
         Request::Search { namespace, search } => {
-            let view = read_view(context, committed).await?;
+            let view = read_view(context, ReadScope::Everything, committed).await?;
             searches::search(context, &*view, namespace, search).map(Answer::Documents)
         }
         Request::DefineSearchIndex {
@@ -204,7 +205,7 @@ async fn run_generated(
     let namespace = generated_namespace(&statement.collection);
     match &statement.action {
         Action::Read(filter, read) => {
-            let view = read_view(context, committed).await?;
+            let view = read_view(context, ReadScope::Collection(&namespace), committed).await?;
             Ok(statements::read(&*view, namespace, filter, read)?)
         }
         Action::Insert(documents) => {
@@ -217,9 +218,10 @@ async fn run_generated(
 
 async fn read_view(
     context: &OperationContext<'_>,
+    scope: ReadScope<'_>,
     committed: u64,
 ) -> Result<read_point::ReadView, Error> {
-    let view = match early_read::begin(context) {
+    let view = match early_read::begin(context, scope) {
         Some((snapshot, confirmation)) => {
             let holds = confirmation.holds(context.database).await;
             holds.then_some(read_point::ReadView::Applied(snapshot))
@@ -228,9 +230,12 @@ async fn read_view(
     };
     let view = match view {
         Some(view) => view,
-        None => read_point::view(context).await?,
+        None => read_point::view_of(context, scope).await?,
     };
-    if let read_point::ReadView::Applied(snapshot) = &view {
+    // Other reads may skip entries, so only the workloads' checkers can judge them.
+    let needs_all =
+        matches!(scope, ReadScope::Everything) || context.read_concern.after_time.is_some();
+    if needs_all && let read_point::ReadView::Applied(snapshot) = &view {
         check_fresh("read", snapshot.as_of(), committed)?;
     }
     Ok(view)

@@ -221,7 +221,10 @@ pub(crate) enum Abort {
 pub(crate) async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
     loop {
         let catalog = database.catalog();
-        let left = catalog.collections().find_map(|collection| {
+        let mut owners = started
+            .iter()
+            .filter_map(|id| catalog.collection_of_index(*id));
+        let left = owners.find_map(|collection| {
             let indexes = started.iter().filter_map(|id| collection.index_by_id(*id));
             let indexes: Vec<_> = indexes.collect();
             (!indexes.is_empty()).then_some((collection, indexes))

@@ -6,7 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 use query::{QueryError, SearchIndexState, SearchIndexStatus};
 use search_segments::Builder;
 use state_machine::CollectionEntry;
-use state_machine::catalog::SearchIndexEntry;
+use state_machine::catalog::{Property, SearchIndexEntry};
 
 use crate::backlog::Coverage;
 use crate::batch_sizes::BatchSizes;
@@ -142,7 +142,7 @@ impl SearchIndexes {
     pub fn statuses(&self) -> Vec<SearchIndexStatus> {
         let state = self.host.snapshot();
         let mut statuses = Vec::new();
-        for collection in state.catalog().collections() {
+        for collection in state.catalog().collections_with(Property::SearchIndex) {
             for entry in &collection.search_indexes {
                 let index = self.registry.lock().get(entry).cloned();
                 statuses.push(status(collection, entry, index));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use document::DocumentError;
-use state_machine::catalog::{Catalog, SearchIndexEntry, SearchIndexKind};
+use state_machine::catalog::{Catalog, Property, SearchIndexEntry, SearchIndexKind};
 
 use crate::backlog::{Backlog, Coverage};
 use crate::batch_sizes::BatchSizes;
@@ -53,7 +53,7 @@ impl Registry {
         }
         self.catalog = Arc::downgrade(catalog);
         let mut previous = std::mem::take(&mut self.indexes);
-        for collection in catalog.collections() {
+        for collection in catalog.collections_with(Property::SearchIndex) {
             for entry in &collection.search_indexes {
                 let name = (entry.id, entry.version);
                 let indexes = previous.remove(&name).unwrap_or_else(|| {

@@ -12,7 +12,7 @@ use bson::{DateTime, RawBsonRef};
 use document::key_encoding::{self, Direction};
 use storage_engine::StorageFault;
 
-use crate::catalog::{CollectionEntry, IndexEntry};
+use crate::catalog::{CollectionEntry, IndexEntry, Property};
 use crate::keyspace;
 use crate::{Command, Snapshot};
 
@@ -72,7 +72,7 @@ impl Snapshot {
     /// The ready TTL indexes with their collections, ordered by index id.
     pub fn expiring_indexes(&self) -> Vec<(Arc<CollectionEntry>, Arc<IndexEntry>)> {
         let mut expiring = Vec::new();
-        for collection in self.catalog().collections() {
+        for collection in self.catalog().collections_with(Property::Ttl) {
             for index in collection.ready_indexes() {
                 if index.expire_after_seconds.is_some() {
                     expiring.push((collection.clone(), index.clone()));
@@ -85,10 +85,9 @@ impl Snapshot {
 
     /// The index with this id, if it is one of the [`Snapshot::expiring_indexes`].
     pub fn expiring_index(&self, index_id: u32) -> Option<Arc<IndexEntry>> {
-        let mut expiring = self.expiring_indexes().into_iter();
-        expiring
-            .find(|(_, index)| index.id == index_id)
-            .map(|(_, index)| index)
+        let collection = self.catalog().collection_of_index(index_id)?;
+        let index = collection.index_by_id(index_id)?;
+        (index.is_ready() && index.expire_after_seconds.is_some()).then(|| Arc::clone(index))
     }
 
     /// Finds up to `limit` entries of `index` that have expired by `now_ms`, starting after the key

@@ -24,6 +24,7 @@ mod large_commits;
 mod layouts;
 mod long_keys;
 mod long_words;
+mod many_collections;
 mod model;
 mod pending_writes;
 mod prefetch;

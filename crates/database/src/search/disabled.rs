@@ -10,6 +10,7 @@ use query::{
     AggregateRequest, Interrupt, QueryError, SearchIndexState, SearchIndexStatus, SearchKind,
     SearchOutput, SearchProvider, SearchRequest,
 };
+use state_machine::catalog::Property;
 use state_machine::{Namespace, ReadableState, SearchIndexKind};
 
 use crate::runtime::Runtime;
@@ -33,7 +34,7 @@ impl SearchService {
 
     pub fn statuses(&self) -> Vec<SearchIndexStatus> {
         let (catalog, mut statuses) = (self.0.reader().catalog(), Vec::new());
-        for collection in catalog.collections() {
+        for collection in catalog.collections_with(Property::SearchIndex) {
             for entry in &collection.search_indexes {
                 let state = SearchIndexState::Failed(not_enabled().message);
                 statuses.push(SearchIndexStatus::new(collection, entry, state));

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use state_machine::catalog::Property;
 use state_machine::{FEATURE_LEVEL_RESULTS, Reply, SeriesSearch};
 
 use super::legacy_measurements;
@@ -33,7 +34,8 @@ impl Expiry {
     ) -> Result<Vec<Expiry>, Error> {
         let (snapshot, now_ms) = (database.local_snapshot(), database.runtime.wall_ms());
         let has_ranges = database.feature_level() >= FEATURE_LEVEL_RESULTS;
-        let expiring = snapshot.catalog().collections().filter(|collection| {
+        let with_ttl = snapshot.catalog().collections_with(Property::Ttl);
+        let expiring = with_ttl.filter(|collection| {
             collection
                 .time_series()
                 .is_some_and(|it| it.expire_after_seconds.is_some())

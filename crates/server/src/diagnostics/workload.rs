@@ -129,10 +129,7 @@ pub(super) fn answer(diagnostics: &Diagnostics, namespace: &[u8]) -> Vec<u8> {
         }
     }
     let state = diagnostics.database.local_snapshot();
-    let collections = state
-        .catalog()
-        .collections()
-        .filter(|it| *it.namespace.database == *database);
+    let collections = state.catalog().collections_of(database);
     for index in collections
         .flat_map(|it| &it.indexes)
         .filter(|it| !it.unique)

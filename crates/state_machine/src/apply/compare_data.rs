@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
-use crate::catalog::{Catalog, Layout};
+use crate::catalog::Catalog;
 use crate::command::Command;
 use crate::keyspace::{self, DOCUMENTS, INDEX_ENTRIES, PREFIX_BYTES};
 use crate::reader::Reader;
@@ -48,7 +48,7 @@ impl ComparisonScope {
     /// The data that exists now.
     pub fn current(reader: &Reader) -> ComparisonScope {
         let snapshot = reader.snapshot();
-        let ranges = ranges(snapshot.catalog(), &[]);
+        let ranges: Vec<_> = ranges(snapshot.catalog(), &[]).collect();
         let last_in = |space| {
             let mut prefixes = ranges.iter().map(|(prefix, _)| *prefix);
             prefixes
@@ -152,23 +152,40 @@ pub(super) fn run(
     Ok(slice)
 }
 
-/// The key prefixes from `from` on, in key order, each with its options or index specification.
-fn ranges<'c>(catalog: &'c Catalog, from: &[u8]) -> Vec<([u8; PREFIX_BYTES], &'c [u8])> {
-    let mut ranges = Vec::new();
-    for collection in catalog.collections() {
-        let documents = keyspace::documents_prefix(collection.id);
-        ranges.push((documents, collection.options.as_bytes()));
-        let indexes = collection.ready_indexes();
-        ranges.extend(
-            indexes.map(|it| (keyspace::index_prefix(it.entries_id()), it.spec.as_bytes())),
-        );
-        if let Layout::RecordId { id_map } = collection.layout
-            && collection.index_by_id(id_map).is_none()
-        {
-            ranges.push((keyspace::index_prefix(id_map), &[]));
-        }
-    }
-    ranges.retain(|(prefix, _)| prefix[..] >= from[..from.len().min(PREFIX_BYTES)]);
+/// A key prefix with its collection's options or its index's specification.
+type KeyRange<'c> = ([u8; PREFIX_BYTES], &'c [u8]);
+
+/// The ranges from `from` on, in key order.
+fn ranges<'c>(catalog: &'c Catalog, from: &[u8]) -> impl Iterator<Item = KeyRange<'c>> + use<'c> {
+    let documents = catalog.collection_ids_from(from).filter_map(move |id| {
+        let options = &catalog.collection_by_id(id)?.options;
+        Some((keyspace::documents_prefix(id), options.as_bytes()))
+    });
+    // Only a slice that reaches index id 0 visits all collections.
+    let includes_id_0 = from[..from.len().min(PREFIX_BYTES)] <= keyspace::index_prefix(0)[..];
+    let without_entries = includes_id_0
+        .then_some(catalog)
+        .into_iter()
+        .flat_map(indexes_without_entries);
+    let entries = catalog.index_ids_from(from).filter_map(move |(id, owner)| {
+        let collection = catalog.collection_by_id(owner)?;
+        let definition = match collection.ready_indexes().find(|it| it.entries_id() == id) {
+            Some(index) => index.spec.as_bytes(),
+            None if collection.id_map() == Some(id) && collection.index_by_id(id).is_none() => &[],
+            None => return None,
+        };
+        Some((keyspace::index_prefix(id), definition))
+    });
+    documents.chain(without_entries).chain(entries)
+}
+
+/// These indexes all have id 0, and are ordered by their specifications.
+fn indexes_without_entries(catalog: &Catalog) -> Vec<KeyRange<'_>> {
+    let indexes = catalog.collections().flat_map(|it| it.ready_indexes());
+    let mut ranges: Vec<_> = indexes
+        .filter(|it| it.entries_id() == 0)
+        .map(|it| (keyspace::index_prefix(0), it.spec.as_bytes()))
+        .collect();
     ranges.sort_unstable();
     ranges
 }

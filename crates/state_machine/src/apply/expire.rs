@@ -19,7 +19,8 @@ pub(super) fn run(
     entries: &[Vec<u8>],
 ) -> Result<Reply, Stop> {
     let mut deleted = 0;
-    let found = overlay.catalog().collections().find_map(|collection| {
+    let owner = overlay.catalog().collection_of_index(index_id);
+    let found = owner.and_then(|collection| {
         let index = collection.index_by_id(index_id)?;
         Some((collection.clone(), index.clone()))
     });

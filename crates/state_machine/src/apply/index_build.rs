@@ -139,8 +139,8 @@ fn find(
 ) -> Result<(Arc<CollectionEntry>, Arc<IndexEntry>), CommandError> {
     overlay
         .catalog()
-        .collections()
-        .find_map(|collection| {
+        .collection_of_index(index_id)
+        .and_then(|collection| {
             let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
             let ids = |it: &IndexEntry| [Some(it.id), it.shadow_id(), it.series_id()];
             let index = indexes.find(|it| ids(it).contains(&Some(index_id)))?;

@@ -23,28 +23,51 @@ impl Catalog {
 
     /// Inserts a collection, replacing any with the same id, even under another name.
     pub(crate) fn put(&mut self, collection: Arc<CollectionEntry>) {
-        self.remove(collection.id);
+        let old = self.unlist(collection.id);
+        let old_ids = || old.iter().flat_map(|it| it.index_ids());
+        // Most changes keep the ids, such as a rename or a step of an index build.
+        if !old_ids().eq(collection.index_ids()) {
+            for id in old_ids() {
+                self.index_owners.remove(&id);
+            }
+            for id in collection.index_ids() {
+                self.index_owners.insert(id, collection.id);
+            }
+        }
         for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
             self.building.insert(id, collection.id);
         }
         if collection.array_scan_position().is_some() {
-            self.unscanned.insert(collection.id);
+            self.unscanned.insert(collection.id, ());
         }
         let name = Arc::new(collection.namespace.clone());
+        for property in collection.properties() {
+            let key = (property, Arc::clone(&name));
+            self.by_property.insert(key, Arc::clone(&collection));
+        }
         self.names.insert(collection.id, Arc::clone(&name));
         self.collections.insert(name, collection);
     }
 
     pub(crate) fn remove(&mut self, collection_id: u32) {
-        self.unscanned.remove(&collection_id);
-        if let Some(namespace) = self.names.remove(&collection_id) {
-            let removed = self.collections.remove(&namespace);
-            for index in removed.iter().flat_map(|collection| &collection.indexes) {
-                for id in index.unfinished_ids() {
-                    self.building.remove(&id);
-                }
-            }
+        let old = self.unlist(collection_id);
+        for id in old.iter().flat_map(|it| it.index_ids()) {
+            self.index_owners.remove(&id);
         }
+    }
+
+    /// Removes a collection from every map but `index_owners`.
+    fn unlist(&mut self, collection_id: u32) -> Option<Arc<CollectionEntry>> {
+        self.unscanned.remove(&collection_id);
+        let name = self.names.remove(&collection_id)?;
+        let collection = self.collections.remove(&name)?;
+        for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
+            self.building.remove(&id);
+        }
+        for property in collection.properties() {
+            self.by_property.remove(&(property, Arc::clone(&name)));
+        }
+        Some(collection)
     }
 
     pub(crate) fn take_collection_id(&mut self) -> u32 {

@@ -6,7 +6,7 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::{respelled, selects_supplement};
 use document::{Collation, DocumentError};
 
-use super::{Catalog, CollectionEntry, Namespace};
+use super::{Catalog, CollectionEntry, Namespace, Property};
 use crate::feature_level::FEATURE_LEVEL_COLLATIONS;
 use crate::fields::DecodeError;
 use crate::{CommandError, FormatTooNew};
@@ -24,7 +24,7 @@ impl CollectionEntry {
             .any(|it| selects_supplement(it.document()))
     }
 
-    fn collations(&self) -> impl Iterator<Item = &Collation> {
+    pub(super) fn collations(&self) -> impl Iterator<Item = &Collation> {
         let indexes = self.indexes.iter().map(|index| &index.collation);
         indexes.chain([&self.collation]).flatten()
     }
@@ -116,7 +116,9 @@ impl Catalog {
         let keeps_given = match self.collection(namespace) {
             Some(target) if uses_given(target) => true,
             Some(target) if target.has_collation(&parsed) => false,
-            _ => self.collections().any(|it| uses_given(it)),
+            _ => self
+                .collections_with(Property::Collation)
+                .any(|it| uses_given(it)),
         };
         if keeps_given { given } else { respelled }
     }

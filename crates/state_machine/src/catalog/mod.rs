@@ -26,6 +26,7 @@ mod geo_keys;
 mod keys;
 mod kind;
 mod layout;
+mod lookup;
 mod names;
 mod option_versions;
 mod options;
@@ -34,6 +35,7 @@ mod partial_equivalence;
 pub(crate) mod record;
 mod search_indexes;
 mod shadow;
+mod shared_map;
 mod spec;
 mod spec_check;
 #[cfg(test)]
@@ -44,7 +46,7 @@ mod unique_entries;
 mod views;
 mod wildcard;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
@@ -52,6 +54,8 @@ use document::key_encoding::Direction;
 use document::path::Path;
 use document::{Collation, Edition};
 use parking_lot::Mutex;
+
+use shared_map::SharedMap;
 
 pub use crate::error::describe;
 pub use crate::namespace::Namespace;
@@ -63,6 +67,7 @@ pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
 pub use layout::{IdKey, Layout, StoredDocument};
+pub use lookup::Property;
 pub(crate) use names::validate_namespace_in;
 pub use names::{validate_database_name, validate_namespace};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
@@ -251,17 +256,19 @@ impl CollectionEntry {
     }
 }
 
-/// All collections as of one log index.
+/// All collections as of one log index. A clone takes constant time.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    /// The names are shared, because each change of a definition copies both maps.
-    collections: BTreeMap<Arc<Namespace>, Arc<CollectionEntry>>,
-    names: BTreeMap<u32, Arc<Namespace>>,
+    collections: SharedMap<Arc<Namespace>, Arc<CollectionEntry>>,
+    names: SharedMap<u32, Arc<Namespace>>,
+    by_property: SharedMap<(Property, Arc<Namespace>), Arc<CollectionEntry>>,
+    /// Maps each of a collection's [`CollectionEntry::index_ids`] to the collection's id.
+    index_owners: SharedMap<u32, u32>,
     /// Maps the id of each unfinished index or shadow (`shadow.rs`), and the series id of each
     /// index that is being converted, to its collection's id.
-    building: BTreeMap<u32, u32>,
+    building: SharedMap<u32, u32>,
     /// Collections with an index whose array paths have not been scanned yet.
-    unscanned: BTreeSet<u32>,
+    unscanned: SharedMap<u32, ()>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
     /// If set, records every name that a strict (serializable) transaction looks up, whether or not
@@ -292,7 +299,12 @@ impl Catalog {
 
     /// All collections in order of name.
     pub fn collections(&self) -> impl Iterator<Item = &Arc<CollectionEntry>> {
-        self.collections.values()
+        self.collections.iter().map(|(_, collection)| collection)
+    }
+
+    /// The number of collections, including views.
+    pub fn collection_count(&self) -> usize {
+        self.collections.len()
     }
 
     /// The collections of one database in order of name.
@@ -301,25 +313,27 @@ impl Catalog {
         database: &'a str,
     ) -> impl Iterator<Item = &'a Arc<CollectionEntry>> {
         self.collections
-            .range(Namespace::new(database, "")..)
+            .iter_after(&|name| name.database.as_str() < database)
             .map(|(_, collection)| collection)
             .take_while(move |collection| collection.namespace.database == database)
     }
 
     /// The names of all databases, in order.
     pub fn databases(&self) -> Vec<&str> {
-        let mut names: Vec<&str> = self
-            .collections
-            .keys()
-            .map(|namespace| namespace.database.as_str())
-            .collect();
-        names.dedup();
-        names
+        let first = self.collections.iter().next();
+        let first_of_each = std::iter::successors(first, |(previous, _)| {
+            self.collections
+                .iter_after(&|name| name.database <= previous.database)
+                .next()
+        });
+        first_of_each
+            .map(|(name, _)| name.database.as_str())
+            .collect()
     }
 
     /// The id of a collection that needs a `ScanForArrays`.
     pub(crate) fn unscanned_collection(&self) -> Option<u32> {
-        self.unscanned.first().copied()
+        self.unscanned.iter().next().map(|(id, ())| *id)
     }
 
     /// The id and collection of each index or shadow (`shadow.rs`) that is being built.

@@ -63,7 +63,7 @@ impl Catalog {
     pub fn check_views_with(&self, namespace: &Namespace, view: &View) -> Result<(), CommandError> {
         self.check_view(namespace, view)?;
         let mut read_by: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for reader in self.collections_of(&namespace.database) {
+        for reader in self.views_of(&namespace.database) {
             if let Some(other) = &reader.rules.view
                 && reader.namespace != *namespace
             {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::{Mutex, RwLock};
-use storage_engine::Engine;
+use storage_engine::{Engine, StorageFault};
 
 use super::failed_builds::FailedBuilds;
 use super::scan_growth::WatchedScans;
 use super::versions::Versions;
 use super::write_stamps::WriteStamps;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, load};
 use crate::checksum::Checksum;
 use crate::cluster_time::Clock;
 use crate::command::Command;
@@ -42,6 +42,9 @@ pub(crate) struct Shared {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) published: RwLock<PublishedState>,
     pub(crate) versions: Mutex<Versions>,
+    /// The last catalog that was loaded as of an earlier log index, while that index is readable.
+    /// A snapshot session asks for the same one with each read.
+    earlier_catalog: Mutex<Option<(u64, Arc<Catalog>)>>,
     /// The last log index that may have changed users or roles.
     pub(crate) access_since: AtomicU64,
     /// The last log index that may have changed the settings.
@@ -61,6 +64,7 @@ impl Shared {
             settings_since: AtomicU64::new(published.index),
             write_stamps: WriteStamps::new(published.index),
             failed_builds: Mutex::default(),
+            earlier_catalog: Mutex::default(),
             scans: Mutex::default(),
             last_timestamp: Mutex::default(),
             engine,
@@ -71,6 +75,26 @@ impl Shared {
 
     pub(crate) fn applied_index(&self) -> u64 {
         self.published.read().index
+    }
+
+    /// The catalog as of `index`, which the caller must keep readable.
+    pub(super) fn catalog_at(&self, index: u64) -> Result<Arc<Catalog>, StorageFault> {
+        let published = self.published.read();
+        if index >= published.catalog_since {
+            return Ok(Arc::clone(&published.catalog));
+        }
+        drop(published);
+        if let Some((at, catalog)) = &*self.earlier_catalog.lock()
+            && *at == index
+        {
+            return Ok(Arc::clone(catalog));
+        }
+        let catalog = Arc::new(load(&*self.engine, index)?);
+        let _freed_after_unlock = self
+            .earlier_catalog
+            .lock()
+            .replace((index, Arc::clone(&catalog)));
+        Ok(catalog)
     }
 
     pub(crate) fn readable_since(&self) -> (usize, u64) {
@@ -89,6 +113,11 @@ impl Shared {
         let mut versions = self.versions.lock();
         change(&mut versions);
         versions.declare(&*self.engine);
+        let _freed_after_unlock = self
+            .earlier_catalog
+            .lock()
+            .take_if(|(at, _)| versions.first_from(*at) != *at);
+        drop(versions);
     }
 
     pub(crate) fn background_command(&self) -> Option<Command> {

@@ -9,7 +9,7 @@ use storage_engine::{Engine, Lookup, Slice, StorageFault};
 use super::versions::{Extent, Versions};
 use super::{EntryScan, ReadableState, Shared};
 use crate::applied_position::AppliedPosition;
-use crate::catalog::{Catalog, CollectionCounts, CollectionEntry, IdKey, Namespace, load};
+use crate::catalog::{Catalog, CollectionCounts, CollectionEntry, IdKey, Namespace};
 use crate::checksum::Checksum;
 use crate::cluster_time::{Clock, is_wall_time};
 use crate::keyspace;
@@ -141,14 +141,7 @@ impl Snapshot {
         let Some(registration) = Registration::of(shared, index) else {
             return Ok(None);
         };
-        let current = {
-            let published = shared.published.read();
-            (index >= published.catalog_since).then(|| published.catalog.clone())
-        };
-        let catalog = match current {
-            Some(catalog) => catalog,
-            None => Arc::new(load(&*shared.engine, index)?),
-        };
+        let catalog = shared.catalog_at(index)?;
         Ok(Some(Snapshot::new(registration, catalog, time, None)))
     }
 

@@ -71,6 +71,12 @@ impl KeyRanges {
         self.0 = joined;
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.0
+            .iter()
+            .map(|(from, to)| (from.as_slice(), to.as_deref()))
+    }
+
     pub fn hold(&self, key: &[u8]) -> bool {
         let up_to = (Bound::Unbounded, Bound::Included(key));
         let last = self.0.range::<[u8], _>(up_to).next_back();

@@ -339,12 +339,9 @@ impl Transaction {
         let delta_seed = (feature_level >= FEATURE_LEVEL_LARGE_COMMITS).then_some(now_ms);
         let mut collections = Vec::new();
         let mut committed = Vec::new();
-        for collection in self.view.catalog().collections() {
+        for collection in self.view.changed_collections() {
             let (keys, documents) = self.changes_of(collection, delta_seed)?;
             let is_present = self.view.is_of_snapshot(collection);
-            if is_present && self.writes_to(collection).next().is_none() {
-                continue;
-            }
             committed.push((collection.id, keys));
             collections.push(CollectionChanges {
                 namespace: collection.namespace.clone(),

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use storage_engine::{Slice, StorageFault};
 
 use super::key_ranges::KeyRanges;
-use crate::catalog::{CollectionEntry, IdKey};
+use crate::catalog::{Catalog, CollectionEntry, IdKey};
 use crate::keyspace;
 use crate::reader::EntryScan;
 
@@ -59,6 +59,31 @@ impl ReadSet {
     pub fn read_collection(&mut self, collection_id: u32) {
         let (from, to) = keyspace::documents_range(collection_id);
         self.ranges.add(from, to);
+    }
+
+    /// The collections whose documents, index entries or multikey flags were read, in order of name.
+    pub fn collections<'c>(&self, catalog: &'c Catalog) -> Vec<&'c Arc<CollectionEntry>> {
+        let mut ids = self.multikey_flags.clone();
+        ids.extend(self.documents.iter().map(|(id, _)| *id));
+        let mut index_ids: Vec<_> = self
+            .entries
+            .iter()
+            .filter_map(|key| keyspace::catalog_id(key))
+            .collect();
+        index_ids.dedup();
+        let owners = index_ids
+            .into_iter()
+            .filter_map(|id| catalog.collection_of_index(id));
+        ids.extend(owners.map(|collection| collection.id));
+        for (from, to) in self.ranges.iter() {
+            let reaches = |prefix: &[u8]| to.is_none_or(|to| prefix < to);
+            let collections = catalog.collection_ids_from(from);
+            ids.extend(collections.take_while(|id| reaches(&keyspace::documents_prefix(*id))));
+            let indexes = catalog.index_ids_from(from);
+            let indexes = indexes.take_while(|(id, _)| reaches(&keyspace::index_prefix(*id)));
+            ids.extend(indexes.map(|(_, owner)| owner));
+        }
+        catalog.collections_among(ids)
     }
 
     /// The encoded fields of the entries that were looked up in an index.

@@ -1,6 +1,6 @@
 //! A transaction's view: its snapshot and its own writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -99,7 +99,8 @@ impl TransactionView {
                 reads.documents.push(hash);
             }
         }
-        for collection in self.catalog.collections() {
+        let collections = log.collections(&self.catalog);
+        for collection in &collections {
             let ids = collection
                 .id_map()
                 .into_iter()
@@ -118,7 +119,7 @@ impl TransactionView {
                 });
             }
         }
-        let scanned = self.catalog.collections().filter(|it| log.has_scanned(it));
+        let scanned = collections.into_iter().filter(|it| log.has_scanned(it));
         for collection in scanned {
             // Writes to a time series have no change events to compare with the scanned ranges, so
             // every write to it must conflict. Listing it in `documents` does that.
@@ -153,6 +154,21 @@ impl TransactionView {
 
     pub(super) fn writes(&self) -> &Writes {
         &self.writes
+    }
+
+    /// The collections that the transaction has created or written documents in, in order of name.
+    pub(super) fn changed_collections(&self) -> Vec<&Arc<CollectionEntry>> {
+        let created = self.snapshot.catalog().next_collection_id..self.catalog.next_collection_id;
+        let mut ids = BTreeSet::from_iter(created);
+        let mut from = Bound::Included(vec![keyspace::DOCUMENTS]);
+        while let Some((key, _)) = self.writes.range((from, Bound::Unbounded)).next()
+            && key[0] == keyspace::DOCUMENTS
+            && let Some(id) = keyspace::catalog_id(key)
+        {
+            ids.insert(id);
+            from = Bound::Included(keyspace::documents_prefix(id + 1).to_vec());
+        }
+        self.catalog.collections_among(ids)
     }
 
     fn writes_mut(&mut self) -> &mut Writes {

@@ -29,7 +29,7 @@ pub(super) async fn answer(
     let shape_hash = command_shape::hash(database, command);
     let is_find_and_modify =
         matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
-    if is_find_and_modify && !snapshot.catalog().databases().contains(&database.as_str()) {
+    if is_find_and_modify && snapshot.catalog().collections_of(database).next().is_none() {
         return Err(Failure::new(
             Code::NamespaceNotFound,
             format!("database {database} does not exist."),

@@ -15,6 +15,7 @@ use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use node::Metrics;
 use state_machine::INTERNAL_DATABASES;
+use state_machine::catalog::Property;
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
@@ -124,28 +125,29 @@ fn write(
 
 fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
     let snapshot = source.server.database.local_snapshot();
-    let count = |is_view: bool, is_internal: bool| {
-        let counted = snapshot.catalog().collections().filter(|collection| {
-            let database = collection.namespace.database.as_str();
-            collection.is_view() == is_view && INTERNAL_DATABASES.contains(&database) == is_internal
-        });
-        counted.count() as u64
+    let catalog = snapshot.catalog();
+    let count = |property| catalog.collections_with(property).count();
+    let internal = || {
+        INTERNAL_DATABASES
+            .iter()
+            .flat_map(|name| catalog.collections_of(name))
     };
-    write_count(fields, "collections", count(false, false));
-    let capped = snapshot.catalog().collections().filter(|collection| {
-        let database = collection.namespace.database.as_str();
-        collection.cap().is_some() && !INTERNAL_DATABASES.contains(&database)
-    });
-    write_count(fields, "capped", capped.count() as u64);
-    let collections = snapshot.catalog().collections();
-    let time_series = collections.filter(|it| it.time_series().is_some()).count();
-    write_count(fields, "timeseries", time_series as u64);
-    let collections = snapshot.catalog().collections();
-    let clustered = collections.filter(|it| it.options.get_document("clusteredIndex").is_ok());
-    write_count(fields, "clustered", clustered.count() as u64);
-    write_count(fields, "views", count(true, false));
-    write_count(fields, "internalCollections", count(false, true));
-    write_count(fields, "internalViews", count(true, true));
+    let internal_views = internal().filter(|it| it.is_view()).count();
+    let internal_capped = internal().filter(|it| it.cap().is_some()).count();
+    let internal_collections = internal().count() - internal_views;
+    let views = count(Property::View);
+    let collections = catalog.collection_count() - views - internal_collections;
+    for (name, number) in [
+        ("collections", collections),
+        ("capped", count(Property::Capped) - internal_capped),
+        ("timeseries", count(Property::TimeSeries)),
+        ("clustered", count(Property::ClusteredIndex)),
+        ("views", views - internal_views),
+        ("internalCollections", internal_collections),
+        ("internalViews", internal_views),
+    ] {
+        write_count(fields, name, number as u64);
+    }
 }
 
 /// Whether the request enables or disables a section; `None` if it does not name it.

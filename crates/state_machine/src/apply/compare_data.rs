@@ -70,6 +70,11 @@ impl ComparisonScope {
         match prefix[0] {
             DOCUMENTS if *prefix > self.last_documents => return Ok(vec![INDEX_ENTRIES]),
             INDEX_ENTRIES if *prefix > self.last_entries => return Ok(vec![INDEX_ENTRIES + 1]),
+            // All indexes without entries have id 0, so a slice cannot resume among them. It would
+            // start with the first again, and never end the pass if they fill a slice.
+            _ if *prefix == keyspace::index_prefix(0) => {
+                return Ok(keyspace::index_prefix(1).to_vec());
+            }
             // The definition of the range is not hashed yet.
             _ if rest.is_empty() => return Ok(from),
             _ => {}

@@ -171,6 +171,20 @@ fn compare_beside(host: &mut Host, write: impl Fn(&mut Host, i32)) -> Vec<Compar
 }
 
 #[test]
+fn a_comparison_gets_past_many_indexes_without_entries() {
+    let mut host = member().host;
+    for number in 0..200 {
+        let namespace = state_machine::Namespace::new("clustered", format!("c{number}"));
+        let options = raw(doc! {});
+        let create = Command::CreateCollection { namespace, options };
+        host.apply_in(state_machine::Edition::Second, &create);
+    }
+    let sound = compare_all(&mut host);
+    alter(&host, keyspace::INDEX_ENTRIES, 0, None);
+    assert_ne!(compare_all(&mut host), sound);
+}
+
+#[test]
 fn a_comparison_finds_a_difference_in_any_document_or_index_entry() {
     let document = |id| doc! {"_id": id, "u": id, "text": "x".repeat(150_000)};
     let checksum_after = |change: &dyn Fn(&mut Host)| {

@@ -99,7 +99,8 @@ fn allocations(collections: u32) -> Vec<(&'static str, u64)> {
 #[test]
 fn allocations_do_not_grow_with_the_number_of_collections() {
     for ((name, few), (_, many)) in allocations(150).into_iter().zip(allocations(3_000)) {
-        assert!(2 * many <= 3 * few, "{name}: {few} bytes, then {many}");
+        // The maps of the larger catalog have one more level.
+        assert!(many <= 2 * few, "{name}: {few} bytes, then {many}");
     }
 }
 

@@ -177,7 +177,7 @@ fn a_comparison_gets_past_many_indexes_without_entries() {
         let namespace = state_machine::Namespace::new("clustered", format!("c{number}"));
         let options = raw(doc! {});
         let create = Command::CreateCollection { namespace, options };
-        host.apply_in(state_machine::Edition::Second, &create);
+        host.apply_in(Edition::Second, &create);
     }
     let sound = compare_all(&mut host);
     alter(&host, keyspace::INDEX_ENTRIES, 0, None);

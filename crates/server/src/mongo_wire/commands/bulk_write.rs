@@ -1,14 +1,18 @@
 //! `bulkWrite`: inserts, updates and deletes on several collections in one command.
 //!
-//! Consecutive operations on the same collection are executed together. A statement's id is its
-//! index in `ops`, regardless of its collection, so a retry finds each statement's recorded
-//! outcome.
+//! A log entry writes one collection, so the operations are divided into [`Run`]s, which execute one
+//! after another. An ordered command cannot overlap them: only apply knows whether a statement
+//! fails, and an entry cannot depend on the success of an earlier one.
+//!
+//! A statement's id is its index in `ops`, so a retry finds each statement's recorded outcome even
+//! on a leader that divides the operations differently.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
+use cold_sort::ColdSort;
 use database::{values, write_path};
 use document::raw::DocumentWriter;
 use query::Hint;
@@ -59,9 +63,16 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("bulkWrite", "write to several collections", prepare)
 };
 
-/// Consecutive operations on the same collection.
+/// An operation joins an earlier run only within this many positions of the run's start. A session
+/// stores a result for each id that is out of sequence, and every entry reads those whose range
+/// overlaps its own. Without a limit, the work would grow with operations times collections.
+const REORDER_DISTANCE_MAX: usize = 2_000;
+
+/// Operations on the same collection that are executed together.
 struct Run {
     namespace: Namespace,
+    /// The index in `ops` of each statement, ascending.
+    positions: Vec<usize>,
     statements: Vec<(Kind, BulkStatement)>,
 }
 
@@ -85,15 +96,19 @@ impl Kind {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let operations = request.required_documents("ops")?;
-    let options = insert::options_on(
+    let mut options = insert::options_on(
         invocation,
         Namespace::new("admin", "$cmd.bulkWrite"),
         operations.len(),
     )?;
+    // The options are cloned for each run, which needs only its own ids.
+    let given_ids = std::mem::take(&mut options.statement_ids);
     let errors_only = request.boolean("errorsOnly")?;
     // Validate the whole command before any write.
     let batch_size = batches::batch_size(request)?;
-    let mut runs = runs(&operations, &namespaces(request)?)?;
+    let namespaces = namespaces(request)?;
+    let may_reorder = !options.ordered && !keeps_sequence(invocation, &namespaces);
+    let mut runs = runs(&operations, &namespaces, may_reorder)?;
     for run in &mut runs {
         for (_, statement) in &mut run.statements {
             resolve_statement_collation(request, &run.namespace, statement)?;
@@ -104,30 +119,41 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         runs.iter()
             .try_for_each(|run| refuse_oplog_write(&run.namespace))?;
         let mut totals = Totals::default();
-        let mut first = 0;
-        for run in runs {
-            let count = run.statements.len();
+        for (number, run) in runs.into_iter().enumerate() {
             let (kinds, statements): (Vec<Kind>, Vec<BulkStatement>) =
                 run.statements.into_iter().unzip();
             let options = WriteOptions {
                 namespace: run.namespace,
-                statement_ids: ids(&options, first, count),
+                statement_ids: ids(&given_ids, &run.positions),
                 ..options.clone()
             };
             let planner = WritePlanner::bulk(options.clone(), statements);
-            let outcome = write_path::run_after(&invocation.context, planner, first > 0).await?;
+            let outcome = write_path::run_after(&invocation.context, planner, number > 0).await?;
             invocation.session.operation.count_writes(&outcome);
-            for (position, (kind, outcome)) in kinds.iter().zip(outcome.statements).enumerate() {
+            for (place, (kind, outcome)) in kinds.iter().zip(outcome.statements).enumerate() {
                 Counters::add(kind.counter(&invocation.server.diagnostics.counters), 1);
-                totals.add(first + position, *kind, outcome, errors_only)?;
+                totals.add(run.positions[place], *kind, outcome, errors_only)?;
             }
-            first += count;
             if options.ordered && totals.errors > 0 {
                 break;
             }
         }
         answer(invocation, totals, batch_size)
     }))
+}
+
+/// Whether even an unordered command executes its operations in sequence.
+fn keeps_sequence(invocation: &Invocation<'_>, namespaces: &[Namespace]) -> bool {
+    // A transaction replicates only its commit, so reordering would save it no round.
+    if invocation.request.options.is_in_transaction() {
+        return true;
+    }
+    // A write of users or roles fails the whole command, as one of a view can below feature level
+    // 9. That reply has no results, so only the sequence shows which operations were applied.
+    let catalog = invocation.server.database.catalog();
+    namespaces
+        .iter()
+        .any(|namespace| namespace.is_about_access() || catalog.is_view(namespace))
 }
 
 fn need(runs: &[Run], bypass_validation: bool) -> Need {
@@ -142,14 +168,13 @@ fn need(runs: &[Run], bypass_validation: bool) -> Need {
     }))
 }
 
-/// The statement ids of `count` operations, starting at `first`.
-fn ids(options: &WriteOptions, first: usize, count: usize) -> Vec<i32> {
-    match options.statement_ids.get(first..first + count) {
-        Some(given) => given.to_vec(),
-        None => (first..first + count)
-            .map(|id| i32::try_from(id).unwrap_or(i32::MAX))
-            .collect(),
-    }
+/// The statement ids of the operations at `positions`. `given` is the client's `stmtIds`, if any.
+fn ids(given: &[i32], positions: &[usize]) -> Vec<i32> {
+    let id = |position: usize| match given.get(position) {
+        Some(id) => *id,
+        None => i32::try_from(position).unwrap_or(i32::MAX),
+    };
+    positions.iter().copied().map(id).collect()
 }
 
 fn namespaces(request: &Request<'_>) -> Result<Vec<Namespace>, Failure> {
@@ -186,21 +211,37 @@ fn namespaces(request: &Request<'_>) -> Result<Vec<Namespace>, Failure> {
     Ok(found)
 }
 
-fn runs(operations: &[&RawDocument], namespaces: &[Namespace]) -> Result<Vec<Run>, Failure> {
+/// Divides the operations into runs. With `may_reorder`, an operation can overtake those on other
+/// collections, but never one on its own.
+fn runs(
+    operations: &[&RawDocument],
+    namespaces: &[Namespace],
+    may_reorder: bool,
+) -> Result<Vec<Run>, Failure> {
     let mut runs: Vec<Run> = Vec::new();
-    for operation in operations {
+    // Keyed by name, because `nsInfo` may list a collection twice.
+    let mut latest_runs: BTreeMap<&Namespace, usize> = BTreeMap::new();
+    for (position, operation) in operations.iter().enumerate() {
         let (index, kind, statement) = parse(operation)?;
         let namespace = namespaces.get(index).ok_or_else(|| {
             Failure::bad_value(format!(
                 "BulkWrite ops entry {index} has an invalid nsInfo index."
             ))
         })?;
-        match runs.last_mut() {
-            Some(run) if run.namespace == *namespace => run.statements.push((kind, statement)),
-            _ => runs.push(Run {
+        let joined = latest_runs.get(namespace).copied().filter(|&number| {
+            let is_near = position - runs[number].positions[0] < REORDER_DISTANCE_MAX;
+            number + 1 == runs.len() || (may_reorder && is_near)
+        });
+        if let Some(number) = joined {
+            runs[number].positions.push(position);
+            runs[number].statements.push((kind, statement));
+        } else {
+            latest_runs.insert(namespace, runs.len());
+            runs.push(Run {
                 namespace: namespace.clone(),
+                positions: vec![position],
                 statements: vec![(kind, statement)],
-            }),
+            });
         }
     }
     Ok(runs)
@@ -208,7 +249,8 @@ fn runs(operations: &[&RawDocument], namespaces: &[Namespace]) -> Result<Vec<Run
 
 /// The collection and the statement of a command with one operation, for `explain`.
 pub(super) fn only_statement(request: &Request<'_>) -> Result<(Namespace, BulkStatement), Failure> {
-    let runs = runs(&request.required_documents("ops")?, &namespaces(request)?)?;
+    let operations = request.required_documents("ops")?;
+    let runs = runs(&operations, &namespaces(request)?, false)?;
     let only = runs.into_iter().find_map(|run| {
         let (_, statement) = run.statements.into_iter().next()?;
         Some((run.namespace, statement))
@@ -324,7 +366,8 @@ fn deletion(operation: &RawDocument) -> Result<BulkStatement, Failure> {
 /// The result rows and counts of the reply.
 #[derive(Default)]
 struct Totals {
-    rows: Vec<RawDocumentBuf>,
+    /// Each row with its index in `ops`, in the order of execution.
+    rows: Vec<(usize, RawDocumentBuf)>,
     errors: u64,
     error_details: state_machine::ErrorDetails,
     inserted: u64,
@@ -384,7 +427,7 @@ impl Totals {
             }
         }
         if !ok || !errors_only {
-            self.rows.push(row.finish());
+            self.rows.push((index, row.finish()));
         }
         Ok(())
     }
@@ -392,7 +435,7 @@ impl Totals {
 
 fn answer(
     invocation: &Invocation<'_>,
-    totals: Totals,
+    mut totals: Totals,
     batch_size: Option<u64>,
 ) -> Result<Answer, Failure> {
     let counts = [
@@ -403,10 +446,11 @@ fn answer(
         ("nUpserted", totals.upserted),
         ("nDeleted", totals.deleted),
     ];
+    totals.rows.cold_sort_by_key(|(index, _)| *index);
+    let rows = Vec::from_iter(totals.rows.into_iter().map(|(_, row)| row));
     // Without a `batchSize`, the first batch has all rows that fit.
     let size = batch_size.unwrap_or(u64::MAX);
-    let mut answer =
-        batches::of_documents_by(invocation, "$cmd.bulkWrite", totals.rows, Some(size))?;
+    let mut answer = batches::of_documents_by(invocation, "$cmd.bulkWrite", rows, Some(size))?;
     for (name, count) in counts {
         write_count(&mut answer.fields, name, count);
     }

@@ -6,6 +6,7 @@ mod admin_port;
 mod administration;
 mod any_values;
 mod authorization;
+mod bulk_write;
 mod capped;
 mod change_streams;
 mod compression;

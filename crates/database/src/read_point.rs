@@ -137,7 +137,7 @@ pub async fn snapshot_of(
     let applied = database.applied_index();
     let is_ahead_of =
         |index| (concern.after_time).is_some_and(|it| !is_reached(database, it, index));
-    // The reply's `operationTime` must not precede `afterClusterTime`, whichever entry that names.
+    // A read that is behind its `afterClusterTime` skips nothing, or the session's time would go back.
     if confirmed && scope.collection().is_some() && !is_ahead_of(applied) {
         let index = confirm_for(database, scope, secondary_allowed, context.deadline).await?;
         if let Some(snapshot) = current_snapshot(database, scope, index) {

@@ -208,12 +208,9 @@ fn a_read_waits_for_the_entries_that_name_its_collection_by_an_id() {
 }
 
 #[test]
-fn every_read_waits_for_users_settings_the_catalog_and_a_new_term() {
+fn every_read_waits_for_internal_databases_the_catalog_and_a_new_term() {
     with_cluster(|members| {
-        for internal in [
-            Namespace::new("admin", "system.users"),
-            Namespace::settings(),
-        ] {
+        for internal in [Namespace::new("admin", "any"), Namespace::settings()] {
             hold_before(members, 1, insert_into(internal));
             assert!(waits(members, 1, "things"));
         }

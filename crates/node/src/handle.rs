@@ -138,7 +138,7 @@ impl Node {
 
     /// The term and commit index, if this member believes that it is the leader. The leadership is
     /// not confirmed, so the member may already be deposed. A later [`Node::propose_in_term`] that
-    /// is applied, or a later [`Node::read_index`] that succeeds in the same term, confirms it: the
+    /// is applied, or a later [`Node::confirm_leader`] that succeeds in the same term, confirms it: the
     /// returned index then covered every entry that any member had applied before this call.
     pub fn leader_position(&self) -> Option<(Term, u64)> {
         let status = self.status();

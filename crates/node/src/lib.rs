@@ -15,6 +15,13 @@
 //!
 //! This crate has no MongoDB, HTTP, operating-system calls (see `platform`) or test hooks.
 //!
+//! # Reads
+//!
+//! Before a committed entry is queued for apply, the core worker records which collections it writes
+//! (`workers/committed_writes.rs`). A snapshot from before the read index can serve a query if no
+//! entry in between writes its collection ([`Node::is_current`]). Ignoring all unapplied entries
+//! would be wrong even on the leader, because another member may already have shown them.
+//!
 //! # Restart
 //!
 //! The SSTables hold everything up to the durable applied index, and the WAL everything after it.
@@ -54,7 +61,8 @@
 //!
 //! `platform::DescriptorBudget` divides the open-files limit. Segments of the WAL, the change
 //! history and search indexes are closed while idle and reopened by path (`Disk::open_pooled`), so
-//! they must keep their names while they are in use.
+//! they must keep their names while they are in use. If a running server still gets no descriptor,
+//! its disk waits for one (`platform::start_waiting_for_descriptors`).
 #![forbid(unsafe_code)]
 
 mod archive;

@@ -27,7 +27,7 @@ pub struct ExtendedSnapshot {
 
 impl Snapshot {
     /// Adds a virtual collection without any index, so its documents need no `_id`. They keep their
-    /// order. The cost is linear in the number of existing collections.
+    /// order.
     pub fn with_collection(
         self,
         namespace: Namespace,

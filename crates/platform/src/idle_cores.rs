@@ -136,7 +136,7 @@ fn affinity_cpus() -> Option<usize> {
 fn competing_threads() -> Option<usize> {
     let on_machine = crate::runnable_threads()?;
     Some(match &*CONTAINER {
-        Some(container) => container.load(on_machine, WORKERS.load(Relaxed)),
+        Some(container) => container.load(on_machine, &WORKERS),
         None => on_machine,
     })
 }

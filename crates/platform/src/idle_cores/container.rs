@@ -1,19 +1,20 @@
 //! The load of a cgroup (v1 or v2) that has a CPU quota.
 //!
 //! The kernel counts runnable threads only for the whole machine, so this module reads the state
-//! of each thread in the cgroup. That is slow, and the count is therefore reused for a while.
+//! of each thread in the cgroup. That can take as long as a small scan, so a background thread does
+//! it on demand, and callers use the last count.
 
 use std::fs::{read_dir, read_to_string};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const REUSE_MIN: Duration = Duration::from_millis(10);
 const REUSE_MAX: Duration = Duration::from_secs(1);
 /// A count is reused for this many times as long as it took.
-const REUSE_FACTOR: u32 = 50;
-/// Counting more threads would delay the caller noticeably.
+const REUSE_FACTOR: u32 = 100;
+/// Counting more threads would use a noticeable part of the quota.
 const THREADS_MAX: usize = 1024;
 /// A load so high that the machine's count applies instead.
 const UNKNOWN: isize = isize::MAX;
@@ -50,28 +51,39 @@ impl Container {
 
     /// The number of threads that compete for the quota's cores. `workers` is the current number
     /// of worker threads, so that starting or ending one shows before the next count.
-    pub fn load(&self, on_machine: usize, workers: usize) -> usize {
+    pub fn load(&'static self, on_machine: usize, workers: &'static AtomicUsize) -> usize {
         // Unused quota is worth nothing while other containers occupy the CPUs.
         let overflow = on_machine.saturating_sub(self.cpus - self.cores);
         if on_machine < self.cores || overflow > self.cores {
             return on_machine;
         }
-        let began = Instant::now();
+        let now = Instant::now();
         if let Ok(mut next_count) = self.next_count.try_lock()
-            && began >= *next_count
+            && now >= *next_count
         {
-            let others = self
-                .count()
-                .map_or(UNKNOWN, |all| all as isize - workers as isize);
-            self.others.store(others, Relaxed);
-            *next_count = began + (began.elapsed() * REUSE_FACTOR).clamp(REUSE_MIN, REUSE_MAX);
+            // A failed spawn is retried after this time.
+            *next_count = now + REUSE_MAX;
+            let thread = std::thread::Builder::new().name("container load".to_owned());
+            drop(thread.spawn(move || self.recount(workers)));
         }
         workers
+            .load(Relaxed)
             .saturating_add_signed(self.others.load(Relaxed))
             .clamp(overflow, on_machine)
     }
 
-    /// The runnable threads of the cgroup and its descendants.
+    fn recount(&self, workers: &AtomicUsize) {
+        let began = Instant::now();
+        let others = self
+            .count()
+            .map_or(UNKNOWN, |all| all as isize - workers.load(Relaxed) as isize);
+        self.others.store(others, Relaxed);
+        if let Ok(mut next_count) = self.next_count.lock() {
+            *next_count = began + (began.elapsed() * REUSE_FACTOR).clamp(REUSE_MIN, REUSE_MAX);
+        }
+    }
+
+    /// The runnable threads of the cgroup and its descendants, except for the caller.
     fn count(&self) -> Option<usize> {
         let mut threads: Vec<u32> = Vec::new();
         let mut groups = vec![self.cgroup.clone()];
@@ -96,8 +108,11 @@ impl Container {
             })
         };
         // The caller is running, so a count of zero means that the states are not readable.
-        let count = threads.into_iter().filter(is_runnable).count();
-        (count > 0).then_some(count)
+        threads
+            .into_iter()
+            .filter(is_runnable)
+            .count()
+            .checked_sub(1)
     }
 }
 
@@ -134,8 +149,9 @@ fn quota_millicores(group: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The load of four cores among 64 CPUs. Threads 1, 2 and 4 are runnable, and 3 sleeps.
+    /// The load of four cores among 64 CPUs. Threads 1, 2 and 4 are runnable, 3 sleeps and 5 counts.
     fn load(cgroups: &str, files: &[(&str, &str)], on_machine: usize) -> Option<usize> {
+        static WORKERS: AtomicUsize = AtomicUsize::new(1);
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);
@@ -143,7 +159,7 @@ mod tests {
             std::fs::write(path, text).unwrap();
         };
         write("proc/self/cgroup", cgroups);
-        for (id, state) in [(1, 'R'), (2, 'R'), (3, 'S'), (4, 'R')] {
+        for (id, state) in [(1, 'R'), (2, 'R'), (3, 'S'), (4, 'R'), (5, 'R')] {
             write(
                 &format!("proc/{id}/task/{id}/stat"),
                 &format!("{id} (a) R) {state} 0\n"),
@@ -152,7 +168,9 @@ mod tests {
         for (path, text) in files {
             write(&format!("sys/fs/cgroup/{path}"), text);
         }
-        Some(Container::find(root.path(), 4, 64)?.load(on_machine, 1))
+        let container: &Container = Box::leak(Box::new(Container::find(root.path(), 4, 64)?));
+        container.recount(&WORKERS);
+        Some(container.load(on_machine, &WORKERS))
     }
 
     #[test]
@@ -161,7 +179,7 @@ mod tests {
             ("pod/cpu.max", "400000 100000\n"),
             ("pod/cgroup.threads", ""),
             ("pod/a/cpu.max", "80000 10000\n"),
-            ("pod/a/cgroup.threads", "1\n3\n9\n"),
+            ("pod/a/cgroup.threads", "1\n3\n5\n9\n"),
             ("pod/b/cgroup.threads", "2\n"),
             ("other/cgroup.threads", "4\n"),
         ];
@@ -174,7 +192,7 @@ mod tests {
     #[test]
     fn a_v1_cgroup_may_be_mounted_as_the_root() {
         for (quota, tasks, expected) in [
-            ("400000\n", "1\n2\n3\n", Some(2)),
+            ("400000\n", "1\n2\n3\n5\n", Some(2)),
             ("400000\n", "9\n", Some(30)),
             ("-1\n", "1\n", None),
         ] {

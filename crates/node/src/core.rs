@@ -113,6 +113,20 @@ pub(crate) struct Core {
     stopping: bool,
     /// See [`crate::ChecksumStatus::is_disputed`].
     is_disputed: bool,
+    abstention: Abstention,
+}
+
+/// The reasons for which this member declines leadership.
+#[derive(Default)]
+struct Abstention {
+    is_requested: bool,
+    lacks_descriptors: bool,
+}
+
+impl Abstention {
+    fn input(&self) -> Input {
+        Input::Abstain(self.is_requested || self.lacks_descriptors)
+    }
 }
 
 impl Core {
@@ -162,6 +176,7 @@ impl Core {
             shown: (false, false, false, false),
             stopping: false,
             is_disputed: false,
+            abstention: Abstention::default(),
         }
     }
 
@@ -193,6 +208,11 @@ impl Core {
     /// has overwritten it. A new member must also have finished its initial sync.
     pub fn caught_up(&self) -> bool {
         self.applied >= self.known_at_start && self.initial_sync == InitialSync::Done
+    }
+
+    /// The value of the last [`Event::LacksDescriptors`].
+    pub fn lacks_descriptors(&self) -> bool {
+        self.abstention.lacks_descriptors
     }
 
     /// Rejects new requests from now on; those in flight still complete.

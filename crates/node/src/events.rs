@@ -323,6 +323,8 @@ pub(crate) enum Event {
         to: Option<NodeId>,
     },
     Abstain(bool),
+    /// Whether storage is waiting for a file descriptor.
+    LacksDescriptors(bool),
     ChangeMembership {
         change: MembershipChange,
         done: MembershipDone,

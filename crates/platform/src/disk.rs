@@ -22,7 +22,9 @@ mod descriptor_wait;
 mod hard_links;
 mod pool;
 
-pub use descriptor_wait::{start_waiting_for_descriptors, stop_waiting_for_descriptors};
+pub use descriptor_wait::{
+    is_waiting_for_descriptors, start_waiting_for_descriptors, stop_waiting_for_descriptors,
+};
 pub use pool::FilePool;
 use pool::{Handle, OnShortage};
 

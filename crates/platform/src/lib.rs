@@ -44,7 +44,7 @@ pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
 pub use disk::{
     DirEntry, Disk, DiskFile, FilePool, OpenOptions, OsDisk, OsFile, OsLock, is_system_file,
-    start_waiting_for_descriptors, stop_waiting_for_descriptors,
+    is_waiting_for_descriptors, start_waiting_for_descriptors, stop_waiting_for_descriptors,
 };
 pub use entropy::{Entropy, OsEntropy};
 pub use host::Host;

@@ -17,11 +17,12 @@ DOCUMENTS = 16
 def run(oracle: Oracle, random: Random) -> None:
     members, leader = oracle.cluster.members, oracle.cluster.leader(oracle.client)
     is_stopped = random.random() < 0.3
+    spares_followers = len(members) > 2 and random.random() < 0.5
     acknowledged: set[int] = set()
     with leader.client(socketTimeoutMS=1000 * WAIT_SECONDS, retryWrites=False) as client, ThreadPoolExecutor() as pool:
 
         def write_and_flush() -> None:
-            # The documents fill several small WAL segments. A leader whose WAL is waiting may step down.
+            # The documents fill several small WAL segments. A waiting leader may step down.
             with suppress(PyMongoError):
                 for number in range(DOCUMENTS):
                     client.shortage.data.insert_one({"_id": number, "body": random.randbytes(60 * KIB)})
@@ -32,10 +33,12 @@ def run(oracle: Oracle, random: Random) -> None:
         # This opens the connection, and gives the flush something to write.
         client.shortage.before.insert_one({})
         assert WARNING not in leader.log(), "the budget must leave storage its descriptors"
-        for member in members:
+        for member in [leader] if spares_followers else members:
             member.forbid_new_descriptors()
         writer = pool.submit(write_and_flush)
         wait_for("storage to wait", lambda: oracle.members_are_up() and any(WARNING in it.log() for it in members), WAIT_SECONDS)
+        if spares_followers:
+            wait_for("another member to lead", lambda: oracle.cluster.leader(oracle.client) is not leader, WAIT_SECONDS)
         if is_stopped:
             waiting = next(it for it in members if WARNING in it.log())
             waiting.terminate()

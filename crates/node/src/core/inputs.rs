@@ -74,7 +74,10 @@ impl Core {
             }
             Event::TransferLeadership { .. } if self.replica.role() != RoleName::Leader => return,
             Event::TransferLeadership { to } => Input::TransferLeadership { to },
-            Event::Abstain(abstains) => Input::Abstain(abstains),
+            Event::Abstain(abstains) => {
+                self.abstention.is_requested = abstains;
+                self.abstention.input()
+            }
 
             // Other members.
             Event::Received(envelopes) => return self.receive(envelopes, inputs),
@@ -136,6 +139,10 @@ impl Core {
             }
 
             // The worker that runs this core.
+            Event::LacksDescriptors(lacks) => {
+                self.abstention.lacks_descriptors = lacks;
+                self.abstention.input()
+            }
             Event::TicksSkipped => Input::TicksSkipped,
             Event::End(_) => return,
         };

@@ -242,6 +242,10 @@ impl<C: Clock> CoreWorker<C> {
             let now = self.clock.monotonic();
             let health = self.peers.health();
             self.cluster_events.look(&self.board.latest(), &health, now);
+            let lacks_descriptors = platform::is_waiting_for_descriptors();
+            if lacks_descriptors != self.core.lacks_descriptors() {
+                events.push(Event::LacksDescriptors(lacks_descriptors));
+            }
             let lacks_space = self.core.lacks_disk_space();
             self.gauges
                 .lacks_disk_space

@@ -37,6 +37,15 @@ pub fn stop_waiting_for_descriptors() {
     OF_PROCESS.stop();
 }
 
+/// Whether an operation has waited for a file descriptor within the last second.
+pub fn is_waiting_for_descriptors() -> bool {
+    let last_failure = OF_PROCESS
+        .lock()
+        .as_ref()
+        .and_then(|waiting| waiting.last_failure);
+    last_failure.is_some_and(|failure| failure.elapsed() < Duration::from_secs(1))
+}
+
 /// Runs `open`, which must be safe to repeat. The caller must hold no lock of a pool.
 pub(super) fn retry<T>(path: &Path, open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     OF_PROCESS.retry(path, open)

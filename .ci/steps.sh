@@ -6,11 +6,11 @@
 [ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
 
 # Runs a range of seeds on each CPU, and prints the last line of each: the totals, or the finding.
-# Usage: simulate PROGRAM FIRST_SEED SEEDS
+# Usage: simulate PROGRAM FIRST_SEED SEEDS [OPTION...]
 simulate() {
     local first end=$(($2 + $3)) share=$((($3 + $(nproc) - 1) / $(nproc))) run runs=() status=0
     for ((first = $2; first < end; first += share)); do
-        ("$1" --seeds "$first..$((first + share < end ? first + share : end))" | tail -n 1) &
+        ("$1" --seeds "$first..$((first + share < end ? first + share : end))" "${@:4}" | tail -n 1) &
         runs+=($!)
     done
     for run in "${runs[@]}"; do wait "$run" || status=1; done

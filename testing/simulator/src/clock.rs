@@ -9,6 +9,8 @@ use platform::{Clock, ProcessorWait};
 /// Microseconds since the simulation began.
 pub type Micros = u64;
 
+pub(crate) const SECOND: Micros = 1_000_000;
+
 /// Wall time when a simulation begins, milliseconds since 1970.
 const WALL_START_MS: i64 = 1_700_000_000_000;
 const MILLION: u64 = 1_000_000;

@@ -24,6 +24,7 @@ mod random;
 pub mod replay;
 pub mod scenario;
 pub mod search_model;
+pub mod slowness;
 mod switches;
 pub mod view;
 pub mod workload;

@@ -2,11 +2,13 @@
 #![forbid(unsafe_code)]
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use simulator::clock::Micros;
 use simulator::scenario::{self, Report, Settings, Workload};
 
 const USAGE: &str = "\
@@ -17,7 +19,7 @@ cargo sim prove [--within N] [--build-only] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
-  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost` or `background`
+  --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost`, `background` or `slowness`
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -50,6 +52,7 @@ fn parse() -> Result<Arguments, String> {
             ("divergence", Workload::Divergence),
             ("cost", Workload::Cost),
             ("background", Workload::Background),
+            ("slowness", Workload::Slowness),
         ],
         settings: Settings::default(),
         keep_going: false,
@@ -78,7 +81,7 @@ fn parse() -> Result<Arguments, String> {
                 arguments.workloads.retain(|(name, _)| *name == wanted);
                 if arguments.workloads.is_empty() {
                     return Err(format!(
-                        "--workload is fixed, replay, search, divergence, cost or background, not {wanted}"
+                        "--workload is fixed, replay, search, divergence, cost, background or slowness, not {wanted}"
                     ));
                 }
             }
@@ -107,8 +110,21 @@ fn run(seed: u64, settings: &Settings) -> Report {
         time: 0,
         answered: 0,
         coverage: Default::default(),
+        recovery: None,
         finding: PANIC.with(|panic| panic.borrow_mut().take()),
     })
+}
+
+fn print_recoveries(recoveries: BTreeMap<String, Vec<Micros>>) {
+    for (fault, mut times) in recoveries {
+        times.sort_unstable();
+        let runs = times.len();
+        let median = times[runs / 2] / 1_000;
+        let longest = times[runs - 1] / 1_000;
+        println!(
+            "recovery from {fault:<33} median {median:>5} ms, max {longest:>5} ms, {runs} runs"
+        );
+    }
 }
 
 /// `cargo sim prove`.
@@ -160,6 +176,7 @@ fn main() -> ExitCode {
     let began = Instant::now();
     let mut count = 0;
     let mut findings = 0;
+    let mut recoveries: BTreeMap<String, Vec<Micros>> = BTreeMap::new();
     for seed in arguments.seeds {
         let over = |limit: u64| began.elapsed().as_secs() >= limit;
         if arguments.seconds.is_some_and(over) {
@@ -173,6 +190,12 @@ fn main() -> ExitCode {
                 ..arguments.settings.clone()
             };
             let report = run(seed, &settings);
+            if let Some(recovery) = report.recovery {
+                recoveries
+                    .entry(recovery.fault)
+                    .or_default()
+                    .push(recovery.time);
+            }
             match &report.finding {
                 None => {
                     println!(
@@ -193,6 +216,7 @@ fn main() -> ExitCode {
             }
         }
     }
+    print_recoveries(recoveries);
     if count > 1 {
         println!(
             "{count} seeds, {findings} findings, {:.1} seeds/s",

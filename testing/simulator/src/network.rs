@@ -14,6 +14,7 @@ use peer_transport::{PeerAddress, PeerHealth, SnapshotChunks, SnapshotSink, Snap
 
 use crate::Random;
 use crate::clock::Micros;
+use crate::slowness::{ImpairedLink, Impairment, Traffic};
 
 /// How messages fare in general.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,7 @@ struct Link {
     last_arrival: Micros,
     /// Messages under way of an earlier connection are lost.
     connection: u64,
+    impaired: Option<ImpairedLink>,
 }
 
 /// All links.
@@ -104,6 +106,11 @@ impl Network {
     /// Lets nothing pass from one machine to the other, or all again.
     pub fn cut(&mut self, from: usize, to: usize, cut: bool) {
         self.links.entry((from, to)).or_default().cut = cut;
+    }
+
+    /// Impairs the link from one machine to the other, or repairs it. Snapshots are not affected.
+    pub fn impair(&mut self, from: usize, to: usize, impairment: Option<Impairment>) {
+        self.links.entry((from, to)).or_default().impaired = impairment.map(ImpairedLink::new);
     }
 
     /// Holds everything back until then.
@@ -162,7 +169,7 @@ impl Network {
     }
 
     /// Decides what becomes of a message.
-    pub fn send(&mut self, from: usize, to: usize, now: Micros) -> Delivery {
+    pub fn send(&mut self, from: usize, to: usize, now: Micros, traffic: Traffic) -> Delivery {
         let conditions = self.conditions;
         let mut delay = self.delay_between(from, to);
         if self.random.chance(conditions.straggling_permille, 1_000) {
@@ -188,10 +195,12 @@ impl Network {
             arrival = arrival.max(link.last_arrival);
             link.last_arrival = arrival;
         }
-        let mut arrivals = vec![arrival];
-        if repeated {
-            arrivals.push(arrival + later);
-        }
+        let arrival = match &mut link.impaired {
+            Some(impaired) => impaired.carry(traffic, arrival, &mut self.random),
+            None => Some(arrival),
+        };
+        let repetition = arrival.filter(|_| repeated).map(|first| first + later);
+        let arrivals = arrival.into_iter().chain(repetition).collect();
         Delivery {
             arrivals,
             connection: link.connection,

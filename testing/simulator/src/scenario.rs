@@ -3,6 +3,7 @@
 mod background;
 mod costs;
 mod divergence;
+mod slow_members;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,8 @@ use crate::replay::Coverage;
 use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
 use crate::world::{CheckResult, Clients, Event, Trace, World};
+
+pub use slow_members::Recovery;
 
 /// How long a cluster may take to form.
 const FORMATION_MAX: Micros = 60_000_000;
@@ -43,6 +46,8 @@ pub enum Workload {
     Cost,
     /// The fixed activities and a load that never pauses, beside which background work must finish.
     Background,
+    /// The fixed activities and writes whose latency must recover while a member is slow.
+    Slowness,
 }
 
 /// What to run.
@@ -73,6 +78,8 @@ pub struct Report {
     pub answered: u64,
     /// The cases that the workload reached.
     pub coverage: Coverage,
+    /// Measured by a slowness run whose fault hits the leader.
+    pub recovery: Option<Recovery>,
     /// What was found.
     pub finding: Option<String>,
 }
@@ -98,6 +105,7 @@ pub fn run_planned(
         Workload::Divergence => random = random.split("divergence"),
         Workload::Cost => random = random.split("cost"),
         Workload::Background => random = random.split("background"),
+        Workload::Slowness => random = random.split("slowness"),
     }
     let mut planning = random.split("plan");
     let mut plan = Plan::draw(&mut planning, settings.members);
@@ -132,6 +140,9 @@ pub fn run_planned(
     if settings.workload == Workload::Background {
         background::adapt(&mut plan);
     }
+    if settings.workload == Workload::Slowness {
+        slow_members::adapt(&mut plan, seed);
+    }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
     let mut draw = random.split("clients");
@@ -147,6 +158,13 @@ pub fn run_planned(
             Mixed::increments(operations.max(divergence::OPERATIONS_MIN)),
             2..12,
         ),
+        Workload::Slowness => (
+            Mixed::new(
+                &mut workloads,
+                settings.operations.unwrap_or(slow_members::OPERATIONS),
+            ),
+            2..5,
+        ),
         // It has clients of its own.
         Workload::Cost => (Mixed::increments(0), 0..1),
     };
@@ -156,10 +174,14 @@ pub fn run_planned(
     }
     let mut world = World::new(&mut random, plan.settings, clients, checkers, trace);
     let mut faults = random.split("faults");
+    let mut recovery = None;
     let finding = match settings.workload {
         Workload::Divergence => divergence::stages(&mut world, &plan, &mut faults).err(),
         Workload::Cost => costs::stages(&mut world, &plan, seed, &mut faults).err(),
         Workload::Background => background::stages(&mut world, &plan, &mut faults).err(),
+        Workload::Slowness => {
+            slow_members::stages(&mut world, &plan, seed, &mut faults, &mut recovery).err()
+        }
         _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
     };
     Report {
@@ -168,6 +190,7 @@ pub fn run_planned(
         time: world.now,
         answered: world.clients.answered(),
         coverage: world.clients.workload.coverage(),
+        recovery,
         finding: finding.map(|finding| format!("at {} us: {finding}", world.now)),
     }
 }

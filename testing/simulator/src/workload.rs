@@ -27,6 +27,7 @@ mod unique_keys;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use documents::update;
 pub use documents::{DATABASE, clustered_options, find};
 pub use generated::generated_namespace;
 pub use mixed::{ClientId, Mixed};

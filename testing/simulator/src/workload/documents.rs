@@ -54,7 +54,7 @@ pub(super) fn namespace(collection: &str) -> Namespace {
     Namespace::new(DATABASE, collection)
 }
 
-pub(super) fn update(filter: &Document, change: &Document, upsert: bool) -> UpdateStatement {
+pub(crate) fn update(filter: &Document, change: &Document, upsert: bool) -> UpdateStatement {
     UpdateStatement {
         filter: raw(filter),
         update: RawBson::Document(raw(change)),

@@ -6,6 +6,7 @@ use peer_transport::{JoinReply, JoinRequest};
 use super::{CheckResult, Death, Event, Process, World};
 use crate::clock::Micros;
 use crate::network::machine_at;
+use crate::slowness::Traffic;
 
 /// Between two looks whether a member has something to announce.
 const ANNOUNCE_PERIOD: Micros = 100_000;
@@ -20,7 +21,8 @@ pub struct PendingJoin {
 impl World {
     /// A request to be let in is sent to a machine.
     pub(super) fn send_join(&mut self, asker: Process, to: usize, request: JoinRequest) {
-        let delivery = self.network.send(asker.machine, to, self.now);
+        let traffic = Traffic::control(request.context.len());
+        let delivery = self.network.send(asker.machine, to, self.now, traffic);
         if let Some(arrival) = delivery.arrivals.first() {
             let request = Box::new(request);
             self.queue

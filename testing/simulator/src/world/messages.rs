@@ -6,6 +6,7 @@ use peer_transport::PeerAddress;
 
 use super::{CheckResult, Event, Process, World};
 use crate::network::{Outgoing, address_of};
+use crate::slowness::Traffic;
 
 impl World {
     /// Takes what a node wants carried.
@@ -37,7 +38,7 @@ impl World {
         let Some(to) = self.hosts[at].peers.0.machine_of(envelope.to) else {
             return Ok(());
         };
-        let delivery = self.network.send(at, to, self.now);
+        let delivery = self.network.send(at, to, self.now, Traffic::of(&envelope));
         self.trace.detail(self.now, || {
             format!(
                 "{} -> {} {:?} term {} arrives {:?}",

@@ -387,7 +387,15 @@ impl World {
                 (false, Worker::Core) => tick.max(self.now + 1),
                 (false, _) => continue,
             };
-            due = due.max(host.busy_until[index]);
+            let slowness = host.slowness;
+            due += match worker {
+                Worker::Core => 0,
+                Worker::Log => slowness.write + slowness.sync,
+                Worker::Apply => slowness.read + slowness.write,
+                Worker::Background => slowness.disk(),
+                Worker::Tasks => slowness.requests,
+            };
+            due = slowness.runnable_at(due.max(host.busy_until[index]));
             if host.due[index].is_none_or(|planned| planned > due) {
                 host.due[index] = Some(due);
                 self.queue.plan(due, Event::Step(process, worker));

@@ -7,6 +7,7 @@ use consensus::NodeId;
 
 use super::{CheckResult, Event, Process, World};
 use crate::clock::Micros;
+use crate::slowness::Traffic;
 
 /// As in `peer_transport`.
 const PING_INTERVAL: Micros = 1_000_000;
@@ -66,7 +67,8 @@ impl World {
 
     fn send_ping(&mut self, ping: Ping) {
         let (from, to) = ping.way();
-        for arrival in self.network.send(from, to, self.now).arrivals {
+        let traffic = Traffic::control(if ping.answered { 0 } else { ping.payload.len() });
+        for arrival in self.network.send(from, to, self.now, traffic).arrivals {
             self.queue.plan(arrival, Event::Ping(ping.clone()));
         }
     }
@@ -79,8 +81,11 @@ impl World {
         {
             return Ok(());
         }
+        let runnable = self.hosts[to].slowness.runnable_at(self.now);
         if self.machines[to].paused {
             self.plan(PAUSE_POLL, Event::Ping(ping));
+        } else if runnable > self.now {
+            self.queue.plan(runnable, Event::Ping(ping));
         } else if ping.answered {
             if let Some(handler) = self.handler(to) {
                 handler.round_trip(ping.peer, Duration::from_micros(self.now - ping.sent));

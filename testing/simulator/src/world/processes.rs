@@ -24,6 +24,7 @@ use crate::executor::Tasks;
 use crate::history::Outcome;
 use crate::machine::Machine;
 use crate::network::{SimulatedPeers, address_of};
+use crate::slowness::Slowness;
 use crate::view::WorldView;
 
 /// Every machine's data directory.
@@ -32,6 +33,8 @@ pub const DATA_DIR: &str = "/data";
 const JOIN_PAUSE: Micros = 300_000;
 /// Between two attempts to start on a disk that is full.
 const FULL_DISK_PAUSE: Micros = 500_000;
+/// How often a flush that waits for a slow disk is tried again.
+const SLOW_FLUSH_POLL: Micros = 50_000;
 /// Short, so that abandoned transactions release their locks within a run.
 const TRANSACTION_LIFETIME: Duration = Duration::from_secs(6);
 /// The most history that a process retains if it trims.
@@ -55,6 +58,8 @@ pub struct Host {
     pub stalled_until: Micros,
     /// The apply worker waits this much longer for each of its turns.
     pub apply_delay: Micros,
+    /// The delays of its disk and CPU.
+    pub slowness: Slowness,
     /// The newest formats of the program that is installed.
     pub feature_level: u32,
     /// Who leads if it can.
@@ -81,7 +86,8 @@ pub struct Host {
     pub(super) joins: Vec<PendingJoin>,
     pub(super) admission: Arc<Mutex<Admission>>,
     pub(super) heard_from: BTreeMap<NodeId, Process>,
-    flush_planned: Option<PathBuf>,
+    /// When the pending flush would run on a healthy disk.
+    flush_planned: Option<Micros>,
     start_planned: Option<Micros>,
 }
 
@@ -134,6 +140,7 @@ impl World {
             sync_may_fail: false,
             stalled_until: 0,
             apply_delay: 0,
+            slowness: Slowness::default(),
             feature_level,
             priority: 1,
             non_voting: false,
@@ -458,7 +465,7 @@ impl World {
                 false => self.pace.within(500..30_000),
             };
             let process = self.process(at);
-            self.hosts[at].flush_planned = Some(dir.clone());
+            self.hosts[at].flush_planned = Some(self.now + after);
             self.plan(after, Event::Flush(process, dir));
         }
     }
@@ -468,7 +475,13 @@ impl World {
         if !self.runs(process) {
             return Ok(());
         }
-        self.hosts[at].flush_planned = None;
+        let host = &mut self.hosts[at];
+        let delay = host.slowness.disk();
+        if host.flush_planned.is_some_and(|due| self.now < due + delay) {
+            self.plan(SLOW_FLUSH_POLL, Event::Flush(process, dir.to_owned()));
+            return Ok(());
+        }
+        host.flush_planned = None;
         self.machines[at].engines.work(dir);
         self.settle(at)
     }

@@ -1,0 +1,324 @@
+//! A run in which the cluster must work around a slow minority while the fault lasts.
+//!
+//! It observes only what a client can: write latency, the leader and its term, and which members
+//! offer reads. The fixed workloads run across the start of the fault, with all safety checkers.
+//!
+//! No latency is required while a partition leaves no voter that can win an election, which
+//! includes the case that only a voter with a stale log reaches a majority.
+
+mod case;
+mod writer;
+
+use std::ops::Range;
+
+use consensus::Term;
+
+use super::{form, judge_at_rest, nothing, positions};
+use crate::Random;
+use crate::clock::{Micros, SECOND};
+use crate::faults::{Plan, leader, separate_regions};
+use crate::world::{CheckResult, World};
+use case::{Case, Kind, SlowFault, Target};
+use writer::{PERIOD, Sample, Writer};
+
+/// Operations of the fixed workloads: enough to span a handover.
+pub(super) const OPERATIONS: u32 = 200;
+const WARM_UP: Micros = 2 * SECOND;
+const FAULT_DURATION: Micros = 8 * SECOND;
+/// Long enough for a priority to bring the sick member back after a back-off.
+const PREFERRED_FAULT_DURATION: Micros = 20 * SECOND;
+/// The phases of an intermittent fault.
+const ACTIVE: Range<Micros> = 600_000..1_500_000;
+const INACTIVE: Range<Micros> = 100_000..300_000;
+/// From the start of a steady fault until write latency is normal.
+const RECOVERY_MAX: Micros = 2 * SECOND;
+/// The same for a fault that comes and goes, or that can take several elections.
+const IRREGULAR_RECOVERY_MAX: Micros = 5 * SECOND;
+/// From the start of a fault until the sick members offer no reads.
+const WITHDRAWAL_MAX: Micros = 5 * SECOND;
+/// From the end of a fault until all members offer reads, and the preferred one leads.
+const RETURN_MAX: Micros = 60 * SECOND;
+/// Normal latency is twice the healthy median plus this, because a write may wait for a tick.
+const LATENCY_SLACK: Micros = 10_000;
+
+/// How long a fault of the leader kept write latency above normal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// The kind of fault, and whether it was intermittent.
+    pub fault: String,
+    /// From the start of the fault to the first write from which on all were normal.
+    pub time: Micros,
+}
+
+pub(super) fn adapt(plan: &mut Plan, seed: u64) {
+    let case = Case::of(seed);
+    // Three members have few partial partitions.
+    let members_min = if case.kind == Kind::PartialPartition {
+        5
+    } else {
+        3
+    };
+    plan.members = plan.members.max(members_min);
+    plan.non_voters = 0;
+    plan.feature_levels.fill(node::FEATURE_LEVEL);
+    plan.priorities.fill(1);
+    if case.target == Target::PreferredLeader {
+        plan.priorities[0] = 3;
+    }
+    // With the drawn sizes, the measured writes would stall on flushes without any fault.
+    plan.settings.memtable_bytes = 512 << 10;
+    plan.settings.log_segment_bytes = 256 << 10;
+    // Snapshot transfers bypass slow disks and links.
+    plan.settings.log_retained_entries = 100_000;
+}
+
+/// Sets `recovery` once it is measured, also if it is too long.
+pub(super) fn stages(
+    world: &mut World,
+    plan: &Plan,
+    seed: u64,
+    random: &mut Random,
+    recovery: &mut Option<Recovery>,
+) -> CheckResult {
+    let case = Case::of(seed);
+    if case.kind == Kind::DistantRegions {
+        separate_regions(world, random.within(20_000..150_000));
+        // Two followers in one region would commit sooner than the leader does.
+        if random.chance(1, 2) {
+            world.network.set_round_trip(1, 2, 0);
+        }
+    }
+    form(world, plan.clone())?;
+    let mut run = MeasuredCluster {
+        world,
+        case,
+        writer: Writer::default(),
+    };
+    let result = run.through_fault(random, recovery);
+    result.map_err(|finding| format!("{case:?}: {finding}: {}", positions(world)))?;
+    judge_at_rest(world)
+}
+
+struct MeasuredCluster<'w> {
+    world: &'w mut World,
+    case: Case,
+    writer: Writer,
+}
+
+impl MeasuredCluster<'_> {
+    fn through_fault(
+        &mut self,
+        random: &mut Random,
+        recovery: &mut Option<Recovery>,
+    ) -> CheckResult {
+        self.await_full_service()?;
+        self.write_for(WARM_UP)?;
+        let healthy = median(&self.writer.take_samples()).ok_or("writes fail without a fault")?;
+        self.world.begin_clients();
+        self.write_for(random.within(SECOND / 4..SECOND))?;
+        self.writer.take_samples();
+
+        let first = leader(self.world).ok_or("there is no leader without a fault")?;
+        let fault = SlowFault::draw(self.case, self.world.machines.len(), first, random);
+        let recoverable_since = self.inject(&fault, random)?;
+        let samples = self.writer.take_samples();
+        if self.case.kind.is_uniform() {
+            median(&samples).ok_or("most writes fail")?;
+        } else if recoverable_since + self.recovery_max() < self.world.now {
+            let normal = 2 * healthy + LATENCY_SLACK;
+            let is_slow = |it: &&Sample| it.latency.is_none_or(|latency| latency > normal);
+            let recovered = samples
+                .iter()
+                .rfind(is_slow)
+                .map_or(0, |it| it.began + PERIOD);
+            let time = recovered.saturating_sub(recoverable_since);
+            let pattern = if self.case.is_intermittent {
+                "intermittent"
+            } else {
+                "lasting"
+            };
+            *recovery = (self.case.target != Target::Follower).then(|| Recovery {
+                fault: format!("{:?}, {pattern}", self.case.kind),
+                time,
+            });
+            if time > self.recovery_max() {
+                return Err(format!(
+                    "write latency exceeds {normal} us after {time} us of the fault"
+                ));
+            }
+        }
+        fault.set_active(self.world, false);
+        self.await_full_service()
+    }
+
+    /// Runs for the duration of the fault. Returns the time since which a voter has been electable.
+    fn inject(&mut self, fault: &SlowFault, random: &mut Random) -> Result<Micros, String> {
+        let began = self.world.now;
+        let term = highest_term(self.world);
+        let duration = match self.case.target {
+            Target::PreferredLeader => PREFERRED_FAULT_DURATION,
+            Target::Leader | Target::Follower => FAULT_DURATION,
+        };
+        let mut recoverable_since = began;
+        let mut is_active = false;
+        let mut next_switch = began;
+        while self.world.now < began + duration {
+            if self.world.now >= next_switch {
+                is_active = !is_active;
+                fault.set_active(self.world, is_active);
+                next_switch += match (self.case.is_intermittent, is_active) {
+                    (false, _) => duration,
+                    (true, true) => random.within(ACTIVE),
+                    (true, false) => random.within(INACTIVE),
+                };
+            }
+            self.write_for(PERIOD)?;
+            // A partition has no sick side, so any member may lose its role.
+            if self.case.kind != Kind::PartialPartition {
+                self.check_roles(&fault.sick, term, self.world.now - began)?;
+            } else if !has_electable_voter(self.world) {
+                recoverable_since = self.world.now;
+            }
+        }
+        Ok(recoverable_since)
+    }
+
+    /// Checks who leads and who offers reads, `elapsed` after a fault began in `term`.
+    fn check_roles(&self, sick: &[usize], term: Option<Term>, elapsed: Micros) -> CheckResult {
+        let keeps_leader = sick.is_empty() || self.case.target == Target::Follower;
+        if keeps_leader && highest_term(self.world) != term {
+            return Err("a healthy leader is replaced".to_owned());
+        }
+        if elapsed < WITHDRAWAL_MAX && !keeps_leader {
+            return Ok(());
+        }
+        if let Some(at) = leader(self.world).filter(|at| sick.contains(at)) {
+            return Err(format!(
+                "sick machine {at} leads after {elapsed} us of the fault"
+            ));
+        }
+        let must_withdraw = elapsed >= WITHDRAWAL_MAX && !self.case.kind.is_network_fault();
+        for at in 0..self.world.machines.len() {
+            match (sick.contains(&at), offers_reads(self.world, at)) {
+                (true, true) if must_withdraw => {
+                    return Err(format!("sick machine {at} is in the read rotation"));
+                }
+                (false, false) => {
+                    return Err(format!("healthy machine {at} has left the read rotation"));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn recovery_max(&self) -> Micros {
+        let is_irregular = matches!(self.case.kind, Kind::LossyLinks | Kind::PartialPartition);
+        if is_irregular || self.case.is_intermittent {
+            IRREGULAR_RECOVERY_MAX
+        } else {
+            RECOVERY_MAX
+        }
+    }
+
+    /// Waits until all members offer reads, and the preferred one leads.
+    fn await_full_service(&mut self) -> CheckResult {
+        let end = self.world.now + RETURN_MAX;
+        let may_lead = |at: usize, case: Case| at == 0 || case.target != Target::PreferredLeader;
+        loop {
+            let absent = (0..self.world.machines.len()).find(|at| !offers_reads(self.world, *at));
+            let problem = match absent {
+                Some(at) => format!("machine {at} does not return to the read rotation"),
+                None if leader(self.world).is_some_and(|at| may_lead(at, self.case)) => {
+                    return Ok(());
+                }
+                None => "no member of the highest priority leads".to_owned(),
+            };
+            if self.world.now >= end {
+                return Err(problem);
+            }
+            self.write_for(PERIOD)?;
+        }
+    }
+
+    fn write_for(&mut self, duration: Micros) -> CheckResult {
+        for _ in 0..duration.div_ceil(PERIOD) {
+            self.writer.write(self.world);
+            let until = self.world.now + PERIOD;
+            self.world.run(until, |_| false, nothing)?;
+        }
+        Ok(())
+    }
+}
+
+/// The median latency; `None` if most writes did not succeed.
+fn median(samples: &[Sample]) -> Option<Micros> {
+    let mut latencies: Vec<Micros> = samples.iter().filter_map(|it| it.latency).collect();
+    latencies.sort_unstable();
+    latencies.get(samples.len() / 2).copied()
+}
+
+fn offers_reads(world: &World, at: usize) -> bool {
+    world.database(at).is_some_and(|it| it.view().is_readable())
+}
+
+fn highest_term(world: &World) -> Option<Term> {
+    let nodes = world.machines.iter().filter_map(|it| it.node.as_ref());
+    nodes.map(|node| node.replica().term()).max()
+}
+
+/// Whether a voter reaches a majority whose logs are no newer than its own.
+fn has_electable_voter(world: &World) -> bool {
+    let members = world.machines.len();
+    let log_end = |at: usize| {
+        let last = world.machines[at].node.as_ref()?.replica().last();
+        Some((last.term, last.index))
+    };
+    (0..members).any(|candidate| {
+        let votes = |at: &usize| {
+            !world.network.is_cut(candidate, *at) && log_end(*at) <= log_end(candidate)
+        };
+        (0..members).filter(votes).count() > members / 2
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Case, Kind, Recovery, Target};
+    use crate::checkers;
+    use crate::scenario::{Settings, Workload, run};
+
+    fn judge(kind: Kind, target: Target) -> Option<Recovery> {
+        let case = Case {
+            kind,
+            target,
+            is_intermittent: false,
+        };
+        let seed = (0..90).find(|seed| Case::of(*seed) == case).unwrap();
+        let settings = Settings {
+            workload: Workload::Slowness,
+            members: Some(3),
+            operations: Some(20),
+            ..Settings::default()
+        };
+        let report = run(seed, &settings, checkers::all());
+        assert_eq!(report.finding, None, "seed {seed}");
+        report.recovery
+    }
+
+    #[test]
+    fn a_leader_with_slow_syncs_is_replaced_until_it_recovers_despite_its_priority() {
+        let recovery = judge(Kind::SlowSyncs, Target::PreferredLeader).unwrap();
+        assert_ne!(recovery.time, 0, "the fault had no effect");
+    }
+
+    #[test]
+    fn a_follower_whose_reads_hang_leaves_the_read_rotation_and_returns() {
+        judge(Kind::HangingReads, Target::Follower);
+    }
+
+    #[test]
+    fn uniformly_slow_disks_cause_no_handover() {
+        judge(Kind::UniformlySlowDisks, Target::Leader);
+    }
+}

@@ -8,7 +8,7 @@ use database::{
     Database, Error, ErrorKind, OperationContext, ReadConcern, ReadLevel, Uninterrupted, catalog,
     early_read, index_build, read_point, transactions, write_path,
 };
-use state_machine::{Command, CommandError, SessionStamp};
+use state_machine::{ChangeKind, ChangedEntry, Command, CommandError, Namespace, SessionStamp};
 
 use super::{searches, statements};
 use crate::history::Outcome;
@@ -232,13 +232,50 @@ async fn read_view(
         Some(view) => view,
         None => read_point::view_of(context, scope).await?,
     };
-    // Other reads may skip entries, so only the workloads' checkers can judge them.
-    let needs_all =
-        matches!(scope, ReadScope::Everything) || context.read_concern.after_time.is_some();
-    if needs_all && let read_point::ReadView::Applied(snapshot) = &view {
-        check_fresh("read", snapshot.as_of(), committed)?;
+    if let read_point::ReadView::Applied(snapshot) = &view {
+        let as_of = snapshot.as_of();
+        let may_skip = context.read_concern.after_time.is_none();
+        match scope {
+            ReadScope::Collection(namespace) if may_skip && as_of < committed => {
+                check_skipped(context.database, namespace, as_of, committed).await?;
+            }
+            _ => check_fresh("read", as_of, committed)?,
+        }
     }
     Ok(view)
+}
+
+/// Checks that apply changes nothing in `namespace` after `as_of` and up to `committed`.
+async fn check_skipped(
+    database: &Database,
+    namespace: &Namespace,
+    as_of: u64,
+    committed: u64,
+) -> Result<(), Error> {
+    // A deposed leader might not apply these entries before the client gives up.
+    check_fresh("read index", database.node().indices().commit, committed)?;
+    read_point::wait_applied(database, committed).await?;
+    // Trimming or a snapshot can remove the records. The workloads' checkers still judge the read.
+    let mut records = Vec::new();
+    let mut seen = as_of;
+    while seen < committed
+        && let Ok(batch) = database.node().changes_after(seen, 64 << 10)
+        && batch.until > seen
+    {
+        seen = batch.until;
+        records.extend(batch.records);
+    }
+    for (index, record) in records {
+        let entry = ChangedEntry::decode(&record).expect("apply wrote the record");
+        let is_visible = entry.changes.iter().any(|change| {
+            change.namespace == *namespace
+                || matches!(&change.kind, ChangeKind::Rename { to, .. } if to == namespace)
+        });
+        if is_visible && index <= committed {
+            check_fresh("read", as_of, index)?;
+        }
+    }
+    Ok(())
 }
 
 /// The feature level allows no options, or a delayed request finds the collection created by a

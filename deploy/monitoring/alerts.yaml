@@ -100,6 +100,17 @@ groups:
             Clients are throttled or rejected. Raise --memory or --connections-max, use a faster disk, or find the source of the
             load with `db.currentOp()` and the slow operations in the server log.
 
+      - alert: CstoreUnhealthy
+        expr: avg_over_time(cstore_unhealthy[5m]) > 0.25
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is far slower than the other members ({{ $labels.cause }})"
+          description: >-
+            It avoids leadership and reads until it recovers, and the failure of another member could slow the cluster. Check its
+            disk, CPU limit or network.
+
       - alert: CstoreDiskFull
         expr: cstore_disk_full == 1
         labels:

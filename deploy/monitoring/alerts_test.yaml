@@ -119,6 +119,20 @@ tests:
           - { labels: 'ALERTS{alertname="CstoreOverload", alertstate="firing", instance="b", job="cstore", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreOverload", alertstate="firing", instance="c", job="cstore", severity="warning"}', value: 1 }
 
+  - name: a member is unhealthy for long or repeatedly, not just once
+    interval: 30s
+    input_series:
+      - { series: 'cstore_unhealthy{job="cstore", instance="a", cause="wal"}', values: "0x10 1x10" }
+      - { series: 'cstore_unhealthy{job="cstore", instance="a", cause="cpu"}', values: "0x21" }
+      - { series: 'cstore_unhealthy{job="cstore", instance="b", cause="cpu"}', values: "0x10 1 0 1 0 1 0 1 0 1 0" }
+      - { series: 'cstore_unhealthy{job="cstore", instance="c", cause="wal"}', values: "0x15 1 0x5" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 10m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreUnhealthy", alertstate="firing", cause="wal", instance="a", job="cstore", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreUnhealthy", alertstate="firing", cause="cpu", instance="b", job="cstore", severity="warning"}', value: 1 }
+
   - name: disks that are full, nearly full, or soon
     interval: 1m
     input_series:

@@ -65,6 +65,8 @@ pub enum LeadEnd {
     NoQuorum,
     /// The leader's disk stalled while another voter's disk made progress.
     DiskStalled,
+    /// See [`crate::Input::Resign`].
+    Resigned,
     /// The leader's removal is committed.
     Removed,
 }

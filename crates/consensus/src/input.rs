@@ -238,6 +238,9 @@ pub enum Input {
         /// The successor; `None` selects the most caught-up voter.
         to: Option<NodeId>,
     },
+    /// On a leader: step down at once, and ask the voter with the longest log to campaign. Unlike a
+    /// transfer, this needs no append to arrive, and may lose uncommitted entries.
+    Resign,
     /// On a leader: send these members a heartbeat now, because the host is waiting for the reply.
     SendHeartbeats(Vec<NodeId>),
     /// Whether this replica's disk is full. A replica with a full disk reports it to the leader and

@@ -262,6 +262,7 @@ impl Replica {
             Input::LogCompacted(position) => self.log_compacted(position),
             Input::LogNeededAfter(index) => self.needed_after = index,
             Input::TransferLeadership { to } => self.transfer_requested(to),
+            Input::Resign => self.resign(),
             Input::SendHeartbeats(to) => self.send_heartbeats(&to),
             Input::TicksSkipped => self.ticks_skipped(),
             Input::DiskFull(full) => self.disk_full = full,

@@ -2,7 +2,8 @@
 
 use crate::cluster::{Cluster, voters};
 use crate::single::{
-    ONE, THREE, TWO, append, command, log, position, receive, replica_of, step, sync, win,
+    ONE, THREE, TWO, accept, append, command, log, position, propose, receive, replica_of, step,
+    sync, win,
 };
 use consensus::{
     AppendOutcome, Config, Effects, Input, LogIndex, LogPosition, Message, NodeId, PersistPosition,
@@ -458,4 +459,16 @@ fn an_abstaining_voter_is_needed_only_until_it_hears_a_leader() {
         });
         assert_eq!(campaigns, !hears_leader);
     }
+}
+
+#[test]
+fn a_resigning_leader_keeps_its_vote_and_asks_the_longest_log_to_campaign() {
+    let mut leader = replica_of(voters(3), 1, &[1]);
+    let _ = win(&mut leader, &[TWO]);
+    let _ = accept(&mut leader, TWO, 2);
+    let _ = propose(&mut leader, "never delivered");
+    let sent = step(&mut leader, Input::Resign).send_now;
+    assert_eq!((sent[0].to, &sent[0].message), (TWO, &Message::TimeoutNow));
+    assert_eq!((leader.leader(), leader.vote()), (None, Some(ONE)));
+    assert_eq!(step(&mut leader, Input::Resign).lead_ended, None);
 }

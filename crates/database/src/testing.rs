@@ -23,6 +23,7 @@ pub(crate) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
         caught_up: true,
         removed: false,
         disk_full: None,
+        unhealthy: None,
         revision: 1,
     }
 }

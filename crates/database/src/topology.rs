@@ -69,7 +69,7 @@ pub struct View {
     pub hosts: Vec<String>,
     /// The client addresses of priority-0 voters and non-voting members, unless they are hidden.
     pub passives: Vec<String>,
-    /// Where this member is listed.
+    /// Where this member is listed; also `Hidden` while it is an unhealthy secondary.
     pub listing: Listing,
     /// This member's tags.
     pub tags: Tags,
@@ -265,6 +265,13 @@ impl Topology {
             let ids = members.iter().filter(|id| listing(***id) == wanted);
             ids.filter_map(|id| address(**id)).collect()
         };
+        // Drivers select no member that calls itself hidden. It stays in the lists, so that they
+        // keep monitoring it, and it still serves open cursors and direct connections.
+        let own_listing = if status.unhealthy.is_some() && kind != Kind::Primary {
+            Listing::Hidden
+        } else {
+            listing(status.id)
+        };
         View {
             counter: 0,
             kind,
@@ -273,7 +280,7 @@ impl Topology {
             set_version: set_version(status),
             hosts: listed(Listing::Host),
             passives: listed(Listing::Passive),
-            listing: listing(status.id),
+            listing: own_listing,
             tags: own.tags,
             me: me.clone(),
             primary: leader.and_then(address),
@@ -422,6 +429,21 @@ mod tests {
         assert_eq!(view(1, &status).passives, ["127.0.0.1:4"]);
         status.caught_up = false;
         assert_eq!(view(4, &status).kind, Kind::Recovering);
+    }
+
+    #[tokio::test]
+    async fn an_unhealthy_member_is_hidden_but_readable_unless_it_is_the_primary() {
+        let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
+        let mut status = follower(1, Some(2));
+        status.unhealthy = Some(node::HealthCause::Wal);
+        topology.update(&status);
+        let view = topology.view();
+        assert_eq!((view.listing, view.hosts.len()), (Listing::Hidden, 3));
+        assert!(view.is_readable());
+        (status.role, status.writable) = (RoleName::Leader, true);
+        status.leader = Some(status.id);
+        topology.update(&status);
+        assert_eq!(topology.view().listing, Listing::Host);
     }
 
     /// A single-threaded driver asks only once, so a reply during an election would make it fail.

@@ -87,6 +87,9 @@ pub struct NodeConfig {
     /// Enables lease reads, which skip the ReadIndex round and rely on bounded clock drift. Must be
     /// the same on all members.
     pub leases: bool,
+    /// Whether this member compares its health with the others'; see
+    /// [`crate::NodeStatus::unhealthy`].
+    pub health_checks: bool,
     /// The feature level that this node advertises: [`FEATURE_LEVEL`], unless the operator pins an
     /// older level (`--hold-feature-level`) to keep a rollback possible.
     pub feature_level: u32,
@@ -164,6 +167,7 @@ impl NodeConfig {
             tags: Tags::default(),
             write_concern_modes: WriteConcernModes::default(),
             leases: false,
+            health_checks: true,
             feature_level: FEATURE_LEVEL,
             notices: Notices::default(),
         }

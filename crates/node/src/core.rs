@@ -121,11 +121,16 @@ pub(crate) struct Core {
 struct Abstention {
     is_requested: bool,
     lacks_descriptors: bool,
+    is_unhealthy: bool,
 }
 
 impl Abstention {
     fn input(&self) -> Input {
-        Input::Abstain(self.is_requested || self.lacks_descriptors)
+        Input::Abstain(self.has_reason())
+    }
+
+    fn has_reason(&self) -> bool {
+        self.is_requested || self.lacks_descriptors || self.is_unhealthy
     }
 }
 
@@ -213,6 +218,11 @@ impl Core {
     /// The value of the last [`Event::LacksDescriptors`].
     pub fn lacks_descriptors(&self) -> bool {
         self.abstention.lacks_descriptors
+    }
+
+    /// Whether this member declines leadership.
+    pub fn abstains(&self) -> bool {
+        self.abstention.has_reason()
     }
 
     /// Rejects new requests from now on; those in flight still complete.

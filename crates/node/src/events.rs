@@ -323,6 +323,11 @@ pub(crate) enum Event {
         to: Option<NodeId>,
     },
     Abstain(bool),
+    AbstainForHealth(bool),
+    /// [`crate::NodeStatus::unhealthy`] must be published again.
+    HealthChanged,
+    /// See [`consensus::Input::Resign`].
+    Resign,
     /// Whether storage is waiting for a file descriptor.
     LacksDescriptors(bool),
     ChangeMembership {
@@ -414,6 +419,9 @@ pub(crate) enum LogWork {
 /// Work of the segments thread: preallocate or free WAL segment files.
 pub(crate) struct SegmentWork;
 
+/// Work of the read probe: read one page.
+pub(crate) struct ReadProbeWork;
+
 /// Work of the apply thread.
 pub(crate) enum ApplyWork {
     Entry {
@@ -501,6 +509,7 @@ pub(crate) struct Inboxes {
     pub apply: Arc<Mailbox<ApplyWork>>,
     pub background: Arc<Mailbox<BackgroundWork>>,
     pub segments: Arc<Mailbox<SegmentWork>>,
+    pub read_probe: Arc<Mailbox<ReadProbeWork>>,
 }
 
 impl Inboxes {
@@ -512,6 +521,7 @@ impl Inboxes {
             apply: Arc::new(Mailbox::new(items_max)),
             background: Arc::new(Mailbox::new(items_max)),
             segments: Arc::new(Mailbox::new(items_max)),
+            read_probe: Arc::new(Mailbox::new(items_max)),
         }
     }
 
@@ -522,5 +532,6 @@ impl Inboxes {
         self.apply.close();
         self.background.close();
         self.segments.close();
+        self.read_probe.close();
     }
 }

@@ -41,6 +41,12 @@
 //! own checksum is disputed. A follower that has held another document since the index at which the
 //! leader read it skips that step alone (`state_machine/src/apply/differences.rs`).
 //!
+//! # Slow members
+//!
+//! Heartbeats prove only that the core runs. So the core also times the other workers at each tick
+//! (`workers/health_check.rs`), and a member that waits far longer than a quorum of the others
+//! gives up leadership and sets `NodeStatus::unhealthy`. `health/mod.rs` has the rules.
+//!
 //! # Disk space and file descriptors
 //!
 //! The engine estimates its garbage from samples (`storage_engine/src/lsm/garbage.rs`), and frees
@@ -77,6 +83,7 @@ mod events;
 mod exit;
 mod flow_control;
 mod handle;
+mod health;
 mod hex;
 mod idle_scan;
 mod log_sizes;
@@ -135,6 +142,7 @@ pub use handle::backup_source::{
 };
 pub use handle::space_claim::SpaceClaim;
 pub use handle::{Node, ProposalKind};
+pub use health::HealthCause;
 pub use idle_scan::scan_on_idle_cores;
 pub use membership::configured::Configured;
 pub use membership::member_context::{MemberContext, configured_record, reannounced};

@@ -21,7 +21,7 @@ use crate::cluster::peers::Peers;
 use crate::config::NodeConfig;
 use crate::directory::lock::take_directory;
 use crate::error::{ExitReason, Fault, StartError};
-use crate::events::{ApplyWork, BackgroundWork, Event, LogWork, end_worker};
+use crate::events::{ApplyWork, BackgroundWork, Event, LogWork, ReadProbeWork, end_worker};
 use crate::handle::Node;
 use crate::handle::announce::Announcement;
 use crate::mailbox::Mailbox;
@@ -31,6 +31,7 @@ use crate::workers::apply_worker::ApplySide;
 use crate::workers::background::BackgroundWorker;
 use crate::workers::core_worker::CoreWorker;
 use crate::workers::log_worker::LogWorker;
+use crate::workers::read_probe::ReadProbe;
 use crate::workers::threads::Workers;
 
 /// The machine and the network a stepped node runs on.
@@ -57,6 +58,7 @@ pub struct SteppedNode<D: Disk, C: Clock> {
     log: SteppedWorker<LogWorker<D>, LogWork>,
     apply: Arc<Mutex<SteppedWorker<ApplySide<D>, ApplyWork>>>,
     background: SteppedWorker<BackgroundWorker<D>, BackgroundWork>,
+    read_probe: SteppedWorker<ReadProbe<D>, ReadProbeWork>,
 }
 
 /// A worker and its inbox.
@@ -158,6 +160,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
             log,
             apply,
             background,
+            read_probe,
             // The archiver needs a thread of its own, so a stepped node does not archive.
             archiver: _,
         } = workers;
@@ -175,6 +178,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
             log: SteppedWorker::new(log, inboxes.log),
             apply,
             background: SteppedWorker::new(background, inboxes.background),
+            read_probe: SteppedWorker::new(read_probe, inboxes.read_probe),
         })
     }
 
@@ -206,6 +210,21 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
     pub fn step_background(&mut self) -> bool {
         self.background
             .step(&self.core.inbox, |worker, items, _| worker.round(items))
+    }
+
+    /// Runs the read that times the disk. False if idle. A node on which this is never called is
+    /// not judged by its reads.
+    pub fn step_read_probe(&mut self) -> bool {
+        self.read_probe.step(&self.core.inbox, |probe, items, _| {
+            items.clear();
+            probe.run();
+            Ok(())
+        })
+    }
+
+    /// Whether [`SteppedNode::step_read_probe`] has work.
+    pub fn has_read_probe(&self) -> bool {
+        !self.read_probe.inbox.is_empty()
     }
 
     /// Whether the core, log, apply and background workers have work, not counting ticks.

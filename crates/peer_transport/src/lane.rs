@@ -41,7 +41,7 @@ const DRAIN_BYTES_MAX: usize = 4 << 20;
 /// The capacity to which the write buffer shrinks after a large write.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// The interval between pings. The append lane sends none.
+/// The interval between regular pings. The append lane sends none.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One outbound connection to a peer.
@@ -93,6 +93,8 @@ struct State {
     dial_soon: bool,
     /// Whether to send the next ping without waiting for its interval.
     ping_now: bool,
+    /// The payload of an extra ping that is not sent yet.
+    extra_ping: Option<Vec<u8>>,
     since: Instant,
     last_error: Option<String>,
     /// The peer's capabilities, from the latest handshake.
@@ -155,6 +157,7 @@ impl Lane {
                 removed: false,
                 dial_soon: false,
                 ping_now: false,
+                extra_ping: None,
                 since: Instant::now(),
                 last_error: None,
                 peer: None,
@@ -266,6 +269,15 @@ impl Lane {
     pub fn ping(&self) {
         self.state.lock().ping_now = true;
         self.wake.notify_all();
+    }
+
+    /// Sends an extra ping, which does not affect the regular ones.
+    pub fn ping_with(&self, payload: Vec<u8>) {
+        let mut state = self.state.lock();
+        if matches!(state.phase, Phase::Connected(_)) {
+            state.extra_ping = Some(payload);
+            self.wake.notify_all();
+        }
     }
 
     /// Closes the connection and stops this lane's threads.
@@ -438,6 +450,10 @@ impl Lane {
     ) -> Result<(), FrameError> {
         let pong: wire::Ping = codec::decode_body(Kind::Pong, frame.body)?;
         shared.heard(self.id);
+        if self.purpose == Purpose::Bulk {
+            shared.handler.probe_returned(self.id, &pong.payload);
+            return Ok(());
+        }
         // Extra pings come in bursts, and one stall would then dominate the recent samples.
         let interval = nanos(PING_INTERVAL / 2);
         if sampled.is_some_and(|last| pong.sent_nanos.saturating_sub(last) < interval) {
@@ -484,10 +500,14 @@ impl Lane {
         let mut batch = Vec::new();
         let mut next_ping = (self.purpose == Purpose::Messages).then(Instant::now);
         loop {
-            {
+            let extra_ping = {
                 let mut state = self.state.lock();
                 state.writing = false;
-                while state.idle() && state.carries(channel) && !state.ping_now {
+                while state.idle()
+                    && state.carries(channel)
+                    && !state.ping_now
+                    && state.extra_ping.is_none()
+                {
                     match next_ping {
                         Some(at) if at <= Instant::now() => break,
                         Some(at) => drop(self.wake.wait_until(&mut state, at)),
@@ -504,12 +524,16 @@ impl Lane {
                 buffer.append(&mut state.unsent);
                 state.take_batch(&mut batch);
                 state.writing = true;
-            }
+                state.extra_ping.take()
+            };
             let count = batch.len();
             let sealed = buffer.len();
             if next_ping.is_some_and(|at| at <= Instant::now()) {
                 next_ping = Some(Instant::now() + PING_INTERVAL);
-                encode_ping(&mut buffer, shared);
+                encode_ping(&mut buffer, shared, shared.handler.ping_payload());
+            }
+            if let Some(payload) = extra_ping {
+                encode_ping(&mut buffer, shared, payload);
             }
             let written = encoder.encode(&mut buffer, &mut batch).and_then(|()| {
                 channel.seal(&mut buffer, sealed);
@@ -557,6 +581,7 @@ impl Lane {
         state.queue.clear();
         state.queued_bytes = 0;
         state.unsent.clear();
+        state.extra_ping = None;
     }
 
     fn count_dropped(&self, count: usize) {
@@ -639,9 +664,9 @@ impl BatchEncoder<'_> {
     }
 }
 
-fn encode_ping(buffer: &mut Vec<u8>, shared: &Shared) {
+fn encode_ping(buffer: &mut Vec<u8>, shared: &Shared, payload: Vec<u8>) {
     let ping = wire::Ping {
-        payload: shared.handler.ping_payload().into(),
+        payload: payload.into(),
         sent_nanos: nanos(shared.uptime()),
     };
     frame::encode(buffer, Kind::Ping, GroupId(0), |body| {

@@ -98,6 +98,14 @@ impl Peer {
         self.messages.ping();
     }
 
+    pub fn send_report(&self, payload: Vec<u8>) {
+        self.messages.ping_with(payload);
+    }
+
+    pub fn send_probe(&self, payload: Vec<u8>) {
+        self.bulk.ping_with(payload);
+    }
+
     /// Closes the connections and stops the threads of this peer.
     pub fn remove(&self) {
         self.messages.remove();

@@ -40,6 +40,7 @@ struct Seen {
     heard: Vec<NodeId>,
     measured: Vec<NodeId>,
     pings: Vec<(NodeId, Vec<u8>)>,
+    echoes: Vec<(NodeId, Vec<u8>)>,
     introduced: Vec<(NodeId, PeerAddress)>,
     disconnected: Vec<NodeId>,
     snapshot: Vec<u8>,
@@ -102,6 +103,11 @@ impl Handler for Host {
     fn pinged(&self, peer: NodeId, payload: &[u8]) {
         self.0
             .note(|seen| seen.pings.push((peer, payload.to_vec())));
+    }
+
+    fn probe_returned(&self, peer: NodeId, payload: &[u8]) {
+        self.0
+            .note(|seen| seen.echoes.push((peer, payload.to_vec())));
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

@@ -169,6 +169,22 @@ impl Transport {
         }
     }
 
+    /// Sends an extra ping with a small payload for [`Handler::pinged`]. Never blocks; it replaces
+    /// one that is still queued, and is dropped without a connection.
+    pub fn send_report(&self, to: NodeId, payload: Vec<u8>) {
+        if let Some(peer) = self.shared.peers.read().get(&to) {
+            peer.send_report(payload);
+        }
+    }
+
+    /// Like [`Transport::send_report`] on the connection for appends, where a lost packet delays no
+    /// heartbeat. The echo goes to [`Handler::probe_returned`].
+    pub fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
+        if let Some(peer) = self.shared.peers.read().get(&to) {
+            peer.send_probe(payload);
+        }
+    }
+
     /// The state of every peer's connection.
     pub fn health(&self) -> BTreeMap<NodeId, PeerHealth> {
         let peers = self.shared.peers.read();

@@ -94,6 +94,9 @@ pub struct MemberStatus {
     /// The component that ran out of space, while the member's disk is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_full: Option<String>,
+    /// The cause, while the member is far slower than the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<String>,
     /// The ids of the peers whose checksum of the applied writes differs from this member's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checksum_mismatches: Vec<u64>,

@@ -189,6 +189,9 @@ def no_space_at_all(cluster: Cluster) -> None:
 
 @covers("High write latency", "Frequent elections, WAL fsync stalled", "slow_syncs")
 def slow_disk(cluster: Cluster) -> None:
+    # These are the symptoms of a slow member that stays the leader.
+    cluster.reconfigure(no_health_checks=True)
+    cluster.wait_until_whole()
     leader = cluster.by_role()[0]
     with faulty_syncs(leader, "delay_exit=200ms"):
         for _ in range(20):
@@ -201,6 +204,26 @@ def slow_disk(cluster: Cluster) -> None:
     with memory_disk(Path("fast"), 1024):
         leader.restart(log_dir="fast/wal")
         cluster.is_healthy()
+
+
+@covers("unhealthy")
+def unhealthy_leader(cluster: Cluster) -> None:
+    leader = cluster.by_role()[0]
+    with faulty_syncs(leader, "delay_exit=400ms"):
+
+        def is_unhealthy() -> bool:
+            cluster.client().shop.marks.insert_one({})
+            return "is unhealthy: slow WAL writes" in leader.log()
+
+        eventually("the verdict", is_unhealthy)
+        eventually("a new leader", lambda: cluster.by_role()[0] is not leader)
+        for _ in range(20):
+            assert cluster.write_everywhere({})
+        assert "unhealthy (slow WAL writes)" in cluster.sh('cstore status --uri "$ADMIN"')
+        [problem] = cluster.finds("unhealthy", flags="--skip syncs")["problems"]
+        assert problem["members"] == [cluster.id_of(leader)], problem
+    leader.logs("is no longer unhealthy")
+    cluster.finds(flags="--skip syncs")
 
 
 @covers("Replication lag never shrinks")

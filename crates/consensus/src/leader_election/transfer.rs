@@ -211,6 +211,12 @@ impl Replica {
         }
     }
 
+    pub(crate) fn resign(&mut self) {
+        if matches!(self.role, Role::Leader(_)) {
+            self.abdicate(LeadEnd::Resigned);
+        }
+    }
+
     /// Steps down at once, and asks the voter with the longest log to campaign.
     pub(crate) fn abdicate(&mut self, why: LeadEnd) {
         self.out.lead_ended = Some(why);

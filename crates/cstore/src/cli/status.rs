@@ -60,6 +60,8 @@ pub(crate) struct MemberStatus {
     pub backup: Option<BackupStatus>,
     /// A description of the write that failed, while the member's disk is full.
     pub disk_full: Option<String>,
+    /// The cause, while the member is far slower than the others.
+    pub unhealthy: Option<String>,
     /// The IDs of the members whose checksum differs from this member's.
     pub checksum_mismatches: Vec<i64>,
     /// Whether no majority has confirmed the member's checksum since a mismatch.
@@ -367,6 +369,9 @@ fn member_notes(members: &[MemberStatus]) -> String {
         }
         if let Some(what) = &member.disk_full {
             text.push_str(&format!("\nmember {id}: disk is full ({what})\n"));
+        }
+        if let Some(cause) = &member.unhealthy {
+            text.push_str(&format!("\nmember {id}: unhealthy ({cause})\n"));
         }
         for peer in &member.checksum_mismatches {
             text.push_str(&format!(

@@ -160,6 +160,11 @@ pub(crate) struct ServeOptions {
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub leases: bool,
+    /// Keep leadership and reads on this member even if it is far slower than the others. Set it on
+    /// all members or none.
+    #[arg(long)]
+    #[arg(help_heading = "Replication")]
+    pub no_health_checks: bool,
     /// Keep the cluster at this feature level after an upgrade, so that a rollback stays possible.
     /// The level rises, permanently, once no member holds it.
     #[arg(long, value_name = "LEVEL")]

@@ -244,6 +244,7 @@ fn node_config(
         non_voting: options.learner,
         hidden: options.hidden,
         leases: options.leases,
+        health_checks: !options.no_health_checks,
         feature_level: options.hold_feature_level.unwrap_or(node::FEATURE_LEVEL),
         snapshot_bytes_per_second: mib(options.snapshot_mib_per_second),
         peer_compression: match options.peer_compression {

@@ -236,6 +236,12 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "leases: true",
     ),
     (
+        "--no-health-checks",
+        "no_health_checks = true",
+        "no_health_checks = false",
+        "health_checks: false",
+    ),
+    (
         "--memory=600",
         "memory_mib = 600",
         "memory_mib = 700",

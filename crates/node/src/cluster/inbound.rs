@@ -50,6 +50,7 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn round_trip(&self, peer: NodeId, time: Duration) {
+        self.gauges.health.lock().round_trip(peer, time);
         let ticks = time.div_duration_f64(self.tick) as u32;
         // A full inbox drops the sample; the next one follows in a second.
         self.core.offer(Event::RoundTrip { peer, ticks }).ok();
@@ -60,6 +61,7 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn pinged(&self, peer: NodeId, payload: &[u8]) {
+        self.gauges.health.lock().pinged(peer, payload);
         let is_awaited = self.gauges.checksums.lock().received(peer, payload);
         if is_awaited {
             // If the inbox is full, the leader asks again at its next tick.
@@ -67,6 +69,10 @@ impl<D: Disk> Handler for Inbound<D> {
                 .submit(Event::ReportReceived, Urgency::Urgent)
                 .ok();
         }
+    }
+
+    fn probe_returned(&self, peer: NodeId, payload: &[u8]) {
+        self.gauges.health.lock().probe_returned(peer, payload);
     }
 
     fn introduced(&self, peer: NodeId, address: PeerAddress) {

@@ -17,6 +17,10 @@ pub trait Peers: Send + Sync + 'static {
     fn send(&self, envelopes: Vec<Envelope>);
     /// Sends this member's checksum report ahead of the next regular ping.
     fn ping(&self) {}
+    /// Sends a health report; see [`Transport::send_report`].
+    fn send_report(&self, _to: NodeId, _payload: Vec<u8>) {}
+    /// Tests the link to a member; see [`Transport::send_probe`].
+    fn send_probe(&self, _to: NodeId, _payload: Vec<u8>) {}
     /// Replaces the addresses of the other members.
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>);
     /// Streams a snapshot; `done` is called once.
@@ -40,6 +44,14 @@ impl Peers for Transport {
 
     fn ping(&self) {
         Transport::ping(self);
+    }
+
+    fn send_report(&self, to: NodeId, payload: Vec<u8>) {
+        Transport::send_report(self, to, payload);
+    }
+
+    fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
+        Transport::send_probe(self, to, payload);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

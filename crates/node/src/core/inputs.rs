@@ -139,6 +139,15 @@ impl Core {
             }
 
             // The worker that runs this core.
+            Event::AbstainForHealth(abstains) => {
+                self.abstention.is_unhealthy = abstains;
+                self.abstention.input()
+            }
+            Event::HealthChanged => {
+                out.status_changed = true;
+                return;
+            }
+            Event::Resign => Input::Resign,
             Event::LacksDescriptors(lacks) => {
                 self.abstention.lacks_descriptors = lacks;
                 self.abstention.input()

@@ -136,6 +136,10 @@ impl ClusterEvents {
                 "lost contact with a majority of the voters".to_owned(),
             ),
             LeadEnd::DiskStalled => (Severity::Warning, "WAL fsync stalled".to_owned()),
+            LeadEnd::Resigned => (
+                Severity::Warning,
+                "it is unhealthy, and a leadership transfer timed out".to_owned(),
+            ),
             LeadEnd::Removed => (
                 Severity::Info,
                 "the leader was removed from the cluster".to_owned(),

@@ -9,6 +9,7 @@ use write_ahead_log::WalReader;
 
 use crate::config::GROUP;
 use crate::config::tags::WriteConcernModes;
+use crate::health::{self, HealthCause};
 use crate::membership::member_context::{MemberContext, is_non_voting, with_non_voting};
 use crate::monitoring::divergence::Comparison;
 use crate::monitoring::metrics::{
@@ -45,6 +46,9 @@ pub struct NodeStatus {
     pub removed: bool,
     /// The error that reported this member's disk as full, while it is full.
     pub disk_full: Option<String>,
+    /// Set while this member is far slower than other voters that form a quorum. It then avoids
+    /// leadership, and clients should read elsewhere.
+    pub unhealthy: Option<HealthCause>,
     /// A counter that is incremented with every change of the status.
     pub revision: u64,
 }
@@ -130,6 +134,10 @@ pub(crate) struct Gauges {
     /// The state of divergence detection. The apply thread and the transport add checksums, and the
     /// core thread compares them.
     pub checksums: Mutex<Comparison>,
+    /// The transport fills this, and the core thread empties it at each tick.
+    pub health: Mutex<health::Inbox>,
+    /// The number of completed read probes.
+    pub read_probes: AtomicU64,
     pub prefetched: AtomicU64,
     pub replicated: ReplicatedCounters,
     /// The time at which the leader planned the last applied command that carries a time, in
@@ -252,6 +260,7 @@ mod tests {
             caught_up: true,
             removed: false,
             disk_full: None,
+            unhealthy: None,
             revision: 0,
         }
     }

@@ -54,6 +54,7 @@ impl NodeConfig {
         let mut config = NodeConfig::new(data_dir, String::new(), Addresses::default());
         config.set_memory(MemoryBudget::embedded());
         config.log_segment_bytes = LOG_SEGMENT_BYTES;
+        config.health_checks = false;
         // No follower needs old entries.
         config.log_retained_bytes = Some(LOG_SEGMENT_BYTES);
         config.history = HistoryLimits {

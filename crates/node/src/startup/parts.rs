@@ -35,6 +35,7 @@ use crate::flow_control::memory::APPEND_BYTES_MAX;
 use crate::flow_control::throttle::Throttle;
 use crate::handle::announce::seeds;
 use crate::handle::{Node, NodeParts};
+use crate::health::Monitor;
 use crate::log_sizes::LogSizes;
 use crate::membership::member_context::{MemberContext, feature_level_of};
 use crate::monitoring::cluster_events::ClusterEvents;
@@ -50,8 +51,10 @@ use crate::workers::apply_worker::{ApplySide, ApplyWorker};
 use crate::workers::background::BackgroundWorker;
 use crate::workers::committed_writes::{CommittedWrites, WriteRecorder};
 use crate::workers::core_worker::CoreWorker;
+use crate::workers::health_check::HealthCheck;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
+use crate::workers::read_probe::ReadProbe;
 use crate::workers::replay::Replay;
 use crate::workers::space_keeper::SpaceKeeper;
 use crate::workers::threads::Workers;
@@ -160,6 +163,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let workers = Workers {
         archiver: wiring.archiver(log_reader.clone()),
         log: wiring.log_worker(log),
+        read_probe: wiring.read_probe(),
         background: wiring.background_worker(
             log_reader.clone(),
             staging.clone(),
@@ -341,6 +345,27 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         }
     }
 
+    fn read_probe(&self) -> ReadProbe<D> {
+        ReadProbe {
+            disk: self.disk.clone(),
+            engine_root: self.engine_root.clone(),
+            gauges: self.gauges.clone(),
+            files: Vec::new(),
+        }
+    }
+
+    fn health_check(&self) -> HealthCheck {
+        HealthCheck {
+            monitor: Monitor::new(self.identity.node_id, self.config.tick),
+            gauges: self.gauges.clone(),
+            peers: self.peers.clone(),
+            notices: self.config.notices.clone(),
+            read_probe: self.inboxes.read_probe.clone(),
+            read_probes_requested: 0,
+            cpu_time: || Duration::ZERO,
+        }
+    }
+
     fn core_worker(&self, core: Core, first_effects: Effects) -> CoreWorker<C> {
         let (disk, data_dir) = (self.disk.clone(), self.config.data_dir.clone());
         CoreWorker {
@@ -372,6 +397,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             recorded_peers: String::new(),
             recorder: WriteRecorder::new(self.committed_writes.clone()),
             verifications: Verifications::default(),
+            health: self.config.health_checks.then(|| self.health_check()),
             notices: self.config.notices.clone(),
         }
     }
@@ -467,6 +493,7 @@ fn initial_status(identity: &Identity, replica: &Replica) -> NodeStatus {
         caught_up: false,
         removed: false,
         disk_full: None,
+        unhealthy: None,
         revision: 0,
     }
 }

@@ -29,6 +29,7 @@ use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard};
 use crate::notices::{Notices, Part};
 use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::committed_writes::WriteRecorder;
+use crate::workers::health_check::HealthCheck;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::verifications::Verifications;
 
@@ -84,6 +85,8 @@ pub(crate) struct CoreWorker<C: Clock> {
     /// The content of the peers file as last queued for writing.
     pub recorded_peers: String,
     pub verifications: Verifications,
+    /// `None` if health checks are disabled.
+    pub health: Option<HealthCheck>,
 }
 
 impl<C: Clock> CoreWorker<C> {
@@ -129,6 +132,9 @@ impl<C: Clock> CoreWorker<C> {
         }
         if ticks > 0 {
             self.sample_scheduling_delay();
+            if let Some(health) = &mut self.health {
+                health.tick(&self.core, self.clock.monotonic(), events);
+            }
         }
         self.run_housekeeping(ticks, events);
         self.round(events, ticks);
@@ -498,6 +504,7 @@ impl<C: Clock> CoreWorker<C> {
             caught_up: self.core.caught_up(),
             removed: self.core.removed(),
             disk_full: self.core.disk_full().map(str::to_owned),
+            unhealthy: self.health.as_ref().and_then(|it| it.monitor.unhealthy()),
             revision: old.revision,
         };
         let now = self.clock.monotonic();

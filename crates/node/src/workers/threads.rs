@@ -22,6 +22,7 @@ use crate::workers::background::BackgroundWorker;
 use crate::workers::core_worker::CoreWorker;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker};
 use crate::workers::prefetch::{LookAhead, Prefetcher};
+use crate::workers::read_probe::ReadProbe;
 use crate::workers::shared_core;
 
 /// After each step, the segment allocator pauses for this multiple of the step's duration.
@@ -64,7 +65,8 @@ impl Threads {
         prefetch_threads: usize,
     ) -> io::Result<()> {
         let Workers {
-            core,
+            mut core,
+            mut read_probe,
             mut log,
             mut apply,
             mut background,
@@ -103,6 +105,14 @@ impl Threads {
             let (prefetcher, reader) = (prefetcher.clone(), reader.clone());
             let help = move || prefetcher.help(&reader);
             self.spawn(&format!("prefetch-{number}"), Some(STACK_BYTES), help)?;
+        }
+        if let Some(health) = &mut core.health {
+            health.cpu_time = process_cpu_time;
+            self.spawn_worker("read-probe", inboxes.read_probe, move |work| {
+                work.clear();
+                read_probe.run();
+                Ok(())
+            })?;
         }
         if let Some(archiver) = archiver {
             self.spawn("archive", None, move || archiver.run())?;
@@ -157,6 +167,11 @@ impl Threads {
     }
 }
 
+fn process_cpu_time() -> Duration {
+    let usage = platform::process_usage().unwrap_or_default();
+    usage.user_time + usage.system_time
+}
+
 /// The apply thread: drains its inbox, then flushes, so that the next start has nothing to replay.
 /// After a panic it flushes nothing more, because an entry may be half applied.
 fn run_apply<D: Disk>(mut side: ApplySide<D>) {
@@ -185,6 +200,7 @@ pub(crate) struct Workers<D: Disk, C: Clock> {
     pub log: LogWorker<D>,
     pub apply: ApplySide<D>,
     pub background: BackgroundWorker<D>,
+    pub read_probe: ReadProbe<D>,
     /// Present if archiving is enabled.
     pub archiver: Option<Archiver<D, C>>,
 }

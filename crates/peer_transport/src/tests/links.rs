@@ -171,6 +171,23 @@ fn a_ping_carries_the_payload_of_the_senders_handler() {
 }
 
 #[test]
+fn a_report_is_delivered_and_only_a_probe_returns() {
+    let (a, b) = (node(1, 1), node(1, 2));
+    a.set_peer(2, &b.address);
+    a.wait_for_health(2, "connected", |health| health.connected);
+    a.transport.send_report(NodeId(2), b"report".to_vec());
+    let report = (NodeId(1), b"report".to_vec());
+    b.recorder.wait_for("the report", |seen| {
+        seen.pings.contains(&report).then_some(())
+    });
+    a.transport.send_probe(NodeId(2), vec![7; 1_600]);
+    let echo = a
+        .recorder
+        .wait_for("the echo", |seen| seen.echoes.first().cloned());
+    assert_eq!(echo, (NodeId(2), vec![7; 1_600]));
+}
+
+#[test]
 fn a_peer_that_is_gone_is_unreachable() {
     let (a, b) = (node(1, 1), node(1, 2));
     a.set_peer(2, &b.address);

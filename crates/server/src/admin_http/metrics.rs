@@ -60,6 +60,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
     }
     commands(&mut text, counters);
     authentication(&mut text, diagnostics);
+    health(&mut text, diagnostics);
     let view = diagnostics.database.view();
     let indices = diagnostics.node.indices();
     let checksums = diagnostics.node.checksum_status();
@@ -191,6 +192,16 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         search_metrics::render(&mut text, diagnostics);
     }
     text
+}
+
+fn health(text: &mut String, diagnostics: &Diagnostics) {
+    text.push_str("# HELP cstore_unhealthy 1 while this member is far slower than the others, and avoids leadership and reads.\n# TYPE cstore_unhealthy gauge\n");
+    let unhealthy = diagnostics.node.status().unhealthy;
+    for cause in node::HealthCause::ALL {
+        let value = u8::from(unhealthy == Some(cause));
+        let name = cause.name();
+        let _ = writeln!(text, "cstore_unhealthy{{cause=\"{name}\"}} {value}");
+    }
 }
 
 fn authentication(text: &mut String, diagnostics: &Diagnostics) {

@@ -75,6 +75,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         archive_error: archive.and_then(|archive| archive.trouble()),
         backup: diagnostics.node.backup_status().map(backup_report::of),
         disk_full: status.disk_full.clone(),
+        unhealthy: status.unhealthy.map(|cause| cause.to_string()),
         checksum_disputed: checksums.is_disputed,
         data_compared_index: checksums.data_compared_index,
         checksum_mismatches: checksums.mismatches.into_keys().map(|id| id.0).collect(),

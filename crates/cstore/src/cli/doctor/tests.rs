@@ -126,6 +126,12 @@ fn a_slow_answer_is_not_clock_skew() {
 }
 
 #[test]
+fn an_unhealthy_member_is_a_finding() {
+    let found = codes(1, |it, _| it.unhealthy = Some("slow apply".to_owned()));
+    assert_eq!(found, "unhealthy");
+}
+
+#[test]
 fn one_slow_sync_and_a_short_lag_are_no_findings() {
     let syncs = |count| {
         codes(1, |_, it| {

@@ -54,6 +54,7 @@ fn status(role: RoleName, term: u64, leader: Option<u64>) -> NodeStatus {
         caught_up: true,
         removed: false,
         disk_full: None,
+        unhealthy: None,
         revision: 0,
     }
 }

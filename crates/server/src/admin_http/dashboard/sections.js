@@ -50,6 +50,7 @@ function troubles(member) {
   const what = [];
   if (member.error) what.push(member.error);
   if (member.disk_full) what.push(`disk is full (${member.disk_full})`);
+  if (member.unhealthy) what.push(`unhealthy (${member.unhealthy})`);
   if (member.archive_error) what.push(`archive: ${member.archive_error}`);
   if (member.backup?.error) what.push(member.backup.error);
   return what.map((text) => element('span', { class: 'trouble' }, text));

@@ -23,6 +23,10 @@ pub(super) fn members(survey: &Survey, findings: &mut Findings) {
             let remedy =
                 "read its server log, and start it or replace it (docs/operations/cluster.md)";
             findings.add(severity, "unreachable", Some(member), &message, remedy);
+        } else if let Some(cause) = &member.unhealthy {
+            let message = format!("avoids leadership and reads because of {cause}");
+            let remedy = "check its disk, CPU limit or network (docs/operations/cluster.md)";
+            findings.add(Warning, "unhealthy", Some(member), &message, remedy);
         } else if member.recovering {
             let message = "serves no reads while it is catching up or in maintenance mode";
             let remedy = "watch `cstore status`, or send it `replSetMaintenance: false`";

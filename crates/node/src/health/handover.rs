@@ -1,0 +1,90 @@
+//! Ends the leadership of an unhealthy member, and recognizes a handover that did not help.
+
+use std::time::Duration;
+
+use consensus::{NodeId, Term};
+
+use super::comparison::Comparison;
+use super::report::HealthCause;
+use super::signals::Leadership;
+use super::window::SLOW;
+
+/// The pause before a member that was elected again repeats the handover. It doubles each time.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DOUBLINGS_MAX: u32 = 6;
+/// A symptom that a successor shows this soon has come with the clients.
+const SUCCESSION_SPAN: Duration = Duration::from_secs(5);
+/// Such a symptom is ignored until it has been absent for this long.
+const LOAD_MEMORY: Duration = Duration::from_secs(60);
+/// A wait of this length is never ignored for that reason.
+const HANG: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Transfer(NodeId),
+    /// The transfer has timed out, as it must if the entries cannot reach the successor.
+    Resign,
+}
+
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The term of the transfer in progress.
+    transfer: Option<Term>,
+    latest: Option<(HealthCause, Duration)>,
+    attempts: u32,
+    retry_at: Duration,
+    /// For each cause, the time until which it is attributed to the load.
+    load_until: [Duration; HealthCause::ALL.len()],
+}
+
+impl Handover {
+    pub fn begin(
+        &mut self,
+        now: Duration,
+        leadership: &Leadership,
+        cause: HealthCause,
+        to: NodeId,
+    ) -> Option<Step> {
+        if now < self.retry_at || leadership.is_transferring || self.transfer.is_some() {
+            return None;
+        }
+        self.retry_at = now + RETRY_PAUSE * (1 << self.attempts);
+        self.attempts = RETRY_DOUBLINGS_MAX.min(self.attempts + 1);
+        self.transfer = Some(leadership.term);
+        self.latest = Some((cause, now));
+        Some(Step::Transfer(to))
+    }
+
+    /// Follows the transfer that an earlier tick began.
+    pub fn tick(&mut self, leadership: Option<&Leadership>) -> Option<Step> {
+        let is_transferring = leadership.is_some_and(|it| it.is_transferring);
+        let term = self.transfer.take_if(|_| !is_transferring)?;
+        (leadership?.term == term).then_some(Step::Resign)
+    }
+
+    pub fn reset_retries(&mut self) {
+        self.attempts = 0;
+        self.retry_at = Duration::ZERO;
+    }
+
+    /// The cause that the successor must watch for.
+    pub fn recent_cause(&self, now: Duration) -> Option<HealthCause> {
+        let (cause, began) = self.latest?;
+        (now < began + SUCCESSION_SPAN).then_some(cause)
+    }
+
+    /// On a healthy leader: notes the symptoms that have followed the leadership to it.
+    pub fn watch_for_load(&mut self, now: Duration, comparison: &Comparison<'_>) {
+        for (cause, until) in HealthCause::ALL.into_iter().zip(&mut self.load_until) {
+            let mut reports = comparison.reports.values();
+            let is_inherited = reports.any(|report| report.handed_over == Some(cause));
+            if (is_inherited || now < *until) && comparison.waits(cause).sustained >= SLOW {
+                *until = now + LOAD_MEMORY;
+            }
+        }
+    }
+
+    pub fn is_load(&self, now: Duration, cause: HealthCause, wait: Duration) -> bool {
+        now < self.load_until[cause as usize] && wait < HANG
+    }
+}

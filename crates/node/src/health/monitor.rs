@@ -1,0 +1,344 @@
+//! One member's health over time: when it reports and probes, becomes unhealthy, and recovers.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus::NodeId;
+
+use super::comparison::{Comparison, Finding};
+use super::handover::{Handover, Step};
+use super::link::{Link, probe_number};
+use super::report::{HealthCause, Report};
+use super::signals::{Observation, Signals};
+use super::window::slot_of;
+
+/// A member becomes unhealthy once the slots with a finding outnumber those without by this much.
+/// A follower gets more time, because it delays no writes.
+const LEADER_FINDINGS: u32 = 7;
+const FOLLOWER_FINDINGS: u32 = 15;
+/// Outlasts two TCP retransmissions.
+const REPORT_LIFETIME: Duration = Duration::from_millis(1_500);
+const READ_PROBE_IDLE_INTERVAL: Duration = Duration::from_millis(350);
+/// The time without symptoms after which a member has recovered. Each relapse doubles it.
+const PROBATION_MIN: Duration = Duration::from_secs(5);
+const PROBATION_MAX: Duration = Duration::from_secs(160);
+const RELAPSE_SPAN: Duration = Duration::from_secs(600);
+/// A member that every quorum has needed for this long counts as healthy, despite its probation.
+const NEEDED_SPAN: Duration = Duration::from_secs(3);
+/// A slow leader is better than none, so an unhealthy member campaigns after this long.
+const LEADERLESS_SPAN: Duration = Duration::from_secs(1);
+
+/// What has arrived since the previous tick: at most one item of each kind from each peer.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    reports: BTreeMap<NodeId, Report>,
+    echoes: BTreeMap<NodeId, u64>,
+    round_trips: BTreeMap<NodeId, Duration>,
+}
+
+/// What the host must do before the next tick.
+#[derive(Debug)]
+pub(crate) enum Action {
+    SendReport(NodeId, Vec<u8>),
+    SendProbe(NodeId, Vec<u8>),
+    ProbeReads,
+    /// Publish that the member is unhealthy, with its typical wait.
+    Unhealthy(HealthCause, Duration),
+    Recovered,
+    Abstain(bool),
+    HandOver(Step),
+}
+
+pub(crate) struct Monitor {
+    id: NodeId,
+    tick: Duration,
+    ticked_at: Option<Duration>,
+    signals: Signals,
+    links: BTreeMap<NodeId, Link>,
+    reports: BTreeMap<NodeId, Report>,
+    reported_at: BTreeMap<NodeId, Duration>,
+    reads_probed_at: Duration,
+    leader_known_at: Duration,
+    abstains: bool,
+    state: State,
+    probation: Duration,
+    handover: Handover,
+}
+
+enum State {
+    Healthy {
+        findings: u32,
+        recovered_at: Option<Duration>,
+    },
+    Unhealthy {
+        cause: HealthCause,
+        symptom_at: Duration,
+        dispensable_at: Duration,
+    },
+}
+
+impl Inbox {
+    /// Ignores a payload that is not a health report.
+    pub fn pinged(&mut self, peer: NodeId, payload: &[u8]) {
+        if let Some(report) = Report::decode(payload) {
+            self.reports.insert(peer, report);
+        }
+    }
+
+    pub fn probe_returned(&mut self, peer: NodeId, payload: &[u8]) {
+        if let Some(number) = probe_number(payload) {
+            self.echoes.insert(peer, number);
+        }
+    }
+
+    pub fn round_trip(&mut self, peer: NodeId, time: Duration) {
+        self.round_trips.insert(peer, time);
+    }
+}
+
+impl Monitor {
+    /// The monitor of member `id`, whose ticks are due at intervals of `tick`.
+    pub fn new(id: NodeId, tick: Duration) -> Self {
+        Monitor {
+            id,
+            tick,
+            ticked_at: None,
+            signals: Signals::default(),
+            links: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            reported_at: BTreeMap::new(),
+            reads_probed_at: Duration::ZERO,
+            leader_known_at: Duration::ZERO,
+            abstains: false,
+            state: State::Healthy {
+                findings: 0,
+                recovered_at: None,
+            },
+            probation: PROBATION_MIN,
+            handover: Handover::default(),
+        }
+    }
+
+    pub fn unhealthy(&self) -> Option<HealthCause> {
+        match self.state {
+            State::Healthy { .. } => None,
+            State::Unhealthy { cause, .. } => Some(cause),
+        }
+    }
+
+    /// Call once when ticks are due, however many.
+    pub fn tick(&mut self, seen: &Observation<'_>, inbox: Inbox) -> Vec<Action> {
+        let now = seen.now;
+        let previous = self.ticked_at.replace(now).unwrap_or(now);
+        let mut actions = Vec::new();
+        if seen.membership.members.len() < 2 && self.unhealthy().is_none() {
+            return actions;
+        }
+        // The time for which the whole process stood still is not charged to its disk or its peers.
+        let gap = now.saturating_sub(previous);
+        let elapsed = gap.min(self.tick * 2);
+        self.signals
+            .tick(seen, elapsed, gap.saturating_sub(self.tick));
+        self.receive(seen, inbox);
+        self.tick_links(seen, elapsed, &mut actions);
+        let step = self.handover.tick(seen.leadership.as_ref());
+        actions.extend(step.map(Action::HandOver));
+        if slot_of(now) != slot_of(previous) {
+            let finding = self.judge(seen, &mut actions);
+            if step.is_none() && self.unhealthy().is_some() {
+                let step = finding.and_then(|finding| self.hand_over(seen, &finding));
+                actions.extend(step.map(Action::HandOver));
+            }
+            self.report(seen, &mut actions);
+            self.probe_reads(seen, &mut actions);
+        }
+        self.update_abstention(seen, &mut actions);
+        actions
+    }
+
+    fn receive(&mut self, seen: &Observation<'_>, inbox: Inbox) {
+        for (peer, time) in inbox.round_trips {
+            self.links.entry(peer).or_default().record_round_trip(time);
+        }
+        for (peer, number) in inbox.echoes {
+            self.links.entry(peer).or_default().probe_returned(number);
+        }
+        for (peer, report) in inbox.reports {
+            self.links.entry(peer).or_default();
+            self.reports.insert(peer, report);
+            self.reported_at.insert(peer, seen.now);
+        }
+        let is_peer = |id: &NodeId| *id != self.id && seen.membership.members.contains_key(id);
+        self.links.retain(|id, _| is_peer(id));
+        self.reported_at
+            .retain(|id, at| is_peer(id) && seen.now < *at + REPORT_LIFETIME);
+        self.reports
+            .retain(|id, _| self.reported_at.contains_key(id));
+    }
+
+    fn tick_links(&mut self, seen: &Observation<'_>, elapsed: Duration, actions: &mut Vec<Action>) {
+        for (peer, link) in &mut self.links {
+            let follower = seen
+                .leadership
+                .as_ref()
+                .and_then(|it| it.followers.get(peer));
+            let appends = follower.map(|it| it.appends).unwrap_or_default();
+            link.time_appends(seen.now, appends, elapsed);
+            if !self.reports.contains_key(peer) {
+                link.stop_probing();
+            } else if let Some(payload) = link.probe(seen.now, elapsed) {
+                actions.push(Action::SendProbe(*peer, payload));
+            }
+        }
+    }
+
+    /// Updates the state, and returns this slot's finding.
+    fn judge(&mut self, seen: &Observation<'_>, actions: &mut Vec<Action>) -> Option<Finding> {
+        let now = seen.now;
+        let leads = seen.leadership.is_some();
+        let comparison = Comparison {
+            id: self.id,
+            membership: seen.membership,
+            own: self.signals.waits(now),
+            reports: &self.reports,
+        };
+        if leads && self.unhealthy().is_none() {
+            self.handover.watch_for_load(now, &comparison);
+        }
+        let finding = HealthCause::ALL
+            .into_iter()
+            .filter_map(|cause| comparison.finding(cause, comparison.waits(cause).sustained))
+            .find(|it| !(leads && self.handover.is_load(now, it.cause, it.wait)));
+        match (&mut self.state, &finding) {
+            (State::Healthy { findings, .. }, None) => *findings = findings.saturating_sub(1),
+            (
+                State::Healthy {
+                    findings,
+                    recovered_at,
+                },
+                Some(finding),
+            ) => {
+                *findings += 1;
+                let needed = if leads {
+                    LEADER_FINDINGS
+                } else {
+                    FOLLOWER_FINDINGS
+                };
+                if *findings >= needed {
+                    let is_relapse = recovered_at.is_some_and(|at| now < at + RELAPSE_SPAN);
+                    self.become_unhealthy(now, finding.cause, is_relapse);
+                    actions.push(Action::Unhealthy(finding.cause, finding.wait));
+                }
+            }
+            (
+                State::Unhealthy {
+                    cause,
+                    symptom_at,
+                    dispensable_at,
+                },
+                _,
+            ) => {
+                // Occasional long waits do not make a member unhealthy, but they keep it so.
+                let wait = comparison.waits(*cause).high;
+                if finding.is_some() || comparison.finding(*cause, wait).is_some() {
+                    *symptom_at = now;
+                }
+                if comparison.is_dispensable() {
+                    *dispensable_at = now;
+                }
+                if now >= *symptom_at + self.probation || now >= *dispensable_at + NEEDED_SPAN {
+                    self.state = State::Healthy {
+                        findings: 0,
+                        recovered_at: Some(now),
+                    };
+                    actions.push(Action::Recovered);
+                }
+            }
+        }
+        finding
+    }
+
+    fn become_unhealthy(&mut self, now: Duration, cause: HealthCause, is_relapse: bool) {
+        self.probation = if is_relapse {
+            PROBATION_MAX.min(self.probation * 2)
+        } else {
+            PROBATION_MIN
+        };
+        self.handover.reset_retries();
+        self.state = State::Unhealthy {
+            cause,
+            symptom_at: now,
+            dispensable_at: now,
+        };
+    }
+
+    /// The successor is the witness with the highest priority, and then the nearest.
+    fn hand_over(&mut self, seen: &Observation<'_>, finding: &Finding) -> Option<Step> {
+        let leadership = seen.leadership.as_ref()?;
+        let membership = seen.membership;
+        let candidates = finding.witnesses.iter().copied().filter(|id| {
+            membership.voters.contains(id)
+                && membership.priority(*id) > 0
+                && self.reports[id].can_lead
+                && leadership
+                    .followers
+                    .get(id)
+                    .is_some_and(|it| it.is_caught_up)
+        });
+        let rank = |id: &NodeId| (membership.priority(*id), Reverse(self.links[id].distance()));
+        let successor = candidates.max_by_key(rank)?;
+        self.handover
+            .begin(seen.now, leadership, finding.cause, successor)
+    }
+
+    fn report(&self, seen: &Observation<'_>, actions: &mut Vec<Action>) {
+        let now = seen.now;
+        let is_unhealthy = self.unhealthy().is_some();
+        let is_suspicious = is_unhealthy
+            || self.signals.is_suspicious(now)
+            || self.links.values().any(|link| link.is_suspicious(now));
+        let asks = |id: &NodeId| self.reports.get(id).is_some_and(|it| it.is_suspicious);
+        if !is_suspicious && !self.reports.keys().any(asks) {
+            return;
+        }
+        let heard = self.reports.keys();
+        let report = Report {
+            is_suspicious,
+            is_unhealthy,
+            can_lead: seen.can_lead,
+            handed_over: self.handover.recent_cause(now),
+            waits: self.signals.reported(now),
+            links: heard.map(|id| (*id, self.links[id].waits(now))).collect(),
+        };
+        // The voters also report to each other, which tests the links between them.
+        for id in seen.membership.members.keys() {
+            if *id != self.id && (seen.membership.is_voter(*id) || asks(id)) {
+                actions.push(Action::SendReport(*id, report.encode()));
+            }
+        }
+    }
+
+    fn probe_reads(&mut self, seen: &Observation<'_>, actions: &mut Vec<Action>) {
+        let is_due = !self.reports.is_empty()
+            || self.signals.has_slow_read(seen.now)
+            || seen.now >= self.reads_probed_at + READ_PROBE_IDLE_INTERVAL;
+        if is_due && !seen.read_probes.is_pending {
+            self.reads_probed_at = seen.now;
+            actions.push(Action::ProbeReads);
+        }
+    }
+
+    fn update_abstention(&mut self, seen: &Observation<'_>, actions: &mut Vec<Action>) {
+        if seen.knows_leader {
+            self.leader_known_at = seen.now;
+        }
+        // A leader that abstained would transfer to any voter, healthy or not, and without backoff.
+        let abstains = self.unhealthy().is_some()
+            && seen.leadership.is_none()
+            && seen.now < self.leader_known_at + LEADERLESS_SPAN;
+        if std::mem::replace(&mut self.abstains, abstains) != abstains {
+            actions.push(Action::Abstain(abstains));
+        }
+    }
+}

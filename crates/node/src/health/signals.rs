@@ -1,0 +1,131 @@
+//! Measures this member's own waits, and discounts the part that its load explains.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus::{Membership, NodeId, Term};
+
+use super::report::{HealthCause, Local, Waits};
+use super::window::{Progress, QueueTimer, Window};
+
+/// A process that uses this much of one core is loaded, not starved: a successor would be the same.
+const BUSY_CORES: f64 = 0.25;
+/// The same for a follower's apply. One that catches up works while the others are idle, perhaps
+/// with a small share of a loaded machine.
+const CATCHING_UP_CORES: f64 = 0.05;
+/// Spans several periods of a CPU quota.
+const CPU_INTERVAL: Duration = Duration::from_millis(300);
+/// A healthy disk writes at least 50 MB/s.
+const WAL_BYTES_PER_MICROSECOND: u64 = 50;
+/// A long apply is reported for this multiple of its duration, because another member may still be
+/// applying the same entry.
+const APPLY_MEMORY_FACTOR: u32 = 4;
+const APPLY_MEMORY_MAX: Duration = Duration::from_secs(10);
+
+/// The state of the member at a tick.
+pub(crate) struct Observation<'a> {
+    pub now: Duration,
+    pub membership: &'a Membership,
+    pub leadership: Option<Leadership>,
+    pub knows_leader: bool,
+    /// Whether nothing but its priority or health keeps this member from leading.
+    pub can_lead: bool,
+    /// Set while another state accounts for all waits, such as a full disk or the replay at startup.
+    pub is_exempt: bool,
+    pub wal: Progress,
+    pub unsynced_bytes: u64,
+    pub read_probes: Progress,
+    pub apply: Progress,
+    /// The CPU time of the process so far. It is called only a few times a second.
+    pub cpu_time: &'a dyn Fn() -> Duration,
+}
+
+pub(crate) struct Leadership {
+    pub term: Term,
+    pub is_transferring: bool,
+    /// The recently active followers.
+    pub followers: BTreeMap<NodeId, Follower>,
+}
+
+pub(crate) struct Follower {
+    pub appends: Progress,
+    pub is_caught_up: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Signals {
+    windows: Local<Window>,
+    wal: QueueTimer,
+    read_probes: QueueTimer,
+    apply: QueueTimer,
+    long_apply: Duration,
+    long_apply_until: Duration,
+    cpu_time: Duration,
+    cpu_measured_at: Duration,
+    cores_used: f64,
+}
+
+impl Signals {
+    /// The tick came `late`, and the process has run for `elapsed` since the previous one.
+    pub fn tick(&mut self, seen: &Observation<'_>, elapsed: Duration, late: Duration) {
+        let now = seen.now;
+        self.measure_cpu(seen);
+        let wal = self.wal.tick(seen.wal, elapsed);
+        let reads = self.read_probes.tick(seen.read_probes, elapsed);
+        let apply = self.apply.tick(seen.apply, elapsed);
+        let apply_wait = apply.unwrap_or_default();
+        if apply_wait >= self.long_apply || now >= self.long_apply_until {
+            self.long_apply = apply_wait;
+            self.long_apply_until = now + (apply_wait * APPLY_MEMORY_FACTOR).min(APPLY_MEMORY_MAX);
+        }
+
+        let all_if = |holds| if holds { Duration::MAX } else { Duration::ZERO };
+        let is_busy = self.cores_used >= BUSY_CORES;
+        let may_catch_up = seen.leadership.is_none() && self.cores_used >= CATCHING_UP_CORES;
+        let write_time = Duration::from_micros(seen.unsynced_bytes / WAL_BYTES_PER_MICROSECOND);
+        for (cause, wait, explained) in [
+            (HealthCause::Cpu, Some(late), all_if(is_busy)),
+            (HealthCause::Wal, wal, write_time),
+            (HealthCause::Reads, reads, Duration::ZERO),
+            (HealthCause::Apply, apply, all_if(is_busy || may_catch_up)),
+        ] {
+            if let Some(wait) = wait {
+                let explained = explained.max(all_if(seen.is_exempt));
+                self.windows[cause as usize].record(now, wait, explained);
+            }
+        }
+    }
+
+    pub fn is_suspicious(&self, now: Duration) -> bool {
+        self.windows.iter().any(|window| window.is_suspicious(now))
+    }
+
+    pub fn has_slow_read(&self, now: Duration) -> bool {
+        self.windows[HealthCause::Reads as usize].is_slow(now)
+    }
+
+    pub fn waits(&self, now: Duration) -> Local<Waits> {
+        self.windows.each_ref().map(|window| Waits {
+            sustained: window.sustained(now),
+            high: window.high(now),
+        })
+    }
+
+    /// The waits against which the other members are judged.
+    pub fn reported(&self, now: Duration) -> Local<Duration> {
+        let mut waits = self.windows.each_ref().map(|window| window.high(now));
+        let apply = &mut waits[HealthCause::Apply as usize];
+        *apply = self.long_apply.max(*apply);
+        waits
+    }
+
+    fn measure_cpu(&mut self, seen: &Observation<'_>) {
+        let interval = seen.now.saturating_sub(self.cpu_measured_at);
+        if interval >= CPU_INTERVAL {
+            let before = std::mem::replace(&mut self.cpu_time, (seen.cpu_time)());
+            let used = self.cpu_time.saturating_sub(before);
+            self.cores_used = used.div_duration_f64(interval);
+            self.cpu_measured_at = seen.now;
+        }
+    }
+}

@@ -1,0 +1,447 @@
+//! Monitors on a model of members and links, in simulated milliseconds. Member 0 leads at first.
+
+use std::time::Duration;
+
+use consensus::{Member, Membership, NodeId, Term};
+
+use super::HealthCause::{Apply, Cpu, Network, Reads, Wal};
+use super::report::{Report, Waits};
+use super::*;
+
+const TICK_MS: u64 = 10;
+const HANG_MS: u64 = 1_000_000;
+const RETRANSMISSION_MS: u64 = 200;
+
+#[derive(Clone, Copy, Default)]
+struct Conditions {
+    pause_ms: u64,
+    wal_ms: u64,
+    read_ms: u64,
+    apply_ms: u64,
+    /// The share of large messages that need a retransmission.
+    loss_percent: u64,
+    distance_ms: u64,
+    cpu_percent: u64,
+    unsynced_bytes: u64,
+    is_exempt: bool,
+    /// As a member that is down or runs an earlier release.
+    is_silent: bool,
+}
+
+type Fault = fn(&mut Conditions);
+
+const FAULTS: [(HealthCause, Fault); 9] = [
+    (Wal, |it| it.wal_ms = 100),
+    (Wal, |it| it.wal_ms = 400),
+    (Wal, |it| it.wal_ms = HANG_MS),
+    (Reads, |it| it.read_ms = 100),
+    (Reads, |it| it.read_ms = HANG_MS),
+    (Apply, |it| it.apply_ms = 100),
+    (Apply, |it| it.apply_ms = HANG_MS),
+    (Cpu, |it| it.pause_ms = 100),
+    (Network, |it| it.loss_percent = 100),
+];
+
+#[derive(Default)]
+struct Queue {
+    done: u64,
+    since_ms: Option<u64>,
+}
+
+impl Queue {
+    fn run(&mut self, now_ms: u64, takes_ms: u64, refills: bool) -> Progress {
+        if self
+            .since_ms
+            .take_if(|at| now_ms >= *at + takes_ms)
+            .is_some()
+        {
+            self.done += 1;
+        }
+        self.since_ms = self.since_ms.or(refills.then_some(now_ms));
+        Progress {
+            done: self.done,
+            is_pending: self.since_ms.is_some(),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Host {
+    conditions: Conditions,
+    inbox: Inbox,
+    wal: Queue,
+    reads: Queue,
+    apply: Queue,
+    appends: Queue,
+    cpu_time: Duration,
+    abstains: bool,
+}
+
+#[derive(Default)]
+struct Cluster {
+    now_ms: u64,
+    membership: Membership,
+    hosts: Vec<Host>,
+    monitors: Vec<Monitor>,
+    leader: Option<usize>,
+    transfers_fail: bool,
+    /// The arrival time, sender, peer and payload of each probe.
+    echoes: Vec<(u64, usize, NodeId, Vec<u8>)>,
+    steps: Vec<Step>,
+    verdicts: Vec<(usize, HealthCause)>,
+    sent_bytes: usize,
+    seed: u64,
+}
+
+impl Cluster {
+    fn new(voters: u64) -> Self {
+        let mut cluster = Cluster {
+            leader: Some(0),
+            ..Cluster::default()
+        };
+        for id in (0..voters).map(NodeId) {
+            cluster
+                .membership
+                .members
+                .insert(id, Member::new([].into()));
+            cluster.membership.voters.insert(id);
+            cluster.hosts.push(Host::default());
+            cluster
+                .monitors
+                .push(Monitor::new(id, Duration::from_millis(TICK_MS)));
+        }
+        cluster.run(1_230);
+        cluster
+    }
+
+    fn with(fault: Fault, members: &[usize]) -> Self {
+        let mut cluster = Cluster::new(3);
+        for at in members {
+            fault(&mut cluster.hosts[*at].conditions);
+        }
+        cluster
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.seed = self
+            .seed
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (self.seed >> 33) % bound
+    }
+
+    fn run(&mut self, time_ms: u64) {
+        for _ in 0..time_ms / TICK_MS {
+            self.now_ms += TICK_MS;
+            for (_, at, peer, payload) in self.echoes.extract_if(.., |it| it.0 <= self.now_ms) {
+                self.hosts[at].inbox.probe_returned(peer, &payload);
+            }
+            for at in 0..self.hosts.len() {
+                for action in self.tick(at) {
+                    self.carry_out(at, action);
+                }
+            }
+        }
+    }
+
+    fn tick(&mut self, at: usize) -> Vec<Action> {
+        let now_ms = self.now_ms;
+        let own = self.hosts[at].conditions;
+        self.hosts[at].cpu_time += Duration::from_micros(own.cpu_percent * TICK_MS * 10);
+        if own.is_silent || !now_ms.is_multiple_of(own.pause_ms.max(1)) {
+            return Vec::new();
+        }
+        let mut leadership = (self.leader == Some(at)).then(|| Leadership {
+            term: Term(1),
+            is_transferring: false,
+            followers: Default::default(),
+        });
+        for peer in (0..self.hosts.len()).filter(|peer| *peer != at) {
+            let (id, other) = (NodeId(peer as u64), self.hosts[peer].conditions);
+            let distance_ms = own.distance_ms.max(other.distance_ms);
+            if now_ms.is_multiple_of(1_000) {
+                self.hosts[at]
+                    .inbox
+                    .round_trip(id, Duration::from_millis(distance_ms));
+            }
+            if let Some(leadership) = &mut leadership {
+                let is_lossy = own.loss_percent + other.loss_percent > 0;
+                let takes_ms = distance_ms + other.wal_ms + u64::from(is_lossy) * RETRANSMISSION_MS;
+                let appends = self.hosts[peer].appends.run(now_ms, takes_ms, true);
+                leadership.followers.insert(
+                    id,
+                    Follower {
+                        appends,
+                        is_caught_up: true,
+                    },
+                );
+            }
+        }
+        let host = &mut self.hosts[at];
+        let seen = Observation {
+            now: Duration::from_millis(now_ms),
+            membership: &self.membership,
+            leadership,
+            knows_leader: self.leader.is_some(),
+            can_lead: true,
+            is_exempt: own.is_exempt,
+            wal: host.wal.run(now_ms, own.wal_ms, true),
+            unsynced_bytes: own.unsynced_bytes,
+            read_probes: host.reads.run(now_ms, own.read_ms, false),
+            apply: host.apply.run(now_ms, own.apply_ms, true),
+            cpu_time: &|| host.cpu_time,
+        };
+        self.monitors[at].tick(&seen, std::mem::take(&mut host.inbox))
+    }
+
+    fn carry_out(&mut self, at: usize, action: Action) {
+        match action {
+            Action::SendReport(to, payload) => {
+                self.sent_bytes += payload.len();
+                self.hosts[to.0 as usize]
+                    .inbox
+                    .pinged(NodeId(at as u64), &payload);
+            }
+            Action::SendProbe(to, payload) => {
+                self.sent_bytes += 2 * payload.len();
+                let [own, other] = [at, to.0 as usize].map(|at| self.hosts[at].conditions);
+                let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
+                for attempt in 0..4 {
+                    if self.below(100) >= own.loss_percent.max(other.loss_percent) {
+                        arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
+                        return self.echoes.push((arrival_ms, at, to, payload));
+                    }
+                    arrival_ms += RETRANSMISSION_MS << attempt;
+                }
+            }
+            Action::ProbeReads => self.hosts[at].reads.since_ms = Some(self.now_ms),
+            Action::Unhealthy(cause, _) => self.verdicts.push((at, cause)),
+            Action::Recovered => {}
+            Action::Abstain(abstains) => self.hosts[at].abstains = abstains,
+            Action::HandOver(step) => {
+                self.steps.push(step);
+                if let Step::Transfer(to) = step
+                    && !self.transfers_fail
+                {
+                    self.leader = Some(to.0 as usize);
+                }
+            }
+        }
+    }
+
+    fn set_priority(&mut self, id: u64, priority: u32) {
+        let member = self.membership.members.get_mut(&NodeId(id));
+        member.expect("a member").priority = priority;
+    }
+}
+
+#[test]
+fn a_faulty_member_leaves_for_the_duration_of_the_fault() {
+    for (case, (cause, fault)) in FAULTS.into_iter().enumerate() {
+        for (at, within_ms, handovers) in [(0, 1_900, 1), (1, 2_700, 0)] {
+            let mut cluster = Cluster::with(fault, &[at]);
+            for time_ms in [within_ms, 8_000] {
+                cluster.run(time_ms);
+                assert_eq!(cluster.verdicts, [(at, cause)], "case {case}");
+                assert_eq!(cluster.steps.len(), handovers, "case {case}");
+                assert!(cluster.hosts[at].abstains, "case {case}");
+            }
+            cluster.hosts[at].conditions = Conditions::default();
+            cluster.run(8_000);
+            assert_eq!(cluster.monitors[at].unhealthy(), None, "case {case}");
+            assert!(!cluster.hosts[at].abstains, "case {case}");
+        }
+    }
+}
+
+#[test]
+fn intermittent_faults_and_random_loss_move_the_leader_once() {
+    for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
+        let mut cluster = Cluster::new(3);
+        for _ in 0..10 {
+            fault(&mut cluster.hosts[0].conditions);
+            cluster.run(800);
+            cluster.hosts[0].conditions = Conditions::default();
+            cluster.run(200);
+        }
+        assert_eq!(cluster.steps.len(), 1, "case {case}");
+    }
+    for seed in 0..10 {
+        let mut cluster = Cluster::with(|it| it.loss_percent = 19, &[0]);
+        cluster.seed = seed;
+        cluster.run(5_000);
+        assert_eq!(cluster.verdicts, [(0, Network)], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_fault_is_tolerated_without_a_better_quorum_or_if_it_is_brief() {
+    for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
+        let mut clusters = [&[0, 1, 2][..], &[0, 1], &[0], &[0]].map(|at| Cluster::with(fault, at));
+        clusters[2].hosts[2].conditions.is_silent = true;
+        clusters[3].run(200);
+        clusters[3].hosts[0].conditions = Conditions::default();
+        for (variant, mut cluster) in clusters.into_iter().enumerate() {
+            cluster.run(5_000);
+            assert_eq!(cluster.verdicts, [], "case {case}, variant {variant}");
+        }
+    }
+}
+
+#[test]
+fn load_distance_and_mild_slowness_are_no_faults() {
+    let harmless: [Fault; 7] = [
+        |it| it.wal_ms = 40,
+        |it| (it.wal_ms, it.unsynced_bytes) = (300, 16 << 20),
+        |it| (it.pause_ms, it.cpu_percent) = (100, 50),
+        |it| (it.apply_ms, it.cpu_percent) = (5_000, 100),
+        |it| (it.wal_ms, it.is_exempt) = (HANG_MS, true),
+        |it| it.distance_ms = 100,
+        |it| it.distance_ms = 300,
+    ];
+    for (case, condition) in harmless.into_iter().enumerate() {
+        for at in [0, 1] {
+            let mut cluster = Cluster::with(condition, &[at]);
+            cluster.run(6_000);
+            assert_eq!(cluster.verdicts, [], "case {case}");
+        }
+    }
+}
+
+#[test]
+fn a_large_entry_may_take_the_leader_three_times_as_long() {
+    let mut cluster = Cluster::with(|it| it.apply_ms = HANG_MS, &[0, 1, 2]);
+    for (time_ms, at) in [(2_000, 1), (0, 2), (4_000, 0)] {
+        cluster.run(time_ms);
+        cluster.hosts[at].conditions.apply_ms = 0;
+    }
+    cluster.run(2_000);
+    assert_eq!(cluster.verdicts, []);
+}
+
+#[test]
+fn independent_noise_on_all_members_causes_no_verdict() {
+    for scale_ms in [2, 10, 40] {
+        let mut cluster = Cluster::new(3);
+        for _ in 0..400 {
+            for at in 0..3 {
+                cluster.hosts[at].conditions = Conditions {
+                    pause_ms: TICK_MS << cluster.below(4),
+                    wal_ms: scale_ms << cluster.below(7),
+                    apply_ms: scale_ms << cluster.below(7),
+                    ..Conditions::default()
+                };
+            }
+            cluster.run(150);
+        }
+        assert_eq!(cluster.verdicts, [], "scale {scale_ms}");
+    }
+}
+
+#[test]
+fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
+    for voters in [3, 5] {
+        let mut cluster = Cluster::new(voters);
+        for _ in 0..900 {
+            for (at, host) in cluster.hosts.iter_mut().enumerate() {
+                host.conditions.wal_ms = if cluster.leader == Some(at) { 200 } else { 0 };
+            }
+            cluster.run(100);
+        }
+        assert_eq!(cluster.steps.len(), 1);
+        cluster.hosts[cluster.leader.expect("a leader")]
+            .conditions
+            .wal_ms = HANG_MS;
+        cluster.run(3_000);
+        assert_eq!(cluster.steps.len(), 2);
+    }
+}
+
+#[test]
+fn the_successor_is_the_healthy_electable_voter_of_the_highest_priority() {
+    let mut cluster = Cluster::new(5);
+    cluster.set_priority(1, 9);
+    cluster.set_priority(2, 5);
+    cluster.hosts[0].conditions.wal_ms = 100;
+    cluster.hosts[1].conditions.apply_ms = 100;
+    cluster.run(2_000);
+    assert_eq!(cluster.steps, [Step::Transfer(NodeId(2))]);
+
+    let mut cluster = Cluster::with(|it| it.wal_ms = 100, &[0]);
+    cluster.set_priority(1, 0);
+    cluster.set_priority(2, 0);
+    cluster.run(3_000);
+    assert_eq!(cluster.verdicts, [(0, Wal)]);
+    assert!(cluster.steps.is_empty() && !cluster.hosts[0].abstains);
+}
+
+#[test]
+fn a_failed_transfer_ends_in_resignation_and_is_repeated_ever_more_rarely() {
+    let mut cluster = Cluster::with(|it| it.wal_ms = 100, &[0]);
+    cluster.transfers_fail = true;
+    cluster.run(30_000);
+    assert_eq!(
+        cluster.steps,
+        [Step::Transfer(NodeId(2)), Step::Resign].repeat(5)
+    );
+}
+
+#[test]
+fn an_unhealthy_member_returns_when_the_cluster_needs_it() {
+    let mut cluster = Cluster::with(|it| it.wal_ms = 100, &[1]);
+    cluster.run(3_000);
+    assert!(cluster.hosts[1].abstains);
+    cluster.hosts[0].conditions.is_silent = true;
+    cluster.leader = None;
+    cluster.run(1_100);
+    assert!(!cluster.hosts[1].abstains);
+    cluster.run(3_500);
+    assert_eq!(cluster.monitors[1].unhealthy(), None);
+}
+
+#[test]
+fn a_relapse_doubles_the_probation() {
+    let mut cluster = Cluster::new(3);
+    for probation_ms in [5_000, 10_000, 20_000] {
+        cluster.hosts[1].conditions.wal_ms = 100;
+        cluster.run(3_000);
+        cluster.hosts[1].conditions.wal_ms = 0;
+        cluster.run(probation_ms);
+        assert_eq!(cluster.monitors[1].unhealthy(), Some(Wal));
+        cluster.run(1_500);
+        assert_eq!(cluster.monitors[1].unhealthy(), None);
+    }
+}
+
+#[test]
+fn traffic_is_bounded_during_a_suspicion_and_ends_with_it() {
+    assert_eq!(Cluster::new(3).sent_bytes, 0);
+    let mut cluster = Cluster::with(|it| it.wal_ms = 100, &[1]);
+    for bytes_per_second_max in [85_000, 0] {
+        cluster.run(10_000);
+        cluster.sent_bytes = 0;
+        cluster.run(5_000);
+        assert!(cluster.sent_bytes / 5 <= bytes_per_second_max);
+        cluster.hosts[1].conditions.wal_ms = 0;
+    }
+}
+
+#[test]
+fn a_report_has_a_fixed_encoding_that_can_be_extended() {
+    let [sustained, high] = [5, 6].map(Duration::from_millis);
+    let report = Report {
+        is_suspicious: true,
+        is_unhealthy: false,
+        can_lead: true,
+        handed_over: Some(Apply),
+        waits: [1, 2, 3, 4].map(Duration::from_millis),
+        links: [(NodeId(7), Waits { sustained, high })].into(),
+    };
+    let mut bytes = vec![0x80, 1, 0, 1, 3];
+    bytes.extend([1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0]);
+    bytes.extend([1, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 6, 0, 0, 0]);
+    assert_eq!(report.encode(), bytes);
+    assert!((0..bytes.len()).all(|end| Report::decode(&bytes[..end]).is_none()));
+    bytes.push(9);
+    assert_eq!(Report::decode(&bytes), Some(report));
+}

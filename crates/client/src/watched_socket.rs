@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use socket2::SockRef;
+
 /// Above the second for which an idle change stream waits, so that it causes no checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(1200);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
@@ -86,6 +88,13 @@ impl WatchedSocket {
                 outcome = verdict.and(outcome);
             }
         }
+        if outcome.is_err() {
+            // After an orderly close, the kernel would keep retransmitting the abandoned request.
+            // It could then run long after its retry, when the member is primary again.
+            SockRef::from(&self.tcp)
+                .set_linger(Some(Duration::ZERO))
+                .ok();
+        }
         // This fails only on a closed socket, which the next transfer reports.
         self.wake_after(self.first_wait()).ok();
         outcome
@@ -141,8 +150,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_check_ends_a_blocked_write() {
-        let sent = io::copy(&mut io::repeat(0), &mut failing_after(b""));
+    fn a_failed_check_ends_a_blocked_write_and_discards_the_unsent_bytes() {
+        let mut socket = failing_after(b"");
+        let sent = io::copy(&mut io::repeat(0), &mut socket);
         assert_eq!(sent.expect_err("never read").to_string(), "lost");
+        let linger = SockRef::from(&socket.tcp).linger().expect("open");
+        assert_eq!(linger, Some(Duration::ZERO));
     }
 }

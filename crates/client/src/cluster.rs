@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bson::{RawDocument, RawDocumentBuf, rawdoc};
 
-use super::liveness::{Greeting, HELLO_TIMEOUT, abandon_if_hung, greet, greet_each};
+use super::liveness::{Greeting, HELLO_TIMEOUT, abandon_if_hung, greet_each};
 use super::{Access, Backoff, ClientError, Connection, ReadMode, ReadPreference};
 
 /// The default reply timeout. It is long enough for slow commands, such as hashing or dropping a
@@ -78,9 +78,15 @@ impl Client {
         Err(error.expect("a connection string names at least one host"))
     }
 
-    /// A new connection to one member, which must answer `hello` within `timeout`.
-    pub fn member(&self, host: &str, timeout: Duration) -> Result<Connection, ClientError> {
-        let (hello, connection) = greet(&self.access, host, timeout)?;
+    /// A new connection to one member.
+    pub fn member(
+        &self,
+        host: &str,
+        connect_timeout: Duration,
+        hello_timeout: Duration,
+    ) -> Result<Connection, ClientError> {
+        let mut connection = self.access.connect(host, connect_timeout, hello_timeout)?;
+        let hello = self.access.hello(&mut connection)?;
         self.enter(&hello, connection)
     }
 
@@ -90,7 +96,7 @@ impl Client {
         hello: &RawDocument,
         mut connection: Connection,
     ) -> Result<Connection, ClientError> {
-        let mut members = self.known.clone();
+        let mut members = self.seeds.clone();
         if !self.access.reads.is_direct {
             members.extend(listed_members(hello).map(str::to_owned));
         }
@@ -98,6 +104,14 @@ impl Client {
         connection.set_reply_timeout(self.reply_timeout)?;
         connection.log_in(&self.access)?;
         Ok(connection)
+    }
+
+    /// Greets the known members. With a direct connection, the seeds finish first: behind a tunnel,
+    /// a listed address can belong to an unrelated server, which must not overtake a slow seed.
+    fn greet_known(&self) -> impl Iterator<Item = Greeting> + use<> {
+        let is_first = |host: &String| !self.access.reads.is_direct || self.seeds.contains(host);
+        let (first, rest): (Vec<_>, Vec<_>) = self.known.iter().cloned().partition(is_first);
+        greet_each(&self.access, first).chain(greet_each(&self.access, rest))
     }
 
     fn tls_mismatch(&self) -> Option<ClientError> {
@@ -300,7 +314,7 @@ impl Client {
 
     /// A new connection to the primary, if one of the members known so far is the primary now.
     pub fn current_primary(&mut self) -> Result<Option<Connection>, ClientError> {
-        for greeting in greet_each(&self.access, self.known.clone()) {
+        for greeting in self.greet_known() {
             match self.enter_if_primary(greeting) {
                 Err(error) if !error.is_refusal() => {}
                 Ok(None) => {}
@@ -317,9 +331,9 @@ impl Client {
         // Probe for a TLS mismatch only once, and only if no member has responded.
         let mut probe_tls = true;
         loop {
-            let hosts = self.known.clone();
+            let host_count = self.known.len();
             let mut untrusted = 0;
-            for greeting in greet_each(&self.access, hosts.clone()) {
+            for greeting in self.greet_known() {
                 if let Ok((_, connection)) = &greeting {
                     last = format!("{} is not primary", connection.address());
                 }
@@ -331,7 +345,7 @@ impl Client {
                         untrusted += 1;
                         // A single member may have an outdated certificate, but if TLS fails with
                         // all members, a retry cannot help.
-                        if untrusted == hosts.len() {
+                        if untrusted == host_count {
                             return Err(error);
                         }
                         last = error.to_string();

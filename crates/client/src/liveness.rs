@@ -1,8 +1,11 @@
-//! Distinguishes a hung member from a slow request.
+//! Distinguishes a hung primary from a slow request.
 //!
 //! A request is abandoned only if its member does not answer `hello` on a new connection, and
 //! another member is primary. The caller then sees a network error, as after a crash of the
 //! member, and decides whether the request may be repeated.
+//!
+//! A secondary is not watched. No election confirms that it is hung rather than busy, and leaving
+//! it can cost a dump its snapshot.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -21,8 +24,8 @@ const TIMER_SLACK: Duration = Duration::from_millis(100);
 /// A member's `hello` reply, and the connection, which has not logged in.
 pub(crate) type Greeting = Result<(RawDocumentBuf, Connection), ClientError>;
 
-/// Makes the requests on `connection` fail once its member hangs and another of `members` is
-/// primary. `hello` is the member's reply on this connection.
+/// Makes the requests on `connection` fail once its primary hangs and another of `members` has
+/// taken over. `hello` is the member's reply on this connection.
 pub fn abandon_if_hung(
     connection: &mut Connection,
     hello: &RawDocument,
@@ -33,7 +36,7 @@ pub fn abandon_if_hung(
     let is_other =
         |host: &String| *host != address && hello.get_str("me").ok() != Some(host.as_str());
     let others: Vec<String> = members.into_iter().filter(is_other).collect();
-    if others.is_empty() {
+    if others.is_empty() || !hello.get_bool("isWritablePrimary").unwrap_or(false) {
         return Ok(());
     }
     let peer = connection.socket().peer_addr().ok();
@@ -54,8 +57,8 @@ pub fn abandon_if_hung(
     }))
 }
 
-pub(crate) fn greet(access: &Access, host: &str, timeout: Duration) -> Greeting {
-    let mut connection = access.connect(host, CONNECT_TIMEOUT, timeout)?;
+fn greet(access: &Access, host: &str) -> Greeting {
+    let mut connection = access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
     Ok((access.hello(&mut connection)?, connection))
 }
 
@@ -64,7 +67,7 @@ pub(crate) fn greet_each(
     hosts: impl IntoIterator<Item = String>,
 ) -> Staggered<Greeting> {
     let access = access.clone();
-    Staggered::new(hosts, move |host| greet(&access, host, HELLO_TIMEOUT))
+    Staggered::new(hosts, move |host| greet(&access, host))
 }
 
 /// A refusal is a sign of life: a member that is at its connection limit or is shutting down
@@ -79,10 +82,8 @@ fn is_silent(access: &Access, address: &str, peer: Option<SocketAddr>) -> bool {
         })
     };
     let began = Instant::now();
-    matches!(
-        greet(access, address, HELLO_TIMEOUT),
-        Err(ClientError::Network { .. })
-    ) && (began.elapsed() + TIMER_SLACK >= HELLO_TIMEOUT || peer.is_some_and(has_no_route))
+    matches!(greet(access, address), Err(ClientError::Network { .. }))
+        && (began.elapsed() + TIMER_SLACK >= HELLO_TIMEOUT || peer.is_some_and(has_no_route))
 }
 
 /// Whether `other` is the `hello` of a primary that can take over from the sender of `own`: not

@@ -14,8 +14,6 @@ use crc_fast::{CrcAlgorithm, Digest};
 use crate::TransferError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a further connection to the chosen member. Generous, because that member holds the snapshot.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member that returns no batch within this time is treated as unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a transfer starts over before it fails.
@@ -114,7 +112,9 @@ impl Member {
         }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.client.member(&self.address, HELLO_TIMEOUT)?,
+            None => self
+                .client
+                .member(&self.address, CONNECT_TIMEOUT, REPLY_TIMEOUT)?,
         };
         let reply = connection.run(database, command);
         if !matches!(reply, Err(ClientError::Network { .. })) {
@@ -254,7 +254,11 @@ impl Member {
             return Err(error);
         }
         // The same member gets a second chance, because it holds the snapshot.
-        let connection = match is_first_failure.then(|| self.reconnect()) {
+        self.replace_connection(is_first_failure)
+    }
+
+    fn replace_connection(&mut self, tries_same_member: bool) -> Result<(), TransferError> {
+        let connection = match tries_same_member.then(|| self.reconnect()) {
             Some(Ok(connection)) => connection,
             _ => self.client.select(&self.preference, Some(&self.address))?,
         };
@@ -265,7 +269,8 @@ impl Member {
 
     /// A new connection to the same member, if that answers promptly.
     fn reconnect(&self) -> Result<Connection, ClientError> {
-        self.client.member(&self.address, CONNECT_TIMEOUT)
+        self.client
+            .member(&self.address, CONNECT_TIMEOUT, CONNECT_TIMEOUT)
     }
 
     fn more(&mut self, results: &mut Results) -> Result<(), TransferError> {
@@ -340,6 +345,9 @@ impl Member {
                 Err(error @ TransferError::Interrupted(_)) if !is_stream => {
                     warn(&format!("starting over: {error}"));
                     self.close_cursors();
+                    // A sibling may have left this member because it hangs. If no member answers
+                    // promptly, the transfer itself waits and reports that.
+                    self.replace_connection(true).ok();
                     self.outage = None;
                 }
                 decided => return decided,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bson::{RawDocumentBuf, oid::ObjectId, rawdoc};
 
-use super::{client_with, serve};
+use super::{access, client_with, serve};
 use crate::liveness::supersedes;
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, Connection};
 
 fn hello(set: &str, me: &str, term: u8, is_primary: bool, other: &str) -> RawDocumentBuf {
     let election = ObjectId::from_bytes([term; 12]);
@@ -34,16 +34,49 @@ fn patient_client(address: &str) -> Client {
     client_with(address, Duration::from_secs(600)).with_reply_timeout(Duration::MAX)
 }
 
-/// A client of the primary of term 1, which hangs completely at its first command.
 fn client_of_hanging_primary(successor: String) -> Client {
+    patient_client(&hanging_member(true, successor))
+}
+
+/// A member in term 1, which hangs completely at its first command.
+fn hanging_member(is_primary: bool, successor: String) -> String {
     let is_hung = AtomicBool::new(false);
-    patient_client(&serve(move |command| {
+    serve(move |command| {
         is_hung.fetch_or(command.get_i32("hello").is_err(), SeqCst);
         while is_hung.load(SeqCst) {
             std::thread::park();
         }
-        Some(hello("cstore", "old", 1, true, &successor))
-    }))
+        Some(hello("cstore", "old", 1, is_primary, &successor))
+    })
+}
+
+fn assert_waits_for_its_timeout(mut connection: Connection) {
+    let time_for_one_check = Duration::from_millis(3300);
+    connection
+        .set_reply_timeout(time_for_one_check)
+        .expect("open");
+    let error = connection
+        .run("d", rawdoc! { "count": "c" })
+        .expect_err("hung");
+    assert!(error.to_string().contains("timed out"), "{error}");
+}
+
+#[test]
+fn a_silent_secondary_is_not_abandoned() {
+    let client = patient_client(&hanging_member(false, successor().0));
+    assert_waits_for_its_timeout(client.any_member().expect("not hung yet"));
+}
+
+#[test]
+fn a_direct_connection_keeps_to_its_seed() {
+    // The listed address sorts before this name.
+    let seed = hanging_member(true, successor().0).replace("127.0.0.1", "localhost");
+    let uri = format!("mongodb://{seed}/?directConnection=true");
+    let mut client = Client::new(&access(&uri, Duration::from_secs(600)));
+    client.primary().expect("not hung yet");
+    let connection = client.sibling().find_primary().expect("not hung yet");
+    assert_eq!(connection.address(), seed);
+    assert_waits_for_its_timeout(connection);
 }
 
 #[test]
@@ -102,6 +135,4 @@ fn only_a_later_primary_of_the_same_set_takes_over() {
         let other = hello(set, me, term, is_primary, "");
         assert_eq!(supersedes(&other, &own), expected, "{other:?}");
     }
-    let secondary = rawdoc! { "secondary": true, "setName": "cstore", "me": "c" };
-    assert!(supersedes(&own, &secondary));
 }

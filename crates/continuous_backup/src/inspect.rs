@@ -323,7 +323,7 @@ impl Inventory {
 
     /// Downloads and checks every object once. `progress` receives the bytes checked so far and the
     /// total. Continues an interrupted verification of a bucket.
-    pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
+    pub fn verify(&self, progress: &dyn Fn(u64, u64)) -> Result<Verified, Error> {
         let items = self.items();
         let total = items.iter().map(|(bytes, _)| bytes).sum();
         let (mut verified, mut journal) = (Verified::default(), Journal::open(&self.cluster)?);

@@ -228,7 +228,7 @@ impl RestorePlan {
     pub fn restore(
         self,
         data_dir: &Path,
-        watch: impl Fn(RestoreStep) + Sync,
+        watch: &(dyn Fn(RestoreStep) + Sync),
     ) -> Result<RestoreSummary, Error> {
         let mut directory = RestoreDirectory::take(&OsDisk, data_dir)?;
         self.restore_into(&mut directory, watch)
@@ -244,7 +244,7 @@ impl RestorePlan {
     fn restore_into(
         self,
         directory: &mut RestoreDirectory<'_, OsDisk>,
-        watch: impl Fn(RestoreStep) + Sync,
+        watch: &(dyn Fn(RestoreStep) + Sync),
     ) -> Result<RestoreSummary, Error> {
         let applied =
             directory.resume(self.source(self.segments.last()), |it| self.continues(it))?;

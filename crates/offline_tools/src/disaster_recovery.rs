@@ -22,7 +22,7 @@ use node::directory::{engine_dirs, markers, small_file};
 use node::recovery::new_history::first_term;
 use node::recovery::{Fit, missing_from_log, reconcile};
 use node::{GROUP, MemberContext, StartError, hex, is_readmitted, reannounced};
-use platform::{Disk, Entropy};
+use platform::{Disk, Entropy, OsDisk};
 use state_machine::StateMachine;
 use storage_engine::{Engines, LsmEngines};
 use write_ahead_log::{Examination, WalError, WriteAheadLog, cut_at_damage};
@@ -45,12 +45,20 @@ pub fn examine_directory<D: Disk>(
     disk: &D,
     data_dir: &Path,
 ) -> Result<DirectoryReport, StartError> {
-    examine_directory_with(disk, data_dir, &|_, _| {})
+    examine(disk, data_dir, &|_, _| {})
 }
 
 /// Like [`examine_directory`], with progress reports. After the checksums are verified, `progress`
 /// receives the bytes of documents and indexes read so far, and an estimate of their total.
-pub fn examine_directory_with<D: Disk>(
+pub fn examine_directory_with(
+    disk: &OsDisk,
+    data_dir: &Path,
+    progress: &(dyn Fn(u64, u64) + Sync),
+) -> Result<DirectoryReport, StartError> {
+    examine(disk, data_dir, progress)
+}
+
+fn examine<D: Disk>(
     disk: &D,
     data_dir: &Path,
     progress: &(dyn Fn(u64, u64) + Sync),
@@ -203,12 +211,12 @@ fn refuse_missing<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> 
 }
 
 /// A stopped directory that is locked for disaster recovery.
-pub struct DisasterRecovery<D: Disk> {
-    disk: D,
+pub struct DisasterRecovery {
+    disk: OsDisk,
     data_dir: PathBuf,
     identity: Identity,
     /// Held until the recovery has finished.
-    _lock: D::Lock,
+    _lock: <OsDisk as Disk>::Lock,
 }
 
 /// The kinds of data loss that the operator has agreed to.
@@ -220,9 +228,9 @@ pub struct AcceptedLosses {
     pub damaged_log: bool,
 }
 
-impl<D: Disk> DisasterRecovery<D> {
+impl DisasterRecovery {
     /// Locks the directory. Changes nothing yet.
-    pub fn open(disk: D, data_dir: &Path) -> Result<Self, StartError> {
+    pub fn open(disk: OsDisk, data_dir: &Path) -> Result<Self, StartError> {
         refuse_missing(&disk, data_dir)?;
         let lock = take_directory(&disk, data_dir)?;
         let refuse = |why: String| StartError::NotRecovered {
@@ -266,7 +274,7 @@ impl<D: Disk> DisasterRecovery<D> {
             why,
         };
         let directory = log_dir(&self.data_dir);
-        let found = Examination::of(self.disk.clone(), &directory)?;
+        let found = Examination::of(self.disk, &directory)?;
         if let Some(error) = found.damaged().filter(|_| !given_up.damaged_log) {
             return Err(refuse(format!(
                 "{error}; use --accept-data-loss to keep the earlier entries and discard the rest"
@@ -369,7 +377,7 @@ impl<D: Disk> DisasterRecovery<D> {
     ) -> Result<(), StartError> {
         let options = write_ahead_log::Options::default();
         let (mut log, mut found) =
-            WriteAheadLog::open(self.disk.clone(), &log_dir(&self.data_dir), options)?;
+            WriteAheadLog::open(self.disk, &log_dir(&self.data_dir), options)?;
         let group = found.groups.remove(&GROUP.0).unwrap_or_default();
         let broken = |what: String| StartError::NotRecovered {
             path: self.data_dir.clone(),

@@ -3,6 +3,9 @@
 //!
 //! A running member needs none of these tools. It does write the WAL archive, so the archive format
 //! is defined in [`node`].
+//!
+//! The long-running functions that `subcommands` calls are not generic, because that crate would
+//! compile them without optimization.
 #![forbid(unsafe_code)]
 
 mod backup;

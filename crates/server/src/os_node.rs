@@ -6,7 +6,7 @@ use node::{Node, NodeConfig, Platform, StartError};
 use platform::{OsClock, OsDisk, OsEntropy};
 
 /// Calls [`Node::start`]. That function is generic, so the node's threads and the WAL are compiled
-/// here rather than in `cstore`, which is the last crate of a build.
+/// here rather than in `subcommands`, which is not optimized.
 #[inline(never)]
 pub fn start_node(config: NodeConfig) -> Result<Node, StartError> {
     let platform = Platform {

@@ -14,7 +14,7 @@ from members import CSTORE, Cluster
 
 # The action is to report a bug, and no known input causes one.
 BUGS = {"Panic while applying an entry", "InternalError (1)"}
-# Provoked in crates/cstore/src/cli/doctor/tests.rs, because they take real members minutes, or a release with a lower feature level.
+# Provoked in crates/subcommands/src/cli/doctor/tests.rs, because they take real members minutes, or a release with a lower feature level.
 SLOW_FINDINGS = {"lagging", "older_backup_bad", "upgrade_unfinished"}
 
 

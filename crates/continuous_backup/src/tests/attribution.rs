@@ -34,7 +34,7 @@ fn unclaimed(world: &Arc<World>) -> Vec<BackupName> {
     let mut all = world.repository().inventory(None).expect("listed");
     all.retain(|it| it.history().expect("forked").starts_with("unknown"));
     all.iter()
-        .flat_map(|it| it.verify(|_, _| {}).expect("read").backups)
+        .flat_map(|it| it.verify(&|_, _| {}).expect("read").backups)
         .collect()
 }
 

@@ -36,7 +36,7 @@ fn backups(world: &Arc<World>) -> Vec<BackupName> {
 
 fn verify(world: &Arc<World>) -> Verified {
     let inventory = world.repository().inventory(None).expect("listed");
-    inventory[0].verify(|_, _| {}).expect("read")
+    inventory[0].verify(&|_, _| {}).expect("read")
 }
 
 /// All problems that a verification finds, including past gaps.

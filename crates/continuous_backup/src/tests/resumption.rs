@@ -91,7 +91,7 @@ fn a_local_io_error_keeps_the_progress_and_a_bad_backup_discards_it() {
         world
             .repository()
             .plan(target(Until::End))?
-            .restore(path, |_| {})
+            .restore(path, &|_| {})
     };
     assert!(matches!(restore(), Err(Error::Interrupted(_))));
     assert!(kept.iter().all(|it| it.exists()));

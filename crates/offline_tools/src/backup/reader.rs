@@ -66,22 +66,6 @@ impl<R: Read> BackupReader<R> {
         Ok(reader)
     }
 
-    /// Erases the type of the input.
-    pub(super) fn boxed<'a>(self) -> BackupReader<Box<dyn Read + 'a>>
-    where
-        R: 'a,
-    {
-        BackupReader {
-            input: Box::new(self.input),
-            head: self.head,
-            survey: self.survey,
-            offset: self.offset,
-            chunks: self.chunks,
-            chunk_bytes: self.chunk_bytes,
-            chunk: self.chunk,
-        }
-    }
-
     /// The backup's header.
     pub fn head(&self) -> &BackupHead {
         &self.head

@@ -17,7 +17,7 @@ use node::{
     Archive, ArchiveError, ArchivedEntry, FEATURE_LEVEL_FLOOR, GROUP, StartError, Until,
     scan_on_idle_cores,
 };
-use platform::{Disk, Entropy};
+use platform::{Disk, Entropy, OsDisk};
 use state_machine::{
     ApplyError, CollectionCounts, ImportError, Namespace, Snapshot, SnapshotImport, StateMachine,
     is_wall_time,
@@ -107,21 +107,21 @@ pub enum RestoreStep {
 
 /// Creates a new cluster's first member in `data_dir` from a backup and, if given, an archive up to
 /// a recovery target. `now_ms` is the wall clock, from which the new cluster's terms start.
-pub fn restore<D: Disk, R: Read>(
-    disk: &D,
+pub fn restore(
+    disk: &OsDisk,
     entropy: &dyn Entropy,
     data_dir: &Path,
-    backup: BackupReader<R>,
+    backup: BackupReader<Box<dyn Read + '_>>,
     archive: Option<(&Path, Until)>,
     now_ms: i64,
-    watch: impl Fn(RestoreStep) + Sync,
+    watch: &(dyn Fn(RestoreStep) + Sync),
 ) -> Result<RestoreSummary, RestoreError> {
     require_unused(disk, data_dir)?;
     let head = backup.head().clone();
     let (mut replay, mut ends_before_time, mut doubtful_through) = (None, false, None);
     // Nothing is written until the archive is known to hold the requested entries.
     if let Some((directory, until)) = archive {
-        let mut archive = Archive::open(disk.clone(), directory, head.cluster_id, head.index)?;
+        let mut archive = Archive::open(*disk, directory, head.cluster_id, head.index)?;
         if let Until::Time(asked) = until
             && asked < head.taken_ms
         {
@@ -141,7 +141,7 @@ pub fn restore<D: Disk, R: Read>(
             count: plan.last - head.index,
         });
     }
-    let base = Base::File(Box::new(backup.boxed()));
+    let base = Base::File(Box::new(backup));
     let directory = RestoreDirectory::take(disk, data_dir)?;
     let summary = restore_from(&directory, entropy, base, replay, now_ms, watch)
         .inspect_err(|_| directory.discard())?;
@@ -154,13 +154,13 @@ pub fn restore<D: Disk, R: Read>(
 
 /// Like [`restore`], but reads the base state and the log entries from any source. After a
 /// failure, the caller decides whether to discard the directory.
-pub fn restore_from<D: Disk>(
-    directory: &RestoreDirectory<'_, D>,
+pub fn restore_from(
+    directory: &RestoreDirectory<'_, OsDisk>,
     entropy: &dyn Entropy,
     base: Base<'_>,
     replay: Option<Replay<'_>>,
     now_ms: i64,
-    watch: impl Fn(RestoreStep) + Sync,
+    watch: &(dyn Fn(RestoreStep) + Sync),
 ) -> Result<RestoreSummary, RestoreError> {
     let work = Work {
         directory,

@@ -72,6 +72,10 @@ fn backup_with(machine: &StateMachine, head: &BackupHead) -> Vec<u8> {
     writer.finish().expect("whole").0
 }
 
+fn open(bytes: &[u8]) -> Result<BackupReader<Box<dyn std::io::Read + '_>>, BackupError> {
+    BackupReader::open(Box::new(bytes) as _)
+}
+
 fn verify(bytes: &[u8]) -> Result<BackupSummary, BackupError> {
     BackupReader::open(bytes)?.verify(|_| {})
 }
@@ -81,7 +85,7 @@ fn restore_into(
     bytes: &[u8],
     archive: Option<(&Path, Until)>,
 ) -> Result<RestoreSummary, RestoreError> {
-    let reader = BackupReader::open(bytes)?;
+    let reader = open(bytes)?;
     restore(
         &OsDisk,
         &OsEntropy,
@@ -89,7 +93,7 @@ fn restore_into(
         reader,
         archive,
         1_790_000_000_000,
-        |_| {},
+        &|_| {},
     )
 }
 
@@ -312,9 +316,7 @@ fn a_restore_with_archive_replay_reproduces_the_checksum() {
 fn a_replay_stops_at_a_command_of_an_unknown_kind() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let bytes = backup(&machine(1));
-    let base = Base::File(Box::new(
-        BackupReader::open(&bytes[..]).expect("sound").boxed(),
-    ));
+    let base = Base::File(Box::new(open(&bytes).expect("sound")));
     let (command_entry, term, unknown_command) = ([1, 1], 3_u64.to_le_bytes(), [7, 200]);
     let entry = node::ArchivedEntry {
         time_ms: 0,
@@ -332,7 +334,7 @@ fn a_replay_stops_at_a_command_of_an_unknown_kind() {
         base,
         replay,
         0,
-        |_| {},
+        &|_| {},
     );
     let error = restored.expect_err("the entry is not skipped").to_string();
     assert!(error.contains("kind has the unknown value 200"), "{error}");
@@ -389,7 +391,7 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
             entries: Box::new(entries.into_iter()),
             count: 1,
         };
-        restore_from(directory, &OsEntropy, base, Some(replay), 0, |_| {})
+        restore_from(directory, &OsEntropy, base, Some(replay), 0, &|_| {})
     };
     let entry = |id| {
         let command = insert(id)
@@ -410,7 +412,7 @@ fn an_interrupted_restore_resumes_from_its_own_source_and_deletes_nothing_else()
                 .expect("readable"),
             None
         );
-        let file = Box::new(BackupReader::open(&bytes[..]).expect("sound").boxed());
+        let file = Box::new(open(&bytes).expect("sound"));
         let outage = Err(RestoreError::Source("outage".into()));
         run(
             &directory,
@@ -499,7 +501,7 @@ fn a_kept_table_is_verified_before_and_after_it_is_installed() {
             entries: Box::new(std::iter::once(Err(outage()))),
             count: 1,
         };
-        let outcome = restore_from(directory, &OsEntropy, base, Some(replay), 0, |_| {});
+        let outcome = restore_from(directory, &OsEntropy, base, Some(replay), 0, &|_| {});
         assert_eq!(outcome.expect_err("interrupted").to_string(), "outage");
     };
     let resume = |it: &mut RestoreDirectory<'_, OsDisk>| {

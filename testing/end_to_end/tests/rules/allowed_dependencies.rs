@@ -211,9 +211,11 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "state_machine",
         ],
     ),
+    ("blocking_driver", &["client"]),
     (
         "migration",
         &[
+            "blocking_driver",
             "cold_sort",
             "client",
             "data_transfer",
@@ -223,6 +225,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("load_generator", &["client"]),
+    ("bench_workloads", &["client", "load_generator", "splitmix"]),
     (
         "console",
         &["client", "data_transfer", "document", "platform", "tls"],
@@ -232,8 +235,9 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         "shell",
         &["client", "query_language", "shell_shortcuts", "tls"],
     ),
+    ("cstore", &["platform", "subcommands"]),
     (
-        "cstore",
+        "subcommands",
         &[
             "cold_sort",
             "server_messages",
@@ -242,10 +246,9 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "data_transfer",
             "object_storage",
             "migration",
-            "load_generator",
+            "bench_workloads",
             "shell",
             "console",
-            "splitmix",
             "server",
             "node",
             "offline_tools",

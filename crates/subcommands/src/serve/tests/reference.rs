@@ -10,7 +10,7 @@ use super::super::options::ServeOptions;
 const INTRODUCTION: &str = "\
 # Settings
 
-<!-- Generated from crates/cstore/src/serve/options.rs: CSTORE_ACCEPT=1 cargo test -p cstore --lib reference -->
+<!-- Generated from crates/subcommands/src/serve/options.rs: CSTORE_ACCEPT=1 cargo test -p subcommands --lib reference -->
 
 The flags of `cstore serve`, with their keys in the configuration file and their environment variables.
 [Configuration](../operations/configuration.md) explains which takes precedence.

@@ -13,7 +13,7 @@ use hdrhistogram::Histogram;
 use load_generator::{Client, Connector, Pace, Plan, RunError, Template};
 use splitmix::Random;
 
-use super::super::CliError;
+use super::BenchError;
 use super::live::{self, LiveView};
 use super::prepared;
 use super::timeline::{Point, Recorder, Timeline};
@@ -110,7 +110,11 @@ struct Shared {
 }
 
 /// Runs the load against the primary at `address`.
-pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<Outcome, CliError> {
+pub(super) fn run(
+    args: &BenchArgs,
+    access: &Access,
+    address: String,
+) -> Result<Outcome, BenchError> {
     let begin = Instant::now();
     let plan = Plan {
         clients: args.concurrency as usize,
@@ -164,9 +168,9 @@ pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<
     Ok(outcome)
 }
 
-impl From<RunError> for CliError {
-    fn from(error: RunError) -> CliError {
-        CliError::Failed(error.to_string())
+impl From<RunError> for BenchError {
+    fn from(error: RunError) -> BenchError {
+        BenchError::Failed(error.to_string())
     }
 }
 
@@ -228,7 +232,7 @@ struct Workers<'a> {
 impl Connector for Workers<'_> {
     type Client = Worker;
 
-    async fn connect(&self, clients: Range<usize>, _: usize) -> Result<Vec<Worker>, CliError> {
+    async fn connect(&self, clients: Range<usize>, _: usize) -> Result<Vec<Worker>, BenchError> {
         let args = &self.shared.args;
         let primary = Primary::new(self.access.clone(), self.address.clone());
         let open = |client| {
@@ -270,9 +274,9 @@ struct Worker {
 
 impl Client for Worker {
     type Output = Completed;
-    type Error = CliError;
+    type Error = BenchError;
 
-    async fn operate(&mut self, started: Instant) -> Result<Completed, CliError> {
+    async fn operate(&mut self, started: Instant) -> Result<Completed, BenchError> {
         let transfers = usize::from(self.transfer.is_some());
         let step = self.step;
         self.step = (step + 1) % (transfers + self.messages.len());

@@ -196,7 +196,7 @@ pub(super) fn verify(
     for inventory in repository.inventory(args.cluster_id)? {
         let progress = TransferProgress::new(Some(0), quiet).logged(quiet);
         progress.say("verifying");
-        let verified = inventory.verify(|done, total| progress.at_of(done, total));
+        let verified = inventory.verify(&|done, total| progress.at_of(done, total));
         progress.finish();
         let verified = verified?;
         let mut text = heading(&inventory, args, &mut problems);

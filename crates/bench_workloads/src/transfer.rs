@@ -9,8 +9,8 @@ use client::{Client, integer};
 use load_generator::Template;
 use splitmix::Random;
 
-use super::super::CliError;
 use super::BenchArgs;
+use super::BenchError;
 use super::prepared::{ID_MARK, template};
 
 /// The isolation level of the benchmark's transactions.
@@ -67,7 +67,7 @@ pub(super) fn accounts(random: &mut Random, documents: u32) -> [i64; 2] {
 }
 
 /// Fails unless the balances sum to zero.
-pub(super) fn check_sum(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
+pub(super) fn check_sum(client: &mut Client, args: &BenchArgs) -> Result<(), BenchError> {
     let group = rawdoc! { "$group": { "_id": null, "sum": { "$sum": "$balance" } } };
     let command = rawdoc! {
         "aggregate": args.collection.as_str(), "pipeline": [group], "cursor": {},
@@ -78,7 +78,7 @@ pub(super) fn check_sum(client: &mut Client, args: &BenchArgs) -> Result<(), Cli
     let total = batch.and_then(|batch| batch.get_document(0).ok());
     match total.and_then(|total| integer(total, "sum")) {
         Some(0) => Ok(()),
-        other => Err(CliError::Failed(format!(
+        other => Err(BenchError::Failed(format!(
             "the account balances sum to {other:?} instead of 0: transactions were applied \
              partially or more than once"
         ))),

@@ -5,6 +5,7 @@
 //! once and patched in place, replies are not deserialized, and latencies go into one histogram per
 //! thread and second. Writes carry a session and a `txnNumber`, as in drivers, so an operation
 //! retried after a failover is applied and counted once.
+#![forbid(unsafe_code)]
 
 mod background_load;
 mod cpu_time;
@@ -19,15 +20,13 @@ mod timeline;
 mod transfer;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
-use client::{Client, ClientError};
+use client::{Access, Client, ClientError};
 use load_generator::Limit;
 
-use super::{CliError, ClusterArgs};
 use background_load::{OpenTransactions, Watchers};
 use storage::{Cost, Counters};
 use transfer::Level;
@@ -39,11 +38,20 @@ const BATCH_BYTES_MAX: u32 = 40_000_000;
 /// The lowest rate. At far lower ones, the start time of an operation would overflow.
 const RATE_MIN: f64 = 1e-9;
 
-/// The flags of `bench`.
+/// The reason that a run failed.
+#[derive(Debug, thiserror::Error)]
+pub enum BenchError {
+    /// A connection or a command failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A self-contained message.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The flags of `bench`, without the connection flags.
 #[derive(clap::Args, Clone, Debug)]
-pub(crate) struct BenchArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
+pub struct BenchArgs {
     /// Operation that each connection repeats
     #[arg(long, value_enum, default_value_t = Workload::Insert)]
     workload: Workload,
@@ -172,29 +180,34 @@ impl Workload {
     }
 }
 
-pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
+/// Runs the workload and returns the report for standard output. `connect` may prompt for a
+/// password, so it is called only if the flags are valid.
+pub fn run(
+    args: &BenchArgs,
+    connect: &dyn Fn() -> Result<Access, String>,
+) -> Result<String, BenchError> {
     if args
         .duration
         .is_some_and(|seconds| !(f64::MIN_POSITIVE..1e18).contains(&seconds))
         || !(0.0..1e6).contains(&args.warmup)
     {
-        return Err(CliError::Failed(
+        return Err(BenchError::Failed(
             "--duration and --warmup must be positive numbers of seconds".to_owned(),
         ));
     }
     if u64::from(args.workload.batch(args)) * u64::from(args.document_bytes)
         > u64::from(BATCH_BYTES_MAX)
     {
-        return Err(CliError::Failed(
+        return Err(BenchError::Failed(
             "the batch exceeds the 40 MB limit; lower --batch or --document-bytes".to_owned(),
         ));
     }
     if args.workload.needs_documents() && args.workload.batch(args) > args.documents {
-        return Err(CliError::Failed(
+        return Err(BenchError::Failed(
             "one operation needs more documents than --documents provides".to_owned(),
         ));
     }
-    let access = args.cluster.access()?;
+    let access = connect().map_err(BenchError::Failed)?;
     let mut client = Client::new(&access);
     server::check(&mut client, args)?;
     prepare(&mut client, args)?;
@@ -221,23 +234,21 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
         write(file, &plot::svg(&title, &figures, &outcome.points))?;
     }
     if args.json_to_output() {
-        super::print(&report::as_json(args, &outcome, cost.as_ref()))?;
-        return Ok(ExitCode::SUCCESS);
+        return Ok(report::as_json(args, &outcome, cost.as_ref()));
     }
     if let Some(file) = &args.json {
         write(file, &report::as_json(args, &outcome, cost.as_ref()))?;
     }
-    super::print(&report::as_text(args, &outcome, cost.as_ref()))?;
-    Ok(ExitCode::SUCCESS)
+    Ok(report::as_text(args, &outcome, cost.as_ref()))
 }
 
-fn write(file: &Path, content: &str) -> Result<(), CliError> {
+fn write(file: &Path, content: &str) -> Result<(), BenchError> {
     std::fs::write(file, content)
-        .map_err(|error| CliError::Failed(format!("cannot write {}: {error}", file.display())))
+        .map_err(|error| BenchError::Failed(format!("cannot write {}: {error}", file.display())))
 }
 
 /// Drops the collection, and reloads it if the workload needs existing documents.
-fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
+fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), BenchError> {
     match client.run(&args.db, &rawdoc! { "drop": args.collection.as_str() }) {
         // Code 26 is NamespaceNotFound.
         Ok(_) | Err(ClientError::Command { code: 26, .. }) => {}

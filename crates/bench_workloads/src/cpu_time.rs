@@ -1,23 +1,25 @@
 //! CPU time used by members that run on this machine.
 
-use bson::{Bson, Document};
-
-use super::super::status;
+use bson::{RawBsonRef, RawDocument};
+use client::integer;
 
 /// The unit of the times in `/proc/PID/stat`: USER_HZ, which is 100 on all of Rust's Linux targets.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Total CPU seconds of all members; `None` if a member is remote or `/proc` is unavailable.
-pub(super) fn seconds(status: &Document) -> Option<f64> {
+pub(super) fn seconds(status: &RawDocument) -> Option<f64> {
     let members = status.get_array("members").ok()?;
-    members.iter().map(of_member).sum()
+    members
+        .into_iter()
+        .map(|member| of_member(member.ok()?))
+        .sum()
 }
 
-fn of_member(member: &Bson) -> Option<f64> {
+fn of_member(member: RawBsonRef<'_>) -> Option<f64> {
     let member = member.as_document()?;
     let (host, _) = member.get_str("listen").ok()?.rsplit_once(':')?;
     let is_here = ["127.0.0.1", "localhost", "[::1]"].contains(&host);
-    let process = status::integer(member, "pid").filter(|_| is_here)?;
+    let process = integer(member, "pid").filter(|_| is_here)?;
     in_stat(&std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?)
 }
 
@@ -32,7 +34,7 @@ fn in_stat(stat: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use bson::doc;
+    use bson::rawdoc;
 
     use super::*;
 
@@ -44,7 +46,7 @@ mod tests {
 
     #[test]
     fn cpu_time_is_unknown_for_remote_members() {
-        let status = doc! { "members": [{ "listen": "10.0.0.7:27017", "pid": 1 }] };
+        let status = rawdoc! { "members": [{ "listen": "10.0.0.7:27017", "pid": 1 }] };
         assert_eq!(seconds(&status), None);
     }
 }

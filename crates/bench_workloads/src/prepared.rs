@@ -114,7 +114,7 @@ pub(super) fn document(id: i64, bytes: usize) -> RawDocumentBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::BenchArgs;
+    use crate::BenchArgs;
     use clap::Parser;
     use load_generator::{find_all, new_session};
 

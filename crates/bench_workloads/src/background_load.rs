@@ -12,8 +12,8 @@ use client::{Access, Client, ClientError, message};
 use load_generator::new_session;
 use tokio::task::LocalSet;
 
-use super::super::CliError;
 use super::BenchArgs;
+use super::BenchError;
 
 /// How long a `getMore` waits for the first event.
 const AWAIT_MS: i64 = 1_000;
@@ -39,7 +39,11 @@ struct Told {
 
 impl Watchers {
     /// Returns once all streams are open.
-    pub fn start(args: &BenchArgs, access: &Access, address: String) -> Result<Watchers, CliError> {
+    pub fn start(
+        args: &BenchArgs,
+        access: &Access,
+        address: String,
+    ) -> Result<Watchers, BenchError> {
         let told = Arc::new(Told::default());
         let (failed, failure) = sync_channel(1);
         let (ready, is_ready) = sync_channel(1);
@@ -89,20 +93,20 @@ impl Watchers {
     }
 
     /// Closes the streams. Fails if any of them failed during the run.
-    pub fn stop(self, client: &mut Client) -> Result<(), CliError> {
+    pub fn stop(self, client: &mut Client) -> Result<(), BenchError> {
         self.check()?;
         // Stop the streams first: `endSessions` skips cursors that have a `getMore` in progress.
         self.told.is_enough.store(true, Ordering::Relaxed);
         if self.thread.join().is_err() {
-            return Err(CliError::Failed("a worker thread panicked".to_owned()));
+            return Err(BenchError::Failed("a worker thread panicked".to_owned()));
         }
         client.run("admin", &rawdoc! { "endSessions": [self.session] })?;
         Ok(())
     }
 
-    fn check(&self) -> Result<(), CliError> {
+    fn check(&self) -> Result<(), BenchError> {
         match self.failure.try_recv() {
-            Ok(error) => Err(CliError::Failed(format!("change stream failed: {error}"))),
+            Ok(error) => Err(BenchError::Failed(format!("change stream failed: {error}"))),
             Err(_) => Ok(()),
         }
     }
@@ -154,7 +158,7 @@ impl ChangeStream {
 pub(super) struct OpenTransactions(Vec<RawDocumentBuf>);
 
 impl OpenTransactions {
-    pub fn begin(client: &mut Client, args: &BenchArgs) -> Result<OpenTransactions, CliError> {
+    pub fn begin(client: &mut Client, args: &BenchArgs) -> Result<OpenTransactions, BenchError> {
         let collection = format!("{}{HELD_SUFFIX}", args.collection);
         if args.open_transactions > 0 {
             // Create the collection first: a transaction that creates it would block the other
@@ -172,17 +176,19 @@ impl OpenTransactions {
             client.run(&args.db, &command)?;
             Ok(session)
         });
-        Ok(OpenTransactions(sessions.collect::<Result<_, CliError>>()?))
+        Ok(OpenTransactions(
+            sessions.collect::<Result<_, BenchError>>()?,
+        ))
     }
 
     /// Aborts the transactions. Fails if any of them was no longer open.
-    pub fn abort(self, client: &mut Client) -> Result<(), CliError> {
+    pub fn abort(self, client: &mut Client) -> Result<(), BenchError> {
         for session in self.0 {
             let command = rawdoc! {
                 "abortTransaction": 1, "lsid": session, "txnNumber": 1_i64, "autocommit": false,
             };
             client.run("admin", &command).map_err(|error| {
-                CliError::Failed(format!(
+                BenchError::Failed(format!(
                     "a background transaction was aborted: {error}. Transactions expire \
                      after transactionLifetimeLimitSeconds (default 60); use a shorter \
                      --duration"

@@ -83,7 +83,7 @@ fn from_file(
     let progress = TransferProgress::new(length, args.quiet).logged(args.quiet);
     let (now_ms, watch) = (OsClock::new().wall_ms(), |step| show(&progress, step));
     let restored = offline_tools::restore(
-        &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
+        &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, &watch,
     );
     progress.finish();
     Ok((head, restored?))
@@ -117,7 +117,7 @@ fn from_repository(
     let later = plan.backup_after_wal()?;
     let progress = TransferProgress::new(Some(plan.bytes()), args.quiet).logged(args.quiet);
     progress.say("downloading");
-    let restored = plan.restore(data_dir, |step| show(&progress, step));
+    let restored = plan.restore(data_dir, &|step| show(&progress, step));
     progress.finish();
     let restored = restored?;
     if restored.replayed > 0 && !has_fingerprint {

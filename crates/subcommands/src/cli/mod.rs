@@ -93,7 +93,7 @@ enum Command {
     #[command(about = "Migrate from a running MongoDB deployment")]
     Migrate(Box<migrate::MigrateArgs>),
     /// Measure throughput and latency
-    Bench(bench::BenchArgs),
+    Bench(bench::BenchFlags),
     /// Take or verify a consistent online backup
     Backup(backup::BackupArgs),
     #[command(about = "Restore a dump into a running cluster, or a backup as a new cluster")]
@@ -162,6 +162,8 @@ fn seconds(text: &str) -> Result<u64, std::num::ParseIntError> {
 /// A subcommand's error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
+    #[error(transparent)]
+    Bench(#[from] bench_workloads::BenchError),
     #[error(transparent)]
     Client(#[from] ClientError),
     #[error(transparent)]

@@ -4,12 +4,11 @@
 //! The leader's counters represent any member, since all write the same data. If the leader changed
 //! or restarted during the run, the counters are not comparable and no cost is reported.
 
-use bson::Document;
-use client::{Access, ClientError};
+use bson::{RawDocument, rawdoc};
+use client::{Access, Client, ClientError, integer};
 use serde_json::{Value, json};
 
-use super::super::CliError;
-use super::super::status;
+use super::BenchError;
 use super::cpu_time;
 use super::load::Outcome;
 use super::server::COMMAND_NOT_FOUND;
@@ -31,31 +30,32 @@ pub(super) struct Counters {
 
 impl Counters {
     /// The leader's counters; `None` if the server is MongoDB or the user is not authorized.
-    pub fn of_leader(access: &Access) -> Result<Option<Counters>, CliError> {
-        match status::fetch(access) {
+    pub fn of_leader(access: &Access) -> Result<Option<Counters>, BenchError> {
+        let member = Client::new(access).any_member();
+        match member.and_then(|mut member| member.run("admin", rawdoc! { "cstoreStatus": 1 })) {
             Ok(status) => Ok(Self::read(&status)),
-            Err(CliError::Client(
+            Err(
                 ClientError::Unauthorized { .. }
                 | ClientError::Command {
                     code: COMMAND_NOT_FOUND,
                     ..
                 },
-            )) => Ok(None),
-            Err(error) => Err(error),
+            ) => Ok(None),
+            Err(error) => Err(error.into()),
         }
     }
 
-    fn read(document: &Document) -> Option<Counters> {
-        let leader = status::integer(document, "leader")?;
-        let members = document.get_array("members").ok()?.iter();
+    fn read(document: &RawDocument) -> Option<Counters> {
+        let leader = integer(document, "leader")?;
+        let members = document.get_array("members").ok()?.into_iter();
         let member = members
-            .filter_map(bson::Bson::as_document)
-            .find(|member| status::integer(member, "id") == Some(leader))?;
+            .filter_map(|member| member.ok()?.as_document())
+            .find(|member| integer(member, "id") == Some(leader))?;
         let space = member.get_document("space").ok()?;
-        let number = |field| status::integer(space, field).and_then(|it| u64::try_from(it).ok());
+        let number = |field| integer(space, field).and_then(|it| u64::try_from(it).ok());
         Some(Counters {
             member: leader,
-            pid: status::integer(member, "pid")?,
+            pid: integer(member, "pid")?,
             fsyncs: number("log_fsyncs")?,
             log: number("log_written_bytes")?,
             flushed: number("flushed_bytes")?,

@@ -4,7 +4,7 @@
 use bson::rawdoc;
 use client::{Client, ClientError};
 
-use super::super::CliError;
+use super::BenchError;
 use super::transfer::Level;
 use super::{BenchArgs, Workload};
 
@@ -12,12 +12,12 @@ use super::{BenchArgs, Workload};
 pub(super) const COMMAND_NOT_FOUND: i32 = 59;
 
 /// Fails if the server cannot run the workload.
-pub(super) fn check(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
+pub(super) fn check(client: &mut Client, args: &BenchArgs) -> Result<(), BenchError> {
     let primary = client.primary()?;
     let hello = primary.hello()?;
     let is_router = hello.get_str("msg").is_ok_and(|it| it == "isdbgrid");
     if hello.get_str("setName").is_err() && !is_router {
-        return Err(CliError::Failed(format!(
+        return Err(BenchError::Failed(format!(
             "{} is a standalone server, which has no retryable writes or transactions; start \
              mongod with --replSet and run rs.initiate()",
             primary.address()
@@ -31,7 +31,7 @@ pub(super) fn check(client: &mut Client, args: &BenchArgs) -> Result<(), CliErro
             ..
         }) = primary.run("admin", rawdoc! { "cstoreStatus": 1 })
     {
-        return Err(CliError::Failed(format!(
+        return Err(BenchError::Failed(format!(
             "{address} is not Collection Store, and MongoDB has no strictly serializable \
              transactions; use --level snapshot"
         )));

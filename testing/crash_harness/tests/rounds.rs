@@ -35,6 +35,10 @@ fn run(storage: Storage, end: End) -> Tally {
 
 /// None, and a word about it, where this machine mounts no file systems.
 fn forgetful() -> Option<Storage> {
+    if !cfg!(target_os = "linux") {
+        test_support::skip("needs FUSE");
+        return None;
+    }
     match Storage::forgetful() {
         Ok(storage) => Some(storage),
         Err(error @ MountError::Refused(_)) => {
@@ -53,7 +57,6 @@ fn check(tally: &Tally) {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs FUSE")]
 fn a_server_killed_at_points_of_the_write_path_loses_nothing() {
     if let Some(storage) = forgetful() {
         check(&run(storage, End::Kill));
@@ -61,7 +64,6 @@ fn a_server_killed_at_points_of_the_write_path_loses_nothing() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs FUSE")]
 fn a_machine_that_loses_power_loses_nothing_acknowledged() {
     if let Some(storage) = forgetful() {
         let tally = run(storage, End::PowerLoss);

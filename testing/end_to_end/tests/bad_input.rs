@@ -240,8 +240,10 @@ fn documents(address: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn a_client_that_never_reads_does_not_grow_the_server() {
+    if !cfg!(target_os = "linux") {
+        return test_support::skip("reads /proc");
+    }
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;
     let things = client.database("test").collection::<Document>("things");

@@ -222,8 +222,10 @@ fn peak_mib(cluster: &Cluster) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn readers_do_not_load_the_history_into_memory() {
+    if !cfg!(target_os = "linux") {
+        return test_support::skip("reads /proc");
+    }
     let mut cluster = Cluster::start(1).await;
     // 100 MiB.
     write(&cluster.client().await, 400).await;
@@ -271,8 +273,10 @@ async fn readers_do_not_load_the_history_into_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn streams_do_not_all_copy_a_large_event_at_once() {
+    if !cfg!(target_os = "linux") {
+        return test_support::skip("reads /proc");
+    }
     let cluster = Cluster::start_with(1, &["--memory=512"]).await;
     let mut readers = Vec::new();
     for _ in 0..40 {
@@ -296,8 +300,10 @@ async fn streams_do_not_all_copy_a_large_event_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn queries_do_not_all_copy_a_large_document_at_once() {
+    if !cfg!(target_os = "linux") {
+        return test_support::skip("reads /proc");
+    }
     let cluster = Cluster::start_with(1, &["--memory=512"]).await;
     things(&cluster.client().await)
         .insert_one(doc! { "x": "x".repeat(12 << 20) })

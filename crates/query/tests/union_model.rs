@@ -121,6 +121,7 @@ fn consumers() -> [(&'static str, Vec<Document>); 5] {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn every_consumer_gets_the_rows_of_a_collection_scan() {
     let (mut runner, filter) = (TestRunner::deterministic(), filter());
     let mut partly_fetched = BTreeSet::new();

@@ -390,6 +390,7 @@ fn more_like_this_keeps_no_repeated_words_and_no_unknown_fields() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn the_strings_that_a_sort_reads_from_documents_are_limited() {
     let definition = rawdoc! { "analyzer": "lucene.keyword", "mappings": { "dynamic": true } };
     let text = "x".repeat(8_000);

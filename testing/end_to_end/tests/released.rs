@@ -285,6 +285,7 @@ async fn a_stopped_directory_of_the_second_version_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn a_killed_directory_of_the_second_version_opens_whole() {
     opens_whole("second/killed").await;
 }
@@ -329,6 +330,7 @@ async fn a_stopped_directory_of_the_first_version_opens_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn a_killed_directory_of_the_first_version_opens_whole() {
     opens_whole("first/killed").await;
 }

@@ -13,6 +13,7 @@ const FIRST_RELEASE: u32 = 4;
 const SEEDS: u64 = 6;
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn members_are_replaced_one_after_the_other_under_load() {
     const { assert!(FIRST_RELEASE < node::FEATURE_LEVEL) };
     let settings = Settings {
@@ -35,6 +36,7 @@ fn members_are_replaced_one_after_the_other_under_load() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn non_voters_join_and_voters_are_demoted_only_after_the_upgrade() {
     let settings = Settings {
         members: Some(3),

@@ -31,6 +31,7 @@ fn searches_equal_a_brute_force_evaluation_of_their_snapshots() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_search_seed_does_the_same_every_time() {
     assert_eq!(judge(1), judge(1));
 }

@@ -187,6 +187,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_parallel_scan_returns_the_same_results_as_a_serial_scan(
         keys in prop::sample::select(vec![Keys::RecordIds, Keys::Integers, Keys::ObjectIds, Keys::MixedTypes]),
         documents in prop::collection::vec(document(), 100..300),

@@ -118,6 +118,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_group_over_a_distinct_scan_equals_a_group_over_all_documents(
         documents in documents(),
         signs in prop::collection::vec(select(vec![1, -1]), 1..4),

@@ -439,6 +439,7 @@ fn a_time_series_uses_a_secondary_index_only_if_its_series_are_short() {
 
 proptest! {
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_filter_on_a_key_keeps_whole_groups(
         documents in join_model::documents(),
         key in select(vec![bson!("$k"), bson!("$k.x"), bson!("$k.0"), bson!({ "x": "$k" }), bson!({ "x": "$k.x", "n": "$n" })]),

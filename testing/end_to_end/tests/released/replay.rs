@@ -117,6 +117,7 @@ macro_rules! releases {
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "slow; .ci/run runs it"]
             async fn the_archive_replays_to_the_same_bytes() {
                 super::archive_replays(RELEASE).await;
             }

@@ -311,6 +311,7 @@ fn run(fault: Fault, seed: u64, activities: Vec<Box<dyn Activity>>) -> Result<[u
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_right_member_is_accepted() {
     let mut sum = [0; 3];
     for seed in 0..45 {

@@ -50,6 +50,7 @@ async fn drain(client: &mut TestClient, mut reply: Document) -> Vec<i32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn ten_thousand_idle_cursors_and_streams_fit_the_default_budget() {
     let (server, mut client) = filled(10).await;
     let find = doc! {"find": "c", "batchSize": 1, "$db": "test"};

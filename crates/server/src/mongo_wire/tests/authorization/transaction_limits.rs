@@ -33,6 +33,7 @@ fn insert(bytes: usize) -> Document {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow; .ci/run runs it"]
 async fn one_client_cannot_take_every_transaction() {
     let mut fixture = start("none").await;
     let read = || {

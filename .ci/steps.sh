@@ -2,9 +2,6 @@
 # Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
 . testing/test_support/harness.sh
 
-# Nothing is debugged in CI, and line tables slow the build.
-[ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
-
 # Runs a range of seeds on each CPU, and prints the last line of each: the totals, or the finding.
 # Usage: simulate PROGRAM FIRST_SEED SEEDS
 simulate() {

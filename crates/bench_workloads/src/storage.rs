@@ -180,13 +180,11 @@ fn round(value: f64) -> f64 {
 mod tests {
     use std::time::Duration;
 
-    use bson::doc;
-
     use super::super::load::Whole;
     use super::*;
 
-    fn status(pid: i64, factor: i64) -> Document {
-        doc! {
+    fn status(pid: i64, factor: i64) -> bson::RawDocumentBuf {
+        rawdoc! {
             "leader": 2_i64, "members": [
                 { "id": 1_i64, "pid": 5 },
                 { "id": 2_i64, "pid": pid, "space": {
@@ -231,7 +229,7 @@ mod tests {
         let (before, after) = (Counters::read(&status(9, 1)), Counters::read(&status(8, 2)));
         assert_eq!(Cost::between(before, after, &outcome()), None);
         assert_eq!(
-            Counters::read(&doc! { "leader": 1_i64, "members": [{ "id": 1_i64 }] }),
+            Counters::read(&rawdoc! { "leader": 1_i64, "members": [{ "id": 1_i64 }] }),
             None
         );
     }

@@ -14,7 +14,7 @@ use peer_transport::{PeerAddress, PeerHealth, SnapshotChunks, SnapshotSink, Snap
 
 use crate::Random;
 use crate::clock::Micros;
-use crate::slowness::{ImpairedLink, Impairment, Traffic};
+use crate::slowness::{ImpairedLink, Impairment, Lane, Traffic};
 
 /// How messages fare in general.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +68,8 @@ struct Link {
 #[derive(Debug)]
 pub struct Network {
     random: Random,
+    /// For [`Network::send_independently`].
+    independent_random: Random,
     conditions: NetworkConditions,
     links: BTreeMap<(usize, usize), Link>,
 }
@@ -84,6 +86,7 @@ impl Network {
     /// A network that loses nothing.
     pub fn new(random: Random) -> Network {
         Network {
+            independent_random: Random::new(random.state()).split("independent"),
             random,
             conditions: NetworkConditions::FAIR,
             links: BTreeMap::new(),
@@ -168,6 +171,22 @@ impl Network {
         link.map_or(0, |link| link.last_arrival)
     }
 
+    /// Like [`Network::send`], but affects other messages only on an impaired link.
+    pub fn send_independently(
+        &mut self,
+        from: usize,
+        to: usize,
+        now: Micros,
+        traffic: Traffic,
+    ) -> Delivery {
+        let last_arrival = self.last_arrival(from, to);
+        std::mem::swap(&mut self.random, &mut self.independent_random);
+        let delivery = self.send(from, to, now, traffic);
+        std::mem::swap(&mut self.random, &mut self.independent_random);
+        self.links.entry((from, to)).or_default().last_arrival = last_arrival;
+        delivery
+    }
+
     /// Decides what becomes of a message.
     pub fn send(&mut self, from: usize, to: usize, now: Micros, traffic: Traffic) -> Delivery {
         let conditions = self.conditions;
@@ -214,6 +233,8 @@ pub enum Outgoing {
     Messages(Vec<Envelope>),
     /// An extra ping to every peer.
     Pings,
+    /// The payload of a health report or link probe, for one member.
+    Health(NodeId, Lane, Vec<u8>),
     /// A snapshot.
     Snapshot {
         /// The receiver.
@@ -275,6 +296,16 @@ impl Peers for SimulatedPeers {
 
     fn ping(&self) {
         self.0.outgoing.lock().push(Outgoing::Pings);
+    }
+
+    fn send_report(&self, to: NodeId, payload: Vec<u8>) {
+        let report = Outgoing::Health(to, Lane::Control, payload);
+        self.0.outgoing.lock().push(report);
+    }
+
+    fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
+        let probe = Outgoing::Health(to, Lane::Append, payload);
+        self.0.outgoing.lock().push(probe);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

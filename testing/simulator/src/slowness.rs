@@ -26,7 +26,7 @@ pub struct Slowness {
     pub sync: Micros,
     /// Delays the same, and apply, which writes the change history.
     pub write: Micros,
-    /// Delays apply, flushes and the background worker, as if the data exceeded the cache.
+    /// Delays apply, flushes, the background worker and the read probe, as if nothing were cached.
     pub read: Micros,
     /// Delays the tasks of the database, as if they queued behind other requests.
     pub requests: Micros,
@@ -63,11 +63,22 @@ pub enum Impairment {
     DropsLargePackets,
 }
 
+/// A stream of bytes from one machine to another, in which messages keep their order.
+#[derive(Clone, Copy, Debug)]
+pub enum Lane {
+    /// Heartbeats, votes, replies and pings.
+    Control,
+    /// Append requests and link probes.
+    Append,
+    /// The return direction of the receiver's append connection.
+    Echo,
+}
+
 /// The properties of a message that matter to an impaired link.
 #[derive(Clone, Copy, Debug)]
 pub struct Traffic {
-    bytes: usize,
-    is_append: bool,
+    pub(crate) bytes: usize,
+    pub(crate) lane: Lane,
 }
 
 impl Traffic {
@@ -75,7 +86,10 @@ impl Traffic {
     pub fn of(envelope: &Envelope) -> Traffic {
         Traffic {
             bytes: envelope_bytes(envelope),
-            is_append: matches!(envelope.message, Message::AppendRequest { .. }),
+            lane: match envelope.message {
+                Message::AppendRequest { .. } => Lane::Append,
+                _ => Lane::Control,
+            },
         }
     }
 
@@ -83,29 +97,29 @@ impl Traffic {
     pub fn control(bytes: usize) -> Traffic {
         Traffic {
             bytes,
-            is_append: false,
+            lane: Lane::Control,
         }
     }
 }
 
-/// The two connections over an impaired link: appends have their own.
+/// The state of each [`Lane`] of an impaired link.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ImpairedLink {
     impairment: Impairment,
-    busy_until: [Micros; 2],
+    busy_until: [Micros; 3],
 }
 
 impl ImpairedLink {
     pub fn new(impairment: Impairment) -> ImpairedLink {
         ImpairedLink {
             impairment,
-            busy_until: [0; 2],
+            busy_until: [0; 3],
         }
     }
 
     /// When a message arrives that a healthy link would deliver at `due`; `None` if it is lost.
     pub fn carry(&mut self, traffic: Traffic, due: Micros, random: &mut Random) -> Option<Micros> {
-        let busy_until = &mut self.busy_until[usize::from(traffic.is_append)];
+        let busy_until = &mut self.busy_until[traffic.lane as usize];
         let connection_timeout = Limits::default().unacknowledged_timeout.as_micros() as Micros;
         *busy_until = match self.impairment {
             Impairment::Lossy { percent } => {
@@ -137,9 +151,13 @@ mod tests {
     fn a_large_append_holds_up_later_appends_but_no_heartbeat() {
         let arrivals = |impairment| {
             let mut link = ImpairedLink::new(impairment);
-            [(3_000, true), (100, true), (100, false)].map(|(bytes, is_append)| {
-                link.carry(Traffic { bytes, is_append }, 5, &mut Random::new(0))
-            })
+            let messages = [
+                (3_000, Lane::Append),
+                (100, Lane::Append),
+                (100, Lane::Control),
+            ];
+            messages
+                .map(|(bytes, lane)| link.carry(Traffic { bytes, lane }, 5, &mut Random::new(0)))
         };
         let narrow = Impairment::Narrow {
             bytes_per_second: 1_000_000,

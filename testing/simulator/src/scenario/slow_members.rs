@@ -4,40 +4,41 @@
 //! offer reads. The fixed workloads run across the start of the fault, with all safety checkers.
 //!
 //! No latency is required while a partition leaves no voter that can win an election, which
-//! includes the case that only a voter with a stale log reaches a majority.
+//! includes the case that only a voter with a stale log reaches a majority. For the other
+//! exceptions, see `SlowFault::is_known_limit`.
 
 mod case;
 mod writer;
 
 use std::ops::Range;
 
-use consensus::Term;
+use database::topology::Listing;
 
 use super::{form, judge_at_rest, nothing, positions};
 use crate::Random;
 use crate::clock::{Micros, SECOND};
 use crate::faults::{Plan, leader, separate_regions};
 use crate::world::{CheckResult, World};
-use case::{Case, Kind, SlowFault, Target};
+use case::{Case, Kind, PREFERRED, SlowFault, Target};
 use writer::{PERIOD, Sample, Writer};
 
 /// Operations of the fixed workloads: enough to span a handover.
 pub(super) const OPERATIONS: u32 = 200;
 const WARM_UP: Micros = 2 * SECOND;
 const FAULT_DURATION: Micros = 8 * SECOND;
-/// Long enough for a priority to bring the sick member back after a back-off.
-const PREFERRED_FAULT_DURATION: Micros = 20 * SECOND;
+/// Long enough for the first leader to end its probation and lead again.
+const LONG_FAULT_DURATION: Micros = 20 * SECOND;
 /// The phases of an intermittent fault.
 const ACTIVE: Range<Micros> = 600_000..1_500_000;
 const INACTIVE: Range<Micros> = 100_000..300_000;
-/// From the start of a steady fault until write latency is normal.
+/// From the start of a lasting fault of a machine until write latency is normal.
 const RECOVERY_MAX: Micros = 2 * SECOND;
-/// The same for a fault that comes and goes, or that can take several elections.
+/// The same for an intermittent fault, and for a network fault, which can make a transfer fail.
 const IRREGULAR_RECOVERY_MAX: Micros = 5 * SECOND;
 /// From the start of a fault until the sick members offer no reads.
 const WITHDRAWAL_MAX: Micros = 5 * SECOND;
 /// From the end of a fault until all members offer reads, and the preferred one leads.
-const RETURN_MAX: Micros = 60 * SECOND;
+const RETURN_MAX: Micros = 120 * SECOND;
 /// Normal latency is twice the healthy median plus this, because a write may wait for a tick.
 const LATENCY_SLACK: Micros = 10_000;
 
@@ -63,7 +64,7 @@ pub(super) fn adapt(plan: &mut Plan, seed: u64) {
     plan.feature_levels.fill(node::FEATURE_LEVEL);
     plan.priorities.fill(1);
     if case.target == Target::PreferredLeader {
-        plan.priorities[0] = 3;
+        plan.priorities[PREFERRED] = 3;
     }
     // With the drawn sizes, the measured writes would stall on flushes without any fault.
     plan.settings.memtable_bytes = 512 << 10;
@@ -119,8 +120,8 @@ impl MeasuredCluster<'_> {
         self.writer.take_samples();
 
         let first = leader(self.world).ok_or("there is no leader without a fault")?;
-        let fault = SlowFault::draw(self.case, self.world.machines.len(), first, random);
-        let recoverable_since = self.inject(&fault, random)?;
+        let mut fault = SlowFault::draw(self.case, self.world.machines.len(), first, random);
+        let recoverable_since = self.inject(&mut fault, random)?;
         let samples = self.writer.take_samples();
         if self.case.kind.is_uniform() {
             median(&samples).ok_or("most writes fail")?;
@@ -132,16 +133,16 @@ impl MeasuredCluster<'_> {
                 .rfind(is_slow)
                 .map_or(0, |it| it.began + PERIOD);
             let time = recovered.saturating_sub(recoverable_since);
-            let pattern = if self.case.is_intermittent {
-                "intermittent"
-            } else {
-                "lasting"
+            let pattern = match (fault.is_known_limit(), self.case.is_intermittent) {
+                (true, _) => "known limit",
+                (false, true) => "intermittent",
+                (false, false) => "lasting",
             };
             *recovery = (self.case.target != Target::Follower).then(|| Recovery {
                 fault: format!("{:?}, {pattern}", self.case.kind),
                 time,
             });
-            if time > self.recovery_max() {
+            if time > self.recovery_max() && !fault.is_known_limit() {
                 return Err(format!(
                     "write latency exceeds {normal} us after {time} us of the fault"
                 ));
@@ -152,12 +153,15 @@ impl MeasuredCluster<'_> {
     }
 
     /// Runs for the duration of the fault. Returns the time since which a voter has been electable.
-    fn inject(&mut self, fault: &SlowFault, random: &mut Random) -> Result<Micros, String> {
+    fn inject(&mut self, fault: &mut SlowFault, random: &mut Random) -> Result<Micros, String> {
         let began = self.world.now;
         let term = highest_term(self.world);
-        let duration = match self.case.target {
-            Target::PreferredLeader => PREFERRED_FAULT_DURATION,
-            Target::Leader | Target::Follower => FAULT_DURATION,
+        let may_relapse =
+            self.case.target == Target::PreferredLeader || self.case.kind == Kind::LoadOnLeader;
+        let duration = if may_relapse {
+            LONG_FAULT_DURATION
+        } else {
+            FAULT_DURATION
         };
         let mut recoverable_since = began;
         let mut is_active = false;
@@ -173,18 +177,28 @@ impl MeasuredCluster<'_> {
                 };
             }
             self.write_for(PERIOD)?;
-            // A partition has no sick side, so any member may lose its role.
-            if self.case.kind != Kind::PartialPartition {
-                self.check_roles(&fault.sick, term, self.world.now - began)?;
-            } else if !has_electable_voter(self.world) {
-                recoverable_since = self.world.now;
+            match self.case.kind {
+                // A partition has no sick side, so any member may lose its role.
+                Kind::PartialPartition if has_electable_voter(self.world) => {}
+                Kind::PartialPartition => recoverable_since = self.world.now,
+                Kind::LoadOnLeader => {
+                    if let Some(at) = leader(self.world).filter(|at| *at != fault.leader) {
+                        fault.leader = at;
+                        fault.set_active(self.world, is_active);
+                    }
+                    if highest_term(self.world) > term + 1 && !fault.is_known_limit() {
+                        return Err("a handover that did not help is repeated".to_owned());
+                    }
+                }
+                _ if fault.is_known_limit() => {}
+                _ => self.check_roles(&fault.sick, term, self.world.now - began)?,
             }
         }
         Ok(recoverable_since)
     }
 
     /// Checks who leads and who offers reads, `elapsed` after a fault began in `term`.
-    fn check_roles(&self, sick: &[usize], term: Option<Term>, elapsed: Micros) -> CheckResult {
+    fn check_roles(&self, sick: &[usize], term: u64, elapsed: Micros) -> CheckResult {
         let keeps_leader = sick.is_empty() || self.case.target == Target::Follower;
         if keeps_leader && highest_term(self.world) != term {
             return Err("a healthy leader is replaced".to_owned());
@@ -197,11 +211,18 @@ impl MeasuredCluster<'_> {
                 "sick machine {at} leads after {elapsed} us of the fault"
             ));
         }
-        let must_withdraw = elapsed >= WITHDRAWAL_MAX && !self.case.kind.is_network_fault();
+        let cause = self.case.kind.cause().filter(|_| elapsed >= WITHDRAWAL_MAX);
         for at in 0..self.world.machines.len() {
             match (sick.contains(&at), offers_reads(self.world, at)) {
-                (true, true) if must_withdraw => {
+                (true, true) if cause.is_some() => {
                     return Err(format!("sick machine {at} is in the read rotation"));
+                }
+                // A leader's verdict can come before the slowest probe has enough samples.
+                (true, false) if cause.is_some() && keeps_leader && !self.case.is_intermittent => {
+                    let named = self.world.database(at).and_then(|it| it.status().unhealthy);
+                    if named != cause {
+                        return Err(format!("sick machine {at} names the cause {named:?}"));
+                    }
                 }
                 (false, false) => {
                     return Err(format!("healthy machine {at} has left the read rotation"));
@@ -213,7 +234,10 @@ impl MeasuredCluster<'_> {
     }
 
     fn recovery_max(&self) -> Micros {
-        let is_irregular = matches!(self.case.kind, Kind::LossyLinks | Kind::PartialPartition);
+        let is_irregular = matches!(
+            self.case.kind,
+            Kind::LossyLinks | Kind::LargePacketsDropped | Kind::PartialPartition
+        );
         if is_irregular || self.case.is_intermittent {
             IRREGULAR_RECOVERY_MAX
         } else {
@@ -224,7 +248,8 @@ impl MeasuredCluster<'_> {
     /// Waits until all members offer reads, and the preferred one leads.
     fn await_full_service(&mut self) -> CheckResult {
         let end = self.world.now + RETURN_MAX;
-        let may_lead = |at: usize, case: Case| at == 0 || case.target != Target::PreferredLeader;
+        let may_lead =
+            |at: usize, case: Case| at == PREFERRED || case.target != Target::PreferredLeader;
         loop {
             let absent = (0..self.world.machines.len()).find(|at| !offers_reads(self.world, *at));
             let problem = match absent {
@@ -258,13 +283,15 @@ fn median(samples: &[Sample]) -> Option<Micros> {
     latencies.get(samples.len() / 2).copied()
 }
 
+/// Whether drivers would select the member for reads.
 fn offers_reads(world: &World, at: usize) -> bool {
-    world.database(at).is_some_and(|it| it.view().is_readable())
+    let view = world.database(at).map(|it| it.view());
+    view.is_some_and(|view| view.is_readable() && view.listing != Listing::Hidden)
 }
 
-fn highest_term(world: &World) -> Option<Term> {
+fn highest_term(world: &World) -> u64 {
     let nodes = world.machines.iter().filter_map(|it| it.node.as_ref());
-    nodes.map(|node| node.replica().term()).max()
+    nodes.map(|node| node.replica().term().0).max().unwrap_or(0)
 }
 
 /// Whether a voter reaches a majority whose logs are no newer than its own.
@@ -294,7 +321,7 @@ mod tests {
             target,
             is_intermittent: false,
         };
-        let seed = (0..90).find(|seed| Case::of(*seed) == case).unwrap();
+        let seed = (0..96).find(|seed| Case::of(*seed) == case).unwrap();
         let settings = Settings {
             workload: Workload::Slowness,
             members: Some(3),

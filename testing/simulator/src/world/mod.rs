@@ -5,6 +5,7 @@
 
 mod clients;
 mod consumers;
+mod health;
 mod joins;
 mod maintenance;
 mod messages;
@@ -200,6 +201,10 @@ impl World {
                 Ok(())
             }
             Event::Ping(ping) => self.deliver_ping(ping),
+            Event::Health(packet) => {
+                self.deliver_health(packet);
+                Ok(())
+            }
             Event::Flush(process, dir) => self.flush(process, &dir),
             Event::Stream(number) => self.advance_stream(number),
             Event::Start(machine) => self.start(machine),
@@ -281,6 +286,7 @@ impl World {
         if self.has_lost_power(at) {
             return self.die(at, Death::PowerFailed);
         }
+        self.poll_read_probe(at);
         if worked && matches!(worker, Worker::Core | Worker::Apply) {
             self.check(at)?;
         }

@@ -12,7 +12,7 @@ use crate::slowness::Traffic;
 /// As in `peer_transport`.
 const PING_INTERVAL: Micros = 1_000_000;
 /// How often a ping that waits at a paused process is offered again.
-const PAUSE_POLL: Micros = 50_000;
+pub(super) const PAUSE_POLL: Micros = 50_000;
 
 /// A ping or its answer on the network.
 #[derive(Clone, Debug)]

@@ -77,6 +77,7 @@ pub struct Host {
     pub(super) disk_crashes: u64,
     pub(super) due: [Option<Micros>; 5],
     pub(super) busy_until: [Micros; 5],
+    pub(super) read_probe_since: Option<Micros>,
     pub(super) requests: Vec<(Attempt, oneshot::Receiver<Response>)>,
     /// The running read of [`World::probe_deposed_leaders`].
     pub(super) probe: Option<oneshot::Receiver<CheckResult>>,
@@ -151,6 +152,7 @@ impl World {
             disk_crashes: disk.crashes(),
             due: [None; 5],
             busy_until: [0; 5],
+            read_probe_since: None,
             requests: Vec::new(),
             probe: None,
             held: Vec::new(),
@@ -327,6 +329,7 @@ impl World {
         host.peers = peers;
         host.due = [None; 5];
         host.busy_until = [0; 5];
+        host.read_probe_since = None;
         host.heard_from.clear();
         host.flush_planned = None;
         // A start reads everything: what it did not mind was no harm, or is repaired.

@@ -8,6 +8,7 @@ use consensus::{Envelope, NodeId};
 use peer_transport::JoinRequest;
 
 use super::clients::Attempt;
+use super::health::HealthPacket;
 use super::peer_requests::PeerExchange;
 use super::pings::Ping;
 use crate::clock::Micros;
@@ -74,6 +75,8 @@ pub enum Event {
     PingPeers(Process),
     /// A ping or its answer arrives.
     Ping(Ping),
+    /// A health report, a link probe or its echo arrives.
+    Health(HealthPacket),
     /// An engine flushes and compacts.
     Flush(Process, PathBuf),
     /// The next step of a snapshot's stream.

@@ -1,10 +1,15 @@
 //! The fault of a slowness run. Consecutive seeds enumerate the combinations of kind, pattern and
 //! target, and draw the severity.
 
+use node::HealthCause;
+
 use crate::Random;
 use crate::clock::Micros;
 use crate::slowness::{CPU_PERIOD, HANG, Impairment, Slowness};
 use crate::world::World;
+
+/// The machine of a [`Target::PreferredLeader`].
+pub(super) const PREFERRED: usize = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -23,9 +28,11 @@ pub(super) enum Kind {
     UniformlySlowDisks,
     Overload,
     DistantRegions,
+    /// Slows the apply of whichever member leads, so that it looks like a fault at first.
+    LoadOnLeader,
 }
 
-const KINDS: [Kind; 15] = [
+const KINDS: [Kind; 16] = [
     Kind::SlowSyncs,
     Kind::HangingSyncs,
     Kind::SlowWrites,
@@ -41,6 +48,7 @@ const KINDS: [Kind; 15] = [
     Kind::UniformlySlowDisks,
     Kind::Overload,
     Kind::DistantRegions,
+    Kind::LoadOnLeader,
 ];
 
 impl Kind {
@@ -48,18 +56,23 @@ impl Kind {
     pub fn is_uniform(self) -> bool {
         matches!(
             self,
-            Kind::UniformlySlowDisks | Kind::Overload | Kind::DistantRegions
+            Kind::UniformlySlowDisks | Kind::Overload | Kind::DistantRegions | Kind::LoadOnLeader
         )
     }
 
-    pub fn is_network_fault(self) -> bool {
-        matches!(
-            self,
-            Kind::LossyLinks
-                | Kind::NarrowLinks
-                | Kind::LargePacketsDropped
-                | Kind::PartialPartition
-        )
+    /// The cause with which a sick member must leave the read rotation. Random loss has none,
+    /// because no time bounds its detection on a follower.
+    pub fn cause(self) -> Option<HealthCause> {
+        match self {
+            Kind::SlowSyncs | Kind::HangingSyncs | Kind::SlowWrites | Kind::HangingWrites => {
+                Some(HealthCause::Wal)
+            }
+            Kind::SlowReads | Kind::HangingReads => Some(HealthCause::Reads),
+            Kind::SlowApply => Some(HealthCause::Apply),
+            Kind::CpuThrottling => Some(HealthCause::Cpu),
+            Kind::LargePacketsDropped => Some(HealthCause::Network),
+            _ => None,
+        }
     }
 }
 
@@ -97,8 +110,8 @@ pub(super) struct SlowFault {
     pub case: Case,
     /// A minority. Empty for uniform conditions and partitions.
     pub sick: Vec<usize>,
-    /// The leader when the fault begins.
-    leader: usize,
+    /// The latest leader, which has the load.
+    pub leader: usize,
     /// The delay of each machine, if it is affected.
     delays: Vec<Micros>,
     cpu_quota: Micros,
@@ -154,6 +167,27 @@ impl SlowFault {
         }
     }
 
+    /// Whether the server is known not to work around it. Such a run requires only safety, and full
+    /// service after the fault.
+    pub fn is_known_limit(&self) -> bool {
+        match (self.case.kind, self.case.target) {
+            // The health checks cannot tell low bandwidth from load.
+            (Kind::NarrowLinks, Target::Leader | Target::PreferredLeader) => true,
+            // The preferred member recovers without the load, and gets it back with the leadership.
+            (Kind::LoadOnLeader, Target::PreferredLeader) => true,
+            // A leader transfers to the preferred member even if that one reaches no majority.
+            (Kind::PartialPartition, Target::PreferredLeader) => {
+                let members = self.delays.len();
+                let cuts = self
+                    .links
+                    .iter()
+                    .filter(|(a, b)| *a == PREFERRED || *b == PREFERRED);
+                members - cuts.count() <= members / 2
+            }
+            _ => false,
+        }
+    }
+
     /// Begins or ends the fault.
     pub fn set_active(&self, world: &mut World, is_active: bool) {
         world
@@ -180,6 +214,7 @@ impl SlowFault {
                 Kind::SlowReads => host.slowness.read = delay,
                 Kind::HangingReads => host.slowness.read = HANG,
                 Kind::SlowApply => host.apply_delay = delay,
+                Kind::LoadOnLeader => host.apply_delay = delay * Micros::from(at == self.leader),
                 Kind::CpuThrottling => host.slowness.throttled = CPU_PERIOD - self.cpu_quota,
                 // Every member stores and applies the load, but only the leader evaluates it.
                 Kind::Overload => {

@@ -67,19 +67,32 @@ impl Handover {
         self.retry_at = Duration::ZERO;
     }
 
-    /// The cause that the successor must watch for.
+    /// The cause that a later leader must watch for. It includes known load, because priorities
+    /// return the leadership to a member that has recovered only by losing its clients.
     pub fn recent_cause(&self, now: Duration) -> Option<HealthCause> {
-        let (cause, began) = self.latest?;
-        (now < began + SUCCESSION_SPAN).then_some(cause)
+        if let Some((cause, began)) = self.latest
+            && now < began + SUCCESSION_SPAN
+        {
+            return Some(cause);
+        }
+        let causes = HealthCause::ALL.into_iter().zip(self.load_until);
+        let (cause, until) = causes.max_by_key(|(_, until)| *until)?;
+        (now < until).then_some(cause)
     }
 
     /// On a healthy leader: notes the symptoms that have followed the leadership to it.
     pub fn watch_for_load(&mut self, now: Duration, comparison: &Comparison<'_>) {
-        for (cause, until) in HealthCause::ALL.into_iter().zip(&mut self.load_until) {
+        let is_slow = |cause: &HealthCause| comparison.waits(*cause).sustained >= SLOW;
+        let symptoms = HealthCause::ALL.into_iter().filter(is_slow);
+        let is_loaded = symptoms.clone().any(|cause| {
             let mut reports = comparison.reports.values();
-            let is_inherited = reports.any(|report| report.handed_over == Some(cause));
-            if (is_inherited || now < *until) && comparison.waits(cause).sustained >= SLOW {
-                *until = now + LOAD_MEMORY;
+            now < self.load_until[cause as usize]
+                || reports.any(|report| report.handed_over == Some(cause))
+        });
+        // A saturated disk has several symptoms, and each would otherwise cost a handover.
+        if is_loaded {
+            for cause in symptoms {
+                self.load_until[cause as usize] = now + LOAD_MEMORY;
             }
         }
     }

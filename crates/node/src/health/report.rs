@@ -36,7 +36,8 @@ pub(super) struct Report {
     pub is_suspicious: bool,
     pub is_unhealthy: bool,
     pub can_lead: bool,
-    /// Set for a few seconds after the sender has begun a handover.
+    /// Set for a few seconds after the sender has begun a handover, and while it attributes a
+    /// symptom to the load.
     pub handed_over: Option<HealthCause>,
     /// The high estimates of the sender's waits.
     pub waits: Local<Duration>,

@@ -358,6 +358,36 @@ fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
 }
 
 #[test]
+fn a_preferred_leader_keeps_the_load_that_also_slowed_its_successor() {
+    let loads: [Fault; 2] = [
+        |it| it.apply_ms = 200,
+        |it| (it.wal_ms, it.read_ms, it.apply_ms) = (200, 200, 200),
+    ];
+    for (case, load) in loads.into_iter().enumerate() {
+        for burst_ms in [6_000, 30_000] {
+            let mut cluster = Cluster::new(3);
+            for time_ms in (0..100_000).step_by(100) {
+                for (at, host) in cluster.hosts.iter_mut().enumerate() {
+                    host.conditions = Conditions::default();
+                    if cluster.leader == Some(at) && time_ms % 30_000 < burst_ms {
+                        load(&mut host.conditions);
+                    }
+                }
+                cluster.run(100);
+                if cluster.monitors[0].unhealthy().is_none() {
+                    cluster.leader = Some(0);
+                }
+            }
+            assert_eq!(
+                (cluster.steps.len(), cluster.leader),
+                (1, Some(0)),
+                "case {case}, bursts of {burst_ms} ms"
+            );
+        }
+    }
+}
+
+#[test]
 fn the_successor_is_the_healthy_electable_voter_of_the_highest_priority() {
     let mut cluster = Cluster::new(5);
     cluster.set_priority(1, 9);

@@ -186,7 +186,9 @@ impl MeasuredCluster<'_> {
                         fault.leader = at;
                         fault.set_active(self.world, is_active);
                     }
-                    if highest_term(self.world) > term + 1 && !fault.is_known_limit() {
+                    // The preferred member gets the leadership back, and must then keep it.
+                    let returns = u64::from(self.case.target == Target::PreferredLeader);
+                    if highest_term(self.world) > term + 1 + returns {
                         return Err("a handover that did not help is repeated".to_owned());
                     }
                 }

@@ -173,8 +173,6 @@ impl SlowFault {
         match (self.case.kind, self.case.target) {
             // The health checks cannot tell low bandwidth from load.
             (Kind::NarrowLinks, Target::Leader | Target::PreferredLeader) => true,
-            // The preferred member recovers without the load, and gets it back with the leadership.
-            (Kind::LoadOnLeader, Target::PreferredLeader) => true,
             // A leader transfers to the preferred member even if that one reaches no majority.
             (Kind::PartialPartition, Target::PreferredLeader) => {
                 let members = self.delays.len();

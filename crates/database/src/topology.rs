@@ -69,7 +69,8 @@ pub struct View {
     pub hosts: Vec<String>,
     /// The client addresses of priority-0 voters and non-voting members, unless they are hidden.
     pub passives: Vec<String>,
-    /// Where this member is listed; also `Hidden` while it is an unhealthy secondary.
+    /// Where this member is listed; also `Hidden` while it is unhealthy and another secondary can
+    /// take its reads.
     pub listing: Listing,
     /// This member's tags.
     pub tags: Tags,
@@ -267,7 +268,7 @@ impl Topology {
         };
         // Drivers select no member that calls itself hidden. It stays in the lists, so that they
         // keep monitoring it, and it still serves open cursors and direct connections.
-        let own_listing = if status.unhealthy.is_some() && kind != Kind::Primary {
+        let own_listing = if kind != Kind::Primary && has_read_substitute(status, &own.tags) {
             Listing::Hidden
         } else {
             listing(status.id)
@@ -312,6 +313,23 @@ impl Topology {
         // On a timeout this member is still the primary, so the rejection was transient.
         let _ = self.runtime.timeout(SETTLE_TIMEOUT, changed).await;
     }
+}
+
+/// Whether this member is unhealthy, and every read preference that matches it also matches a
+/// healthy secondary. Otherwise it must stay visible, because a slow reply is better than none.
+fn has_read_substitute(status: &NodeStatus, tags: &Tags) -> bool {
+    let is_secondary = |id| {
+        Some(id) != status.leader && (status.membership.is_voter(id) || status.is_non_voting(id))
+    };
+    let secondaries = status.healthy_peers.iter().filter(|id| is_secondary(**id));
+    secondaries
+        .filter_map(|id| status.member(*id))
+        .any(|other| {
+            !other.hidden
+                && tags
+                    .iter()
+                    .all(|(name, value)| other.tags.get(name) == Some(value))
+        })
 }
 
 /// A version that grows with the next node id, and so with every member that joins. Drivers from
@@ -436,6 +454,7 @@ mod tests {
         let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
         let mut status = follower(1, Some(2));
         status.unhealthy = Some(node::HealthCause::Wal);
+        status.healthy_peers = vec![NodeId(2), NodeId(3)];
         topology.update(&status);
         let view = topology.view();
         assert_eq!((view.listing, view.hosts.len()), (Listing::Hidden, 3));
@@ -444,6 +463,40 @@ mod tests {
         status.leader = Some(status.id);
         topology.update(&status);
         assert_eq!(topology.view().listing, Listing::Host);
+    }
+
+    #[test]
+    fn a_read_substitute_is_a_visible_secondary_with_all_of_the_tags() {
+        let tags = |text: &str| {
+            let mut tags = Tags::default();
+            for tag in text.split_whitespace() {
+                tags.add(tag).unwrap();
+            }
+            tags
+        };
+        // Member 2 leads, and member 4 is still joining.
+        for (id, text, hidden, expected) in [
+            (3, "region=eu use=reports", false, true),
+            (3, "region=eu use=reports rack=1", false, true),
+            (3, "region=eu", false, false),
+            (3, "region=us use=reports", false, false),
+            (3, "region=eu use=reports", true, false),
+            (2, "region=eu use=reports", false, false),
+            (4, "region=eu use=reports", false, false),
+        ] {
+            let mut status = follower(1, Some(2));
+            let context = node::MemberContext {
+                hidden,
+                tags: tags(text),
+                ..node::MemberContext::default()
+            };
+            let member = Member::new(context.encode());
+            status.membership.members.insert(NodeId(id), member);
+            let own = tags("region=eu use=reports");
+            assert!(!has_read_substitute(&status, &own));
+            status.healthy_peers = vec![NodeId(id)];
+            assert_eq!(has_read_substitute(&status, &own), expected, "{id}: {text}");
+        }
     }
 
     /// A single-threaded driver asks only once, so a reply during an election would make it fail.

@@ -324,7 +324,7 @@ pub(crate) enum Event {
     },
     Abstain(bool),
     AbstainForHealth(bool),
-    /// [`crate::NodeStatus::unhealthy`] must be published again.
+    /// [`crate::NodeStatus::unhealthy`] or [`crate::NodeStatus::healthy_peers`] has changed.
     HealthChanged,
     /// See [`consensus::Input::Resign`].
     Resign,

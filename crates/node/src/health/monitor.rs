@@ -127,6 +127,16 @@ impl Monitor {
         }
     }
 
+    /// While this member is unhealthy: the members that report being healthy and in service.
+    pub fn healthy_peers(&self) -> Vec<NodeId> {
+        if self.unhealthy().is_none() {
+            return Vec::new();
+        }
+        let reports = self.reports.iter();
+        let healthy = reports.filter(|(_, report)| report.can_lead && !report.is_unhealthy);
+        healthy.map(|(id, _)| *id).collect()
+    }
+
     /// Call once when ticks are due, however many.
     pub fn tick(&mut self, seen: &Observation<'_>, inbox: Inbox) -> Vec<Action> {
         let now = seen.now;
@@ -311,9 +321,10 @@ impl Monitor {
             waits: self.signals.reported(now),
             links: heard.map(|id| (*id, self.links[id].waits(now))).collect(),
         };
-        // The voters also report to each other, which tests the links between them.
+        // The voters also report to each other, which tests the links between them. An unhealthy
+        // member asks the non-voting members too, because they may take its reads.
         for id in seen.membership.members.keys() {
-            if *id != self.id && (seen.membership.is_voter(*id) || asks(id)) {
+            if *id != self.id && (is_unhealthy || seen.membership.is_voter(*id) || asks(id)) {
                 actions.push(Action::SendReport(*id, report.encode()));
             }
         }

@@ -183,7 +183,7 @@ impl Cluster {
             membership: &self.membership,
             leadership,
             knows_leader: self.leader.is_some(),
-            can_lead: true,
+            can_lead: !own.is_exempt,
             is_exempt: own.is_exempt,
             wal: host.wal.run(now_ms, own.wal_ms, true),
             unsynced_bytes: own.unsynced_bytes,
@@ -427,6 +427,26 @@ fn an_unhealthy_member_returns_when_the_cluster_needs_it() {
     assert!(!cluster.hosts[1].abstains);
     cluster.run(3_500);
     assert_eq!(cluster.monitors[1].unhealthy(), None);
+}
+
+#[test]
+fn an_unhealthy_member_knows_whether_a_non_voting_member_can_take_its_reads() {
+    let faults: [Fault; 3] = [
+        |it| it.is_silent = true,
+        |it| it.is_exempt = true,
+        |it| it.read_ms = HANG_MS,
+    ];
+    for fault in faults {
+        let mut cluster = Cluster::new(4);
+        cluster.membership.voters.remove(&NodeId(3));
+        cluster.hosts[1].conditions.wal_ms = 100;
+        cluster.run(3_000);
+        assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2, 3].map(NodeId));
+        assert_eq!(cluster.monitors[2].healthy_peers(), []);
+        fault(&mut cluster.hosts[3].conditions);
+        cluster.run(3_000);
+        assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2].map(NodeId));
+    }
 }
 
 #[test]

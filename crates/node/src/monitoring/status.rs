@@ -49,6 +49,9 @@ pub struct NodeStatus {
     /// Set while this member is far slower than other voters that form a quorum. It then avoids
     /// leadership, and clients should read elsewhere.
     pub unhealthy: Option<HealthCause>,
+    /// While this member is unhealthy: the others that are known to be healthy, caught up and not
+    /// in maintenance mode.
+    pub healthy_peers: Vec<NodeId>,
     /// A counter that is incremented with every change of the status.
     pub revision: u64,
 }
@@ -261,6 +264,7 @@ mod tests {
             removed: false,
             disk_full: None,
             unhealthy: None,
+            healthy_peers: Vec::new(),
             revision: 0,
         }
     }

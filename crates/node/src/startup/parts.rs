@@ -494,6 +494,7 @@ fn initial_status(identity: &Identity, replica: &Replica) -> NodeStatus {
         removed: false,
         disk_full: None,
         unhealthy: None,
+        healthy_peers: Vec::new(),
         revision: 0,
     }
 }

@@ -505,6 +505,10 @@ impl<C: Clock> CoreWorker<C> {
             removed: self.core.removed(),
             disk_full: self.core.disk_full().map(str::to_owned),
             unhealthy: self.health.as_ref().and_then(|it| it.monitor.unhealthy()),
+            healthy_peers: self
+                .health
+                .as_ref()
+                .map_or_else(Vec::new, |it| it.monitor.healthy_peers()),
             revision: old.revision,
         };
         let now = self.clock.monotonic();

@@ -60,7 +60,12 @@ impl HealthCheck {
             cpu_time: &self.cpu_time,
         };
         let inbox = std::mem::take(&mut *self.gauges.health.lock());
-        for action in self.monitor.tick(&seen, inbox) {
+        let healthy_peers = self.monitor.healthy_peers();
+        let actions = self.monitor.tick(&seen, inbox);
+        if self.monitor.healthy_peers() != healthy_peers {
+            events.push(Event::HealthChanged);
+        }
+        for action in actions {
             match action {
                 Action::SendReport(to, payload) => self.peers.send_report(to, payload),
                 Action::SendProbe(to, payload) => self.peers.send_probe(to, payload),

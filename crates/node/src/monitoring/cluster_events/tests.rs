@@ -55,6 +55,7 @@ fn status(role: RoleName, term: u64, leader: Option<u64>) -> NodeStatus {
         removed: false,
         disk_full: None,
         unhealthy: None,
+        healthy_peers: Vec::new(),
         revision: 0,
     }
 }

@@ -60,6 +60,7 @@ pub(crate) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
         removed: false,
         disk_full: None,
         unhealthy: None,
+        healthy_peers: Vec::new(),
         revision: 1,
     }
 }

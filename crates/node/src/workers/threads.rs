@@ -113,6 +113,8 @@ impl Threads {
                 read_probe.run();
                 Ok(())
             })?;
+            // Detach it: it changes no file, and a read that hangs must not delay the shutdown.
+            drop(self.started.pop());
         }
         if let Some(archiver) = archiver {
             self.spawn("archive", None, move || archiver.run())?;

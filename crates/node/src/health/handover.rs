@@ -16,8 +16,10 @@ const RETRY_DOUBLINGS_MAX: u32 = 6;
 const SUCCESSION_SPAN: Duration = Duration::from_secs(5);
 /// Such a symptom is ignored until it has been absent for this long.
 const LOAD_MEMORY: Duration = Duration::from_secs(60);
-/// A wait of this length is never ignored for that reason.
+/// A wait of this length is not ignored for that reason, because it may be a hang.
 const HANG: Duration = Duration::from_secs(1);
+/// Replaces `HANG` once that exception has been used, because load can cause such waits too.
+const REPEATED_HANG: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -35,6 +37,7 @@ pub(super) struct Handover {
     retry_at: Duration,
     /// For each cause, the time until which it is attributed to the load.
     load_until: [Duration; HealthCause::ALL.len()],
+    has_left_despite_load: bool,
 }
 
 impl Handover {
@@ -52,6 +55,7 @@ impl Handover {
         self.attempts = RETRY_DOUBLINGS_MAX.min(self.attempts + 1);
         self.transfer = Some(leadership.term);
         self.latest = Some((cause, now));
+        self.has_left_despite_load = now < self.load_until[cause as usize];
         Some(Step::Transfer(to))
     }
 
@@ -98,6 +102,11 @@ impl Handover {
     }
 
     pub fn is_load(&self, now: Duration, cause: HealthCause, wait: Duration) -> bool {
-        now < self.load_until[cause as usize] && wait < HANG
+        let hang = if self.has_left_despite_load {
+            REPEATED_HANG
+        } else {
+            HANG
+        };
+        now < self.load_until[cause as usize] && wait < hang
     }
 }

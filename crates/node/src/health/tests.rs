@@ -358,6 +358,22 @@ fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
 }
 
 #[test]
+fn load_that_resembles_a_hang_stops_moving_the_leader() {
+    let mut cluster = Cluster::new(3);
+    for _ in 0..3_000 {
+        for (at, host) in cluster.hosts.iter_mut().enumerate() {
+            host.conditions.apply_ms = if cluster.leader == Some(at) { 4_000 } else { 0 };
+        }
+        cluster.run(100);
+    }
+    assert!(
+        (1..=4).contains(&cluster.steps.len()),
+        "{:?}",
+        cluster.steps
+    );
+}
+
+#[test]
 fn a_preferred_leader_keeps_the_load_that_also_slowed_its_successor() {
     let loads: [Fault; 2] = [
         |it| it.apply_ms = 200,

@@ -336,17 +336,20 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_leader_with_slow_syncs_is_replaced_until_it_recovers_despite_its_priority() {
         let recovery = judge(Kind::SlowSyncs, Target::PreferredLeader).unwrap();
         assert_ne!(recovery.time, 0, "the fault had no effect");
     }
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn a_follower_whose_reads_hang_leaves_the_read_rotation_and_returns() {
         judge(Kind::HangingReads, Target::Follower);
     }
 
     #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn uniformly_slow_disks_cause_no_handover() {
         judge(Kind::UniformlySlowDisks, Target::Leader);
     }

@@ -255,6 +255,7 @@ fn a_faulty_member_leaves_for_the_duration_of_the_fault() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn intermittent_faults_and_random_loss_move_the_leader_once() {
     for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
         let mut cluster = Cluster::new(3);
@@ -275,6 +276,7 @@ fn intermittent_faults_and_random_loss_move_the_leader_once() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_fault_is_tolerated_without_a_better_quorum_or_if_it_is_brief() {
     for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
         let mut clusters = [&[0, 1, 2][..], &[0, 1], &[0], &[0]].map(|at| Cluster::with(fault, at));
@@ -320,6 +322,7 @@ fn a_large_entry_may_take_the_leader_three_times_as_long() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn independent_noise_on_all_members_causes_no_verdict() {
     for scale_ms in [2, 10, 40] {
         let mut cluster = Cluster::new(3);
@@ -339,6 +342,7 @@ fn independent_noise_on_all_members_causes_no_verdict() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
     for voters in [3, 5] {
         let mut cluster = Cluster::new(voters);
@@ -358,6 +362,7 @@ fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn load_that_resembles_a_hang_stops_moving_the_leader() {
     let mut cluster = Cluster::new(3);
     for _ in 0..3_000 {
@@ -374,6 +379,7 @@ fn load_that_resembles_a_hang_stops_moving_the_leader() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_preferred_leader_keeps_the_load_that_also_slowed_its_successor() {
     let loads: [Fault; 2] = [
         |it| it.apply_ms = 200,

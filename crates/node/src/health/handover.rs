@@ -16,8 +16,10 @@ const RETRY_DOUBLINGS_MAX: u32 = 6;
 const SUCCESSION_SPAN: Duration = Duration::from_secs(5);
 /// Such a symptom is ignored until it has been absent for this long.
 const LOAD_MEMORY: Duration = Duration::from_secs(60);
-/// A wait of this length is never ignored for that reason.
+/// A wait of this length is not ignored for that reason, because it may be a hang.
 const HANG: Duration = Duration::from_secs(1);
+/// Replaces `HANG` once that exception has been used, because load can cause such waits too.
+const REPEATED_HANG: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -35,6 +37,7 @@ pub(super) struct Handover {
     retry_at: Duration,
     /// For each cause, the time until which it is attributed to the load.
     load_until: [Duration; HealthCause::ALL.len()],
+    has_left_despite_load: bool,
 }
 
 impl Handover {
@@ -52,6 +55,7 @@ impl Handover {
         self.attempts = RETRY_DOUBLINGS_MAX.min(self.attempts + 1);
         self.transfer = Some(leadership.term);
         self.latest = Some((cause, now));
+        self.has_left_despite_load = now < self.load_until[cause as usize];
         Some(Step::Transfer(to))
     }
 
@@ -67,24 +71,42 @@ impl Handover {
         self.retry_at = Duration::ZERO;
     }
 
-    /// The cause that the successor must watch for.
+    /// The cause that a later leader must watch for. It includes known load, because priorities
+    /// return the leadership to a member that has recovered only by losing its clients.
     pub fn recent_cause(&self, now: Duration) -> Option<HealthCause> {
-        let (cause, began) = self.latest?;
-        (now < began + SUCCESSION_SPAN).then_some(cause)
+        if let Some((cause, began)) = self.latest
+            && now < began + SUCCESSION_SPAN
+        {
+            return Some(cause);
+        }
+        let causes = HealthCause::ALL.into_iter().zip(self.load_until);
+        let (cause, until) = causes.max_by_key(|(_, until)| *until)?;
+        (now < until).then_some(cause)
     }
 
     /// On a healthy leader: notes the symptoms that have followed the leadership to it.
     pub fn watch_for_load(&mut self, now: Duration, comparison: &Comparison<'_>) {
-        for (cause, until) in HealthCause::ALL.into_iter().zip(&mut self.load_until) {
+        let is_slow = |cause: &HealthCause| comparison.waits(*cause).sustained >= SLOW;
+        let symptoms = HealthCause::ALL.into_iter().filter(is_slow);
+        let is_loaded = symptoms.clone().any(|cause| {
             let mut reports = comparison.reports.values();
-            let is_inherited = reports.any(|report| report.handed_over == Some(cause));
-            if (is_inherited || now < *until) && comparison.waits(cause).sustained >= SLOW {
-                *until = now + LOAD_MEMORY;
+            now < self.load_until[cause as usize]
+                || reports.any(|report| report.handed_over == Some(cause))
+        });
+        // A saturated disk has several symptoms, and each would otherwise cost a handover.
+        if is_loaded {
+            for cause in symptoms {
+                self.load_until[cause as usize] = now + LOAD_MEMORY;
             }
         }
     }
 
     pub fn is_load(&self, now: Duration, cause: HealthCause, wait: Duration) -> bool {
-        now < self.load_until[cause as usize] && wait < HANG
+        let hang = if self.has_left_despite_load {
+            REPEATED_HANG
+        } else {
+            HANG
+        };
+        now < self.load_until[cause as usize] && wait < hang
     }
 }

@@ -183,7 +183,7 @@ impl Cluster {
             membership: &self.membership,
             leadership,
             knows_leader: self.leader.is_some(),
-            can_lead: true,
+            can_lead: !own.is_exempt,
             is_exempt: own.is_exempt,
             wal: host.wal.run(now_ms, own.wal_ms, true),
             unsynced_bytes: own.unsynced_bytes,
@@ -255,6 +255,7 @@ fn a_faulty_member_leaves_for_the_duration_of_the_fault() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn intermittent_faults_and_random_loss_move_the_leader_once() {
     for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
         let mut cluster = Cluster::new(3);
@@ -275,6 +276,7 @@ fn intermittent_faults_and_random_loss_move_the_leader_once() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_fault_is_tolerated_without_a_better_quorum_or_if_it_is_brief() {
     for (case, (_, fault)) in FAULTS.into_iter().enumerate() {
         let mut clusters = [&[0, 1, 2][..], &[0, 1], &[0], &[0]].map(|at| Cluster::with(fault, at));
@@ -320,6 +322,7 @@ fn a_large_entry_may_take_the_leader_three_times_as_long() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn independent_noise_on_all_members_causes_no_verdict() {
     for scale_ms in [2, 10, 40] {
         let mut cluster = Cluster::new(3);
@@ -339,6 +342,7 @@ fn independent_noise_on_all_members_causes_no_verdict() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
 fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
     for voters in [3, 5] {
         let mut cluster = Cluster::new(voters);
@@ -354,6 +358,54 @@ fn a_symptom_that_follows_the_leader_moves_it_once_unless_it_hangs() {
             .wal_ms = HANG_MS;
         cluster.run(3_000);
         assert_eq!(cluster.steps.len(), 2);
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run runs it"]
+fn load_that_resembles_a_hang_stops_moving_the_leader() {
+    let mut cluster = Cluster::new(3);
+    for _ in 0..3_000 {
+        for (at, host) in cluster.hosts.iter_mut().enumerate() {
+            host.conditions.apply_ms = if cluster.leader == Some(at) { 4_000 } else { 0 };
+        }
+        cluster.run(100);
+    }
+    assert!(
+        (1..=4).contains(&cluster.steps.len()),
+        "{:?}",
+        cluster.steps
+    );
+}
+
+#[test]
+#[ignore = "slow; .ci/run runs it"]
+fn a_preferred_leader_keeps_the_load_that_also_slowed_its_successor() {
+    let loads: [Fault; 2] = [
+        |it| it.apply_ms = 200,
+        |it| (it.wal_ms, it.read_ms, it.apply_ms) = (200, 200, 200),
+    ];
+    for (case, load) in loads.into_iter().enumerate() {
+        for burst_ms in [6_000, 30_000] {
+            let mut cluster = Cluster::new(3);
+            for time_ms in (0..100_000).step_by(100) {
+                for (at, host) in cluster.hosts.iter_mut().enumerate() {
+                    host.conditions = Conditions::default();
+                    if cluster.leader == Some(at) && time_ms % 30_000 < burst_ms {
+                        load(&mut host.conditions);
+                    }
+                }
+                cluster.run(100);
+                if cluster.monitors[0].unhealthy().is_none() {
+                    cluster.leader = Some(0);
+                }
+            }
+            assert_eq!(
+                (cluster.steps.len(), cluster.leader),
+                (1, Some(0)),
+                "case {case}, bursts of {burst_ms} ms"
+            );
+        }
     }
 }
 
@@ -397,6 +449,26 @@ fn an_unhealthy_member_returns_when_the_cluster_needs_it() {
     assert!(!cluster.hosts[1].abstains);
     cluster.run(3_500);
     assert_eq!(cluster.monitors[1].unhealthy(), None);
+}
+
+#[test]
+fn an_unhealthy_member_knows_whether_a_non_voting_member_can_take_its_reads() {
+    let faults: [Fault; 3] = [
+        |it| it.is_silent = true,
+        |it| it.is_exempt = true,
+        |it| it.read_ms = HANG_MS,
+    ];
+    for fault in faults {
+        let mut cluster = Cluster::new(4);
+        cluster.membership.voters.remove(&NodeId(3));
+        cluster.hosts[1].conditions.wal_ms = 100;
+        cluster.run(3_000);
+        assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2, 3].map(NodeId));
+        assert_eq!(cluster.monitors[2].healthy_peers(), []);
+        fault(&mut cluster.hosts[3].conditions);
+        cluster.run(3_000);
+        assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2].map(NodeId));
+    }
 }
 
 #[test]

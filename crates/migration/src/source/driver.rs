@@ -3,13 +3,19 @@
 //! Every command to the source passes through here, and only those in [`READ_COMMANDS`] are sent.
 //! A command has no time limit unless it sets one, whatever the source's `defaultMaxTimeMS`.
 
+use std::io;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bson::raw::cstr;
 use bson::{Document, RawDocument, RawDocumentBuf};
 use client::Password;
+use futures_util::StreamExt;
+use mongodb::Client;
 use mongodb::error::{ErrorKind, RESUMABLE_CHANGE_STREAM_ERROR};
 use mongodb::raw_batch_cursor::RawBatch;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
 
 use crate::{Error, Result};
 
@@ -36,7 +42,20 @@ const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
 pub(crate) const UNAUTHORIZED: i32 = 13;
 pub(crate) const MAX_TIME_EXPIRED: i32 = 50;
 
-pub(crate) struct Driver(blocking_driver::Driver);
+/// The driver's runtime. It is never shut down, because a driver task panics if another task is
+/// cancelled before it.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+});
+
+pub(crate) struct Driver {
+    /// `None` only during `drop`.
+    client: Option<Client>,
+    runtime: &'static Runtime,
+}
 
 /// A failed command with the server's error code, for callers that handle specific codes.
 #[derive(Debug)]
@@ -45,7 +64,8 @@ pub(crate) struct Failure {
     pub error: Error,
 }
 
-pub(crate) struct Cursor(blocking_driver::Cursor);
+/// A blocking cursor, which reads ahead by at most two batches of 16 MiB.
+pub(crate) struct Cursor(mpsc::Receiver<mongodb::error::Result<RawBatch>>);
 
 impl Driver {
     pub fn open(
@@ -53,14 +73,21 @@ impl Driver {
         patience: Duration,
         password: &dyn Fn(&str) -> Result<Password>,
     ) -> Result<Driver> {
-        let password = |user: &str| password(user).map_err(|error| error.to_string());
-        blocking_driver::Driver::open(uri, patience, &password)
-            .map(Driver)
-            .map_err(Error::Failed)
+        let runtime = RUNTIME.as_ref();
+        let runtime =
+            runtime.map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
+        let client = runtime.block_on(super::connect::open(uri, patience, password))?;
+        Ok(Driver {
+            client: Some(client),
+            runtime,
+        })
     }
 
     pub fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Failure> {
-        Ok(self.0.run(database, prepare(command))?)
+        let (database, command) = self.prepare(database, command);
+        Ok(self
+            .runtime
+            .block_on(async { database.run_raw_command(command).await })?)
     }
 
     /// Runs a command that opens a cursor. `await_time` limits how long a change stream waits for
@@ -71,7 +98,25 @@ impl Driver {
         command: RawDocumentBuf,
         await_time: Option<Duration>,
     ) -> Cursor {
-        Cursor(self.0.cursor(database, prepare(command), await_time))
+        let (database, command) = self.prepare(database, command);
+        let (sender, receiver) = mpsc::channel(1);
+        self.runtime.spawn(async move {
+            let mut action = database.run_raw_cursor_command(command);
+            if let Some(time) = await_time {
+                action = action.max_time(time);
+            }
+            let mut batches = match action.batch().await {
+                Ok(batches) => batches,
+                Err(error) => return drop(sender.send(Err(error)).await),
+            };
+            while let Some(batch) = batches.next().await {
+                let has_failed = batch.is_err();
+                if sender.send(batch).await.is_err() || has_failed {
+                    return;
+                }
+            }
+        });
+        Cursor(receiver)
     }
 
     /// Collects all results of a cursor command in memory. Only for small results.
@@ -86,21 +131,34 @@ impl Driver {
         }
         Ok(all)
     }
+
+    fn prepare(
+        &self,
+        database: &str,
+        mut command: RawDocumentBuf,
+    ) -> (mongodb::Database, RawDocumentBuf) {
+        let first = command.iter().next().and_then(Result::ok);
+        let is_read = first.is_some_and(|(name, _)| READ_COMMANDS.contains(&name.as_str()));
+        assert!(is_read, "the source is read-only");
+        if document::raw::field(&command, "maxTimeMS").is_none() {
+            command.append(cstr!("maxTimeMS"), 0);
+        }
+        let client = self.client.as_ref().expect("not dropped");
+        (client.database(database), command)
+    }
 }
 
-fn prepare(mut command: RawDocumentBuf) -> RawDocumentBuf {
-    let first = command.iter().next().and_then(Result::ok);
-    let is_read = first.is_some_and(|(name, _)| READ_COMMANDS.contains(&name.as_str()));
-    assert!(is_read, "the source is read-only");
-    if document::raw::field(&command, "maxTimeMS").is_none() {
-        command.append(cstr!("maxTimeMS"), 0);
+impl Drop for Driver {
+    fn drop(&mut self) {
+        // Dropping the client spawns a task that ends its sessions, which needs a runtime context.
+        let _context = self.runtime.enter();
+        self.client = None;
     }
-    command
 }
 
 impl Cursor {
     pub fn next_batch(&mut self) -> Result<Option<RawBatch>, Failure> {
-        Ok(self.0.next_batch()?)
+        Ok(self.0.blocking_recv().transpose()?)
     }
 }
 

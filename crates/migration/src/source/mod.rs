@@ -1,6 +1,7 @@
 //! The source deployment: MongoDB 4.4 or later, or another cluster of this server. Only its primary
 //! is read.
 
+mod connect;
 pub(crate) mod driver;
 mod majority;
 mod omissions;

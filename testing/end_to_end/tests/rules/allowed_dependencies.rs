@@ -211,11 +211,9 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "state_machine",
         ],
     ),
-    ("blocking_driver", &["client"]),
     (
         "migration",
         &[
-            "blocking_driver",
             "cold_sort",
             "client",
             "data_transfer",

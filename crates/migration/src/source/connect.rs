@@ -11,13 +11,15 @@ use mongodb::Client;
 use mongodb::options::{AuthMechanism, ClientOptions, ConnectionString, Tls};
 use tempfile::NamedTempFile;
 
+use crate::{Error, Result};
+
 /// Creates the driver's client. `password` is called if `uri` names a user without a password.
 pub(super) async fn open(
     uri: &str,
     patience: Duration,
-    password: &dyn Fn(&str) -> Result<Password, String>,
-) -> Result<Client, String> {
-    let failed = |error: mongodb::error::Error| format!("--from: {}", error.kind);
+    password: &dyn Fn(&str) -> Result<Password>,
+) -> Result<Client> {
+    let failed = |error: mongodb::error::Error| Error::Failed(format!("--from: {}", error.kind));
     let mut options = ClientOptions::parse(parse(uri)?).await.map_err(failed)?;
     options
         .app_name
@@ -37,10 +39,10 @@ pub(super) async fn open(
         && tls.ca_file_path.is_none()
     {
         roots = system_roots().map_err(|error| {
-            format!(
+            Error::Failed(format!(
                 "cannot write the system's CA certificates to a temporary file: {error}; set \
                  TMPDIR, or tlsCAFile in --from"
-            )
+            ))
         })?;
         tls.ca_file_path = roots.as_ref().map(|file| file.path().to_owned());
     }
@@ -51,8 +53,8 @@ pub(super) async fn open(
     client
 }
 
-fn parse(uri: &str) -> Result<ConnectionString, String> {
-    let invalid = |reason: &str| format!("--from: {reason}");
+fn parse(uri: &str) -> Result<ConnectionString> {
+    let invalid = |reason: &str| Error::Failed(format!("--from: {reason}"));
     let escape = "percent-encode the characters : / ? # [ ] @ % in the user name and password, \
                   and @ in options";
     let schemes = ["mongodb://", "mongodb+srv://"];
@@ -111,7 +113,7 @@ mod tests {
             ("mongodb://me:secret@h:port", "port"),
             ("mongodb://me:secret@h/?tsl=true", "tsl"),
         ] {
-            let error = parse(uri).expect_err(uri);
+            let error = parse(uri).expect_err(uri).to_string();
             assert!(
                 error.contains(reason) && !error.contains("secret"),
                 "{uri}: {error}"

@@ -23,6 +23,7 @@ pub struct Client {
     primary: Option<Connection>,
     access: Access,
     reply_timeout: Duration,
+    leaves_hung_primary: bool,
     session: RawDocumentBuf,
     transaction_number: i64,
 }
@@ -37,6 +38,7 @@ impl Client {
             primary: None,
             access: access.clone(),
             reply_timeout: REPLY_TIMEOUT,
+            leaves_hung_primary: true,
             session: rawdoc! { "id": bson::Binary::from(bson::Uuid::new()) },
             transaction_number: 0,
         }
@@ -52,6 +54,16 @@ impl Client {
     pub fn remove_reply_timeout(&mut self) -> Result<(), ClientError> {
         self.reply_timeout = Duration::MAX;
         self.primary()?.set_reply_timeout(Duration::MAX)
+    }
+
+    /// Makes `open` and all new connections, also those of siblings, wait their whole reply timeout
+    /// for a hung primary.
+    pub fn wait_for_hung_primary(
+        &mut self,
+        open: Option<&mut Connection>,
+    ) -> Result<(), ClientError> {
+        self.leaves_hung_primary = false;
+        open.map_or(Ok(()), |connection| connection.watch(Box::new(|| Ok(()))))
     }
 
     /// The connection to the primary. Runs discovery if there is none.
@@ -100,7 +112,9 @@ impl Client {
         if !self.access.reads.is_direct {
             members.extend(listed_members(hello).map(str::to_owned));
         }
-        abandon_if_hung(&mut connection, hello, &self.access, members)?;
+        if self.leaves_hung_primary {
+            abandon_if_hung(&mut connection, hello, &self.access, members)?;
+        }
         connection.set_reply_timeout(self.reply_timeout)?;
         connection.log_in(&self.access)?;
         Ok(connection)
@@ -173,6 +187,7 @@ impl Client {
     pub fn sibling(&self) -> Client {
         Client {
             known: self.known.clone(),
+            leaves_hung_primary: self.leaves_hung_primary,
             ..Client::new(&self.access)
         }
     }

@@ -94,6 +94,12 @@ impl Member {
         }
     }
 
+    /// For output that cannot start over: another member may return different results, whereas a
+    /// paused primary still has the cursor when it resumes.
+    pub fn wait_if_hung(&mut self) -> Result<(), ClientError> {
+        self.client.wait_for_hung_primary(self.connection.as_mut())
+    }
+
     pub fn address(&self) -> &str {
         &self.address
     }

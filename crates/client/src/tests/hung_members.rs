@@ -68,6 +68,16 @@ fn a_silent_secondary_is_not_abandoned() {
 }
 
 #[test]
+fn a_client_can_choose_to_wait_for_a_hung_primary() {
+    let mut client = client_of_hanging_primary(successor().0);
+    let mut connection = client.find_primary().expect("not hung yet");
+    client
+        .wait_for_hung_primary(Some(&mut connection))
+        .expect("open");
+    assert_waits_for_its_timeout(connection);
+}
+
+#[test]
 fn a_direct_connection_keeps_to_its_seed() {
     // The listed address sorts before this name.
     let seed = hanging_member(true, successor().0).replace("127.0.0.1", "localhost");

@@ -87,6 +87,9 @@ fn attempt(
     };
     let output = Output::create(args, &collections, &origin)?;
     *is_stream = output.is_stream();
+    if *is_stream {
+        member.wait_if_hung()?;
+    }
     let dump = Dump::new(member, &collections, time, output, args.quiet);
     let copied = dump.copy(member, usize::from(args.parallel_collections));
     dump.progress.finish();

@@ -90,6 +90,9 @@ pub fn run(
             None => Output::create(args.out.as_deref())?,
         };
         *is_stream = output.is_stream();
+        if *is_stream {
+            member.wait_if_hung()?;
+        }
         write(member, results, total, args, fields.clone(), output)
     })?;
     notices.iter().for_each(|notice| warn(notice));

@@ -24,6 +24,9 @@ use crate::lsm::{Shared, memtable};
 const TREE_DIVISOR: u64 = 256;
 /// A pass begins once the garbage exceeds the table size divided by this.
 const PASS_TABLE_DIVISOR: u64 = 2;
+/// Pruning merges no runs. With more than this many, the next pass waits until merges have reduced
+/// them, or one has found the disk full.
+pub(crate) const UNMERGED_RUNS_MAX: usize = 32;
 /// Flushes of tombstones wait while the garbage exceeds this many tables.
 const PACED_TABLES: u64 = 2;
 /// The longest wait of one flush. It outlasts the backoff of a compaction that found the disk full.
@@ -47,7 +50,11 @@ impl Pruner {
             garbage.space.reclaimable_bytes > bytes_min
                 && self.pruned_through < horizon(shared, flushed)
         };
-        is_needed(shared) && (!self.pending.is_empty() || is_worthwhile())
+        let awaits_merges = || {
+            self.pruned_through.is_some()
+                && shared.views.current().tables.runs.len() > UNMERGED_RUNS_MAX
+        };
+        is_needed(shared) && (!self.pending.is_empty() || (is_worthwhile() && !awaits_merges()))
     }
 
     /// The next step of a pass that is due. Nothing may be in progress.

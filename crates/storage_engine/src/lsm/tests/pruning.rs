@@ -4,7 +4,7 @@ use platform::SimulatedDisk;
 
 use super::space::{long_noise, settle};
 use super::*;
-use crate::lsm::compaction::prune::{is_behind, is_flush_paced};
+use crate::lsm::compaction::prune::{UNMERGED_RUNS_MAX, is_behind, is_flush_paced};
 
 const TABLE_BYTES: u64 = 64 << 10;
 const KEYS: u64 = 1_200;
@@ -94,4 +94,29 @@ fn pruning_keeps_what_a_reader_sees_and_delays_only_tombstones() {
     settle(&engine);
     assert_eq!(all(&*engine, 4).len(), 401);
     assert!(!is_behind(&engine.shared));
+}
+
+#[test]
+fn consecutive_passes_do_not_starve_merges() {
+    let engine = open_legacy(&SimulatedDisk::new(0));
+    let keys = load(&engine);
+    engine.reclaim(Reclaim::Urgent);
+    delete(&engine, 2, &keys[..400]);
+    engine.set_oldest_reader(2);
+    settle(&engine);
+    for (version, replaced) in (3..).zip(keys[400..].chunks(20)) {
+        for key in replaced {
+            put(&*engine, version, key, b"new");
+        }
+        engine.set_oldest_reader(version);
+        engine.flush_all().unwrap();
+    }
+    let runs = || engine.shared.lists.current().runs.len();
+    assert!(runs() > UNMERGED_RUNS_MAX);
+    // A pass would take a step for each run, and remove none.
+    for _ in 0..UNMERGED_RUNS_MAX / 2 {
+        engine.compaction_step(u64::MAX).unwrap();
+    }
+    assert!(runs() <= UNMERGED_RUNS_MAX);
+    assert_eq!(all(&*engine, engine.durable_version().unwrap()).len(), 800);
 }

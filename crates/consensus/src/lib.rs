@@ -32,6 +32,9 @@
 //! pre-candidates do not split the vote: the one with the longer log, or else the higher priority
 //! or id, refuses the other's pre-vote.
 //!
+//! If only a voter with a stale log reaches a quorum, it fetches the newest log of that quorum and
+//! then campaigns; `leader_election/log_fetch.rs` has the safety argument.
+//!
 //! A leader steps down if it hears from no quorum for the maximum election timeout (check-quorum),
 //! or if its disk stalls for four such timeouts while another voter's disk is ahead. When the
 //! leader's connection is reset, its followers consider it unreachable and campaign within two
@@ -103,7 +106,7 @@ pub use membership::{
     DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal,
     VOTERS_MAX, bootstrap,
 };
-pub use messages::{AppendOutcome, Envelope, Message};
+pub use messages::{AppendOutcome, Envelope, LogBatch, Message};
 pub use position::{
     Entry, EntryKind, GroupId, LogIndex, LogPosition, NodeId, Payload, PersistPosition, ProposalId,
     ReadTicket, Term,

@@ -78,7 +78,7 @@ pub enum Message {
         read_round: u64,
         /// The sender's disk is full: it can store few or no entries, and should not lead.
         disk_full: bool,
-        /// The sender declines leadership; see [`crate::Input::Abstain`].
+        /// The sender declines leadership: it reaches no quorum, or see [`crate::Input::Abstain`].
         abstains: bool,
         /// The sender's applied index, for the host's write concerns; 0 from older versions.
         applied: LogIndex,
@@ -98,6 +98,32 @@ pub enum Message {
     },
     /// Transfers leadership: the receiver campaigns at once.
     TimeoutNow,
+    /// Refuses a pre-vote only because the sender's log is newer, and offers that log.
+    LogOffer {
+        /// The position of the last entry in the sender's log.
+        last: LogPosition,
+    },
+    /// Requests entries. Sent only to a replica that has offered its log, which older releases
+    /// never do.
+    LogRequest {
+        /// The last position of the sender's log that may match the receiver's.
+        previous: LogPosition,
+    },
+    /// The answer to a log request.
+    LogReply(LogBatch),
+}
+
+/// Entries of a replica that is not the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LogBatch {
+    /// The position just before the first of `entries`.
+    pub previous: LogPosition,
+    /// Consecutive entries after `previous`.
+    pub entries: Vec<Entry>,
+    /// The sender's commit index.
+    pub commit: LogIndex,
+    /// The position of the last entry in the sender's log.
+    pub last: LogPosition,
 }
 
 /// The result of an append request.

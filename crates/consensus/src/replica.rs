@@ -13,7 +13,9 @@ use crate::durability::Durability;
 use crate::effects::{Effects, Persist};
 use crate::input::{Config, HardState, Input, Recovered};
 use crate::leader_election::adaptive_timeouts::AdaptiveTimeouts;
+use crate::leader_election::log_fetch::ContestedElection;
 use crate::leader_election::priority::Precedence;
+use crate::leader_election::reachability::Reachability;
 use crate::leader_election::reply_times::ReplyTimes;
 use crate::leader_election::round_trip::RoundTrips;
 use crate::leader_election::timer::{ElectionTimer, TimeoutRange};
@@ -65,6 +67,10 @@ pub struct Replica {
     pub(crate) applied: LogIndex,
     pub(crate) role: Role,
     pub(crate) precedence: Precedence,
+    pub(crate) contested: Option<ContestedElection>,
+    /// The voters for whose log requests the host is reading entries or sending a snapshot.
+    pub(crate) pending_log_requests: BTreeSet<NodeId>,
+    pub(crate) reachability: Reachability,
     pub(crate) round_trips: RoundTrips,
     pub(crate) reply_times: ReplyTimes,
     pub(crate) adaptive_timeouts: AdaptiveTimeouts,
@@ -90,6 +96,7 @@ impl Hash for Replica {
         (self.released, self.applied, self.next_read_number).hash(state);
         (&self.log, &self.memberships, &self.durability).hash(state);
         (&self.role, &self.precedence, self.leader_heard_ticks).hash(state);
+        (&self.contested, &self.pending_log_requests).hash(state);
         self.disk_full.hash(state);
         self.abstains.hash(state);
     }
@@ -168,6 +175,9 @@ impl Replica {
                 reads: ForwardedReads::default(),
             }),
             precedence: Precedence::default(),
+            contested: None,
+            pending_log_requests: BTreeSet::new(),
+            reachability: Reachability::default(),
             round_trips: RoundTrips::default(),
             reply_times: ReplyTimes::default(),
             adaptive_timeouts: AdaptiveTimeouts::default(),
@@ -252,6 +262,7 @@ impl Replica {
                 position,
                 delivered,
             } => {
+                self.pending_log_requests.remove(&to);
                 if let Role::Leader(leader) = &mut self.role
                     && let Some(progress) = leader.progress.get_mut(&to)
                 {
@@ -272,6 +283,7 @@ impl Replica {
 
     fn tick(&mut self) {
         self.durability.tick();
+        self.reachability.tick();
         self.reply_times.tick(self.config.election_ticks_max);
         self.adaptive_timeouts.tick(&self.config);
         self.tick_forwarded_reads();
@@ -307,7 +319,7 @@ impl Replica {
                     return self.pre_vote_granted(from, term);
                 }
             }
-            Message::VoteReply { .. } => self.reply_times.answered(from),
+            Message::VoteReply { .. } | Message::LogOffer { .. } => self.reply_times.answered(from),
             Message::VoteRequest {
                 transfer: false, ..
             } if (term > self.term || self.config.lease_ticks.is_some()) && self.hears_leader() => {
@@ -356,7 +368,11 @@ impl Replica {
                     },
                 );
             }
+            // A newer log is of use whatever its owner's term.
+            Message::LogOffer { last } => self.log_offered(from, *last),
             Message::PreVoteRequest { .. }
+            | Message::LogRequest { .. }
+            | Message::LogReply(_)
             | Message::PreVoteReply { .. }
             | Message::VoteReply { .. }
             | Message::AppendReply { .. }
@@ -406,6 +422,12 @@ impl Replica {
             Message::ReadIndexRequest { request } => self.read_index_requested(from, request),
             Message::ReadIndexReply { request, index } => self.read_index_replied(request, index),
             Message::TimeoutNow => self.timeout_now(from),
+            Message::LogOffer { last } => {
+                self.pre_vote_refused(from);
+                self.log_offered(from, last);
+            }
+            Message::LogRequest { previous } => self.log_requested(from, previous),
+            Message::LogReply(batch) => self.log_received(from, batch),
         }
     }
 
@@ -653,6 +675,7 @@ impl Replica {
 fn is_plausible(term: Term, message: &Message) -> bool {
     let index = match message {
         Message::AppendRequest { previous, .. } => previous.index,
+        Message::LogReply(batch) => batch.previous.index,
         Message::PreVoteRequest { last } | Message::VoteRequest { last, .. } => last.index,
         _ => LogIndex(0),
     };

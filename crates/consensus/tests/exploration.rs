@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::explorer::node::{Event, Node};
 use crate::explorer::{Budget, Explorer, Scenario, World};
-use consensus::{Member, Membership, MembershipChange, NodeId, RoleName, Term};
+use consensus::{Envelope, Member, Membership, MembershipChange, Message, NodeId, RoleName, Term};
 
 /// The default state limit for scenarios that are too large to exhaust.
 const STATES_MAX: usize = 30_000;
@@ -367,4 +367,77 @@ fn a_sole_voter_is_replaced_by_two_others_that_campaign() {
         ..Scenario::default()
     };
     explore("from one voter to two that campaign", world, scenario);
+}
+
+/// Three nodes in term 3 with these logs.
+fn with_logs(logs: [&[u64]; 3]) -> World {
+    let nodes = (1..)
+        .zip(logs)
+        .map(|(id, log)| Node::with_log(NodeId(id), three(), Term(3), log));
+    World::new(nodes.collect(), Budget::default())
+}
+
+/// Times out node 2, which does not reach node 1, until it requests the log of node 3.
+fn begin_fetch(world: &mut World) {
+    let delays =
+        |it: &Envelope| it.to == NodeId(1) || matches!(it.message, Message::LogRequest { .. });
+    let requests = (0..20).any(|_| {
+        world.settle_delaying(1, &Event::Timeout, delays);
+        world.has_log_request()
+    });
+    assert!(requests, "no fetch begins");
+}
+
+#[test]
+fn a_fetch_that_replaces_a_suffix_and_a_crash() {
+    let mut world = with_logs([&[1], &[1, 2, 2], &[1, 1, 3]]);
+    begin_fetch(&mut world);
+    let world = world.with_budget(Budget {
+        crashes: 1,
+        lags: 2,
+        ..Budget::default()
+    });
+    let scenario = Scenario {
+        crash: vec![1, 2],
+        lag: vec![1],
+        cut: Some((0, 1)),
+        ..Scenario::default()
+    };
+    exhaust("a fetch and a crash", world, scenario);
+}
+
+/// Figure 8 again: node 1 leads term 4 and can still commit the entry of term 2, which node 2 has
+/// acknowledged and now replaces.
+#[test]
+fn a_fetch_that_replaces_an_acknowledged_entry() {
+    let mut world = with_logs([&[1, 2], &[1], &[1, 3]]);
+    // Node 2 rejects the leader's own entry once, and does not get it again.
+    let appends = std::cell::Cell::new(0);
+    world.settle_delaying(0, &Event::Timeout, |it| match it.message {
+        Message::AppendRequest { .. } => {
+            it.to == NodeId(3) || appends.replace(appends.get() + 1) >= 2
+        }
+        _ => false,
+    });
+    assert_eq!(world.replica(1).last().term, Term(2));
+    begin_fetch(&mut world);
+    let world = world.with_budget(Budget {
+        heartbeats: 1,
+        ..Budget::default()
+    });
+    exhaust("a fetch behind a leader", world, Scenario::default());
+}
+
+#[test]
+fn a_fetch_of_a_joint_membership() {
+    let mut world = led(&membership(&[1, 2, 3], &[4]));
+    let change = Event::Change(reconfigure(&[4], 1).remove(0));
+    world.settle_delaying(0, &change, |it| it.to != NodeId(3));
+    world.settle(2, &Event::Quiet);
+    begin_fetch(&mut world);
+    let scenario = Scenario {
+        cut: Some((0, 1)),
+        ..Scenario::default()
+    };
+    explore("a fetch of a joint membership", world, scenario);
 }

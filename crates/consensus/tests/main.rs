@@ -5,6 +5,7 @@ mod distant_members;
 mod exploration;
 mod explorer;
 mod golden;
+mod partial_partitions;
 mod pitfalls_index;
 mod pitfalls_of_elections;
 mod pitfalls_of_membership;

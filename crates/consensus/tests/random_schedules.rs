@@ -152,6 +152,26 @@ impl Schedule {
         }
     }
 
+    /// Runs `steps` steps, and regularly restores these links and restarts crashed replicas.
+    fn run_with_links(&mut self, steps: usize, keeps: impl Fn(NodeId, NodeId) -> bool) {
+        for number in 0..steps {
+            if number % 64 == 0 || self.cluster.cut.is_empty() {
+                self.cluster.keep_links(&keeps);
+                self.restart_crashed();
+                self.check_matching();
+            }
+            self.step();
+        }
+    }
+
+    fn restart_crashed(&mut self) {
+        for id in self.ids() {
+            if !self.cluster.is_up(id) {
+                self.cluster.start(id);
+            }
+        }
+    }
+
     fn tick(&mut self, id: NodeId, mut ids: Vec<NodeId>) {
         if !self.leases {
             return self.cluster.step(id, Input::Tick);
@@ -385,11 +405,7 @@ impl Schedule {
     fn heal(&mut self) {
         self.faults = false;
         self.cluster.cut.clear();
-        for id in self.ids() {
-            if !self.cluster.is_up(id) {
-                self.cluster.start(id);
-            }
-        }
+        self.restart_crashed();
         for _ in 0..400 {
             for id in self.ids() {
                 self.cluster.step(id, Input::Tick);
@@ -554,6 +570,37 @@ fn random_schedules_are_safe_and_live() {
             "the schedules do too little to mean anything: {totals:?}"
         );
     }
+}
+
+/// Alternates between isolating a replica and making it the only one that reaches the others, so
+/// that the faults of a schedule hit log fetches.
+#[test]
+fn random_schedules_with_stale_voters_are_safe_and_live() {
+    let first = number_from_environment("CONSENSUS_SEED", 0);
+    let count = number_from_environment("CONSENSUS_SEEDS", 100);
+    let mut batches = 0;
+    for seed in first..first + count {
+        let mut schedule = Schedule::new(seed);
+        if schedule.ids().len() < 5 {
+            continue;
+        }
+        println!("CONSENSUS_SEED={seed}");
+        for _ in 0..3 {
+            // An isolated leader ends up with a conflicting suffix.
+            let leader = schedule
+                .cluster
+                .leader()
+                .filter(|_| schedule.dice.roll(2) == 0);
+            let hub = leader.or(schedule.dice.pick(&schedule.ids())).unwrap();
+            schedule.run_with_links(1_500, |a, b| a != hub && b != hub);
+            let leader = schedule.cluster.leader();
+            schedule.run_with_links(3_000, |a, b| a == hub && Some(b) != leader);
+        }
+        schedule.heal();
+        batches += schedule.cluster.checker.log_batches as u64;
+    }
+    println!("{batches} batches");
+    assert!(batches >= count / 2, "few logs were fetched: {batches}");
 }
 
 /// A partitioned leader keeps receiving reads while voters restart, elect a new leader and commit.

@@ -6,7 +6,9 @@
 
 pub(crate) mod adaptive_timeouts;
 pub(crate) mod full_disk;
+pub(crate) mod log_fetch;
 pub(crate) mod priority;
+pub(crate) mod reachability;
 pub(crate) mod reply_times;
 pub(crate) mod round_trip;
 mod shortcuts;
@@ -162,6 +164,9 @@ impl Replica {
             stands_back: false,
             repeated: false,
         }));
+        if let Some(election) = &mut self.contested {
+            election.begin_pre_vote();
+        }
         self.request_pre_votes(self.other_voters());
         self.count_pre_votes();
     }
@@ -213,6 +218,7 @@ impl Replica {
         );
         let next = self.log.last_index().next();
         let own = self.config.id;
+        self.contested = None;
         let reply_ticks = self.reply_times.longest();
         self.reply_times.forget();
         let members = &self.memberships.latest().members;
@@ -249,7 +255,7 @@ impl Replica {
         let priority = |id| self.memberships.latest().priority(id);
         let yields = match &self.role {
             // Tie-break between pre-candidates: by log, then priority, then id.
-            Role::PreCandidate(_) if term == self.term.next() => {
+            Role::PreCandidate(_) if term == self.term.next() && !self.is_in_stalemate() => {
                 (last.term, last.index, priority(from), from)
                     > (
                         own.term,
@@ -264,7 +270,11 @@ impl Replica {
         let granted = free && last.is_up_to_date_with(own) && yields;
         if free && !granted && self.memberships.latest().is_voter(from) {
             self.precedence.refused_for_log();
+            self.note_contested_election();
             self.campaign_in_place_of(from);
+            if !last.is_up_to_date_with(own) {
+                return self.send_now(from, Message::LogOffer { last: own });
+            }
         }
         if granted {
             let timeouts = self.timeouts();
@@ -299,6 +309,7 @@ impl Replica {
             Role::Follower(_) => self.probe_granted(),
             Role::Candidate(_) | Role::Leader(_) => {}
         }
+        self.count_potential_vote(from, None);
     }
 
     pub(crate) fn pre_vote_refused(&mut self, from: NodeId) {
@@ -441,6 +452,7 @@ impl Replica {
             self.reply_times.forget();
         }
         self.precedence.leader_found();
+        self.contested = None;
         self.leader_heard_ticks = 0;
         true
     }
@@ -452,6 +464,9 @@ impl Replica {
         }
         if self.waits_for_own_vote() {
             return;
+        }
+        if let Some(election) = &mut self.contested {
+            election.tick();
         }
         let Some(timer) = self.role.timer_mut() else {
             return;

@@ -68,6 +68,7 @@ impl Config {
 
 impl Replica {
     pub(crate) fn round_trip_measured(&mut self, peer: NodeId, ticks: u32) {
+        self.reachability.sampled(peer);
         if ticks > SAMPLE_TICKS_MAX {
             return;
         }

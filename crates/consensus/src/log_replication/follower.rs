@@ -8,7 +8,7 @@ use crate::position::{Entry, EntryKind, LogIndex, LogPosition, NodeId, Term};
 use crate::replica::Replica;
 
 /// Whether `entries` can follow `previous` in the log of a leader of `term`.
-fn is_well_formed(previous: LogPosition, entries: &[Entry], term: Term) -> bool {
+pub(crate) fn is_well_formed(previous: LogPosition, entries: &[Entry], term: Term) -> bool {
     let mut before = previous;
     previous.term <= term
         && entries.iter().all(|entry| {
@@ -70,7 +70,7 @@ impl Replica {
     }
 
     /// Appends entries whose predecessor matches. Truncates the log only at a conflicting term.
-    fn take_entries(&mut self, entries: Vec<Entry>) {
+    pub(crate) fn take_entries(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             match self.log.term_at(entry.index) {
                 Some(term) if term == entry.term => continue,
@@ -120,7 +120,7 @@ impl Replica {
         let reply = Message::HeartbeatReply {
             read_round,
             disk_full,
-            abstains: self.abstains,
+            abstains: self.abstains || !self.reaches_quorum(from),
             applied: self.applied,
         };
         self.send_now(from, reply);

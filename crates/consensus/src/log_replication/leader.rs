@@ -111,6 +111,9 @@ impl Replica {
 
     /// Sends a slow follower the entries that were read from disk.
     pub(crate) fn entries_fetched(&mut self, to: NodeId, entries: Vec<Entry>) {
+        if self.pending_log_requests.remove(&to) && !self.hears_leader() {
+            return self.requested_log_read(to, entries);
+        }
         let Role::Leader(leader) = &mut self.role else {
             return;
         };

@@ -18,9 +18,11 @@ impl Replica {
         if !plausible {
             return;
         }
+        // The source of a log fetch sends snapshots without being the leader.
+        let leads = !self.fetches_from(meta.leader);
         if meta.leader_term > self.term {
-            self.become_follower(meta.leader_term, Some(meta.leader));
-        } else if meta.leader_term == self.term {
+            self.become_follower(meta.leader_term, leads.then_some(meta.leader));
+        } else if meta.leader_term == self.term && leads {
             self.hear_leader(meta.leader);
         }
         if matches!(self.role, Role::Leader(_)) {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use consensus::{
-    Effects, Entry, EntryKind, LogIndex, LogPosition, Membership, NodeId, ReadTicket, Replica,
-    RoleName, Term,
+    Effects, Entry, EntryKind, LogIndex, LogPosition, Membership, Message, NodeId, ReadTicket,
+    Replica, RoleName, Term,
 };
 
 pub struct Checker {
@@ -17,6 +17,7 @@ pub struct Checker {
     pub reads_failed: usize,
     pub fetches: usize,
     pub snapshots: usize,
+    pub log_batches: usize,
 }
 
 impl Checker {
@@ -31,6 +32,7 @@ impl Checker {
             reads_failed: 0,
             fetches: 0,
             snapshots: 0,
+            log_batches: 0,
         }
     }
 
@@ -94,6 +96,9 @@ impl Checker {
     pub fn effects(&mut self, effects: &Effects) {
         self.fetches += effects.fetch.len();
         self.snapshots += usize::from(effects.install_snapshot.is_some());
+        for envelope in &effects.send_now {
+            self.log_batches += usize::from(matches!(envelope.message, Message::LogReply(_)));
+        }
         for entry in &effects.apply {
             let first = self
                 .applied

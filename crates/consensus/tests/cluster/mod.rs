@@ -103,6 +103,15 @@ impl Cluster {
         self.hosts.get_mut(&id).expect("a known host").crash(kept);
     }
 
+    /// Cuts all links except those for whose ends, in either order, `keeps` holds.
+    pub fn keep_links(&mut self, keeps: impl Fn(NodeId, NodeId) -> bool) {
+        let ids = || self.hosts.keys().copied();
+        let links = ids().flat_map(|a| ids().map(move |b| (a, b)));
+        self.cut = links
+            .filter(|&(a, b)| !keeps(a, b) && !keeps(b, a))
+            .collect();
+    }
+
     pub fn is_up(&self, id: NodeId) -> bool {
         self.hosts
             .get(&id)

@@ -109,6 +109,11 @@ pub fn envelope(envelope: &Envelope) -> String {
         } => format!("read index: {}", index.0),
         Message::ReadIndexReply { index: None, .. } => "read index: refused".to_owned(),
         Message::TimeoutNow => "campaign now".to_owned(),
+        Message::LogOffer { last } => format!("pre-vote: no, offers {last}"),
+        Message::LogRequest { previous } => format!("log after {previous}?"),
+        Message::LogReply(batch) => {
+            format!("log after {} [{}]", batch.previous, entries(&batch.entries))
+        }
     };
     format!("  {from} -> {to} {term} {what}")
 }

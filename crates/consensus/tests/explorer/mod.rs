@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use consensus::{LogIndex, MembershipChange, NodeId, RoleName, Term};
+use consensus::{Envelope, LogIndex, MembershipChange, Message, NodeId, RoleName, Term};
 use node::{Event, Letter, Node, Outcome, hash_of};
 
 /// How many times each kind of event may occur.
@@ -108,6 +108,16 @@ impl World {
     /// Sets up a scenario: runs one event, then syncs all writes and delivers all messages in order
     /// until the cluster is idle. These messages are not kept.
     pub fn settle(&mut self, place: usize, event: &Event) {
+        self.settle_delaying(place, event, |_| false);
+    }
+
+    /// Like [`World::settle`], but leaves the messages that `delays` selects to the search.
+    pub fn settle_delaying(
+        &mut self,
+        place: usize,
+        event: &Event,
+        delays: impl Fn(&Envelope) -> bool,
+    ) {
         let mut events = VecDeque::from([(place, event.clone())]);
         while let Some((place, event)) = events.pop_front() {
             let mut outcomes = self.nodes[place].after(&event);
@@ -115,10 +125,20 @@ impl World {
             self.nodes[place] = outcome.node;
             for letter in outcome.sent {
                 let to = self.place_of(letter.envelope.to);
-                events.push_back((to, Event::Deliver(letter)));
+                if !delays(&letter.envelope) {
+                    events.push_back((to, Event::Deliver(letter)));
+                } else if let Err(at) = self.sent.binary_search_by_key(&letter.hash, |it| it.hash) {
+                    self.sent.insert(at, letter);
+                }
             }
             self.check(place);
         }
+    }
+
+    /// Whether a log request awaits delivery.
+    pub fn has_log_request(&self) -> bool {
+        let mut sent = self.sent.iter();
+        sent.any(|it| matches!(it.envelope.message, Message::LogRequest { .. }))
     }
 
     fn place_of(&self, id: NodeId) -> usize {

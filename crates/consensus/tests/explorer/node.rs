@@ -138,6 +138,8 @@ impl Node {
             | Message::AppendReply { .. }
             | Message::HeartbeatReply { .. }
             | Message::PreVoteReply { granted: false }
+            | Message::LogRequest { .. }
+            | Message::LogReply(_)
             | Message::TimeoutNow => envelope.term >= own,
             Message::PreVoteReply { granted: true } => envelope.term > own,
             _ => true,

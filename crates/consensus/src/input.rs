@@ -198,7 +198,7 @@ pub enum Input {
     /// Without this input, a large message would delay the heartbeats queued behind it and trigger
     /// an election.
     PeerHeard(NodeId),
-    /// A sample of the network round trip to a member. The host measures every member at least
+    /// A sample of the network round trip to a member. The host measures every member about
     /// every 100 ticks, whatever the roles.
     RoundTrip {
         /// The member that answered.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus::{
-    AppendOutcome, DEFAULT_PRIORITY, Entry, EntryKind, Envelope, LogIndex, LogPosition, Member,
-    Membership, Message, NodeId, Payload, SnapshotContent, SnapshotMeta, Term,
+    AppendOutcome, DEFAULT_PRIORITY, Entry, EntryKind, Envelope, LogBatch, LogIndex, LogPosition,
+    Member, Membership, Message, NodeId, Payload, SnapshotContent, SnapshotMeta, Term,
 };
 
 use crate::frame::{BODY_BYTES_MAX, FrameError, Kind};
@@ -29,6 +29,7 @@ pub const COMMAND_BYTES_MAX: usize = BODY_BYTES_MAX - 2 * OVERHEAD_BYTES;
 pub fn envelope_bytes(envelope: &Envelope) -> usize {
     let entries = match &envelope.message {
         Message::AppendRequest { entries, .. } => entries.as_slice(),
+        Message::LogReply(batch) => batch.entries.as_slice(),
         _ => &[],
     };
     OVERHEAD_BYTES + entries.iter().map(entry_bytes).sum::<usize>()
@@ -215,14 +216,18 @@ fn message_to_wire(message: Message) -> wire::Message {
             last: position_to_wire(last),
             transfer: false,
         }),
-        Message::PreVoteReply { granted } => {
-            wire::Message::PreVoteReply(wire::VoteReply { granted })
-        }
+        Message::PreVoteReply { granted } => wire::Message::PreVoteReply(wire::VoteReply {
+            granted,
+            offer: None,
+        }),
         Message::VoteRequest { last, transfer } => wire::Message::VoteRequest(wire::VoteRequest {
             last: position_to_wire(last),
             transfer,
         }),
-        Message::VoteReply { granted } => wire::Message::VoteReply(wire::VoteReply { granted }),
+        Message::VoteReply { granted } => wire::Message::VoteReply(wire::VoteReply {
+            granted,
+            offer: None,
+        }),
         Message::AppendRequest {
             previous,
             entries,
@@ -273,6 +278,19 @@ fn message_to_wire(message: Message) -> wire::Message {
             })
         }
         Message::TimeoutNow => wire::Message::TimeoutNow(wire::TimeoutNow {}),
+        Message::LogOffer { last } => wire::Message::PreVoteReply(wire::VoteReply {
+            granted: false,
+            offer: Some(position_to_wire(last)),
+        }),
+        Message::LogRequest { previous } => wire::Message::LogRequest(wire::LogRequest {
+            previous: position_to_wire(previous),
+        }),
+        Message::LogReply(batch) => wire::Message::LogReply(wire::LogReply {
+            previous: position_to_wire(batch.previous),
+            entries: batch.entries.into_iter().map(entry_to_wire).collect(),
+            commit: batch.commit.0,
+            last: position_to_wire(batch.last),
+        }),
     }
 }
 
@@ -293,6 +311,12 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::PreVoteRequest(request) => Message::PreVoteRequest {
             last: position_from_wire(request.last),
         },
+        wire::Message::PreVoteReply(wire::VoteReply {
+            granted: false,
+            offer: Some(last),
+        }) => Message::LogOffer {
+            last: position_from_wire(last),
+        },
         wire::Message::PreVoteReply(reply) => Message::PreVoteReply {
             granted: reply.granted,
         },
@@ -305,11 +329,7 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         },
         wire::Message::AppendRequest(request) => Message::AppendRequest {
             previous: position_from_wire(request.previous),
-            entries: request
-                .entries
-                .into_iter()
-                .map(entry_from_wire)
-                .collect::<Result<_, _>>()?,
+            entries: entries_from_wire(request.entries)?,
             commit: LogIndex(request.commit),
         },
         wire::Message::AppendAccepted(accepted) => Message::AppendReply {
@@ -344,6 +364,15 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
             index: reply.index.map(LogIndex),
         },
         wire::Message::TimeoutNow(_) => Message::TimeoutNow,
+        wire::Message::LogRequest(request) => Message::LogRequest {
+            previous: position_from_wire(request.previous),
+        },
+        wire::Message::LogReply(reply) => Message::LogReply(LogBatch {
+            previous: position_from_wire(reply.previous),
+            entries: entries_from_wire(reply.entries)?,
+            commit: LogIndex(reply.commit),
+            last: position_from_wire(reply.last),
+        }),
     })
 }
 
@@ -363,6 +392,10 @@ fn entry_to_wire(entry: Entry) -> wire::Entry {
         content,
         feature_level: 0,
     }
+}
+
+fn entries_from_wire(entries: Vec<wire::Entry>) -> Result<Vec<Entry>, FrameError> {
+    entries.into_iter().map(entry_from_wire).collect()
 }
 
 fn entry_from_wire(entry: wire::Entry) -> Result<Entry, FrameError> {

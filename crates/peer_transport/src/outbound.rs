@@ -159,5 +159,8 @@ impl Peer {
 }
 
 fn is_bulk(envelope: &Envelope) -> bool {
-    matches!(envelope.message, Message::AppendRequest { .. })
+    matches!(
+        envelope.message,
+        Message::AppendRequest { .. } | Message::LogReply(_)
+    )
 }

@@ -105,7 +105,7 @@ pub struct Envelope {
     pub term: u64,
     #[prost(
         oneof = "Message",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub message: Option<Message>,
 }
@@ -136,6 +136,10 @@ pub enum Message {
     ReadIndexReply(ReadIndexReply),
     #[prost(message, tag = "21")]
     TimeoutNow(TimeoutNow),
+    #[prost(message, tag = "22")]
+    LogRequest(LogRequest),
+    #[prost(message, tag = "23")]
+    LogReply(LogReply),
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -158,6 +162,28 @@ pub struct VoteRequest {
 pub struct VoteReply {
     #[prost(bool, tag = "1")]
     pub granted: bool,
+    /// In a refused pre-vote: the end of the newer log that the sender offers. Older versions
+    /// neither send nor read it, so they never receive a `LogRequest` or a `LogReply`.
+    #[prost(message, optional, tag = "2")]
+    pub offer: Option<Position>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LogRequest {
+    #[prost(message, required, tag = "1")]
+    pub previous: Position,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LogReply {
+    #[prost(message, required, tag = "1")]
+    pub previous: Position,
+    #[prost(message, repeated, tag = "2")]
+    pub entries: Vec<Entry>,
+    #[prost(uint64, tag = "3")]
+    pub commit: u64,
+    #[prost(message, required, tag = "4")]
+    pub last: Position,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

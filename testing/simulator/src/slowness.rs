@@ -87,7 +87,7 @@ impl Traffic {
         Traffic {
             bytes: envelope_bytes(envelope),
             lane: match envelope.message {
-                Message::AppendRequest { .. } => Lane::Append,
+                Message::AppendRequest { .. } | Message::LogReply(_) => Lane::Append,
                 _ => Lane::Control,
             },
         }

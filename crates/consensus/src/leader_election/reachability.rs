@@ -12,8 +12,9 @@ use crate::position::NodeId;
 use crate::replica::Replica;
 
 /// How far a member's latest sample may lag behind the newest of any member. The host measures
-/// every 100 ticks. Comparing samples with each other excuses a host that measures nothing.
-const SAMPLE_LAG_TICKS_MAX: u64 = 150;
+/// about every 100 ticks. Samples are compared with each other, so that a delay of the host's
+/// measurements makes no member unreachable.
+const SAMPLE_LAG_TICKS_MAX: u64 = 180;
 
 /// When each member's round trip was last measured, in ticks since this replica started.
 #[derive(Clone, Debug, Default)]

@@ -187,6 +187,7 @@ impl Core {
     pub(super) fn has_room_for(&mut self, envelope: &Envelope) -> bool {
         let entries = match &envelope.message {
             Message::AppendRequest { entries, .. } if !entries.is_empty() => entries,
+            Message::LogReply(batch) => &batch.entries,
             _ => return true,
         };
         let space = &self.disk_space;

@@ -53,6 +53,18 @@ fn entry() -> impl Strategy<Value = Entry> {
     })
 }
 
+fn log_batch() -> impl Strategy<Value = LogBatch> {
+    let entries = prop::collection::vec(entry(), 1..5);
+    (position(), entries, any::<u64>(), position()).prop_map(|(previous, entries, commit, last)| {
+        LogBatch {
+            previous,
+            entries,
+            commit: LogIndex(commit),
+            last,
+        }
+    })
+}
+
 fn message() -> impl Strategy<Value = Message> {
     prop_oneof![
         position().prop_map(|last| Message::PreVoteRequest { last }),
@@ -102,6 +114,9 @@ fn message() -> impl Strategy<Value = Message> {
             index: index.map(LogIndex)
         }),
         Just(Message::TimeoutNow),
+        position().prop_map(|last| Message::LogOffer { last }),
+        position().prop_map(|previous| Message::LogRequest { previous }),
+        log_batch().prop_map(Message::LogReply),
     ]
 }
 
@@ -266,4 +281,24 @@ fn an_entry_of_a_newer_version_is_an_error_not_an_empty_one() {
         matches!(error, FrameError::NewerEntry { index: 7, .. }),
         "{error}"
     );
+}
+
+#[test]
+fn an_older_member_reads_a_log_offer_as_a_refused_pre_vote() {
+    #[derive(Clone, PartialEq, prost::Message)]
+    struct ReleasedVoteReply {
+        #[prost(bool, tag = "1")]
+        granted: bool,
+    }
+    let last = LogPosition {
+        index: LogIndex(7),
+        term: Term(2),
+    };
+    let wire::Message::PreVoteReply(reply) = message_to_wire(Message::LogOffer { last }) else {
+        panic!("an offer must use a released message type");
+    };
+    let mut body = Vec::new();
+    encode_body(&mut body, &reply);
+    let released: ReleasedVoteReply = decode_body(Kind::Messages, body.into()).unwrap();
+    assert!(!released.granted);
 }

@@ -141,8 +141,10 @@ impl Checker for RaftLog {
     }
 
     fn sent(&mut self, envelope: &Envelope) -> CheckResult {
-        let Message::AppendRequest { entries, .. } = &envelope.message else {
-            return Ok(());
+        let entries = match &envelope.message {
+            Message::AppendRequest { entries, .. } => entries,
+            Message::LogReply(batch) => &batch.entries,
+            _ => return Ok(()),
         };
         for entry in entries {
             let content = fingerprint(entry);

@@ -46,7 +46,9 @@ impl Checker for Maintenance {
         let member = self.0.entry(from).or_default();
         let abstains = member.entered.is_some_and(|(_, entered)| term > entered);
         match envelope.message {
-            Message::PreVoteReply { granted: false } => member.needed_until = EVERY_TERM,
+            Message::PreVoteReply { granted: false } | Message::LogOffer { .. } => {
+                member.needed_until = EVERY_TERM
+            }
             // A reply to a deposed leader has round 0.
             Message::HeartbeatReply {
                 read_round: 1.., ..

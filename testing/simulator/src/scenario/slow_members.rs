@@ -3,8 +3,7 @@
 //! It observes only what a client can: write latency, the leader and its term, and which members
 //! offer reads. The fixed workloads run across the start of the fault, with all safety checkers.
 //!
-//! No latency is required while a partition leaves no voter that can win an election, which
-//! includes the case that only a voter with a stale log reaches a majority. For the other
+//! No latency is required while a partition leaves no voter that can win an election. For the other
 //! exceptions, see `SlowFault::is_known_limit`.
 
 mod case;
@@ -28,6 +27,8 @@ const WARM_UP: Micros = 2 * SECOND;
 const FAULT_DURATION: Micros = 8 * SECOND;
 /// Long enough for the first leader to end its probation and lead again.
 const LONG_FAULT_DURATION: Micros = 20 * SECOND;
+/// How long a follower misses writes before it becomes the hub of a partition.
+const HUB_ISOLATION: Micros = SECOND / 2;
 /// The phases of an intermittent fault.
 const ACTIVE: Range<Micros> = 600_000..1_500_000;
 const INACTIVE: Range<Micros> = 100_000..300_000;
@@ -121,6 +122,9 @@ impl MeasuredCluster<'_> {
 
         let first = leader(self.world).ok_or("there is no leader without a fault")?;
         let mut fault = SlowFault::draw(self.case, self.world.machines.len(), first, random);
+        if let Some(hub) = fault.hub {
+            self.leave_behind(hub)?;
+        }
         let recoverable_since = self.inject(&mut fault, random)?;
         let samples = self.writer.take_samples();
         if self.case.kind.is_uniform() {
@@ -152,6 +156,20 @@ impl MeasuredCluster<'_> {
         self.await_full_service()
     }
 
+    /// Makes the log of the follower `at` stale.
+    fn leave_behind(&mut self, at: usize) -> CheckResult {
+        let isolate = |world: &mut World, is_cut: bool| {
+            for other in (0..world.machines.len()).filter(|other| *other != at) {
+                world.network.cut(at, other, is_cut);
+                world.network.cut(other, at, is_cut);
+            }
+        };
+        isolate(self.world, true);
+        self.write_for(HUB_ISOLATION)?;
+        isolate(self.world, false);
+        Ok(())
+    }
+
     /// Runs for the duration of the fault. Returns the time since which a voter has been electable.
     fn inject(&mut self, fault: &mut SlowFault, random: &mut Random) -> Result<Micros, String> {
         let began = self.world.now;
@@ -179,7 +197,7 @@ impl MeasuredCluster<'_> {
             self.write_for(PERIOD)?;
             match self.case.kind {
                 // A partition has no sick side, so any member may lose its role.
-                Kind::PartialPartition if has_electable_voter(self.world) => {}
+                Kind::PartialPartition if has_electable_voter(self.world, self.case) => {}
                 Kind::PartialPartition => recoverable_since = self.world.now,
                 Kind::LoadOnLeader => {
                     if let Some(at) = leader(self.world).filter(|at| *at != fault.leader) {
@@ -296,8 +314,9 @@ fn highest_term(world: &World) -> u64 {
     nodes.map(|node| node.replica().term().0).max().unwrap_or(0)
 }
 
-/// Whether a voter reaches a majority whose logs are no newer than its own.
-fn has_electable_voter(world: &World) -> bool {
+/// Whether a voter reaches a majority. A phase of an intermittent partition can end before a log
+/// fetch begins, so there the logs of that majority must be no newer than the voter's.
+fn has_electable_voter(world: &World, case: Case) -> bool {
     let members = world.machines.len();
     let log_end = |at: usize| {
         let last = world.machines[at].node.as_ref()?.replica().last();
@@ -305,7 +324,8 @@ fn has_electable_voter(world: &World) -> bool {
     };
     (0..members).any(|candidate| {
         let votes = |at: &usize| {
-            !world.network.is_cut(candidate, *at) && log_end(*at) <= log_end(candidate)
+            !world.network.is_cut(candidate, *at)
+                && (!case.is_intermittent || log_end(*at) <= log_end(candidate))
         };
         (0..members).filter(votes).count() > members / 2
     })

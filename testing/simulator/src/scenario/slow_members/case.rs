@@ -112,6 +112,8 @@ pub(super) struct SlowFault {
     pub sick: Vec<usize>,
     /// The latest leader, which has the load.
     pub leader: usize,
+    /// In some partitions: a follower with a stale log, the only member that reaches a majority.
+    pub hub: Option<usize>,
     /// The delay of each machine, if it is affected.
     delays: Vec<Micros>,
     cpu_quota: Micros,
@@ -129,11 +131,16 @@ impl SlowFault {
         }
         sick.truncate(1 + random.index((members - 1) / 2));
         let is_partition = case.kind == Kind::PartialPartition;
+        let has_hub = is_partition && !case.is_intermittent && random.chance(1, 2);
+        let hub = has_hub.then(|| (leader + 1 + random.index(members - 1)) % members);
         let pairs = (0..members).flat_map(|a| (0..a).map(move |b| (a, b)));
         let links = pairs
             .filter(|(a, b)| {
                 let is_targeted = sick.contains(a) || sick.contains(b);
-                if is_partition {
+                if let Some(hub) = hub {
+                    let ends = [*a, *b];
+                    !ends.contains(&hub) || ends.contains(&leader)
+                } else if is_partition {
                     random.chance(1 + u64::from(is_targeted), 3)
                 } else {
                     is_targeted
@@ -148,6 +155,7 @@ impl SlowFault {
             case,
             sick,
             leader,
+            hub,
             // Equal disks are never exactly equal.
             delays: (0..members)
                 .map(|_| delay + random.below(delay / 4))
@@ -173,8 +181,8 @@ impl SlowFault {
         match (self.case.kind, self.case.target) {
             // The health checks cannot tell low bandwidth from load.
             (Kind::NarrowLinks, Target::Leader | Target::PreferredLeader) => true,
-            // A leader transfers to the preferred member even if that one reaches no majority.
-            (Kind::PartialPartition, Target::PreferredLeader) => {
+            // Pings that pass between the phases hide that the preferred member lacks a majority.
+            (Kind::PartialPartition, Target::PreferredLeader) if self.case.is_intermittent => {
                 let members = self.delays.len();
                 let cuts = self
                     .links

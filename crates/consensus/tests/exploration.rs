@@ -407,7 +407,7 @@ fn a_fetch_that_replaces_a_suffix_and_a_crash() {
 }
 
 /// Figure 8 again: node 1 leads term 4 and can still commit the entry of term 2, which node 2 has
-/// acknowledged and now replaces.
+/// acknowledged and now replaces. `CONSENSUS_STATES=500000` exhausts it.
 #[test]
 fn a_fetch_that_replaces_an_acknowledged_entry() {
     let mut world = with_logs([&[1, 2], &[1], &[1, 3]]);
@@ -425,7 +425,7 @@ fn a_fetch_that_replaces_an_acknowledged_entry() {
         heartbeats: 1,
         ..Budget::default()
     });
-    exhaust("a fetch behind a leader", world, Scenario::default());
+    explore("a fetch behind a leader", world, Scenario::default());
 }
 
 #[test]

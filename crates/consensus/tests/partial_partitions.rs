@@ -27,7 +27,11 @@ fn five(seed: u64) -> Cluster {
     for id in 1..=5 {
         cluster.add_host(Host::new(NodeId(id), membership.clone()));
     }
-    await_leader(&mut cluster, PREFERRED);
+    // Another first leader would hand over, and then wait twice as long the next time.
+    while cluster.leader().is_none() {
+        cluster.step(PREFERRED, Input::Tick);
+        cluster.settle();
+    }
     cluster
 }
 

@@ -326,10 +326,12 @@ fn a_candidate_with_a_less_up_to_date_log_gets_no_vote() {
     ] {
         let mut voter = replica_of(voters(3), 3, &[1, 2]);
         let effects = receive(&mut voter, TWO, 4, Message::PreVoteRequest { last });
-        assert_eq!(
-            effects.send_now[0].message,
-            Message::PreVoteReply { granted: deserves }
-        );
+        let reply = if deserves {
+            Message::PreVoteReply { granted: true }
+        } else {
+            Message::LogOffer { last: voter.last() }
+        };
+        assert_eq!(effects.send_now[0].message, reply);
         let request = Message::VoteRequest {
             last,
             transfer: false,

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::host::Host;
 use consensus::{
-    Config, Input, LogIndex, Member, Membership, MembershipChange, NodeId, Proposal, ProposalId,
-    ReadTicket, Replica, RoleName,
+    Config, Input, LogIndex, Member, Membership, MembershipChange, Message, NodeId, Proposal,
+    ProposalId, ReadTicket, Replica, RoleName,
 };
 
 /// The limit on messages in flight; beyond it the oldest are dropped.
@@ -152,15 +152,36 @@ impl Schedule {
         }
     }
 
-    /// Runs `steps` steps, and regularly restores these links and restarts crashed replicas.
-    fn run_with_links(&mut self, steps: usize, keeps: impl Fn(NodeId, NodeId) -> bool) {
-        for number in 0..steps {
-            if number % 64 == 0 || self.cluster.cut.is_empty() {
-                self.cluster.keep_links(&keeps);
-                self.restart_crashed();
-                self.check_matching();
+    /// Runs for `ticks` with only these links. Faults are rare until a log fetch begins.
+    fn run_with_links(&mut self, ticks: usize, keeps: impl Fn(NodeId, NodeId) -> bool) {
+        let is_fetch = |it: &consensus::Envelope| {
+            matches!(
+                it.message,
+                Message::LogRequest { .. } | Message::LogReply(_)
+            )
+        };
+        for tick in 0..ticks {
+            self.restart_crashed();
+            self.cluster.keep_links(&keeps);
+            if tick % 4 == 0 {
+                self.propose(NodeId(1));
             }
-            self.step();
+            for id in self.ids() {
+                self.cluster.step(id, Input::Tick);
+                self.cluster.sync(id);
+                self.cluster.report_applied(id);
+                self.cluster.answer_fetch(id);
+            }
+            while let Some(place) = self.cluster.network.iter().position(|it| !is_fetch(it)) {
+                self.cluster.deliver(place);
+            }
+            let is_fetching = !self.cluster.network.is_empty();
+            self.fault_rate = if is_fetching { 10 } else { 1 };
+            let steps = if is_fetching { 6 } else { 1 };
+            for _ in 0..steps {
+                self.step();
+            }
+            self.check_matching();
         }
     }
 
@@ -586,15 +607,16 @@ fn random_schedules_with_stale_voters_are_safe_and_live() {
         }
         println!("CONSENSUS_SEED={seed}");
         for _ in 0..3 {
+            schedule.run_with_links(20, |_, _| true);
             // An isolated leader ends up with a conflicting suffix.
             let leader = schedule
                 .cluster
                 .leader()
                 .filter(|_| schedule.dice.roll(2) == 0);
             let hub = leader.or(schedule.dice.pick(&schedule.ids())).unwrap();
-            schedule.run_with_links(1_500, |a, b| a != hub && b != hub);
+            schedule.run_with_links(40, |a, b| a != hub && b != hub);
             let leader = schedule.cluster.leader();
-            schedule.run_with_links(3_000, |a, b| a == hub && Some(b) != leader);
+            schedule.run_with_links(100, |a, b| a == hub && Some(b) != leader);
         }
         schedule.heal();
         batches += schedule.cluster.checker.log_batches as u64;

@@ -81,6 +81,8 @@ mod tests_generated_values;
 #[cfg(test)]
 mod tests_held_apply;
 #[cfg(test)]
+mod tests_large_commits;
+#[cfg(test)]
 mod tests_waiting_proposals;
 pub mod time_series;
 mod tokio_executor;

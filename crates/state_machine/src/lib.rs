@@ -13,7 +13,7 @@
 //! reply; a [`StorageFault`] is local to this member, which must stop.
 //!
 //! Layers, lowest first: `namespace`, `fields`, `error`, `catalog`, `command`, `reader`, `apply`,
-//! `timestamps`, `transaction`, `machine`.
+//! `timestamps`, `transaction`, `prepared_commit`, `machine`.
 //!
 //! This crate knows nothing of clocks, randomness, the network, leadership or wire error codes.
 #![forbid(unsafe_code)]
@@ -34,6 +34,7 @@ pub mod keyspace;
 pub mod limits;
 mod machine;
 mod namespace;
+mod prepared_commit;
 mod reader;
 mod reply;
 mod series_expiry;
@@ -78,6 +79,7 @@ pub use feature_level::*;
 pub use fields::DecodeError;
 pub use machine::StateMachine;
 pub use namespace::{Hashes, INTERNAL_DATABASES};
+pub use prepared_commit::PreparedCommit;
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
     ReadableState, Reader, RetainedVersion, STAMPED_RECORDS, ScanGrowth, Snapshot,

@@ -25,6 +25,7 @@ use crate::command::{Command, Timing};
 use crate::error::{ApplyError, CommandError};
 use crate::fields::DecodeError;
 use crate::keyspace;
+use crate::prepared_commit;
 use crate::reader::{PublishedState, Reader, Shared};
 use crate::reply::Reply;
 use crate::transaction::WriteSet;
@@ -53,6 +54,15 @@ pub struct StateMachine {
     planned_ms: i64,
     /// The write set of the last entry, if [`StateMachine::track_writes`] requested it.
     written: Option<WriteSet>,
+}
+
+/// What the machine must know about a command besides its effect.
+#[derive(Default)]
+struct CommandTraits {
+    sets_clock: bool,
+    is_about_access: bool,
+    is_about_settings: bool,
+    is_build_step: bool,
 }
 
 impl StateMachine {
@@ -143,47 +153,28 @@ impl StateMachine {
         let (timing, _) = Timing::split(command);
         let planned_ms = Command::time_ms(command);
         self.planned_ms = planned_ms.unwrap_or(self.planned_ms);
-        let mut command = match Command::decode(command) {
-            Ok(command) => command,
-            // Releases logged requests for features that they lacked, such as a geospatial index,
-            // and rejected them in apply.
-            Err(error @ DecodeError::NewerContent(_)) => {
-                self.finish_empty_entry();
-                return Ok(Reply::Failed(CommandError::Malformed(error)));
-            }
-            Err(error) => return Err(ApplyError::Undecodable(error)),
+        let preparations = &self.shared.preparations;
+        let prepared =
+            prepared_commit::take(preparations, &self.applied, &mut self.sessions, command);
+        let (effect, traits) = match prepared {
+            Some(effect) => (effect, CommandTraits::default()),
+            None => match Command::decode(command) {
+                Ok(command) => self.evaluate(command, edition, format_level)?,
+                // Releases logged requests for features that they lacked, such as a geospatial
+                // index, and rejected them in apply.
+                Err(error @ DecodeError::NewerContent(_)) => {
+                    self.finish_empty_entry();
+                    return Ok(Reply::Failed(CommandError::Malformed(error)));
+                }
+                Err(error) => return Err(ApplyError::Undecodable(error)),
+            },
         };
-        let base = apply::AppliedEntries {
-            engine: &*self.engine,
-            ceilings: &self.ceilings,
-            differences: &self.differences,
-            workers: self.workers,
-            as_of: index - 1,
-        };
-        if let Command::CommitParts(joined) = &command
-            && let Some(commit) = apply::join_commit_parts(&base, joined)?
-        {
-            command = commit;
-        }
         let planned = planned_ms.map(|ms| PlannedTime {
             ms,
             may_start: edition >= Edition::Third,
-            may_jump: matches!(command, Command::SetClock { .. }),
+            may_jump: traits.sets_clock,
             last_timestamp: timing.and_then(|it| it.last_timestamp),
         });
-        let is_about_access = command.is_about_access();
-        let is_about_settings = command.is_about_settings();
-        let is_build_step = matches!(command, Command::IndexBuildChunk { .. });
-        let position = (index, term);
-        let effect = apply::run(
-            &base,
-            &self.applied.catalog,
-            &mut self.sessions,
-            position,
-            edition,
-            format_level,
-            command,
-        )?;
         let Effect {
             reply,
             validation_warning,
@@ -226,7 +217,9 @@ impl StateMachine {
         }
         self.validation_warning = validation_warning;
         if let Some(catalog) = catalog {
-            if is_build_step && let Reply::Failed(error) = &reply {
+            if traits.is_build_step
+                && let Reply::Failed(error) = &reply
+            {
                 let mut failed = self.shared.failed_builds.lock();
                 failed.record(&self.applied.catalog, &catalog, error);
             }
@@ -238,13 +231,14 @@ impl StateMachine {
             self.applied.reclaim_pending = pending;
         }
         self.publish(counts);
+        self.shared.preparations.record(&batch);
         if !reclaimed.is_empty() {
             self.shared.versions.lock().note_deletion(index);
         }
-        if is_about_access {
+        if traits.is_about_access {
             self.shared.access_since.store(index, Ordering::Release);
         }
-        if is_about_settings {
+        if traits.is_about_settings {
             self.shared.settings_since.store(index, Ordering::Release);
         }
         Ok(reply)
@@ -329,6 +323,44 @@ impl StateMachine {
     /// A handle for concurrent reads.
     pub fn reader(&self) -> Reader {
         Reader::new(self.shared.clone())
+    }
+
+    /// Computes the effect of the entry that is being applied.
+    fn evaluate(
+        &mut self,
+        mut command: Command,
+        edition: Edition,
+        format_level: u32,
+    ) -> Result<(Effect, CommandTraits), StorageFault> {
+        let index = self.applied.index;
+        let base = apply::AppliedEntries {
+            engine: &*self.engine,
+            ceilings: &self.ceilings,
+            differences: &self.differences,
+            workers: self.workers,
+            as_of: index - 1,
+        };
+        if let Command::CommitParts(joined) = &command
+            && let Some(commit) = apply::join_commit_parts(&base, joined)?
+        {
+            command = commit;
+        }
+        let traits = CommandTraits {
+            sets_clock: matches!(command, Command::SetClock { .. }),
+            is_about_access: command.is_about_access(),
+            is_about_settings: command.is_about_settings(),
+            is_build_step: matches!(command, Command::IndexBuildChunk { .. }),
+        };
+        let effect = apply::run(
+            &base,
+            &self.applied.catalog,
+            &mut self.sessions,
+            (index, self.applied.term),
+            edition,
+            format_level,
+            command,
+        )?;
+        Ok((effect, traits))
     }
 
     fn advance(&mut self, index: u64, term: u64) {

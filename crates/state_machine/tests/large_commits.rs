@@ -32,7 +32,7 @@ fn commit_at(feature_level: u32, transaction: &Transaction) -> Command {
 }
 
 /// The commands that replace `commit`.
-fn in_parts(commit: &Command, part_bytes: usize) -> Vec<Command> {
+pub(super) fn in_parts(commit: &Command, part_bytes: usize) -> Vec<Command> {
     let encoded = commit.encode();
     let parts = (0..).zip(encoded.chunks(part_bytes));
     let parts = parts.map(|(position, bytes)| Command::CommitPart {

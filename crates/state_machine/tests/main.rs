@@ -28,6 +28,7 @@ mod many_collections;
 mod model;
 mod pending_writes;
 mod prefetch;
+mod prepared_commits;
 mod recovery;
 mod rules;
 mod savepoints;

@@ -16,7 +16,7 @@ use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
     Outcome, abort_quietly, aborted, committed, disk_space, latest_on_leader, no_such, parts,
-    too_old, write_conflict,
+    preparation, too_old, write_conflict,
 };
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
@@ -239,6 +239,12 @@ async fn write(
     };
     part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
     let applied_bytes = disk_space::applied_bytes(&work.transaction, encoded.len());
+    let delays_others = preparation::would_delay_others(database, &work.transaction);
+    // A full disk admits deletes, but no parts.
+    let may_use_parts = feature_level >= FEATURE_LEVEL_LARGE_COMMITS && !only_removes;
+    if delays_others && may_use_parts && part_storage.is_none() {
+        part_storage = parts::optional_turn(database, encoded.len(), applied_bytes).await;
+    }
     if part_storage.is_some() {
         writes = writes.without_documents();
         let last = Box::pin(parts::store(
@@ -246,6 +252,7 @@ async fn write(
             transaction.number,
             encoded,
             applied_bytes,
+            delays_others,
         ))
         .await;
         encoded =
@@ -260,6 +267,11 @@ async fn write(
     let _space = disk_space::claim(database, needed_bytes)
         .await
         .inspect_err(end)?;
+    let _prepared = if delays_others || part_storage.is_some() {
+        preparation::prepare(database, &work.transaction, &encoded)
+    } else {
+        None
+    };
     let mut encoded = Arc::<[u8]>::from(encoded);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();

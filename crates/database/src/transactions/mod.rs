@@ -21,6 +21,7 @@ mod ending;
 mod locking;
 mod numbers;
 mod parts;
+mod preparation;
 mod report;
 mod savepoint;
 mod session_transaction;

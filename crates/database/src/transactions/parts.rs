@@ -1,4 +1,4 @@
-//! Replicates a commit that does not fit one log entry.
+//! Replicates a commit that does not fit one log entry, or that would hold the log while others write.
 //!
 //! Its parts go first, while the transaction keeps its locks and other writes continue. The state
 //! machine stores the parts of one commit, so such commits take turns. That also bounds their memory.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use state_machine::{Command, JoinedCommit, Reply};
+use tokio::sync::MutexGuard;
 
 use super::disk_space;
 use crate::proposals::{propose, unexpected};
@@ -14,6 +15,31 @@ use crate::{Database, Error, ErrorKind, Retry};
 
 /// Small enough for other writes to pass between the parts.
 const PART_BYTES_MAX: usize = 4 << 20;
+/// The size of a part beside other writes, unless the members are far apart.
+const PART_BYTES_MIN: usize = 512 << 10;
+/// A low estimate of the speed of replication.
+const BYTES_PER_MILLISECOND: u128 = 32 << 10;
+/// A smaller commit is not worth the additional rounds.
+const SPLIT_BYTES_MIN: usize = 4 * PART_BYTES_MIN;
+
+/// The turn to store the parts of a commit that also fits one entry. `None` if that could make it fail,
+/// or wait for another commit.
+pub(super) async fn optional_turn(
+    database: &Database,
+    encoded_bytes: usize,
+    applied_bytes: usize,
+) -> Option<MutexGuard<'_, ()>> {
+    // Parts take space in the tables as well as in the WAL.
+    let needed_bytes = (2 * encoded_bytes + applied_bytes) as u64;
+    if encoded_bytes < SPLIT_BYTES_MIN || !database.node.has_ample_disk_space(needed_bytes) {
+        return None;
+    }
+    let transactions = &database.transactions;
+    if transactions.is_discarding_parts.load(Ordering::Relaxed) {
+        return Some(transactions.part_storage.lock().await);
+    }
+    transactions.part_storage.try_lock().ok()
+}
 
 /// Stores the parts of an encoded commit, and returns the command that applies them. The caller must
 /// hold [`super::Transactions::part_storage`] until that is decided. Stores nothing unless the disk also
@@ -23,6 +49,7 @@ pub(super) async fn store(
     txn_number: i64,
     encoded: Vec<u8>,
     applied_bytes: usize,
+    delays_others: bool,
 ) -> Result<Command, Error> {
     let needed_bytes = encoded.len() + applied_bytes;
     if database.node.free_disk_bytes() < needed_bytes as u64 {
@@ -31,7 +58,10 @@ pub(super) async fn store(
     }
     // The parts are charged one by one, like other entries.
     drop(disk_space::claim(database, needed_bytes).await?);
-    let part_bytes = PART_BYTES_MAX.min(database.config.commit_entry_bytes_max);
+    let mut part_bytes = PART_BYTES_MAX.min(database.config.commit_entry_bytes_max);
+    if delays_others {
+        part_bytes = part_bytes.min(bytes_per_round(database).await.max(PART_BYTES_MIN));
+    }
     for (position, bytes) in (0..).zip(encoded.chunks(part_bytes)) {
         let bytes = bytes.to_vec();
         match propose(database, &Command::CommitPart { position, bytes }).await {
@@ -49,6 +79,16 @@ pub(super) async fn store(
     Ok(Command::CommitParts(
         database.runtime.blocking(true, joined),
     ))
+}
+
+/// The size of a part that takes about as long as an empty round. Smaller parts would hardly help
+/// other writes, and each costs the commit a round trip.
+async fn bytes_per_round(database: &Database) -> usize {
+    let start = database.runtime.now();
+    // If this fails, so does the first part.
+    propose(database, &Command::no_commit_parts()).await.ok();
+    let bytes = database.runtime.since(start).as_millis() * BYTES_PER_MILLISECOND;
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 /// On the leader, discards the parts that no commit in progress needs, including an earlier leader's.

@@ -37,6 +37,14 @@ impl Node {
         free.unwrap_or(u64::MAX)
     }
 
+    /// Whether `bytes` more would leave the disk far from its reserve.
+    pub fn has_ample_disk_space(&self, bytes: u64) -> bool {
+        let protected =
+            (self.parts().file_system)().map_or(0, crate::disk_reserve::protected_space);
+        let claimed = self.parts().gauges.claimed_bytes.load(Ordering::Relaxed);
+        self.free_disk_bytes() >= protected + claimed + bytes
+    }
+
     /// Whether the disk has room to abort the index builds after another step.
     pub fn can_abort_builds(&self) -> bool {
         can_abort_builds(&self.reader(), self.free_disk_bytes())

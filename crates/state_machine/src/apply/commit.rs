@@ -5,6 +5,9 @@
 //! new indexes, unique keys, concurrently inserted or expired documents, and created or dropped
 //! collections. All are reported as write conflicts, because a retry of the transaction will see
 //! the conflicting change.
+//!
+//! The leader may run this code ahead of the entry (`prepared_commit.rs`). So it must read only
+//! through the overlay, and use the log index only to create a collection or record a divergence.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -126,7 +126,7 @@ impl<T> OrFault<T> for Result<T, StorageFault> {
 /// Evaluates `command` at `position` (log index and term), under the rules of `edition`. The caller
 /// writes the batch and publishes.
 pub(crate) fn run(
-    base: &AppliedEntries<'_>,
+    base: &dyn Base,
     catalog: &Arc<Catalog>,
     sessions: &mut SessionCache,
     position: (u64, u64),
@@ -140,7 +140,7 @@ pub(crate) fn run(
     run_in(overlay, base, catalog, sessions, command)
 }
 
-/// Like `run`, but reads from any `Base`, such as a transaction's view.
+/// Like `run`, but adds to the caller's change record, as a statement of a transaction does.
 pub fn run_on(
     base: &dyn Base,
     catalog: &Arc<Catalog>,

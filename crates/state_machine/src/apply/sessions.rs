@@ -478,6 +478,11 @@ pub struct SessionCache {
 }
 
 impl SessionCache {
+    /// Makes the next command of the session read the stored record.
+    pub(crate) fn evict(&mut self, lsid: &[u8]) {
+        self.take(lsid);
+    }
+
     /// Removes the record, so that it is either cached or in use by a command, never both.
     fn take(&mut self, lsid: &[u8]) -> Option<Record> {
         self.young.remove(lsid).or_else(|| self.old.remove(lsid))

@@ -7,6 +7,7 @@ use parking_lot::{Mutex, RwLock};
 use storage_engine::{Engine, StorageFault};
 
 use super::failed_builds::FailedBuilds;
+use super::preparations::Preparations;
 use super::scan_growth::WatchedScans;
 use super::versions::Versions;
 use super::write_stamps::WriteStamps;
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) write_stamps: WriteStamps,
     pub(crate) failed_builds: Mutex<FailedBuilds>,
     pub(crate) scans: Mutex<WatchedScans>,
+    pub(crate) preparations: Preparations,
     /// The last timestamp that this member has filled in, and the applied term at that time.
     pub(crate) last_timestamp: Mutex<Option<(bson::Timestamp, u64)>>,
 }
@@ -66,6 +68,7 @@ impl Shared {
             failed_builds: Mutex::default(),
             earlier_catalog: Mutex::default(),
             scans: Mutex::default(),
+            preparations: Preparations::default(),
             last_timestamp: Mutex::default(),
             engine,
             published: RwLock::new(published),

@@ -361,6 +361,20 @@ impl Transaction {
         }))
     }
 
+    /// Whether other writes have inserted, up to `latest`, into a collection with record ids into
+    /// which this transaction inserts too.
+    pub fn competes_for_record_ids(&self, latest: &Snapshot) -> Result<bool, StorageFault> {
+        for collection in self.view.changed_collections() {
+            let key = keyspace::next_record_id_key(collection.id);
+            if self.view.writes().contains_key(&key)
+                && self.view.before(&key)? != latest.get_key(&key)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The keys and new values of the documents that the transaction has written in a collection.
     fn writes_to(
         &self,

@@ -221,7 +221,7 @@ impl World {
             memory: self.memory,
             strict_transactions: false,
             ttl_period: Duration::from_secs(60),
-            // Under the small limit, most commits take several entries.
+            // Under the small limit, most commits take several entries, and the leader prepares them.
             commit_entry_bytes_max: match (at
                 + machine.incarnation as usize
                 + self.commit_parts_shift)

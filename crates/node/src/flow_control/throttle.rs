@@ -2,7 +2,8 @@
 //!
 //! There is no delay below a threshold. Above it, the delay grows smoothly with the backlog, so
 //! that writers slow down to the rate of flushes and compactions but never stall completely. All
-//! writers share one rate limit, in order of arrival.
+//! writers share one rate limit, in order of arrival. While the backlog is moderate, a small write
+//! waits only for other small ones, and the next large write waits longer instead.
 //!
 //! A small command can rewrite a large document. So if the backlog keeps growing, writers also pay for
 //! the documents that they have rewritten, and the rate of large writes keeps falling.
@@ -24,7 +25,7 @@ const STALL_WORST_RUNS: u64 = 44;
 const HALVING_RUNS: u64 = 3;
 const HALVINGS_MAX: u64 = 4;
 /// Smaller writes are still charged at `RATE_MIN`, because they cannot cause such a backlog.
-const HALVING_BYTES_MIN: u64 = 4 << 10;
+const LARGE_BYTES_MIN: u64 = 4 << 10;
 /// The highest and the lowest rate limit, in bytes of commands per second.
 const RATE_MAX: f64 = (32 << 20) as f64;
 const RATE_MIN: f64 = (1 << 20) as f64;
@@ -38,6 +39,8 @@ const _: () = assert!(STALL_BEGINS_RUNS < STALL_WORST_RUNS);
 pub(crate) struct Throttle {
     /// When the next write may run, and the rewritten bytes that earlier ones have paid for.
     next_turn: Mutex<Option<(Instant, u64)>>,
+    /// When the next small write may run, if it overtakes the large ones.
+    next_small_turn: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
@@ -62,14 +65,21 @@ impl Throttle {
         };
         let factor = 1 << (runs.saturating_sub(STALL_WORST_RUNS) / HALVING_RUNS).min(HALVINGS_MAX);
         let cost = Duration::from_secs_f64(bytes as f64 / rate(runs));
-        let cost = if bytes < HALVING_BYTES_MIN {
+        let cost = if bytes < LARGE_BYTES_MIN {
             cost
         } else {
             cost * factor
         };
         let turn = turn.clamp(now, now + DELAY_MAX * factor);
         *next_turn = Some((turn + cost, rewritten_bytes.max(paid_bytes)));
-        turn - now
+        // Once rewritten bytes count, the size of a command does not show that its write is small.
+        if bytes >= LARGE_BYTES_MIN || runs >= REWRITTEN_RUNS {
+            return turn - now;
+        }
+        let mut next_small_turn = self.next_small_turn.lock();
+        let small_turn = next_small_turn.unwrap_or(now).clamp(now, turn);
+        *next_small_turn = Some(small_turn + cost);
+        small_turn - now
     }
 }
 
@@ -82,6 +92,19 @@ fn rate(runs: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn small_writes_overtake_a_large_one_unless_the_backlog_is_long() {
+        let now = Instant::now();
+        let delays = |runs| {
+            let throttle = Throttle::default();
+            [10 << 20, 100, 100, 10 << 20].map(|bytes| throttle.delay(bytes, 0, runs, now))
+        };
+        let runs = REWRITTEN_RUNS - 1;
+        let small_cost = Duration::from_secs_f64(100.0 / rate(runs));
+        assert_eq!(delays(runs)[1..], [Duration::ZERO, small_cost, DELAY_MAX]);
+        assert_eq!(delays(REWRITTEN_RUNS)[1..], [DELAY_MAX; 3]);
+    }
 
     #[test]
     fn with_a_long_backlog_small_commands_pay_for_what_they_rewrite() {

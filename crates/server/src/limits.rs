@@ -34,6 +34,9 @@ pub(crate) const READ_BYTES_MIN: usize = 4 * 1024;
 /// Messages and replies up to this size are not counted against the shared message budget. A
 /// stalled connection therefore holds about as much uncounted memory as an idle one.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = IDLE_BUFFER_BYTES_MAX;
+/// Validating, copying or compressing a larger message takes long enough that the worker thread's
+/// other connections move to another thread first.
+pub(crate) const INLINE_MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Cursor batches reserve memory in steps of this size. The first step is always granted.
 pub(crate) const BATCH_STEP_BYTES: usize = 64 * 1024;
 /// A client that stalls this long while sending a message or reading a reply is disconnected.

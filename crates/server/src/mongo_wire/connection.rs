@@ -4,6 +4,7 @@
 //! write. A malformed frame closes only this connection. The server stops reading from a client
 //! that does not read its replies. [`super::message_io`] bounds the buffers.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use super::shared_rows::SHARED_BYTES_MIN;
 use super::{commands, encryption};
 use crate::command_entry::Threads;
 use crate::diagnostics::Counters;
-use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use crate::limits::{INLINE_MESSAGE_BYTES_MAX, REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
 
 // So a reply with a shared row is always sent as a large body.
@@ -205,7 +206,12 @@ impl Connection<'_> {
                 let silent = parsed.more_to_come();
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
-                    let command = pin!(dispatch::message(self.server, &self.session, &parsed));
+                    let mut command = pin!(dispatch::message(self.server, &self.session, &parsed));
+                    let runtime = self.server.database.runtime();
+                    let is_long = header.length > INLINE_MESSAGE_BYTES_MAX;
+                    let command = pin!(poll_fn(|context| {
+                        runtime.blocking(is_long, || command.as_mut().poll(context))
+                    }));
                     self.io.client.run(threads_of(parsed.body), command).await
                 };
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
@@ -265,9 +271,12 @@ impl Connection<'_> {
             std::mem::take(&mut reply.shared_rows).copy_into(&mut reply.body);
         }
         if let Some(compressor) = compressor {
-            let mut plain = Vec::new();
-            frame::write_message(&mut plain, id, response_to, flags, &reply.body);
-            compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
+            let runtime = self.server.database.runtime();
+            runtime.blocking(bytes > INLINE_MESSAGE_BYTES_MAX, || {
+                let mut plain = Vec::new();
+                frame::write_message(&mut plain, id, response_to, flags, &reply.body);
+                compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
+            });
         } else if bytes >= REPLY_BATCH_BYTES_MAX && self.io.encrypted.is_none() {
             frame::write_message_head(&mut self.io.output, id, response_to, flags, bytes);
             self.io.shared_rows = reply.shared_rows;

@@ -21,7 +21,10 @@ use super::encryption::Encrypted;
 use super::server::Server;
 use super::shared_rows::SharedRows;
 use crate::diagnostics::Counters;
-use crate::limits::{IDLE_BUFFER_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT, UNCOUNTED_BYTES_MAX};
+use crate::limits::{
+    IDLE_BUFFER_BYTES_MAX, INLINE_MESSAGE_BYTES_MAX, READ_BYTES_MIN, STALL_TIMEOUT,
+    UNCOUNTED_BYTES_MAX,
+};
 
 /// The buffer of a large message grows by this factor whenever it is full.
 const GROWTH_FACTOR: usize = 4;
@@ -140,7 +143,9 @@ impl<'s> MessageIo<'s> {
         }
         if compressor.is_some() {
             let mut expanded = Vec::new();
-            header = compression::expand(header, &bytes, &mut expanded)?;
+            let expand = || compression::expand(header, &bytes, &mut expanded);
+            let runtime = self.server.database.runtime();
+            header = runtime.blocking(peak_bytes > INLINE_MESSAGE_BYTES_MAX, expand)?;
             bytes = expanded.into();
         }
         Ok(Incoming {

@@ -170,6 +170,8 @@ async fn scan(
     client: Option<&OperationContext<'_>>,
 ) -> Result<IndexBuildProgress, Error> {
     let applied_index = || database.applied_index();
+    let now = || database.runtime.now();
+    let mut sizer = database.pacer.sizer(now);
     let mut limit = INDEX_BUILD_CHUNK_MAX;
     loop {
         if let Some(ended) = client.and_then(ended_before) {
@@ -187,9 +189,15 @@ async fn scan(
         }
         let before = applied_index();
         let step = Command::IndexBuildChunk { index_id, limit };
+        sizer.proposed(limit as usize, now);
         match catalog_reply(propose(database, &step).await?)? {
             CatalogReply::IndexBuild(IndexBuildProgress::More) => {
                 limit = next_step_limit(limit, applied_index().saturating_sub(before + 1));
+                // Steps would otherwise grow until they last as long as the gaps between writes.
+                sizer.applied(now);
+                if let Some(paced) = sizer.limit().and_then(|size| u32::try_from(size).ok()) {
+                    limit = paced.clamp(INDEX_BUILD_CHUNK_MAX, limit);
+                }
             }
             CatalogReply::IndexBuild(progress) => return Ok(progress),
             other => return Err(unexpected(&Reply::Catalog(other))),

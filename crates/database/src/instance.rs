@@ -20,6 +20,7 @@ use crate::cursors::{Cursors, LargeReads};
 use crate::fsync_lock::FsyncLock;
 use crate::index_build::{BuildRegistry, IndexReservations};
 use crate::overdraft::OverdraftQueue;
+use crate::pacing::Pacer;
 use crate::proposals::{CatalogGate, ClaimQueues, Images};
 use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
@@ -86,6 +87,7 @@ pub struct Database {
     pub(crate) temporary: TemporaryCollections,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) large_entries: LargeEntries,
+    pub(crate) pacer: Pacer,
     pub(crate) lease_requests: LeaseRequests,
     pub(crate) images: Images,
     pub(crate) random_seeds: RandomSeeds,
@@ -135,6 +137,7 @@ impl Database {
             pending_writes: PendingWrites::default(),
             images: Images::new(crate::write::pending_bytes_max(config.memory)),
             large_entries: LargeEntries::new(crate::write::pending_bytes_max(config.memory)),
+            pacer: Pacer::default(),
             lease_requests: LeaseRequests::default(),
             random_seeds: RandomSeeds::default(),
             search: Arc::new(SearchService::new(disk, &node, &config, &notices, &runtime)),

@@ -56,6 +56,7 @@ pub mod index_changes;
 mod instance;
 pub mod limits;
 mod overdraft;
+mod pacing;
 pub mod pipeline_output;
 pub mod proposals;
 mod queue;

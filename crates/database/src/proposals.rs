@@ -271,7 +271,9 @@ pub(crate) async fn propose_in_time(
     if let ProposeOutcome::Applied { index, .. } = outcome {
         progress.note_applied(index);
         let concern = &context.write_concern;
-        if is_overdue(concern, runtime.since(asked)) || context.is_out_of_time() {
+        let latency = runtime.since(asked);
+        context.database.pacer.record_latency(latency);
+        if is_overdue(concern, latency) || context.is_out_of_time() {
             progress.is_late.store(true, Ordering::Relaxed);
         }
     }

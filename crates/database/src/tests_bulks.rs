@@ -1,5 +1,6 @@
 //! Tests of writes with many statements or documents: their order, their times and their cost.
 
+mod beside_small_writes;
 mod costs;
 mod recording;
 
@@ -303,6 +304,8 @@ fn without_an_equality_only_a_concurrent_match_takes_another_entry() {
     ];
     at_each_level(|members| {
         for number in 0..12 {
+            // The previous case's small write must not limit the size of this case's entries.
+            members.skip(std::time::Duration::from_secs(60));
             let (filter, other) = (filters[number % 2], others[number / 2 % 2]);
             let value = [rawbson!(500), rawbson!(99), rawbson!(["a", 99])][number / 4].clone();
             let things = Collection::create(members, &format!("t{number}"), rawdoc! {});

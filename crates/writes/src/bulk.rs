@@ -62,6 +62,8 @@ pub struct Bulk {
     /// Statements that apply suspended before their last candidate, by position. Each resumes as
     /// `search` once it is the first open statement.
     pub suspended: BTreeMap<usize, Search>,
+    /// The most candidates that the next chunk takes from `search`.
+    chunk_candidates_max: usize,
     /// Index entries and documents that searches have examined.
     examined: Arc<AtomicU64>,
     /// Whether an ordered write has met an error.
@@ -121,6 +123,7 @@ impl Bulk {
             in_flight: Proposed::Nothing,
             search: None,
             suspended: BTreeMap::new(),
+            chunk_candidates_max: chunks::CHUNK_CANDIDATES_MAX,
             examined: Arc::default(),
             stopped: false,
             stale_attempts: 0,

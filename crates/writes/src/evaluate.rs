@@ -66,6 +66,8 @@ pub struct EvaluationOptions<'a> {
     pub wall_ms: Option<&'a dyn Fn() -> i64>,
     /// The limit on the statements and candidates to evaluate.
     pub window: Window,
+    /// The entry ends once it has this [size](Outcomes::size).
+    pub size_max: Option<usize>,
     /// The entry ends early if it grows while the pending writes and all evaluations together hold
     /// more bytes than this.
     pub bytes_max: Option<usize>,

@@ -43,7 +43,7 @@ pub fn checkpoint() {
     }
 }
 
-/// Hands the worker thread off now, before a wait.
+/// Hands the worker thread off now, before a wait or long work without checkpoints.
 pub(crate) fn force() {
     if DEADLINE.take().is_some() {
         YIELDER.with(|yielder| yielder.suspend(()));

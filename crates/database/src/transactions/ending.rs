@@ -283,6 +283,9 @@ async fn write(
         let enqueue = |in_flight| proposal.enqueue(&database.node, in_flight);
         transaction.is_proposed.store(true, Ordering::Relaxed);
         database.pending_writes.submit_commit(&writes, enqueue);
+        if !is_long {
+            database.pacer.note_small_write();
+        }
         let outcome = proposed.start(database).wait().await;
         let is_applied = matches!(outcome, ProposeOutcome::Applied { .. });
         transaction.is_proposed.store(is_applied, Ordering::Relaxed);

@@ -24,6 +24,7 @@ use writes::{
 
 use super::pending_bytes_max;
 use super::request::{Request, with_environment};
+use crate::pacing::EntrySizer;
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, Proposal, Proposed, Refusals, Verdict,
     apply_backpressure, await_pause_of_others, check_not_cut_short, ended_before,
@@ -31,7 +32,7 @@ use crate::proposals::{
 };
 use crate::runtime::wake_signal;
 use crate::topology::View;
-use crate::{Database, Error, OperationContext, cluster_time, read_point};
+use crate::{Database, Error, OperationContext, cluster_time, hand_off, read_point};
 
 /// How often other writes may invalidate the evaluation of a claim (see `claim_queue`) before the
 /// claim is treated as stale. It is then planned again, which eventually pauses those writers.
@@ -40,6 +41,10 @@ const CLAIM_EVALUATIONS_MAX: u32 = 8;
 /// After this many wasted evaluations, a write protects the next one: it keeps `fsyncLock` from
 /// beginning, or reserves its documents against transactions.
 const WASTED_EVALUATIONS_MAX: u32 = 2;
+
+/// With this many statements left, an evaluation hands its worker thread off before it starts,
+/// because inserts pass no [`hand_off::checkpoint`].
+const HAND_OFF_STATEMENTS_MIN: usize = 1_000;
 
 /// What a write does next.
 enum State<'a> {
@@ -95,6 +100,7 @@ struct Write<'w, 'a> {
     request: &'w mut Request<'a>,
     planner: &'w mut WritePlanner,
     writer: Writer,
+    sizer: EntrySizer<'a>,
     entry: Entry<'a>,
 }
 
@@ -134,6 +140,7 @@ pub(crate) async fn run(
         request,
         planner,
         writer: database.pending_writes.writer(),
+        sizer: database.pacer.sizer(|| database.runtime.now()),
         entry: Entry::new(database),
     };
     let mut state = State::Plan;
@@ -175,6 +182,7 @@ impl<'a> Write<'_, 'a> {
     async fn plan(&mut self) -> Result<State<'a>, Error> {
         self.writer.assert_unlatched();
         let planner = &mut *self.planner;
+        planner.bulk.limit_chunks(self.sizer.limit());
         let step = self.request.plan(
             planner.bulk.may_search() && !planner.bulk.is_finished(),
             |it| planner.next(it),
@@ -256,9 +264,13 @@ impl<'a> Write<'_, 'a> {
         let Write {
             planner,
             writer,
+            sizer,
             entry,
             ..
         } = self;
+        if planner.bulk.work.len() - planner.bulk.first_open >= HAND_OFF_STATEMENTS_MIN {
+            hand_off::force();
+        }
         let asked_in = database.topology.view();
         let reader = database.node.reader();
         let watch = entry.watch.as_ref().map(|(_, watch)| watch);
@@ -267,6 +279,7 @@ impl<'a> Write<'_, 'a> {
             watch,
             wall_ms: Some(&|| database.runtime.wall_ms()),
             window: *context.write.window.lock(),
+            size_max: sizer.limit(),
             bytes_max: entry
                 .turn
                 .is_none()
@@ -327,6 +340,7 @@ impl<'a> Write<'_, 'a> {
             *context.write.window.lock() = smaller;
             return Ok(State::Wait(Obstacle::Outdated));
         };
+        sizer.proposed(outcomes.size(), || database.runtime.now());
         Ok(State::Replicate(Queued {
             proposed,
             outcomes,
@@ -428,7 +442,10 @@ impl<'a> Write<'_, 'a> {
             .judge(outcome, &queued.asked_in, self.entry.term)
             .await?
         {
-            Verdict::Applied(reply) => return self.resolve(queued.outcomes, reply),
+            Verdict::Applied(reply) => {
+                self.sizer.applied(|| database.runtime.now());
+                return self.resolve(queued.outcomes, reply);
+            }
             // Only a write that began below feature level 9 holds documents outside the lock table.
             Verdict::HeldBy(holder) => {
                 let _queued = database.queue.writer();

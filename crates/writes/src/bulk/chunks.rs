@@ -14,7 +14,7 @@ use crate::request::Environment;
 use crate::statement::{Change, Work};
 
 /// Maximum candidates per command.
-const CHUNK_CANDIDATES_MAX: usize = 1_000;
+pub(super) const CHUNK_CANDIDATES_MAX: usize = 1_000;
 /// The maximum total size of the documents that one command rewrites; the last document may exceed
 /// it.
 const REWRITTEN_BYTES_MAX: usize = 64 << 20;
@@ -84,6 +84,14 @@ struct Chunk {
 }
 
 impl Bulk {
+    /// Fits the next chunks to [`crate::EvaluationOptions::size_max`]. Candidates that an entry does
+    /// not reach would have to be read again.
+    pub fn limit_chunks(&mut self, size_max: Option<usize>) {
+        self.chunk_candidates_max = size_max
+            .unwrap_or(usize::MAX)
+            .clamp(1, CHUNK_CANDIDATES_MAX);
+    }
+
     /// The next chunk of the first open statement. `None` if it has finished without one, or needs a
     /// new search. `filter` is the statement's, if it is parsed already.
     pub fn next_targets(
@@ -174,7 +182,7 @@ impl Bulk {
             _ => true,
         });
         let keeps_documents = moved.is_none() && !search.was_suspended;
-        let chunk = take_chunk(rows, keeps_documents)?;
+        let chunk = take_chunk(rows, self.chunk_candidates_max, keeps_documents)?;
         let inserts = change.upsert && search.matched == 0;
         Ok((!chunk.ids.is_empty() || inserts).then_some(chunk))
     }
@@ -253,10 +261,11 @@ pub fn nothing_matched(change: &Change) -> StatementOutcome {
 
 fn take_chunk(
     mut rows: impl Iterator<Item = Result<Row, QueryError>>,
+    candidates_max: usize,
     keeps_documents: bool,
 ) -> Result<Chunk, QueryError> {
     let (mut chunk, mut bytes, mut id_bytes) = (Chunk::default(), 0, 0);
-    while chunk.ids.len() < CHUNK_CANDIDATES_MAX
+    while chunk.ids.len() < candidates_max
         && bytes < REWRITTEN_BYTES_MAX
         && id_bytes < CANDIDATE_ID_BYTES_MAX
     {

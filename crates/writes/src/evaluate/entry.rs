@@ -29,6 +29,8 @@ use crate::locks::{LatchKey, LatchProbe};
 const CHARGE_STEP_BYTES: usize = 256 << 10;
 /// An entry ends once the filters of its early searches hold this much query memory.
 const FILTER_BYTES_MAX: usize = 1 << 20;
+/// The bytes that count as much as one document in [`Outcomes::size`].
+const SIZE_UNIT_BYTES: usize = 8 << 10;
 
 /// An entry under construction. Add statements for as long as it [has room](Evaluator::has_room).
 pub struct Evaluator<'a> {
@@ -197,7 +199,13 @@ impl<'a> Evaluator<'a> {
             || self.entry_bytes >= RESULTS_BYTES_MAX
             || self.filter_bytes >= FILTER_BYTES_MAX
             || self.options.window.is_filled_by(self.outcomes.work)
+            || self.options.size_max.is_some_and(|max| self.size() >= max)
             || self.is_out_of_memory()
+    }
+
+    fn size(&self) -> usize {
+        let bytes = self.view.bytes + self.entry_bytes;
+        self.outcomes.work.max(bytes / SIZE_UNIT_BYTES)
     }
 
     fn is_out_of_memory(&mut self) -> bool {
@@ -327,7 +335,8 @@ impl<'a> Evaluator<'a> {
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Evaluation {
+    pub(super) fn finish(mut self) -> Evaluation {
+        self.outcomes.size = self.size();
         match (self.blocked_by, &self.view.source) {
             (Some(key), Source::Leader { writer, .. }) if writer.has_found_held(key) => {
                 return Evaluation::Held(key);

@@ -21,6 +21,7 @@ pub struct Outcomes {
     pub(super) continuations: BTreeMap<usize, (i32, Continuation)>,
     /// The work that was evaluated, in the units of a [`Window`].
     pub(super) work: usize,
+    pub(super) size: usize,
     pub(super) has_met_memory_limit: bool,
     pub(super) image_bytes: usize,
     /// Whether a statement may depend on an earlier one's duplicate key or eviction.
@@ -45,6 +46,12 @@ pub(super) struct Continuation {
 }
 
 impl Outcomes {
+    /// A measure of how long the entry occupies the log and apply: the number of its statements and
+    /// candidates or, if that is more, of the 8 KiB units that it reads, writes and replicates.
+    pub fn size(&self) -> usize {
+        self.size
+    }
+
     /// The documents that failed a validator in `warn` mode.
     pub fn take_warning(&mut self) -> Option<ValidationWarning> {
         self.warning.take()

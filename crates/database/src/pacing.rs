@@ -64,6 +64,11 @@ impl Pacer {
         self.0.lock().lower_fastest(latency);
     }
 
+    /// The latency of a replication round alone; zero until one is measured.
+    pub(crate) fn round_time(&self) -> Duration {
+        self.0.lock().fastest.unwrap_or_default()
+    }
+
     /// Begins a write. `now` is called only during contention.
     pub(crate) fn sizer(&self, now: impl FnOnce() -> Instant) -> EntrySizer<'_> {
         let mut shared = self.0.lock();

@@ -60,7 +60,7 @@ pub(super) async fn store(
     drop(disk_space::claim(database, needed_bytes).await?);
     let mut part_bytes = PART_BYTES_MAX.min(database.config.commit_entry_bytes_max);
     if delays_others {
-        part_bytes = part_bytes.min(bytes_per_round(database).await.max(PART_BYTES_MIN));
+        part_bytes = part_bytes.min(bytes_per_round(database).max(PART_BYTES_MIN));
     }
     for (position, bytes) in (0..).zip(encoded.chunks(part_bytes)) {
         let bytes = bytes.to_vec();
@@ -83,11 +83,8 @@ pub(super) async fn store(
 
 /// The size of a part that takes about as long as an empty round. Smaller parts would hardly help
 /// other writes, and each costs the commit a round trip.
-async fn bytes_per_round(database: &Database) -> usize {
-    let start = database.runtime.now();
-    // If this fails, so does the first part.
-    propose(database, &Command::no_commit_parts()).await.ok();
-    let bytes = database.runtime.since(start).as_millis() * BYTES_PER_MILLISECOND;
+fn bytes_per_round(database: &Database) -> usize {
+    let bytes = database.pacer.round_time().as_millis() * BYTES_PER_MILLISECOND;
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 

@@ -55,6 +55,12 @@ pub trait Executor: Send + Sync {
         self.block_in_place(work);
     }
 
+    /// Calls short `work` once on this thread, or not at all if a disk read has just delayed other
+    /// tasks.
+    fn try_inline(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+
     /// The threads that collection scans may borrow; `None` keeps them serial.
     fn workers(&self) -> Option<Arc<dyn Workers>> {
         None
@@ -159,6 +165,14 @@ impl Runtime {
         let (mut work, mut result) = (Some(work), None);
         self.block_if_long(&mut || result = work.take().map(|work| work()));
         result.expect("the executor calls the work once")
+    }
+
+    /// Runs work that is short unless it waits for the disk. After such a wait, returns the work
+    /// instead, and the caller passes it to [`Runtime::query`].
+    pub fn try_short<T, F: FnOnce() -> T>(&self, work: F) -> Result<T, F> {
+        let (mut work, mut result) = (Some(work), None);
+        self.try_inline(&mut || result = work.take().map(|work| work()));
+        result.ok_or_else(|| work.expect("work without a result has not been called"))
     }
 }
 

@@ -104,6 +104,14 @@ impl Executor for TokioExecutor {
         }
     }
 
+    fn try_inline(&self, work: &mut dyn FnMut()) {
+        if self.is_shared {
+            self.hand_off.try_inline(work);
+        } else {
+            work();
+        }
+    }
+
     fn workers(&self) -> Option<Arc<dyn Workers>> {
         self.workers.clone()
     }

@@ -6,7 +6,8 @@
 //! is resumed at once inside `block_in_place`.
 //!
 //! A read from a slow disk between checkpoints delays the worker's other tasks. After such a stall, the
-//! next few queries hand off before they start.
+//! next few queries hand off before they start. That includes point reads, which otherwise run
+//! without a coroutine.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -95,10 +96,7 @@ impl HandOff {
         });
         coroutine.scope(|mut coroutine| {
             let progress = coroutine.resume(());
-            if began.elapsed() >= STALL_TIME && (self.may_have_read)() {
-                self.eager_runs
-                    .store(EAGER_RUNS_PER_STALL, Ordering::Relaxed);
-            }
+            self.detect_stall(began);
             if progress == CoroutineResult::Yield(()) {
                 block_in_place(&mut || {
                     let progress = coroutine.resume(());
@@ -107,6 +105,22 @@ impl HandOff {
             }
         });
         STACK.set(Some(stack));
+    }
+
+    /// Calls `work` without a coroutine, or not at all if the next query must hand off first.
+    pub(crate) fn try_inline(&self, work: &mut dyn FnMut()) {
+        if self.eager_runs.load(Ordering::Relaxed) == 0 {
+            let began = Instant::now();
+            work();
+            self.detect_stall(began);
+        }
+    }
+
+    fn detect_stall(&self, began: Instant) {
+        if began.elapsed() >= STALL_TIME && (self.may_have_read)() {
+            self.eager_runs
+                .store(EAGER_RUNS_PER_STALL, Ordering::Relaxed);
+        }
     }
 
     fn take_eager_run(&self) -> bool {
@@ -153,6 +167,17 @@ mod tests {
         notes.into_inner()
     }
 
+    fn stall() {
+        let began = Instant::now();
+        while began.elapsed() < STALL_TIME {}
+    }
+
+    fn runs_inline(policy: &HandOff) -> bool {
+        let mut has_run = false;
+        policy.try_inline(&mut || has_run = true);
+        has_run
+    }
+
     #[test]
     fn short_work_does_not_hand_off() {
         assert_eq!(trace(&HandOff::default(), |note| note("all")), ["all"]);
@@ -179,10 +204,7 @@ mod tests {
                 may_have_read,
                 ..HandOff::default()
             };
-            trace(&policy, |_| {
-                let began = Instant::now();
-                while began.elapsed() < STALL_TIME {}
-            });
+            trace(&policy, |_| stall());
             policy
         };
         let preempted = after_delay(|| false);
@@ -195,6 +217,25 @@ mod tests {
             );
         }
         assert_eq!(trace(&policy, |note| note("all")), ["all"]);
+    }
+
+    #[test]
+    fn after_a_stalled_point_read_the_next_ones_hand_off() {
+        let after_delay = |may_have_read| {
+            let policy = HandOff {
+                may_have_read,
+                ..HandOff::default()
+            };
+            policy.try_inline(&mut stall);
+            policy
+        };
+        assert!(runs_inline(&after_delay(|| false)));
+        let policy = after_delay(|| true);
+        for _ in 0..EAGER_RUNS_PER_STALL {
+            assert!(!runs_inline(&policy));
+            assert_eq!(trace(&policy, |_| {}), ["hand-off", "return"]);
+        }
+        assert!(runs_inline(&policy));
     }
 
     #[test]

@@ -142,11 +142,16 @@ pub(crate) fn first_of(
             ..Answer::from(fields)
         })
     };
-    if !shape.may_be_long {
-        // Short reads bypass the admission queue for large reads: the number of worker threads
-        // already limits how many run at once.
-        return run();
-    }
+    let run = if shape.may_be_long {
+        run
+    } else {
+        // Reads that keep their worker thread bypass the admission queue for large reads: the
+        // number of those threads already limits how many run at once.
+        match invocation.server.database.runtime().try_short(run) {
+            Ok(answer) => return answer,
+            Err(run) => run,
+        }
+    };
     let large_reads = invocation.server.database.large_reads();
     let (answer, lease) =
         large_reads.run(invocation.session.client_id(), || query(invocation, run));

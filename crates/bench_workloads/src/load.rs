@@ -27,13 +27,15 @@ const LATENCY_DIGITS: u8 = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before retrying after a connection error or a failover. A conflict is retried at once.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
+/// Delay before retrying an operation that an overloaded server has rejected.
+const OVERLOAD_DELAY: Duration = Duration::from_millis(100);
 
 /// The results of a run.
 pub(super) struct Outcome {
     pub elapsed: Duration,
     pub operations: u64,
     pub documents: u64,
-    /// Retries after connection errors and failovers.
+    /// Retries after connection errors, failovers and overload.
     pub retries: u64,
     pub latency_us: Histogram<u64>,
     pub beside: Beside,
@@ -327,9 +329,9 @@ impl Worker {
                 Err(error) if !error.is_transient() || started.elapsed() >= RETRY_TIMEOUT => {
                     return Err(error);
                 }
-                Err(error) if error.is_retryable() => {
+                Err(error) if error.is_retryable() || error.is_overload() => {
                     done.retries += 1;
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(retry_delay(&error)).await;
                 }
                 Err(_) => done.run_again += 1,
             }
@@ -358,10 +360,18 @@ async fn deliver(
         match link.exchange(message, check_reply).await {
             Err(error) if error.is_retryable() && started.elapsed() < RETRY_TIMEOUT => {
                 done.retries += 1;
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(retry_delay(&error)).await;
             }
             decided => return decided,
         }
+    }
+}
+
+fn retry_delay(error: &ClientError) -> Duration {
+    if error.is_overload() {
+        OVERLOAD_DELAY
+    } else {
+        RETRY_DELAY
     }
 }
 

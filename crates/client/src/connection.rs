@@ -16,6 +16,9 @@ use super::{Access, ClientError, message, reply_error, socket};
 /// MongoDB's error code for a missing privilege.
 const UNAUTHORIZED: i32 = 13;
 
+/// The pauses before the retries of a command that an overloaded server has rejected.
+const OVERLOAD_PAUSES_MS: [u64; 8] = [25, 50, 100, 200, 400, 800, 1_600, 3_200];
+
 const TLS_HINT: &str =
     "the server closed the connection immediately; it may require TLS (tls=true)";
 
@@ -145,6 +148,7 @@ impl Connection {
     }
 
     /// Appends `$db` to a command, sends it and returns the reply, even if the command failed.
+    /// Retries for a few seconds while the server sheds load.
     pub fn exchange(
         &mut self,
         database: &str,
@@ -152,6 +156,22 @@ impl Connection {
         sequence: Option<(&str, &[RawDocumentBuf])>,
     ) -> Result<RawDocumentBuf, ClientError> {
         command.append(bson::raw::cstr!("$db"), database);
+        for pause_ms in OVERLOAD_PAUSES_MS {
+            let reply = self.round_trip(command, sequence)?;
+            let error = reply_error(&self.address, &reply);
+            if !error.is_some_and(|error| error.is_overload() && error.is_retryable()) {
+                return Ok(reply);
+            }
+            std::thread::sleep(Duration::from_millis(pause_ms));
+        }
+        self.round_trip(command, sequence)
+    }
+
+    fn round_trip(
+        &mut self,
+        command: &RawDocument,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
         self.request_id = self.request_id.wrapping_add(1);
         let request = message::encode(self.request_id, command, sequence);
         let network = |error: io::Error| network_error(&self.address, &error);

@@ -135,6 +135,17 @@ impl ClientError {
         }
     }
 
+    /// Whether the member is too busy, so that a retry needs a pause and no new connection.
+    pub fn is_overload(&self) -> bool {
+        matches!(
+            self,
+            ClientError::Command {
+                code: EXCEEDED_TIME_LIMIT,
+                ..
+            }
+        ) && (self.is_retryable() || self.is_transient())
+    }
+
     /// Whether this is an authentication or authorization error, which every member would return.
     pub fn is_refusal(&self) -> bool {
         matches!(
@@ -152,6 +163,9 @@ impl ClientError {
         }
     }
 }
+
+/// The code with which a server sheds load.
+const EXCEEDED_TIME_LIMIT: i32 = 262;
 
 /// The "not primary" and "node is recovering" codes, after which drivers select another server.
 const STATE_CHANGE_CODES: [i32; 8] = [10107, 13435, 13436, 189, 91, 11600, 11602, 10058];

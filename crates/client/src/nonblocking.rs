@@ -97,8 +97,8 @@ impl Link {
         })
     }
 
-    /// Sends one message; `check` may reject a successful reply. After a retryable failure, the
-    /// next message goes to the new primary.
+    /// Sends one message; `check` may reject a successful reply. After a retryable failure other
+    /// than overload, the next message goes to the new primary.
     pub async fn exchange(
         &mut self,
         message: &[u8],
@@ -118,7 +118,10 @@ impl Link {
                 transient: false,
             })
         });
-        if done.as_ref().is_err_and(ClientError::is_retryable) {
+        if done
+            .as_ref()
+            .is_err_and(|error| error.is_retryable() && !error.is_overload())
+        {
             self.lost = self.open.take().map(|lost| lost.generation);
         }
         done

@@ -138,6 +138,23 @@ fn a_write_keeps_its_txn_number_across_network_and_not_primary_retries() {
 }
 
 #[test]
+fn overload_is_retried_on_the_same_connection_unless_it_ends_a_transaction() {
+    for (label, is_retried) in [
+        ("RetryableError", true),
+        ("TransientTransactionError", false),
+    ] {
+        let address = serve_each(None, move || {
+            let mut rejection = Some(rawdoc! { "ok": 0.0, "code": 262, "errorLabels": [label] });
+            move |_: &RawDocument| rejection.take().or_else(|| Some(rawdoc! { "ok": 1.0 }))
+        });
+        let timeout = Duration::from_secs(60);
+        let mut connection = Connection::open(&address, None, timeout, timeout).expect("connects");
+        let outcome = connection.run("d", rawdoc! { "find": "c" });
+        assert_eq!(outcome.is_ok(), is_retried, "{label}");
+    }
+}
+
+#[test]
 fn a_retry_does_not_report_the_effect_of_the_first_attempt_as_a_failure() {
     const EXISTS: i32 = 51003;
     // The first attempt fails with the code `first`, or loses its reply if that is `None`. The

@@ -34,6 +34,10 @@ pub struct Settings {
     pub enable_test_commands: bool,
     /// Maximum number of client connections; further ones are closed.
     pub connections_max: usize,
+    /// The number of unfinished reads or writes above which the server may shed load; 0 for never.
+    pub overload_queue: usize,
+    /// The latency above which such a queue counts as overload.
+    pub overload_delay: Duration,
     /// The node's minimum election timeout, as reported to clients.
     pub election_timeout_ms: u64,
     /// The node's heartbeat interval, as reported to clients.

@@ -46,6 +46,11 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
             &counters.connections_refused,
         ),
         (
+            "cstore_overload_rejections_total",
+            "Commands rejected before they started because the member was overloaded.",
+            &counters.overload_rejections,
+        ),
+        (
             "cstore_expired_documents_total",
             "Documents deleted by TTL indexes while this member was the leader.",
             &diagnostics.database.ttl().deleted,

@@ -27,6 +27,8 @@ pub(crate) struct Counters {
     pub write_conflicts: AtomicU64,
     /// Commands that exceeded their time limit.
     pub timeouts: AtomicU64,
+    /// Commands that load shedding rejected.
+    pub overload_rejections: AtomicU64,
 }
 
 impl Counters {

@@ -13,6 +13,7 @@ use database::ClientId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::overload::ClientLoad;
 use crate::command_entry::Threads;
 use crate::limits::{
     CLIENT_SPOOL_UNITS_MAX, CLIENT_THREADS_MAX, MESSAGE_BYTES_MAX, SPOOL_UNIT_BYTES,
@@ -29,6 +30,7 @@ pub(crate) struct Client {
     /// Thread permits for commands other than queries. They are separate from `query_threads`
     /// because a write that waits for a thread may hold a lock that other clients need.
     pub other_threads: Semaphore,
+    pub load: ClientLoad,
 }
 
 impl Client {
@@ -106,6 +108,7 @@ impl Clients {
             spool_units: Arc::new(Semaphore::new(CLIENT_SPOOL_UNITS_MAX)),
             query_threads: Semaphore::new(CLIENT_THREADS_MAX),
             other_threads: Semaphore::new(CLIENT_THREADS_MAX),
+            load: ClientLoad::default(),
         });
         clients.insert(id, Arc::downgrade(&client));
         client

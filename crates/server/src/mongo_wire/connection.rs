@@ -25,7 +25,7 @@ use super::server::Server;
 use super::session::Session;
 use super::shared_rows::SHARED_BYTES_MIN;
 use super::{commands, encryption};
-use crate::command_entry::Threads;
+use crate::command_entry::{Class, Threads};
 use crate::diagnostics::Counters;
 use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
@@ -205,8 +205,18 @@ impl Connection<'_> {
                 let silent = parsed.more_to_come();
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
-                    let command = pin!(dispatch::message(self.server, &self.session, &parsed));
-                    self.io.client.run(threads_of(parsed.body), command).await
+                    let (class, threads) = classify(parsed.body);
+                    let mut ticket = self.server.overload.arrive(class, &self.io.client.load);
+                    if let Some(ticket) = &ticket {
+                        self.server.overload.pace(ticket).await;
+                    }
+                    let command = pin!(dispatch::message(
+                        self.server,
+                        &self.session,
+                        &parsed,
+                        ticket.as_mut()
+                    ));
+                    self.io.client.run(threads, command).await
                 };
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
                 if !silent && !matches!(then, NextStep::Close) {
@@ -310,15 +320,19 @@ impl Connection<'_> {
     }
 }
 
-/// The thread limit that a message counts against. A malformed message is exempt, because it fails
-/// at once.
-fn threads_of(body: &[u8]) -> Threads {
+/// The class of a message's command, and the thread limit that it counts against. A malformed
+/// message is exempt, because it fails at once.
+fn classify(body: &[u8]) -> (Class, Threads) {
     let body = bson::RawDocument::from_bytes(body).ok();
     let Some(first) = body.and_then(|body| document::raw::elements(body).next()) else {
-        return Threads::Exempt;
+        return (Class::Other, Threads::Exempt);
     };
-    match commands::find(first.name).map_or(Threads::Other, |command| command.threads) {
+    let Some(command) = commands::find(first.name) else {
+        return (Class::Other, Threads::Other);
+    };
+    let threads = match command.threads {
         Threads::QueryOfCollection if first.value().as_str().is_none() => Threads::Other,
         threads => threads,
-    }
+    };
+    (command.class, threads)
 }

@@ -20,6 +20,7 @@ use super::budget::Reservation;
 use super::commands::{self, Command};
 use super::fail_point::{FailPointEffect, WriteCut};
 use super::invocation::{Answer, Invocation, Watch};
+use super::overload::{self, Ticket};
 use super::server::Server;
 use super::session::Session;
 use super::shared_rows::SharedRows;
@@ -63,8 +64,9 @@ pub(crate) async fn message(
     server: &Arc<Server>,
     session: &Session,
     message: &Message<'_>,
+    ticket: Option<&mut Ticket<'_>>,
 ) -> Reply {
-    let running = pin!(checked_message(server, session, message));
+    let running = pin!(checked_message(server, session, message, ticket));
     contained(server, message.body, running).await
 }
 
@@ -81,7 +83,12 @@ pub(super) async fn contained(
     })
 }
 
-async fn checked_message(server: &Arc<Server>, session: &Session, message: &Message<'_>) -> Reply {
+async fn checked_message(
+    server: &Arc<Server>,
+    session: &Session,
+    message: &Message<'_>,
+    ticket: Option<&mut Ticket<'_>>,
+) -> Reply {
     if let Err(failure) = check_documents(message) {
         return failed(server, &failure, &Context::default());
     }
@@ -92,7 +99,7 @@ async fn checked_message(server: &Arc<Server>, session: &Session, message: &Mess
     match Request::parse(body, &message.sequences, None, message.exhaust_allowed()) {
         Ok(mut request) => {
             request.is_silent = message.more_to_come();
-            run(server, session, request).await
+            run(server, session, request, ticket).await
         }
         Err(failure) => failed(server, &failure, &Context::default()),
     }
@@ -123,7 +130,7 @@ async fn checked_query(server: &Arc<Server>, session: &Session, query: &Query<'_
                     .is_some_and(|it| it.class == Class::Handshake)
                     || request.name.eq_ignore_ascii_case("buildInfo")) =>
         {
-            run(server, session, request).await
+            run(server, session, request, None).await
         }
         Ok(request) => {
             let failure = Failure::new(
@@ -213,7 +220,12 @@ impl Context {
 
 type Outcome = Result<Answer, Failure>;
 
-async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> Reply {
+async fn run(
+    server: &Arc<Server>,
+    session: &Session,
+    request: Request<'_>,
+    ticket: Option<&mut Ticket<'_>>,
+) -> Reply {
     let began = Instant::now();
     // Different users may send the same session id, so it is scoped to the user below.
     let own_session;
@@ -241,6 +253,14 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     });
     let mut context = Context::of(command, &request, reads_changes);
     if let Err(failure) = checked {
+        return failed(server, &failure, &context);
+    }
+    // Nothing has touched the session or the data yet, so a rejected command has no effect.
+    if let Some(ticket) = ticket
+        && let Err(failure) =
+            ticket.start(|| !reads_changes && overload::may_reject(command, &request))
+    {
+        Counters::add(&server.diagnostics.counters.overload_rejections, 1);
         return failed(server, &failure, &context);
     }
     count(server, command);

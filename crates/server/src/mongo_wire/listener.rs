@@ -28,10 +28,12 @@ pub(crate) async fn accept(server: Arc<Server>, listener: ClientListeners) {
 }
 
 /// Periodically kills the reads of clients that have disconnected. A connection's own task cannot
-/// do this, because a long read blocks that task.
+/// do this, because a long read blocks that task. The timer also measures the runtime's lag.
 async fn watch_disconnects(server: &Server) {
     loop {
-        tokio::time::sleep(DISCONNECT_CHECK_PERIOD).await;
+        let due = tokio::time::Instant::now() + DISCONNECT_CHECK_PERIOD;
+        tokio::time::sleep_until(due).await;
+        server.overload.observe_lag(due.elapsed());
         server
             .diagnostics
             .operations

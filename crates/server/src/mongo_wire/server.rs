@@ -21,6 +21,7 @@ use super::encryption::Refusals;
 use super::fail_point::FailPoints;
 use super::forwarded_jobs::ForwardedOutputs;
 use super::ignored_tuning::IgnoredTuning;
+use super::overload::Overload;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::ProgramLog;
 use crate::security::Security;
@@ -35,6 +36,7 @@ pub(crate) struct Server {
     /// Set to true by the `shutdown` command. The program that runs the server subscribes to it.
     pub shutdown: watch::Sender<bool>,
     pub(super) clients: Clients,
+    pub(super) overload: Overload,
     pub(super) budget: Arc<Budget>,
     /// Present with `--enable-test-commands`.
     pub(super) fail_points: Option<FailPoints>,
@@ -79,6 +81,7 @@ impl Server {
             ),
             shutdown: watch::Sender::new(false),
             clients: Clients::default(),
+            overload: Overload::new(settings.overload_queue, settings.overload_delay),
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             concern_defaults: ConcernDefaults::new(),
             forwarded_outputs: ForwardedOutputs::default(),

@@ -123,6 +123,15 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     #[arg(help_heading = "Resources")]
     pub connections_max: usize,
+    /// Number of unfinished reads or writes above which lasting overload is rejected with a
+    /// retryable error; 0 disables load shedding.
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    #[arg(help_heading = "Resources")]
+    pub overload_queue: usize,
+    /// Latency above which a queue longer than --overload-queue counts as overload.
+    #[arg(long, value_name = "MS", default_value_t = 1_000)]
+    #[arg(help_heading = "Resources")]
+    pub overload_delay_ms: u32,
     /// Minimum election timeout; the maximum is twice this value [default: automatic, 150 plus 1.25
     /// round trips].
     #[arg(long, value_name = "MS")]

@@ -157,6 +157,8 @@ impl Settings {
                 replica_set: options.replica_set.clone(),
                 enable_test_commands: options.enable_test_commands,
                 connections_max: connections_max(options, &log.notices()),
+                overload_queue: options.overload_queue,
+                overload_delay: Duration::from_millis(options.overload_delay_ms.into()),
                 election_timeout_ms: election_timeout_ms(options),
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
@@ -350,6 +352,7 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
         ),
         ("heartbeat-ms", options.heartbeat_ms, 10),
         ("ttl-seconds", options.ttl_seconds.into(), 1),
+        ("overload-delay-ms", options.overload_delay_ms.into(), 1),
         (
             "snapshot-mib-per-second",
             options.snapshot_mib_per_second,

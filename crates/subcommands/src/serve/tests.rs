@@ -278,6 +278,18 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         "log_retained_bytes: Some(0)",
     ),
     (
+        "--overload-queue=0",
+        "overload_queue = 0",
+        "overload_queue = 6",
+        "overload_queue: 0",
+    ),
+    (
+        "--overload-delay-ms=5",
+        "overload_delay_ms = 5",
+        "overload_delay_ms = 6",
+        "overload_delay: 5ms",
+    ),
+    (
         "--ttl-seconds=5",
         "ttl_seconds = 5",
         "ttl_seconds = 6",

@@ -76,6 +76,8 @@ impl TestServer {
             replica_set: "cstore".to_owned(),
             enable_test_commands: true,
             connections_max: 20_000,
+            overload_queue: 1_000,
+            overload_delay: Duration::from_secs(1),
             election_timeout_ms: 150,
             heartbeat_ms: 50,
             memory: MemoryBudget::default(),

@@ -25,6 +25,7 @@ mod isolation;
 mod logins;
 mod monitoring;
 mod operations;
+mod overload;
 mod query_memory;
 mod query_shapes;
 mod reference;

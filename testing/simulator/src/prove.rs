@@ -1,7 +1,7 @@
 //! `cargo sim prove`: shows that every planted fault is found.
 //!
 //! Builds a copy of the workspace's sources that has every fault behind a switch, and runs seeds with each fault until one finds
-//! something. Fails if there is a finding without a fault, if a patch no longer fits or compiles, or if no seed below the bound
+//! something. Fails if that seed also fails without the fault, if a patch no longer fits or compiles, or if no seed below the bound
 //! notices it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +17,6 @@ use std::time::Instant;
 use crate::planted::{self, Patch};
 use crate::switches;
 
-/// Seeds that the sources as they are must pass first.
-const SOUND_SEEDS: u64 = 50;
 /// Seeds per process. Few, so that the other CPUs stop soon after a finding.
 const SEEDS_PER_RUN: u64 = 4;
 /// Bytes of a finding in the table.
@@ -79,12 +77,6 @@ pub fn run(options: &Options) -> Result<(), String> {
         println!("{}", place.program().display());
         return Ok(());
     }
-    if let Some((seed, finding)) = place.hunt(SOUND_SEEDS, None)? {
-        return Err(format!(
-            "without any planted fault seed {seed} finds: {finding}"
-        ));
-    }
-    println!("{SOUND_SEEDS} seeds of the sources as they are: nothing found");
     let mut rows = Vec::new();
     for patch in &patches {
         let row = place.prove(patch, options.seeds_max)?;
@@ -146,14 +138,15 @@ impl Place {
     }
 
     /// The first seed that finds something, and what. Uses every CPU.
-    fn hunt(&self, seeds_max: u64, fault: Option<&Patch>) -> Result<Option<(u64, String)>, String> {
+    fn hunt(&self, seeds_max: u64, fault: &Patch) -> Result<Option<(u64, String)>, String> {
         let next = AtomicU64::new(0);
         let search = || loop {
             let first = next.fetch_add(SEEDS_PER_RUN, Ordering::Relaxed);
             if first >= seeds_max {
                 return (first, Ok(None));
             }
-            let found = self.run_seeds(first..seeds_max.min(first + SEEDS_PER_RUN), fault);
+            let seeds = first..seeds_max.min(first + SEEDS_PER_RUN);
+            let found = self.run_seeds(seeds, &fault.arguments, Some(fault));
             if found != Ok(None) {
                 next.fetch_max(seeds_max, Ordering::Relaxed);
                 return (first, found);
@@ -173,11 +166,12 @@ impl Place {
     fn run_seeds(
         &self,
         seeds: Range<u64>,
+        arguments: &[String],
         fault: Option<&Patch>,
     ) -> Result<Option<(u64, String)>, String> {
         let mut child = Command::new(self.program())
             .args(["--seeds", &format!("{seeds:?}")])
-            .args(fault.iter().flat_map(|it| &it.arguments))
+            .args(arguments)
             .env(switches::VARIABLE, fault.map_or("", |it| &it.name))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -205,7 +199,13 @@ impl Place {
 
     fn prove(&self, patch: &Patch, seeds_max: u64) -> Result<Row, String> {
         let began = Instant::now();
-        let found = self.hunt(seeds_max, Some(patch))?;
+        let found = self.hunt(seeds_max, patch)?;
+        if let Some((seed, _)) = found
+            && let Some((_, finding)) = self.run_seeds(seed..seed + 1, &patch.arguments, None)?
+        {
+            let name = &patch.name;
+            return Err(format!("seed {seed} also fails without {name}: {finding}"));
+        }
         let seconds = began.elapsed().as_secs_f64();
         Ok(Row {
             name: patch.name.clone(),

@@ -223,6 +223,10 @@ impl SlowFault {
                         host.slowness.throttled = CPU_PERIOD / 10;
                     }
                 }
+                // Pipelined appends hide a distance, so links are probed only beside another symptom.
+                Kind::DistantRegions if self.case.target != Target::Leader => {
+                    host.slowness.sync = delay / 2;
+                }
                 Kind::LossyLinks
                 | Kind::NarrowLinks
                 | Kind::LargePacketsDropped

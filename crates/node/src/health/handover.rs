@@ -37,6 +37,8 @@ pub(super) struct Handover {
     retry_at: Duration,
     /// For each cause, the time until which it is attributed to the load.
     load_until: [Duration; HealthCause::ALL.len()],
+    /// For each cause, the time until which it is known to be independent of the leadership.
+    fault_until: [Duration; HealthCause::ALL.len()],
     has_left_despite_load: bool,
 }
 
@@ -84,14 +86,21 @@ impl Handover {
         (now < until).then_some(cause)
     }
 
+    /// On a healthy follower with a finding. It may be elected before its verdict, and its symptom
+    /// has then not come with the clients.
+    pub fn note_fault(&mut self, now: Duration, cause: HealthCause) {
+        self.fault_until[cause as usize] = now + SUCCESSION_SPAN;
+    }
+
     /// On a healthy leader: notes the symptoms that have followed the leadership to it.
     pub fn watch_for_load(&mut self, now: Duration, comparison: &Comparison<'_>) {
         let is_slow = |cause: &HealthCause| comparison.waits(*cause).sustained >= SLOW;
         let symptoms = HealthCause::ALL.into_iter().filter(is_slow);
         let is_loaded = symptoms.clone().any(|cause| {
             let mut reports = comparison.reports.values();
+            let is_new = now >= self.fault_until[cause as usize];
             now < self.load_until[cause as usize]
-                || reports.any(|report| report.handed_over == Some(cause))
+                || (is_new && reports.any(|report| report.handed_over == Some(cause)))
         });
         // A saturated disk has several symptoms, and each would otherwise cost a handover.
         if is_loaded {

@@ -2,12 +2,15 @@
 //!
 //! Probes use the connection for appends. From a follower to the leader that one is idle, so the
 //! followers can test the leader's links in both directions without queueing behind its load.
+//!
+//! Small probes follow a slow one. Distance and queues delay both sizes alike, but a narrow link
+//! delays only the large one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::report::{PROBE_TAG, Waits};
-use super::window::{Progress, QueueTimer, Window};
+use super::window::{Progress, QueueTimer, SLOW, Window};
 
 /// More than the payload of an Ethernet frame.
 const PROBE_BYTES: usize = 1_600;
@@ -18,6 +21,8 @@ const BURST_PROBES: u32 = 250;
 const STEADY_INTERVAL: Duration = Duration::from_millis(250);
 /// Few, so that a change of the distance is soon accepted as normal.
 const ROUND_TRIPS_MAX: usize = 3;
+/// The first small probe may queue behind a repetition of the large one.
+const SMALL_PROBES_MAX: u32 = 2;
 
 #[derive(Default)]
 pub(super) struct Link {
@@ -27,6 +32,8 @@ pub(super) struct Link {
     number: u64,
     /// The age of that probe, until it returns.
     outstanding: Option<Duration>,
+    /// The small probes before the next large one, including the outstanding probe.
+    small_probes: u32,
     sent_at: Duration,
     /// When the probes so far would have been sent at the steady rate.
     steady_time: Duration,
@@ -58,6 +65,11 @@ impl Link {
             && let Some(age) = self.outstanding.take()
         {
             self.record_round_trip(age);
+            self.small_probes = match self.small_probes {
+                _ if age < SLOW => 0,
+                0 => SMALL_PROBES_MAX,
+                left => left - 1,
+            };
         }
     }
 
@@ -84,7 +96,9 @@ impl Link {
         self.sent_at = now;
         let mut payload = vec![PROBE_TAG];
         payload.extend(self.number.to_le_bytes());
-        payload.resize(PROBE_BYTES, 0);
+        if self.small_probes == 0 {
+            payload.resize(PROBE_BYTES, 0);
+        }
         Some(payload)
     }
 

@@ -11,7 +11,7 @@
 //! 4. `monitor` adds the hysteresis, and `handover` moves the leadership.
 //!
 //! Safety does not depend on any of this. A wrong verdict costs an election, and every rule prefers
-//! missing a fault to that. A constant link delay, a narrow link and a single bad link are not
+//! missing a fault to that. A constant link delay, a saturated link and a single bad link are not
 //! detected, because distance or load would look the same.
 
 mod comparison;

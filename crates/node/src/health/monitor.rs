@@ -233,6 +233,7 @@ impl Monitor {
                 let needed = if leads {
                     LEADER_FINDINGS
                 } else {
+                    self.handover.note_fault(now, finding.cause);
                     FOLLOWER_FINDINGS
                 };
                 if *findings >= needed {

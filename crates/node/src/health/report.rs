@@ -81,7 +81,7 @@ impl std::fmt::Display for HealthCause {
             Self::Wal => "slow WAL writes",
             Self::Reads => "slow disk reads",
             Self::Apply => "slow apply",
-            Self::Network => "packet loss",
+            Self::Network => "packet loss or low bandwidth",
         })
     }
 }

@@ -21,6 +21,8 @@ struct Conditions {
     /// The share of large messages that need a retransmission.
     loss_percent: u64,
     distance_ms: u64,
+    /// The transmission time on a narrow link.
+    ms_per_kilobyte: u64,
     cpu_percent: u64,
     unsynced_bytes: u64,
     is_exempt: bool,
@@ -167,6 +169,7 @@ impl Cluster {
             if let Some(leadership) = &mut leadership {
                 let is_lossy = own.loss_percent + other.loss_percent > 0;
                 let takes_ms = distance_ms + other.wal_ms + u64::from(is_lossy) * RETRANSMISSION_MS;
+                let takes_ms = takes_ms + 3 * own.ms_per_kilobyte.max(other.ms_per_kilobyte);
                 let appends = self.hosts[peer].appends.run(now_ms, takes_ms, true);
                 leadership.followers.insert(
                     id,
@@ -206,6 +209,8 @@ impl Cluster {
                 self.sent_bytes += 2 * payload.len();
                 let [own, other] = [at, to.0 as usize].map(|at| self.hosts[at].conditions);
                 let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
+                let ms_per_kilobyte = own.ms_per_kilobyte.max(other.ms_per_kilobyte);
+                arrival_ms += 2 * payload.len() as u64 * ms_per_kilobyte / 1_000;
                 for attempt in 0..4 {
                     if self.below(100) >= own.loss_percent.max(other.loss_percent) {
                         arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
@@ -308,6 +313,37 @@ fn load_distance_and_mild_slowness_are_no_faults() {
             assert_eq!(cluster.verdicts, [], "case {case}");
         }
     }
+}
+
+#[test]
+fn narrow_links_are_a_fault_unless_all_members_have_them() {
+    let faults: [Fault; 2] = [|it| it.ms_per_kilobyte = 35, |it| it.ms_per_kilobyte = 100];
+    for fault in faults {
+        let mut cluster = Cluster::with(fault, &[0]);
+        for time_ms in [2_500, 8_000] {
+            cluster.run(time_ms);
+            assert_eq!(cluster.verdicts, [(0, Network)]);
+            assert!(cluster.hosts[0].abstains);
+        }
+        let mut cluster = Cluster::with(fault, &[0, 1, 2]);
+        cluster.run(5_000);
+        assert_eq!(cluster.verdicts, []);
+    }
+}
+
+#[test]
+fn a_successor_that_was_already_slow_does_not_blame_the_load() {
+    let mut cluster = Cluster::new(5);
+    for at in [0, 1] {
+        cluster.hosts[at].conditions.wal_ms = 100;
+    }
+    cluster.run(1_700);
+    assert_eq!(cluster.verdicts, [(0, Wal)]);
+    // After a resignation, any voter can win.
+    cluster.leader = Some(1);
+    cluster.run(500);
+    assert_eq!(cluster.verdicts, [(0, Wal), (1, Wal)]);
+    assert_eq!(cluster.steps.len(), 2);
 }
 
 #[test]

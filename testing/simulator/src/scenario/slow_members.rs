@@ -238,7 +238,10 @@ impl MeasuredCluster<'_> {
     fn recovery_max(&self) -> Micros {
         let is_irregular = matches!(
             self.case.kind,
-            Kind::LossyLinks | Kind::LargePacketsDropped | Kind::PartialPartition
+            Kind::LossyLinks
+                | Kind::NarrowLinks
+                | Kind::LargePacketsDropped
+                | Kind::PartialPartition
         );
         if is_irregular || self.case.is_intermittent {
             IRREGULAR_RECOVERY_MAX

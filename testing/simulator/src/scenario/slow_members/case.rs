@@ -171,8 +171,6 @@ impl SlowFault {
     /// service after the fault.
     pub fn is_known_limit(&self) -> bool {
         match (self.case.kind, self.case.target) {
-            // The health checks cannot tell low bandwidth from load.
-            (Kind::NarrowLinks, Target::Leader | Target::PreferredLeader) => true,
             // A leader transfers to the preferred member even if that one reaches no majority.
             (Kind::PartialPartition, Target::PreferredLeader) => {
                 let members = self.delays.len();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus::{Membership, NodeId, Term};
+use platform::ProcessUsage;
 
 use super::report::{HealthCause, Local, Waits};
 use super::window::{Progress, QueueTimer, Window};
@@ -13,8 +14,16 @@ const BUSY_CORES: f64 = 0.25;
 /// The same for a follower's apply. One that catches up works while the others are idle, perhaps
 /// with a small share of a loaded machine.
 const CATCHING_UP_CORES: f64 = 0.05;
+/// A process that reads or writes this much may saturate a healthy disk, as a scan or a spilling
+/// sort does. Random reads do so at a low rate.
+const BUSY_READ_BYTES_PER_SECOND: f64 = 8e6;
+const BUSY_WRITE_BYTES_PER_SECOND: f64 = 50e6;
+/// The longest wait that a saturated disk explains.
+const BUSY_DISK_WAIT: Duration = Duration::from_secs(1);
+/// The unit of the block counts in `ProcessUsage`.
+const BLOCK_BYTES: f64 = 512.0;
 /// Spans several periods of a CPU quota.
-const CPU_INTERVAL: Duration = Duration::from_millis(300);
+const USAGE_INTERVAL: Duration = Duration::from_millis(300);
 /// A healthy disk writes at least 50 MB/s.
 const WAL_BYTES_PER_MICROSECOND: u64 = 50;
 /// A long apply is reported for this multiple of its duration, because another member may still be
@@ -36,8 +45,8 @@ pub(crate) struct Observation<'a> {
     pub unsynced_bytes: u64,
     pub read_probes: Progress,
     pub apply: Progress,
-    /// The CPU time of the process so far. It is called only a few times a second.
-    pub cpu_time: &'a dyn Fn() -> Duration,
+    /// The resource usage of the process so far. It is called only a few times a second.
+    pub usage: &'a dyn Fn() -> ProcessUsage,
 }
 
 pub(crate) struct Leadership {
@@ -60,16 +69,17 @@ pub(super) struct Signals {
     apply: QueueTimer,
     long_apply: Duration,
     long_apply_until: Duration,
-    cpu_time: Duration,
-    cpu_measured_at: Duration,
+    usage: ProcessUsage,
+    usage_measured_at: Duration,
     cores_used: f64,
+    is_disk_busy: bool,
 }
 
 impl Signals {
     /// The tick came `late`, and the process has run for `elapsed` since the previous one.
     pub fn tick(&mut self, seen: &Observation<'_>, elapsed: Duration, late: Duration) {
         let now = seen.now;
-        self.measure_cpu(seen);
+        self.measure_usage(seen);
         let wal = self.wal.tick(seen.wal, elapsed);
         let reads = self.read_probes.tick(seen.read_probes, elapsed);
         let apply = self.apply.tick(seen.apply, elapsed);
@@ -90,7 +100,10 @@ impl Signals {
             (HealthCause::Apply, apply, all_if(is_busy || may_catch_up)),
         ] {
             if let Some(wait) = wait {
-                let explained = explained.max(all_if(seen.is_exempt));
+                let mut explained = explained.max(all_if(seen.is_exempt));
+                if self.is_disk_busy && cause != HealthCause::Cpu {
+                    explained = explained.max(BUSY_DISK_WAIT);
+                }
                 self.windows[cause as usize].record(now, wait, explained);
             }
         }
@@ -119,13 +132,22 @@ impl Signals {
         waits
     }
 
-    fn measure_cpu(&mut self, seen: &Observation<'_>) {
-        let interval = seen.now.saturating_sub(self.cpu_measured_at);
-        if interval >= CPU_INTERVAL {
-            let before = std::mem::replace(&mut self.cpu_time, (seen.cpu_time)());
-            let used = self.cpu_time.saturating_sub(before);
-            self.cores_used = used.div_duration_f64(interval);
-            self.cpu_measured_at = seen.now;
+    fn measure_usage(&mut self, seen: &Observation<'_>) {
+        let interval = seen.now.saturating_sub(self.usage_measured_at);
+        if interval < USAGE_INTERVAL {
+            return;
         }
+        self.usage_measured_at = seen.now;
+        let after = (seen.usage)();
+        let before = std::mem::replace(&mut self.usage, after);
+        let cpu_time = |usage: ProcessUsage| usage.user_time + usage.system_time;
+        let used = cpu_time(after).saturating_sub(cpu_time(before));
+        self.cores_used = used.div_duration_f64(interval);
+
+        let rate = |blocks: u64| blocks as f64 * BLOCK_BYTES / interval.as_secs_f64();
+        let read = rate(after.blocks_read.saturating_sub(before.blocks_read));
+        let written = rate(after.blocks_written.saturating_sub(before.blocks_written));
+        self.is_disk_busy =
+            read >= BUSY_READ_BYTES_PER_SECOND || written >= BUSY_WRITE_BYTES_PER_SECOND;
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus::{Member, Membership, NodeId, Term};
+use platform::ProcessUsage;
 
 use super::HealthCause::{Apply, Cpu, Network, Reads, Wal};
 use super::report::{Report, Waits};
@@ -24,6 +25,8 @@ struct Conditions {
     /// The transmission time on a narrow link.
     ms_per_kilobyte: u64,
     cpu_percent: u64,
+    read_mb_per_second: u64,
+    written_mb_per_second: u64,
     unsynced_bytes: u64,
     is_exempt: bool,
     /// As a member that is down or runs an earlier release.
@@ -75,7 +78,7 @@ struct Host {
     reads: Queue,
     apply: Queue,
     appends: Queue,
-    cpu_time: Duration,
+    usage: ProcessUsage,
     abstains: bool,
 }
 
@@ -149,7 +152,10 @@ impl Cluster {
     fn tick(&mut self, at: usize) -> Vec<Action> {
         let now_ms = self.now_ms;
         let own = self.hosts[at].conditions;
-        self.hosts[at].cpu_time += Duration::from_micros(own.cpu_percent * TICK_MS * 10);
+        let usage = &mut self.hosts[at].usage;
+        usage.blocks_read += own.read_mb_per_second * TICK_MS * 2;
+        usage.blocks_written += own.written_mb_per_second * TICK_MS * 2;
+        usage.user_time += Duration::from_micros(own.cpu_percent * TICK_MS * 10);
         if own.is_silent || !now_ms.is_multiple_of(own.pause_ms.max(1)) {
             return Vec::new();
         }
@@ -192,7 +198,7 @@ impl Cluster {
             unsynced_bytes: own.unsynced_bytes,
             read_probes: host.reads.run(now_ms, own.read_ms, false),
             apply: host.apply.run(now_ms, own.apply_ms, true),
-            cpu_time: &|| host.cpu_time,
+            usage: &|| host.usage,
         };
         self.monitors[at].tick(&seen, std::mem::take(&mut host.inbox))
     }
@@ -297,7 +303,10 @@ fn a_fault_is_tolerated_without_a_better_quorum_or_if_it_is_brief() {
 
 #[test]
 fn load_distance_and_mild_slowness_are_no_faults() {
-    let harmless: [Fault; 7] = [
+    let harmless: [Fault; 10] = [
+        |it| (it.read_ms, it.read_mb_per_second) = (300, 12),
+        |it| (it.apply_ms, it.read_mb_per_second) = (300, 12),
+        |it| (it.wal_ms, it.written_mb_per_second) = (300, 100),
         |it| it.wal_ms = 40,
         |it| (it.wal_ms, it.unsynced_bytes) = (300, 16 << 20),
         |it| (it.pause_ms, it.cpu_percent) = (100, 50),
@@ -312,6 +321,20 @@ fn load_distance_and_mild_slowness_are_no_faults() {
             cluster.run(6_000);
             assert_eq!(cluster.verdicts, [], "case {case}");
         }
+    }
+}
+
+#[test]
+fn disk_traffic_explains_only_the_waits_that_it_can_cause() {
+    let faults: [(HealthCause, Fault); 3] = [
+        (Wal, |it| (it.wal_ms, it.written_mb_per_second) = (100, 20)),
+        (Wal, |it| (it.wal_ms, it.read_mb_per_second) = (HANG_MS, 12)),
+        (Cpu, |it| (it.pause_ms, it.read_mb_per_second) = (100, 12)),
+    ];
+    for (cause, fault) in faults {
+        let mut cluster = Cluster::with(fault, &[0]);
+        cluster.run(3_000);
+        assert_eq!(cluster.verdicts, [(0, cause)]);
     }
 }
 

@@ -362,7 +362,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             notices: self.config.notices.clone(),
             read_probe: self.inboxes.read_probe.clone(),
             read_probes_requested: 0,
-            cpu_time: || Duration::ZERO,
+            usage: platform::ProcessUsage::default,
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus::{NodeId, Replica, RoleName};
+use platform::ProcessUsage;
 
 use crate::cluster::peers::Peers;
 use crate::core::Core;
@@ -24,8 +25,8 @@ pub(crate) struct HealthCheck {
     pub notices: Notices,
     pub read_probe: Arc<Mailbox<ReadProbeWork>>,
     pub read_probes_requested: u64,
-    /// The CPU time of the process; always zero in a stepped node.
-    pub cpu_time: fn() -> Duration,
+    /// The resource usage of the process; always zero in a stepped node.
+    pub usage: fn() -> ProcessUsage,
 }
 
 impl HealthCheck {
@@ -57,7 +58,7 @@ impl HealthCheck {
                 done: indices.applied,
                 is_pending: indices.applied < replica.commit().min(replica.durable()).0,
             },
-            cpu_time: &self.cpu_time,
+            usage: &self.usage,
         };
         let inbox = std::mem::take(&mut *self.gauges.health.lock());
         let healthy_peers = self.monitor.healthy_peers();

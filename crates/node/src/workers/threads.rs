@@ -107,7 +107,7 @@ impl Threads {
             self.spawn(&format!("prefetch-{number}"), Some(STACK_BYTES), help)?;
         }
         if let Some(health) = &mut core.health {
-            health.cpu_time = process_cpu_time;
+            health.usage = || platform::process_usage().unwrap_or_default();
             self.spawn_worker("read-probe", inboxes.read_probe, move |work| {
                 work.clear();
                 read_probe.run();
@@ -167,11 +167,6 @@ impl Threads {
         })?);
         Ok(())
     }
-}
-
-fn process_cpu_time() -> Duration {
-    let usage = platform::process_usage().unwrap_or_default();
-    usage.user_time + usage.system_time
 }
 
 /// The apply thread: drains its inbox, then flushes, so that the next start has nothing to replay.

@@ -56,6 +56,7 @@ pub mod index_changes;
 mod instance;
 pub mod limits;
 mod overdraft;
+mod pacing;
 pub mod pipeline_output;
 pub mod proposals;
 mod queue;
@@ -80,6 +81,8 @@ mod tests_concurrent_ddl;
 mod tests_generated_values;
 #[cfg(test)]
 mod tests_held_apply;
+#[cfg(test)]
+mod tests_large_commits;
 #[cfg(test)]
 mod tests_waiting_proposals;
 pub mod time_series;

@@ -26,6 +26,9 @@ const BLOCK_BYTES: f64 = 512.0;
 const USAGE_INTERVAL: Duration = Duration::from_millis(300);
 /// A healthy disk writes at least 50 MB/s.
 const WAL_BYTES_PER_MICROSECOND: u64 = 50;
+/// The rate expected of a leader until a quorum has synced more than it has. Before that, the
+/// followers' short waits may be those of earlier, smaller entries.
+const UNCOMPARED_WAL_BYTES_PER_MICROSECOND: u64 = 5;
 /// A long apply is reported for this multiple of its duration, because another member may still be
 /// applying the same entry.
 const APPLY_MEMORY_FACTOR: u32 = 4;
@@ -92,7 +95,7 @@ impl Signals {
         let all_if = |holds| if holds { Duration::MAX } else { Duration::ZERO };
         let is_busy = self.cores_used >= BUSY_CORES;
         let may_catch_up = seen.leadership.is_none() && self.cores_used >= CATCHING_UP_CORES;
-        let write_time = Duration::from_micros(seen.unsynced_bytes / WAL_BYTES_PER_MICROSECOND);
+        let write_time = expected_write_time(seen);
         for (cause, wait, explained) in [
             (HealthCause::Cpu, Some(late), all_if(is_busy)),
             (HealthCause::Wal, wal, write_time),
@@ -150,4 +153,20 @@ impl Signals {
         self.is_disk_busy =
             read >= BUSY_READ_BYTES_PER_SECOND || written >= BUSY_WRITE_BYTES_PER_SECOND;
     }
+}
+
+/// The wait for the WAL that the size of the queued entries explains.
+fn expected_write_time(seen: &Observation<'_>) -> Duration {
+    let is_compared = seen.leadership.as_ref().is_none_or(|leadership| {
+        seen.membership.has_quorum(|id| {
+            let follower = leadership.followers.get(&id);
+            follower.is_some_and(|it| it.appends.done > seen.wal.done)
+        })
+    });
+    let rate = if is_compared {
+        WAL_BYTES_PER_MICROSECOND
+    } else {
+        UNCOMPARED_WAL_BYTES_PER_MICROSECOND
+    };
+    Duration::from_micros(seen.unsynced_bytes / rate)
 }

@@ -19,6 +19,8 @@ struct Conditions {
     wal_ms: u64,
     read_ms: u64,
     apply_ms: u64,
+    /// Delays the appends that this member sends.
+    send_ms: u64,
     /// The share of large messages that need a retransmission.
     loss_percent: u64,
     distance_ms: u64,
@@ -176,7 +178,9 @@ impl Cluster {
                 let is_lossy = own.loss_percent + other.loss_percent > 0;
                 let takes_ms = distance_ms + other.wal_ms + u64::from(is_lossy) * RETRANSMISSION_MS;
                 let takes_ms = takes_ms + 3 * own.ms_per_kilobyte.max(other.ms_per_kilobyte);
-                let appends = self.hosts[peer].appends.run(now_ms, takes_ms, true);
+                let appends = self.hosts[peer]
+                    .appends
+                    .run(now_ms, own.send_ms + takes_ms, true);
                 leadership.followers.insert(
                     id,
                     Follower {
@@ -335,6 +339,19 @@ fn disk_traffic_explains_only_the_waits_that_it_can_cause() {
         let mut cluster = Cluster::with(fault, &[0]);
         cluster.run(3_000);
         assert_eq!(cluster.verdicts, [(0, cause)]);
+    }
+}
+
+#[test]
+fn a_large_wal_write_gets_more_time_until_the_followers_have_synced_it() {
+    for (send_ms, early_verdicts) in [(0, 1), (HANG_MS, 0)] {
+        let fault: Fault = |it| (it.wal_ms, it.unsynced_bytes) = (HANG_MS, 10 << 20);
+        let mut cluster = Cluster::with(fault, &[0]);
+        cluster.hosts[0].conditions.send_ms = send_ms;
+        cluster.run(2_500);
+        assert_eq!(cluster.verdicts.len(), early_verdicts);
+        cluster.run(2_000);
+        assert_eq!(cluster.verdicts, [(0, Wal)]);
     }
 }
 

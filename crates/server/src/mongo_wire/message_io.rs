@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use database::spool::{SpoolWriter, Spooled};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use wire_protocol::compression::{self, Compressor, Declared};
@@ -284,9 +285,7 @@ impl<'s> MessageIo<'s> {
             self.input.reserve(READ_BYTES_MIN);
         }
         let read = match &self.encrypted {
-            None => self
-                .stream
-                .try_read_buf(&mut (&mut self.input).limit(bytes_max)),
+            None => try_read_plain(self.stream, &mut self.input, bytes_max),
             Some(encrypted) => encrypted.try_read(self.stream, &mut self.input),
         };
         match read {
@@ -424,5 +423,63 @@ impl<'s> MessageIo<'s> {
         };
         Counters::add(&self.server.diagnostics.counters.bytes_out, written as u64);
         Ok(written)
+    }
+}
+
+/// Like `TcpStream::try_read_buf`, but a short read also clears the socket's readiness, as tokio's
+/// `AsyncRead` does. Otherwise each request costs a second system call that finds the socket empty.
+fn try_read_plain(stream: &TcpStream, input: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
+    let mut buffer = input.limit(bytes_max);
+    let room = buffer.chunk_mut().len();
+    let mut short_read = None;
+    // `try_io` clears only the readiness from before the read, so later input is not missed.
+    let result = stream.try_io(Interest::READABLE, || {
+        let count = stream.try_read_buf(&mut buffer)?;
+        if (1..room).contains(&count) {
+            short_read = Some(count);
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        Ok(count)
+    });
+    short_read.map_or(result, Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    async fn read(stream: &TcpStream, input: &mut BytesMut) -> io::Result<usize> {
+        loop {
+            timeout(STALL_TIMEOUT, stream.readable()).await??;
+            match try_read_plain(stream, input, 4) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn short_and_full_reads_miss_neither_input_nor_its_end() -> io::Result<()> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let mut client = std::net::TcpStream::connect(listener.local_addr()?)?;
+        client.set_nodelay(true)?;
+        let (stream, _) = listener.accept().await?;
+        for length in 1..=9 {
+            let sent = &b"123456789"[..length];
+            client.write_all(sent)?;
+            if length == 9 {
+                client.shutdown(std::net::Shutdown::Write)?;
+            }
+            // Both the capacity and the limit end some reads.
+            let mut input = BytesMut::with_capacity(6);
+            while input.len() < length {
+                assert_ne!(read(&stream, &mut input).await?, 0);
+            }
+            assert_eq!(&input[..], sent);
+        }
+        assert_eq!(read(&stream, &mut BytesMut::new()).await?, 0);
+        Ok(())
     }
 }

@@ -339,11 +339,12 @@ impl<D: Disk> WriteAheadLog<D> {
         ];
         for (sequence, file, offset) in marks.into_iter().flatten() {
             let mark = Mark { number }.encode(Seed::of(sequence));
-            let path = path(&self.dir, sequence);
-            let written = file.write_all_at(&mark, offset);
-            match written.map_err(WalError::io_or_disk_full("write", &path)) {
-                Err(error) if error.is_disk_full() => return Ok(()),
-                other => other?,
+            if let Err(source) = file.write_all_at(&mark, offset) {
+                let error = WalError::io_or_disk_full("write", &path(&self.dir, sequence))(source);
+                if error.is_disk_full() {
+                    return Ok(());
+                }
+                return Err(error);
             }
         }
         self.finished = None;
@@ -406,16 +407,19 @@ impl<D: Disk> WriteAheadLog<D> {
         let body_at = header_at + BATCH_HEADER_BYTES;
         let header = BatchHeader::of(seed, self.next_batch, self.records, &self.buffer[body_at..]);
         self.buffer[header_at..body_at].copy_from_slice(&header.encode(seed));
-        let path = path(&self.dir, tail.sequence);
         let offset = tail.offset;
         if let Err(source) = tail.file.write_all_at(&self.buffer, offset) {
             // After a full disk, more records may be appended before the retry, so remove the
             // padding.
             self.buffer.truncate(unpadded);
             self.refused_at_tail = true;
+            let path = path(&self.dir, tail.sequence);
             return Err(WalError::io_or_disk_full("write", &path)(source));
         }
-        tail.file.sync_data().map_err(WalError::io("sync", &path))?;
+        if let Err(source) = tail.file.sync_data() {
+            let path = path(&self.dir, tail.sequence);
+            return Err(WalError::io("sync", &path)(source));
+        }
         self.refused_at_tail = false;
         tail.offset += self.buffer.len() as u64;
         self.next_batch += 1;

@@ -299,7 +299,9 @@ impl DiskFile for OsFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        const ZEROS: &[u8] = &[0; 256 << 10];
+        // Linux sizes a folio of the page cache by the write that creates it, and ext4 visits all
+        // blocks of a folio in each later write and sync.
+        const ZEROS: &[u8] = &[0; 64 << 10];
         let old = self.len()?;
         if len <= old {
             return Ok(());

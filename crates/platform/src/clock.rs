@@ -1,7 +1,8 @@
 //! Time: a monotonic clock for timeouts and a wall clock for dates in documents.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A source of time.
@@ -96,10 +97,9 @@ thread_local! {
 
 /// Parses a `schedstat` file, whose fields are CPU time (ns), run-queue wait (ns) and time slices;
 /// see Linux's `Documentation/scheduler/sched-stats.rst`.
-fn read_processor_wait(mut file: &File) -> io::Result<ProcessorWait> {
+fn read_processor_wait(file: &File) -> io::Result<ProcessorWait> {
     let mut text = [0; 80];
-    file.seek(SeekFrom::Start(0))?;
-    let count = file.read(&mut text)?;
+    let count = file.read_at(&mut text, 0)?;
     let text = String::from_utf8_lossy(&text[..count]);
     let mut numbers = text.split_whitespace().skip(1).map(str::parse);
     match (numbers.next(), numbers.next()) {

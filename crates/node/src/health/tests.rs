@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use consensus::{Member, Membership, NodeId, Term};
+use platform::ProcessUsage;
 
 use super::HealthCause::{Apply, Cpu, Network, Reads, Wal};
 use super::report::{Report, Waits};
@@ -18,10 +19,16 @@ struct Conditions {
     wal_ms: u64,
     read_ms: u64,
     apply_ms: u64,
+    /// Delays the appends that this member sends.
+    send_ms: u64,
     /// The share of large messages that need a retransmission.
     loss_percent: u64,
     distance_ms: u64,
+    /// The transmission time on a narrow link.
+    ms_per_kilobyte: u64,
     cpu_percent: u64,
+    read_mb_per_second: u64,
+    written_mb_per_second: u64,
     unsynced_bytes: u64,
     is_exempt: bool,
     /// As a member that is down or runs an earlier release.
@@ -73,7 +80,7 @@ struct Host {
     reads: Queue,
     apply: Queue,
     appends: Queue,
-    cpu_time: Duration,
+    usage: ProcessUsage,
     abstains: bool,
 }
 
@@ -147,7 +154,10 @@ impl Cluster {
     fn tick(&mut self, at: usize) -> Vec<Action> {
         let now_ms = self.now_ms;
         let own = self.hosts[at].conditions;
-        self.hosts[at].cpu_time += Duration::from_micros(own.cpu_percent * TICK_MS * 10);
+        let usage = &mut self.hosts[at].usage;
+        usage.blocks_read += own.read_mb_per_second * TICK_MS * 2;
+        usage.blocks_written += own.written_mb_per_second * TICK_MS * 2;
+        usage.user_time += Duration::from_micros(own.cpu_percent * TICK_MS * 10);
         if own.is_silent || !now_ms.is_multiple_of(own.pause_ms.max(1)) {
             return Vec::new();
         }
@@ -167,7 +177,10 @@ impl Cluster {
             if let Some(leadership) = &mut leadership {
                 let is_lossy = own.loss_percent + other.loss_percent > 0;
                 let takes_ms = distance_ms + other.wal_ms + u64::from(is_lossy) * RETRANSMISSION_MS;
-                let appends = self.hosts[peer].appends.run(now_ms, takes_ms, true);
+                let takes_ms = takes_ms + 3 * own.ms_per_kilobyte.max(other.ms_per_kilobyte);
+                let appends = self.hosts[peer]
+                    .appends
+                    .run(now_ms, own.send_ms + takes_ms, true);
                 leadership.followers.insert(
                     id,
                     Follower {
@@ -189,7 +202,7 @@ impl Cluster {
             unsynced_bytes: own.unsynced_bytes,
             read_probes: host.reads.run(now_ms, own.read_ms, false),
             apply: host.apply.run(now_ms, own.apply_ms, true),
-            cpu_time: &|| host.cpu_time,
+            usage: &|| host.usage,
         };
         self.monitors[at].tick(&seen, std::mem::take(&mut host.inbox))
     }
@@ -206,6 +219,8 @@ impl Cluster {
                 self.sent_bytes += 2 * payload.len();
                 let [own, other] = [at, to.0 as usize].map(|at| self.hosts[at].conditions);
                 let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
+                let ms_per_kilobyte = own.ms_per_kilobyte.max(other.ms_per_kilobyte);
+                arrival_ms += 2 * payload.len() as u64 * ms_per_kilobyte / 1_000;
                 for attempt in 0..4 {
                     if self.below(100) >= own.loss_percent.max(other.loss_percent) {
                         arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
@@ -292,7 +307,10 @@ fn a_fault_is_tolerated_without_a_better_quorum_or_if_it_is_brief() {
 
 #[test]
 fn load_distance_and_mild_slowness_are_no_faults() {
-    let harmless: [Fault; 7] = [
+    let harmless: [Fault; 10] = [
+        |it| (it.read_ms, it.read_mb_per_second) = (300, 12),
+        |it| (it.apply_ms, it.read_mb_per_second) = (300, 12),
+        |it| (it.wal_ms, it.written_mb_per_second) = (300, 100),
         |it| it.wal_ms = 40,
         |it| (it.wal_ms, it.unsynced_bytes) = (300, 16 << 20),
         |it| (it.pause_ms, it.cpu_percent) = (100, 50),
@@ -308,6 +326,64 @@ fn load_distance_and_mild_slowness_are_no_faults() {
             assert_eq!(cluster.verdicts, [], "case {case}");
         }
     }
+}
+
+#[test]
+fn disk_traffic_explains_only_the_waits_that_it_can_cause() {
+    let faults: [(HealthCause, Fault); 3] = [
+        (Wal, |it| (it.wal_ms, it.written_mb_per_second) = (100, 20)),
+        (Wal, |it| (it.wal_ms, it.read_mb_per_second) = (HANG_MS, 12)),
+        (Cpu, |it| (it.pause_ms, it.read_mb_per_second) = (100, 12)),
+    ];
+    for (cause, fault) in faults {
+        let mut cluster = Cluster::with(fault, &[0]);
+        cluster.run(3_000);
+        assert_eq!(cluster.verdicts, [(0, cause)]);
+    }
+}
+
+#[test]
+fn a_large_wal_write_gets_more_time_until_the_followers_have_synced_it() {
+    for (send_ms, early_verdicts) in [(0, 1), (HANG_MS, 0)] {
+        let fault: Fault = |it| (it.wal_ms, it.unsynced_bytes) = (HANG_MS, 10 << 20);
+        let mut cluster = Cluster::with(fault, &[0]);
+        cluster.hosts[0].conditions.send_ms = send_ms;
+        cluster.run(2_500);
+        assert_eq!(cluster.verdicts.len(), early_verdicts);
+        cluster.run(2_000);
+        assert_eq!(cluster.verdicts, [(0, Wal)]);
+    }
+}
+
+#[test]
+fn narrow_links_are_a_fault_unless_all_members_have_them() {
+    let faults: [Fault; 2] = [|it| it.ms_per_kilobyte = 35, |it| it.ms_per_kilobyte = 100];
+    for fault in faults {
+        let mut cluster = Cluster::with(fault, &[0]);
+        for time_ms in [2_500, 8_000] {
+            cluster.run(time_ms);
+            assert_eq!(cluster.verdicts, [(0, Network)]);
+            assert!(cluster.hosts[0].abstains);
+        }
+        let mut cluster = Cluster::with(fault, &[0, 1, 2]);
+        cluster.run(5_000);
+        assert_eq!(cluster.verdicts, []);
+    }
+}
+
+#[test]
+fn a_successor_that_was_already_slow_does_not_blame_the_load() {
+    let mut cluster = Cluster::new(5);
+    for at in [0, 1] {
+        cluster.hosts[at].conditions.wal_ms = 100;
+    }
+    cluster.run(1_700);
+    assert_eq!(cluster.verdicts, [(0, Wal)]);
+    // After a resignation, any voter can win.
+    cluster.leader = Some(1);
+    cluster.run(500);
+    assert_eq!(cluster.verdicts, [(0, Wal), (1, Wal)]);
+    assert_eq!(cluster.steps.len(), 2);
 }
 
 #[test]

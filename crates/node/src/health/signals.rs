@@ -18,6 +18,8 @@ const CATCHING_UP_CORES: f64 = 0.05;
 /// sort does. Random reads do so at a low rate.
 const BUSY_READ_BYTES_PER_SECOND: f64 = 8e6;
 const BUSY_WRITE_BYTES_PER_SECOND: f64 = 50e6;
+/// Writes are counted when they enter the page cache, and can occupy the disk for this long.
+const WRITEBACK_MAX: Duration = Duration::from_secs(3);
 /// The longest wait that a saturated disk explains.
 const BUSY_DISK_WAIT: Duration = Duration::from_secs(1);
 /// The unit of the block counts in `ProcessUsage`.
@@ -26,13 +28,13 @@ const BLOCK_BYTES: f64 = 512.0;
 const USAGE_INTERVAL: Duration = Duration::from_millis(300);
 /// A healthy disk writes at least 50 MB/s.
 const WAL_BYTES_PER_MICROSECOND: u64 = 50;
-/// The rate expected of a leader until a quorum has synced more than it has. Before that, the
+/// The rate expected of a leader until a quorum has synced all of its entries. Before that, the
 /// followers' short waits may be those of earlier, smaller entries.
 const UNCOMPARED_WAL_BYTES_PER_MICROSECOND: u64 = 5;
-/// A long apply is reported for this multiple of its duration, because another member may still be
-/// applying the same entry.
-const APPLY_MEMORY_FACTOR: u32 = 4;
-const APPLY_MEMORY_MAX: Duration = Duration::from_secs(10);
+/// A long WAL write or apply is reported for this multiple of its duration, because another member
+/// may still be working on the same entry.
+const MEMORY_FACTOR: u32 = 4;
+const MEMORY_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the member at a tick.
 pub(crate) struct Observation<'a> {
@@ -70,12 +72,22 @@ pub(super) struct Signals {
     wal: QueueTimer,
     read_probes: QueueTimer,
     apply: QueueTimer,
-    long_apply: Duration,
-    long_apply_until: Duration,
+    long_wal: LongWait,
+    long_apply: LongWait,
+    /// The expected time of the WAL write at the previous tick.
+    write_time: Duration,
     usage: ProcessUsage,
     usage_measured_at: Duration,
     cores_used: f64,
+    writeback_until: Duration,
     is_disk_busy: bool,
+}
+
+/// The longest recent wait for one entry or batch.
+#[derive(Default)]
+struct LongWait {
+    wait: Duration,
+    until: Duration,
 }
 
 impl Signals {
@@ -86,16 +98,14 @@ impl Signals {
         let wal = self.wal.tick(seen.wal, elapsed);
         let reads = self.read_probes.tick(seen.read_probes, elapsed);
         let apply = self.apply.tick(seen.apply, elapsed);
-        let apply_wait = apply.unwrap_or_default();
-        if apply_wait >= self.long_apply || now >= self.long_apply_until {
-            self.long_apply = apply_wait;
-            self.long_apply_until = now + (apply_wait * APPLY_MEMORY_FACTOR).min(APPLY_MEMORY_MAX);
-        }
+        self.long_wal.record(now, wal.unwrap_or_default());
+        self.long_apply.record(now, apply.unwrap_or_default());
 
         let all_if = |holds| if holds { Duration::MAX } else { Duration::ZERO };
         let is_busy = self.cores_used >= BUSY_CORES;
         let may_catch_up = seen.leadership.is_none() && self.cores_used >= CATCHING_UP_CORES;
-        let write_time = expected_write_time(seen);
+        // The bytes of a write that has just ended are no longer queued.
+        let write_time = std::mem::replace(&mut self.write_time, expected_write_time(seen));
         for (cause, wait, explained) in [
             (HealthCause::Cpu, Some(late), all_if(is_busy)),
             (HealthCause::Wal, wal, write_time),
@@ -130,8 +140,12 @@ impl Signals {
     /// The waits against which the other members are judged.
     pub fn reported(&self, now: Duration) -> Local<Duration> {
         let mut waits = self.windows.each_ref().map(|window| window.high(now));
-        let apply = &mut waits[HealthCause::Apply as usize];
-        *apply = self.long_apply.max(*apply);
+        for (cause, long) in [
+            (HealthCause::Wal, &self.long_wal),
+            (HealthCause::Apply, &self.long_apply),
+        ] {
+            waits[cause as usize] = long.wait.max(waits[cause as usize]);
+        }
         waits
     }
 
@@ -140,7 +154,7 @@ impl Signals {
         if interval < USAGE_INTERVAL {
             return;
         }
-        self.usage_measured_at = seen.now;
+        let began = std::mem::replace(&mut self.usage_measured_at, seen.now);
         let after = (seen.usage)();
         let before = std::mem::replace(&mut self.usage, after);
         let cpu_time = |usage: ProcessUsage| usage.user_time + usage.system_time;
@@ -150,8 +164,19 @@ impl Signals {
         let rate = |blocks: u64| blocks as f64 * BLOCK_BYTES / interval.as_secs_f64();
         let read = rate(after.blocks_read.saturating_sub(before.blocks_read));
         let written = rate(after.blocks_written.saturating_sub(before.blocks_written));
-        self.is_disk_busy =
-            read >= BUSY_READ_BYTES_PER_SECOND || written >= BUSY_WRITE_BYTES_PER_SECOND;
+        let writeback = interval.mul_f64(written / BUSY_WRITE_BYTES_PER_SECOND);
+        let until = (began + writeback).min(seen.now + WRITEBACK_MAX);
+        self.writeback_until = self.writeback_until.max(until);
+        self.is_disk_busy = read >= BUSY_READ_BYTES_PER_SECOND || seen.now <= self.writeback_until;
+    }
+}
+
+impl LongWait {
+    fn record(&mut self, now: Duration, wait: Duration) {
+        if wait >= self.wait || now >= self.until {
+            self.wait = wait;
+            self.until = now + (wait * MEMORY_FACTOR).min(MEMORY_MAX);
+        }
     }
 }
 
@@ -160,7 +185,7 @@ fn expected_write_time(seen: &Observation<'_>) -> Duration {
     let is_compared = seen.leadership.as_ref().is_none_or(|leadership| {
         seen.membership.has_quorum(|id| {
             let follower = leadership.followers.get(&id);
-            follower.is_some_and(|it| it.appends.done > seen.wal.done)
+            follower.is_some_and(|it| !it.appends.is_pending)
         })
     });
     let rate = if is_compared {

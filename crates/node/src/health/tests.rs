@@ -178,9 +178,10 @@ impl Cluster {
                 let is_lossy = own.loss_percent + other.loss_percent > 0;
                 let takes_ms = distance_ms + other.wal_ms + u64::from(is_lossy) * RETRANSMISSION_MS;
                 let takes_ms = takes_ms + 3 * own.ms_per_kilobyte.max(other.ms_per_kilobyte);
-                let appends = self.hosts[peer]
-                    .appends
-                    .run(now_ms, own.send_ms + takes_ms, true);
+                // The clients wait for a large entry.
+                let refills = own.unsynced_bytes == 0;
+                let queue = &mut self.hosts[peer].appends;
+                let appends = queue.run(now_ms, own.send_ms + takes_ms, refills);
                 leadership.followers.insert(
                     id,
                     Follower {
@@ -348,11 +349,38 @@ fn a_large_wal_write_gets_more_time_until_the_followers_have_synced_it() {
         let fault: Fault = |it| (it.wal_ms, it.unsynced_bytes) = (HANG_MS, 10 << 20);
         let mut cluster = Cluster::with(fault, &[0]);
         cluster.hosts[0].conditions.send_ms = send_ms;
+        // The followers have synced a small entry that precedes the large one.
+        for host in &mut cluster.hosts {
+            host.appends.done += 1;
+        }
         cluster.run(2_500);
         assert_eq!(cluster.verdicts.len(), early_verdicts);
         cluster.run(2_000);
         assert_eq!(cluster.verdicts, [(0, Wal)]);
     }
+}
+
+#[test]
+fn the_size_of_a_wal_write_also_explains_its_last_tick() {
+    let mut cluster = Cluster::new(3);
+    for (time_ms, wal_ms, bytes) in [(90, HANG_MS, 10 << 20), (10, 0, 0)].repeat(30) {
+        let leader = &mut cluster.hosts[0].conditions;
+        (leader.wal_ms, leader.unsynced_bytes) = (wal_ms, bytes);
+        cluster.run(time_ms);
+    }
+    assert_eq!(cluster.verdicts, []);
+}
+
+#[test]
+fn a_burst_of_writes_explains_the_waits_during_its_writeback() {
+    let mut cluster = Cluster::with(|it| it.written_mb_per_second = 2_000, &[0]);
+    cluster.run(200);
+    let leader = &mut cluster.hosts[0].conditions;
+    (leader.wal_ms, leader.written_mb_per_second) = (300, 0);
+    cluster.run(3_000);
+    assert_eq!(cluster.verdicts, []);
+    cluster.run(3_000);
+    assert_eq!(cluster.verdicts, [(0, Wal)]);
 }
 
 #[test]
@@ -388,13 +416,16 @@ fn a_successor_that_was_already_slow_does_not_blame_the_load() {
 
 #[test]
 fn a_large_entry_may_take_the_leader_three_times_as_long() {
-    let mut cluster = Cluster::with(|it| it.apply_ms = HANG_MS, &[0, 1, 2]);
-    for (time_ms, at) in [(2_000, 1), (0, 2), (4_000, 0)] {
-        cluster.run(time_ms);
-        cluster.hosts[at].conditions.apply_ms = 0;
+    let stages: [Fault; 2] = [|it| it.wal_ms = HANG_MS, |it| it.apply_ms = HANG_MS];
+    for stage in stages {
+        let mut cluster = Cluster::with(stage, &[0, 1, 2]);
+        for (time_ms, at) in [(2_000, 1), (0, 2), (4_000, 0)] {
+            cluster.run(time_ms);
+            cluster.hosts[at].conditions = Conditions::default();
+        }
+        cluster.run(2_000);
+        assert_eq!(cluster.verdicts, []);
     }
-    cluster.run(2_000);
-    assert_eq!(cluster.verdicts, []);
 }
 
 #[test]

@@ -43,7 +43,9 @@ struct Measurements {
 pub(crate) struct EntrySizer<'a> {
     pacer: &'a Pacer,
     limit: Option<usize>,
-    /// The write's latest entry, once any of them has been large.
+    /// Whether the write has many statements, or has had a large entry.
+    is_large: bool,
+    /// The latest entry of a large write.
     last: Option<TimedEntry>,
 }
 
@@ -64,6 +66,14 @@ impl Pacer {
         self.0.lock().lower_fastest(latency);
     }
 
+    /// Records the network's round trip to a quorum, which grows when a nearby voter fails or a
+    /// distant one joins. If the measurement is too high, the next fast entry corrects it.
+    pub(crate) fn record_round_trip(&self, time: Duration) {
+        if let Some(fastest) = &mut self.0.lock().fastest {
+            *fastest = time.max(*fastest);
+        }
+    }
+
     /// The latency of a replication round alone; zero until one is measured.
     pub(crate) fn round_time(&self) -> Duration {
         self.0.lock().fastest.unwrap_or_default()
@@ -78,12 +88,19 @@ impl Pacer {
         EntrySizer {
             pacer: self,
             limit: shared.latest_limit,
+            is_large: false,
             last: None,
         }
     }
 }
 
 impl EntrySizer<'_> {
+    /// Declares the number of statements, because a latch can cut a bulk's first entry short.
+    pub(crate) fn with_statements(mut self, statements: usize) -> Self {
+        self.is_large = statements >= LIMIT_MIN;
+        self
+    }
+
     /// The size at which the next entry should end, if any.
     pub(crate) fn limit(&self) -> Option<usize> {
         self.limit
@@ -92,7 +109,8 @@ impl EntrySizer<'_> {
     /// Records that an entry enters the log. `now` is called only for a large write.
     pub(crate) fn proposed(&mut self, size: usize, now: impl FnOnce() -> Instant) {
         // The remainder of a large write is not a small write, or bulks would slow each other down.
-        if size < LIMIT_MIN && self.last.is_none() {
+        self.is_large |= size >= LIMIT_MIN;
+        if !self.is_large {
             self.pacer.note_small_write();
             return;
         }

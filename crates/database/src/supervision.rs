@@ -1,7 +1,8 @@
 //! The leader's task that brings background work to an end, whichever client or leader began it.
 //!
 //! It drops abandoned temporary collections, aborts unattended index builds that were killed or meet a
-//! full disk, and speeds up builds and scans whose collections grow faster than they advance.
+//! full disk, and speeds up builds and scans whose collections grow faster than they advance. It
+//! also passes the distance between the members to `pacing`.
 
 pub(crate) mod scan_pacer;
 
@@ -68,8 +69,27 @@ pub(crate) async fn run(database: Arc<Database>) {
     let mut pacer = ScanPacer::default();
     loop {
         pacer.run_for(&database, PERIOD).await;
+        database
+            .pacer
+            .record_round_trip(quorum_round_trip(&database));
         supervisor.pass(&database).await;
     }
+}
+
+/// The time within which a quorum has answered the latest pings; zero if none is connected.
+fn quorum_round_trip(database: &Database) -> Duration {
+    let status = database.node.status();
+    let peers = database.node.peer_health().into_iter();
+    let mut times: BTreeMap<_, _> = peers
+        .filter_map(|(id, peer)| Some((id, peer.round_trip.filter(|_| peer.connected)?)))
+        .collect();
+    times.insert(status.id, Duration::ZERO);
+    let suffices = |limit: &Duration| {
+        let has_answered = |id| times.get(&id).is_some_and(|time| time <= limit);
+        status.membership.has_quorum(has_answered)
+    };
+    let sufficient = times.values().copied().filter(suffices);
+    sufficient.min().unwrap_or_default()
 }
 
 impl Supervisor {

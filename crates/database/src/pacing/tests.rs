@@ -66,7 +66,7 @@ fn bulks_share_one_budget_only_while_small_writes_wait() {
 }
 
 #[test]
-fn neither_an_earlier_write_nor_the_remainder_of_a_bulk_is_contention() {
+fn neither_an_earlier_write_nor_a_short_entry_of_a_bulk_is_contention() {
     let pacer = Pacer::default();
     let mut log = Log::new(&pacer, 2);
     log.run(1, false);
@@ -74,8 +74,21 @@ fn neither_an_earlier_write_nor_the_remainder_of_a_bulk_is_contention() {
     let now = log.now;
     log.bulks[0].proposed(FULL_SIZE, || now);
     log.bulks[1].proposed(1, || now);
+    let mut new_bulk = pacer.sizer(|| now).with_statements(FULL_SIZE);
+    new_bulk.proposed(1, || now);
     log.bulks[0].applied(|| now + Duration::from_secs(1));
     assert_eq!(log.bulks[0].limit(), None);
+}
+
+#[test]
+fn a_longer_round_trip_is_not_charged_to_the_entries() {
+    let pacer = Pacer::default();
+    let mut log = Log::new(&pacer, 1);
+    log.round = Duration::from_millis(14);
+    pacer.record_round_trip(log.round);
+    pacer.record_round_trip(Duration::ZERO);
+    assert_eq!(pacer.round_time(), log.round);
+    assert_eq!(log.run(5, true), 2_800);
 }
 
 #[test]

@@ -134,13 +134,15 @@ pub(crate) async fn run(
     planner: &mut WritePlanner,
 ) -> Result<(), Error> {
     let database = request.context.database;
+    let sizer = database.pacer.sizer(|| database.runtime.now());
+    let sizer = sizer.with_statements(planner.bulk.work.len());
     let mut write = Write {
         database,
         context: request.context,
         request,
         planner,
         writer: database.pending_writes.writer(),
-        sizer: database.pacer.sizer(|| database.runtime.now()),
+        sizer,
         entry: Entry::new(database),
     };
     let mut state = State::Plan;

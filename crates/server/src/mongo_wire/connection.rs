@@ -207,7 +207,12 @@ impl Connection<'_> {
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
                     let (class, threads) = classify(parsed.body);
-                    let mut ticket = self.server.overload.arrive(class, &self.io.client.load);
+                    // Without a login the command fails at once, and must not displace users' work.
+                    let ticket = if self.io.lacks_login() {
+                        None
+                    } else {
+                        self.server.overload.arrive(class, &self.io.client.load)
+                    };
                     if let Some(ticket) = &ticket {
                         self.server.overload.pace(ticket).await;
                     }
@@ -215,7 +220,7 @@ impl Connection<'_> {
                         self.server,
                         &self.session,
                         &parsed,
-                        ticket.as_mut()
+                        ticket
                     ));
                     let runtime = self.server.database.runtime();
                     let is_long = header.length > INLINE_MESSAGE_BYTES_MAX;

@@ -64,7 +64,7 @@ pub(crate) async fn message(
     server: &Arc<Server>,
     session: &Session,
     message: &Message<'_>,
-    ticket: Option<&mut Ticket<'_>>,
+    ticket: Option<Ticket<'_>>,
 ) -> Reply {
     let running = pin!(checked_message(server, session, message, ticket));
     contained(server, message.body, running).await
@@ -87,7 +87,7 @@ async fn checked_message(
     server: &Arc<Server>,
     session: &Session,
     message: &Message<'_>,
-    ticket: Option<&mut Ticket<'_>>,
+    ticket: Option<Ticket<'_>>,
 ) -> Reply {
     if let Err(failure) = check_documents(message) {
         return failed(server, &failure, &Context::default());
@@ -224,7 +224,7 @@ async fn run(
     server: &Arc<Server>,
     session: &Session,
     request: Request<'_>,
-    ticket: Option<&mut Ticket<'_>>,
+    mut ticket: Option<Ticket<'_>>,
 ) -> Reply {
     let began = Instant::now();
     // Different users may send the same session id, so it is scoped to the user below.
@@ -256,7 +256,7 @@ async fn run(
         return failed(server, &failure, &context);
     }
     // Nothing has touched the session or the data yet, so a rejected command has no effect.
-    if let Some(ticket) = ticket
+    if let Some(ticket) = &mut ticket
         && let Err(failure) =
             ticket.start(|| !reads_changes && overload::may_reject(command, &request))
     {
@@ -280,6 +280,8 @@ async fn run(
         .map(|ms| Instant::now() + Duration::from_millis(ms));
     let mut invocation = Invocation::new(server, session, command, request, clearance, deadline);
     let outcome = execute(command, &mut invocation, &context).await;
+    // The waits below, for an election or for other members, are no load on this member.
+    drop(ticket);
     let outcome = with_interruption(session, command, outcome);
     let is_denied = audit(subject, command, &invocation, &outcome);
     let outcome = abort_if_failed(&invocation, outcome, is_denied);

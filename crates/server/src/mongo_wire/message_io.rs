@@ -249,7 +249,7 @@ impl<'s> MessageIo<'s> {
         Ok(())
     }
 
-    fn lacks_login(&self) -> bool {
+    pub(super) fn lacks_login(&self) -> bool {
         self.server.settings.auth && self.client.id.user.is_none()
     }
 

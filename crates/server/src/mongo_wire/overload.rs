@@ -15,7 +15,7 @@ use database::{ErrorKind, Resource};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::standing_queue::StandingQueue;
+use super::standing_queue::{QUICK_DIVISOR, StandingQueue};
 use crate::command_entry::{Class, Entry};
 use crate::failure::{Code, Failure};
 use crate::request::Request;
@@ -27,6 +27,8 @@ pub(super) const TURNS: usize = 16;
 /// One in this many excess commands still runs, so that the server keeps working when immediate
 /// retries alone fill the queue.
 const EXCESS_DIVISOR: usize = 8;
+// Rejections shorten the wait by at most this factor, which must not look like a recovery.
+const _: () = assert!(EXCESS_DIVISOR < QUICK_DIVISOR as usize);
 /// The runtime lags if a task waits for the acceptable delay divided by this number.
 const LAG_DIVISOR: u32 = 10;
 
@@ -62,7 +64,7 @@ impl Default for Share {
     }
 }
 
-/// The reads or the writes that have arrived and have no reply yet.
+/// The reads or the writes that have arrived and have not finished running.
 pub(super) struct Queue {
     depth: AtomicUsize,
     /// A queue up to this depth is always served. Zero disables load shedding.

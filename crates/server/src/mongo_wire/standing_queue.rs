@@ -6,12 +6,16 @@
 //!
 //! After [`INTERVALS`] such intervals in a row, the queue is limited to the commands that the
 //! server finishes within the delay (Little's law), until it has rejected none for equally long.
+//! The limit also ends after an interval in which every finished command was quick: the rest of
+//! the queue is then blocked, for example by a lock, and rejections cannot shorten it.
 
 use std::time::{Duration, Instant};
 
 pub(super) const INTERVALS: u32 = 5;
 /// A queue is draining if it shrinks by more than the finished commands divided by this number.
 const DRAIN_DIVISOR: usize = 4;
+/// A command is quick if it takes less than the delay divided by this number.
+pub(super) const QUICK_DIVISOR: u32 = 10;
 
 /// The recent history of one queue.
 pub(super) struct StandingQueue {
@@ -32,6 +36,7 @@ struct Interval {
     first_depth: usize,
     finished: usize,
     late: usize,
+    latency_max: Duration,
 }
 
 impl StandingQueue {
@@ -65,7 +70,9 @@ impl StandingQueue {
             return;
         }
         interval.finished += 1;
-        interval.late += usize::from(now.duration_since(arrived) > self.delay);
+        let latency = now.duration_since(arrived);
+        interval.late += usize::from(latency > self.delay);
+        interval.latency_max = interval.latency_max.max(latency);
         let elapsed = now.duration_since(interval.began);
         if elapsed < self.delay {
             return;
@@ -73,6 +80,7 @@ impl StandingQueue {
         let capacity = interval.finished as f64 * self.delay.div_duration_f64(elapsed);
         let depth_max = self.depth_min.max(capacity as usize);
         *phase = match *phase {
+            Phase::Shedding { .. } if interval.latency_max < self.delay / QUICK_DIVISOR => restart,
             Phase::Shedding { until, .. } => Phase::Shedding { depth_max, until },
             Phase::Long { .. } if !interval.stands(depth) => restart,
             Phase::Long { standing_intervals } if standing_intervals + 1 < INTERVALS => {
@@ -108,6 +116,7 @@ impl Interval {
             first_depth,
             finished: 0,
             late: 0,
+            latency_max: Duration::ZERO,
         }
     }
 
@@ -186,6 +195,19 @@ mod tests {
         assert_eq!(model.run(300, 0, |_| 25), 0);
         assert_eq!(model.run(300, 50, |_| 25), 0);
         assert!(model.queue.is_empty() && !model.standing.is_tracking());
+    }
+
+    #[test]
+    fn blocked_commands_do_not_prolong_shedding() {
+        let mut model = Model::new();
+        assert!(model.run(100, 50, |_| 150) > 0);
+        let blocked = 2_000;
+        for tick in 0..100 {
+            model.now += TICK;
+            let is_rejected = model.standing.rejects(blocked + 1, model.now);
+            assert!(tick < 20 || !is_rejected, "tick {tick}");
+            model.standing.record(blocked, model.now, model.now);
+        }
     }
 
     #[test]

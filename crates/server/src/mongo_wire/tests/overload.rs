@@ -103,6 +103,31 @@ fn a_lagging_runtime_starts_few_commands_per_round() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_client_without_a_login_does_not_join_the_queue() {
+    let test = TestServer::start_with(|settings| settings.auth = true).await;
+    let server = test.server.clone();
+    let mut connection = test.connect().await;
+    let client = server.clients.get(ClientId {
+        address: [127, 0, 0, 1].into(),
+        user: None,
+    });
+    let overload = &server.overload;
+    let ticket = overload
+        .arrive(Class::Query, &client.load)
+        .expect("counted");
+    overload.observe_lag(DELAY);
+    // With every turn taken, a queued command would get no reply.
+    let mut turns: Vec<_> = (0..TURNS)
+        .map(|_| Box::pin(overload.pace(&ticket)))
+        .collect();
+    let mut context = Context::from_waker(Waker::noop());
+    turns.retain_mut(|turn| turn.as_mut().poll(&mut context).is_pending());
+    let reply = connection.command(&doc! {"find": "c", "$db": "d"}).await;
+    assert_eq!(reply.get_i32("code").ok(), Some(13), "{reply}");
+    test.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn overload_rejects_only_new_retryable_work_and_without_an_effect() {
     let test = TestServer::start_with(|settings| {
         settings.overload_queue = 1;

@@ -1,6 +1,8 @@
 //! When a commit that fits one log entry is replicated in parts.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::task::{Context, Waker};
 
 use bson::rawdoc;
 use state_machine::{Command, Namespace};
@@ -32,11 +34,14 @@ fn a_large_commit_is_split_only_beside_other_writes() {
 
             members.log = Some(BTreeMap::new());
             let transaction = context.transaction.as_ref().expect("it has begun");
-            complete(
-                members,
-                transactions::commit_in_place(&database, transaction),
-            )
-            .expect("it commits");
+            let mut commit = pin!(transactions::commit_in_place(&database, transaction));
+            let mut polling = Context::from_waker(Waker::noop());
+            assert!(commit.as_mut().poll(&mut polling).is_pending());
+            if is_split {
+                // Other transactions wait for its parts, instead of failing with a conflict.
+                assert!(!database.transactions.keeps_locks(transaction.id));
+            }
+            complete(members, commit).expect("it commits");
             let log = members.log.take().expect("it is recorded");
             let mut commands = log.values().map(|entry| Command::decode(entry));
             let has_parts = commands.any(|command| matches!(command, Ok(Command::CommitParts(_))));

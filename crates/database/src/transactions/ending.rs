@@ -245,6 +245,9 @@ async fn write(
     if delays_others && may_use_parts && part_storage.is_none() {
         part_storage = parts::optional_turn(database, encoded.len(), applied_bytes).await;
     }
+    // Other transactions wait for the parts and the preparation as they would for a single entry.
+    let is_large = delays_others || part_storage.is_some();
+    transaction.is_proposed.store(is_large, Ordering::Relaxed);
     if part_storage.is_some() {
         writes = writes.without_documents();
         let last = Box::pin(parts::store(
@@ -267,11 +270,12 @@ async fn write(
     let _space = disk_space::claim(database, needed_bytes)
         .await
         .inspect_err(end)?;
-    let _prepared = if delays_others || part_storage.is_some() {
+    let _prepared = if is_large {
         preparation::prepare(database, &work.transaction, &encoded)
     } else {
         None
     };
+    transaction.is_proposed.store(false, Ordering::Relaxed);
     let mut encoded = Arc::<[u8]>::from(encoded);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();

@@ -248,7 +248,7 @@ impl Transactions {
 
     /// Whether the transaction `id` may keep its locks for long: it has neither ended nor proposed its
     /// commit, or it is a collection lock.
-    fn keeps_locks(&self, id: TransactionId) -> bool {
+    pub(crate) fn keeps_locks(&self, id: TransactionId) -> bool {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
             Some(transaction) => {

@@ -180,7 +180,12 @@ impl ScannedParts {
         }
         match self.scan.advance(&mut rest, &mut self.targets) {
             Err(DecodeError::Truncated(_)) => {
-                self.incomplete = rest.to_vec();
+                // A document that spans many parts must not be copied again for each.
+                self.incomplete = if rest.len() == joined.len() {
+                    joined
+                } else {
+                    rest.to_vec()
+                };
                 Ok(())
             }
             outcome => outcome,

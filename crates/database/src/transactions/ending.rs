@@ -16,7 +16,7 @@ use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
     Outcome, abort_quietly, aborted, committed, disk_space, latest_on_leader, no_such, parts,
-    too_old, write_conflict,
+    preparation, too_old, write_conflict,
 };
 use crate::proposals::{
     LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
@@ -239,6 +239,15 @@ async fn write(
     };
     part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
     let applied_bytes = disk_space::applied_bytes(&work.transaction, encoded.len());
+    let delays_others = preparation::would_delay_others(database, &work.transaction);
+    // A full disk admits deletes, but no parts.
+    let may_use_parts = feature_level >= FEATURE_LEVEL_LARGE_COMMITS && !only_removes;
+    if delays_others && may_use_parts && part_storage.is_none() {
+        part_storage = parts::optional_turn(database, encoded.len(), applied_bytes).await;
+    }
+    // Other transactions wait for the parts and the preparation as they would for a single entry.
+    let is_large = delays_others || part_storage.is_some();
+    transaction.is_proposed.store(is_large, Ordering::Relaxed);
     if part_storage.is_some() {
         writes = writes.without_documents();
         let last = Box::pin(parts::store(
@@ -246,6 +255,7 @@ async fn write(
             transaction.number,
             encoded,
             applied_bytes,
+            delays_others,
         ))
         .await;
         encoded =
@@ -260,6 +270,12 @@ async fn write(
     let _space = disk_space::claim(database, needed_bytes)
         .await
         .inspect_err(end)?;
+    let _prepared = if is_large {
+        preparation::prepare(database, &work.transaction, &encoded)
+    } else {
+        None
+    };
+    transaction.is_proposed.store(false, Ordering::Relaxed);
     let mut encoded = Arc::<[u8]>::from(encoded);
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();
@@ -283,6 +299,9 @@ async fn write(
         let enqueue = |in_flight| proposal.enqueue(&database.node, in_flight);
         transaction.is_proposed.store(true, Ordering::Relaxed);
         database.pending_writes.submit_commit(&writes, enqueue);
+        if !is_long {
+            database.pacer.note_small_write();
+        }
         let outcome = proposed.start(database).wait().await;
         let is_applied = matches!(outcome, ProposeOutcome::Applied { .. });
         transaction.is_proposed.store(is_applied, Ordering::Relaxed);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus::{Membership, NodeId, Term};
+use platform::ProcessUsage;
 
 use super::report::{HealthCause, Local, Waits};
 use super::window::{Progress, QueueTimer, Window};
@@ -13,14 +14,27 @@ const BUSY_CORES: f64 = 0.25;
 /// The same for a follower's apply. One that catches up works while the others are idle, perhaps
 /// with a small share of a loaded machine.
 const CATCHING_UP_CORES: f64 = 0.05;
+/// A process that reads or writes this much may saturate a healthy disk, as a scan or a spilling
+/// sort does. Random reads do so at a low rate.
+const BUSY_READ_BYTES_PER_SECOND: f64 = 8e6;
+const BUSY_WRITE_BYTES_PER_SECOND: f64 = 50e6;
+/// Writes are counted when they enter the page cache, and can occupy the disk for this long.
+const WRITEBACK_MAX: Duration = Duration::from_secs(3);
+/// The longest wait that a saturated disk explains.
+const BUSY_DISK_WAIT: Duration = Duration::from_secs(1);
+/// The unit of the block counts in `ProcessUsage`.
+const BLOCK_BYTES: f64 = 512.0;
 /// Spans several periods of a CPU quota.
-const CPU_INTERVAL: Duration = Duration::from_millis(300);
+const USAGE_INTERVAL: Duration = Duration::from_millis(300);
 /// A healthy disk writes at least 50 MB/s.
 const WAL_BYTES_PER_MICROSECOND: u64 = 50;
-/// A long apply is reported for this multiple of its duration, because another member may still be
-/// applying the same entry.
-const APPLY_MEMORY_FACTOR: u32 = 4;
-const APPLY_MEMORY_MAX: Duration = Duration::from_secs(10);
+/// The rate expected of a leader until a quorum has synced all of its entries. Before that, the
+/// followers' short waits may be those of earlier, smaller entries.
+const UNCOMPARED_WAL_BYTES_PER_MICROSECOND: u64 = 5;
+/// A long WAL write or apply is reported for this multiple of its duration, because another member
+/// may still be working on the same entry.
+const MEMORY_FACTOR: u32 = 4;
+const MEMORY_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the member at a tick.
 pub(crate) struct Observation<'a> {
@@ -36,8 +50,8 @@ pub(crate) struct Observation<'a> {
     pub unsynced_bytes: u64,
     pub read_probes: Progress,
     pub apply: Progress,
-    /// The CPU time of the process so far. It is called only a few times a second.
-    pub cpu_time: &'a dyn Fn() -> Duration,
+    /// The resource usage of the process so far. It is called only a few times a second.
+    pub usage: &'a dyn Fn() -> ProcessUsage,
 }
 
 pub(crate) struct Leadership {
@@ -58,31 +72,40 @@ pub(super) struct Signals {
     wal: QueueTimer,
     read_probes: QueueTimer,
     apply: QueueTimer,
-    long_apply: Duration,
-    long_apply_until: Duration,
-    cpu_time: Duration,
-    cpu_measured_at: Duration,
+    long_wal: LongWait,
+    long_apply: LongWait,
+    /// The expected time of the WAL write at the previous tick.
+    write_time: Duration,
+    usage: ProcessUsage,
+    usage_measured_at: Duration,
     cores_used: f64,
+    writeback_until: Duration,
+    is_disk_busy: bool,
+}
+
+/// The longest recent wait for one entry or batch.
+#[derive(Default)]
+struct LongWait {
+    wait: Duration,
+    until: Duration,
 }
 
 impl Signals {
     /// The tick came `late`, and the process has run for `elapsed` since the previous one.
     pub fn tick(&mut self, seen: &Observation<'_>, elapsed: Duration, late: Duration) {
         let now = seen.now;
-        self.measure_cpu(seen);
+        self.measure_usage(seen);
         let wal = self.wal.tick(seen.wal, elapsed);
         let reads = self.read_probes.tick(seen.read_probes, elapsed);
         let apply = self.apply.tick(seen.apply, elapsed);
-        let apply_wait = apply.unwrap_or_default();
-        if apply_wait >= self.long_apply || now >= self.long_apply_until {
-            self.long_apply = apply_wait;
-            self.long_apply_until = now + (apply_wait * APPLY_MEMORY_FACTOR).min(APPLY_MEMORY_MAX);
-        }
+        self.long_wal.record(now, wal.unwrap_or_default());
+        self.long_apply.record(now, apply.unwrap_or_default());
 
         let all_if = |holds| if holds { Duration::MAX } else { Duration::ZERO };
         let is_busy = self.cores_used >= BUSY_CORES;
         let may_catch_up = seen.leadership.is_none() && self.cores_used >= CATCHING_UP_CORES;
-        let write_time = Duration::from_micros(seen.unsynced_bytes / WAL_BYTES_PER_MICROSECOND);
+        // The bytes of a write that has just ended are no longer queued.
+        let write_time = std::mem::replace(&mut self.write_time, expected_write_time(seen));
         for (cause, wait, explained) in [
             (HealthCause::Cpu, Some(late), all_if(is_busy)),
             (HealthCause::Wal, wal, write_time),
@@ -90,7 +113,10 @@ impl Signals {
             (HealthCause::Apply, apply, all_if(is_busy || may_catch_up)),
         ] {
             if let Some(wait) = wait {
-                let explained = explained.max(all_if(seen.is_exempt));
+                let mut explained = explained.max(all_if(seen.is_exempt));
+                if self.is_disk_busy && cause != HealthCause::Cpu {
+                    explained = explained.max(BUSY_DISK_WAIT);
+                }
                 self.windows[cause as usize].record(now, wait, explained);
             }
         }
@@ -114,18 +140,58 @@ impl Signals {
     /// The waits against which the other members are judged.
     pub fn reported(&self, now: Duration) -> Local<Duration> {
         let mut waits = self.windows.each_ref().map(|window| window.high(now));
-        let apply = &mut waits[HealthCause::Apply as usize];
-        *apply = self.long_apply.max(*apply);
+        for (cause, long) in [
+            (HealthCause::Wal, &self.long_wal),
+            (HealthCause::Apply, &self.long_apply),
+        ] {
+            waits[cause as usize] = long.wait.max(waits[cause as usize]);
+        }
         waits
     }
 
-    fn measure_cpu(&mut self, seen: &Observation<'_>) {
-        let interval = seen.now.saturating_sub(self.cpu_measured_at);
-        if interval >= CPU_INTERVAL {
-            let before = std::mem::replace(&mut self.cpu_time, (seen.cpu_time)());
-            let used = self.cpu_time.saturating_sub(before);
-            self.cores_used = used.div_duration_f64(interval);
-            self.cpu_measured_at = seen.now;
+    fn measure_usage(&mut self, seen: &Observation<'_>) {
+        let interval = seen.now.saturating_sub(self.usage_measured_at);
+        if interval < USAGE_INTERVAL {
+            return;
+        }
+        let began = std::mem::replace(&mut self.usage_measured_at, seen.now);
+        let after = (seen.usage)();
+        let before = std::mem::replace(&mut self.usage, after);
+        let cpu_time = |usage: ProcessUsage| usage.user_time + usage.system_time;
+        let used = cpu_time(after).saturating_sub(cpu_time(before));
+        self.cores_used = used.div_duration_f64(interval);
+
+        let rate = |blocks: u64| blocks as f64 * BLOCK_BYTES / interval.as_secs_f64();
+        let read = rate(after.blocks_read.saturating_sub(before.blocks_read));
+        let written = rate(after.blocks_written.saturating_sub(before.blocks_written));
+        let writeback = interval.mul_f64(written / BUSY_WRITE_BYTES_PER_SECOND);
+        let until = (began + writeback).min(seen.now + WRITEBACK_MAX);
+        self.writeback_until = self.writeback_until.max(until);
+        self.is_disk_busy = read >= BUSY_READ_BYTES_PER_SECOND || seen.now <= self.writeback_until;
+    }
+}
+
+impl LongWait {
+    fn record(&mut self, now: Duration, wait: Duration) {
+        if wait >= self.wait || now >= self.until {
+            self.wait = wait;
+            self.until = now + (wait * MEMORY_FACTOR).min(MEMORY_MAX);
         }
     }
+}
+
+/// The wait for the WAL that the size of the queued entries explains.
+fn expected_write_time(seen: &Observation<'_>) -> Duration {
+    let is_compared = seen.leadership.as_ref().is_none_or(|leadership| {
+        seen.membership.has_quorum(|id| {
+            let follower = leadership.followers.get(&id);
+            follower.is_some_and(|it| !it.appends.is_pending)
+        })
+    });
+    let rate = if is_compared {
+        WAL_BYTES_PER_MICROSECOND
+    } else {
+        UNCOMPARED_WAL_BYTES_PER_MICROSECOND
+    };
+    Duration::from_micros(seen.unsynced_bytes / rate)
 }

@@ -4,6 +4,7 @@
 //! write. A malformed frame closes only this connection. The server stops reading from a client
 //! that does not read its replies. [`super::message_io`] bounds the buffers.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,9 +26,9 @@ use super::server::Server;
 use super::session::Session;
 use super::shared_rows::SHARED_BYTES_MIN;
 use super::{commands, encryption};
-use crate::command_entry::Threads;
+use crate::command_entry::{Class, Threads};
 use crate::diagnostics::Counters;
-use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
+use crate::limits::{INLINE_MESSAGE_BYTES_MAX, REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
 
 // So a reply with a shared row is always sent as a large body.
@@ -205,8 +206,28 @@ impl Connection<'_> {
                 let silent = parsed.more_to_come();
                 let answered = self.answered.take().unwrap_or(header.request_id);
                 let mut reply = {
-                    let command = pin!(dispatch::message(self.server, &self.session, &parsed));
-                    self.io.client.run(threads_of(parsed.body), command).await
+                    let (class, threads) = classify(parsed.body);
+                    // Without a login the command fails at once, and must not displace users' work.
+                    let ticket = if self.io.lacks_login() {
+                        None
+                    } else {
+                        self.server.overload.arrive(class, &self.io.client.load)
+                    };
+                    if let Some(ticket) = &ticket {
+                        self.server.overload.pace(ticket).await;
+                    }
+                    let mut command = pin!(dispatch::message(
+                        self.server,
+                        &self.session,
+                        &parsed,
+                        ticket
+                    ));
+                    let runtime = self.server.database.runtime();
+                    let is_long = header.length > INLINE_MESSAGE_BYTES_MAX;
+                    let command = pin!(poll_fn(|context| {
+                        runtime.blocking(is_long, || command.as_mut().poll(context))
+                    }));
+                    self.io.client.run(threads, command).await
                 };
                 let then = std::mem::replace(&mut reply.then, NextStep::Continue);
                 if !silent && !matches!(then, NextStep::Close) {
@@ -265,9 +286,12 @@ impl Connection<'_> {
             std::mem::take(&mut reply.shared_rows).copy_into(&mut reply.body);
         }
         if let Some(compressor) = compressor {
-            let mut plain = Vec::new();
-            frame::write_message(&mut plain, id, response_to, flags, &reply.body);
-            compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
+            let runtime = self.server.database.runtime();
+            runtime.blocking(bytes > INLINE_MESSAGE_BYTES_MAX, || {
+                let mut plain = Vec::new();
+                frame::write_message(&mut plain, id, response_to, flags, &reply.body);
+                compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
+            });
         } else if bytes >= REPLY_BATCH_BYTES_MAX && self.io.encrypted.is_none() {
             frame::write_message_head(&mut self.io.output, id, response_to, flags, bytes);
             self.io.shared_rows = reply.shared_rows;
@@ -310,15 +334,19 @@ impl Connection<'_> {
     }
 }
 
-/// The thread limit that a message counts against. A malformed message is exempt, because it fails
-/// at once.
-fn threads_of(body: &[u8]) -> Threads {
+/// The class of a message's command, and the thread limit that it counts against. A malformed
+/// message is exempt, because it fails at once.
+fn classify(body: &[u8]) -> (Class, Threads) {
     let body = bson::RawDocument::from_bytes(body).ok();
     let Some(first) = body.and_then(|body| document::raw::elements(body).next()) else {
-        return Threads::Exempt;
+        return (Class::Other, Threads::Exempt);
     };
-    match commands::find(first.name).map_or(Threads::Other, |command| command.threads) {
+    let Some(command) = commands::find(first.name) else {
+        return (Class::Other, Threads::Other);
+    };
+    let threads = match command.threads {
         Threads::QueryOfCollection if first.value().as_str().is_none() => Threads::Other,
         threads => threads,
-    }
+    };
+    (command.class, threads)
 }

@@ -179,8 +179,6 @@ impl SlowFault {
     /// service after the fault.
     pub fn is_known_limit(&self) -> bool {
         match (self.case.kind, self.case.target) {
-            // The health checks cannot tell low bandwidth from load.
-            (Kind::NarrowLinks, Target::Leader | Target::PreferredLeader) => true,
             // Pings that pass between the phases hide that the preferred member lacks a majority.
             (Kind::PartialPartition, Target::PreferredLeader) if self.case.is_intermittent => {
                 let members = self.delays.len();
@@ -230,6 +228,10 @@ impl SlowFault {
                         host.slowness.requests = delay / 4;
                         host.slowness.throttled = CPU_PERIOD / 10;
                     }
+                }
+                // Pipelined appends hide a distance, so links are probed only beside another symptom.
+                Kind::DistantRegions if self.case.target != Target::Leader => {
+                    host.slowness.sync = delay / 2;
                 }
                 Kind::LossyLinks
                 | Kind::NarrowLinks

@@ -8,7 +8,6 @@ medians of those within each round. The load comes from one thread that sends pr
 import argparse
 import asyncio
 import multiprocessing
-import os
 import random
 import selectors
 import signal
@@ -31,6 +30,7 @@ import harness
 
 Command = dict[str, Any]
 MEMBERS = 3
+IDLE_SECONDS = 0.03
 DISTANT_ROUND_TRIP_S = 0.080
 
 
@@ -206,8 +206,18 @@ class Cluster:
         raise RuntimeError(f"the members on ports {list(self.ports)} have no leader")
 
     def cpu_seconds(self) -> list[float]:
-        fields = (Path(f"/proc/{member.pid}/stat").read_text().split() for member in self.members)
-        return [(int(it[13]) + int(it[14])) / os.sysconf("SC_CLK_TCK") for it in fields]
+        # Linux derives the id of a process's CPU clock from its pid in this way.
+        return [time.clock_gettime(~member.pid << 3 | 2) for member in self.members]
+
+    def cpu_seconds_once_idle(self) -> list[float]:
+        """Followers apply a write, and all members flush it, after its reply. That time belongs to the write."""
+        used, deadline = self.cpu_seconds(), time.monotonic() + 30
+        while time.monotonic() < deadline:
+            time.sleep(IDLE_SECONDS)
+            earlier, used = used, self.cpu_seconds()
+            if sum(used) - sum(earlier) < IDLE_SECONDS / 4:
+                return used
+        raise RuntimeError("the members did not become idle")
 
     @contextmanager
     def turn(self, name: str) -> Iterator[tuple[int, Collection[Any]]]:
@@ -221,11 +231,11 @@ class Cluster:
         """Seconds per operation: elapsed, of the leader's CPU, and of one follower's."""
         with self.turn(name) as (leader, collection):
             commands = case.prepare(collection)
-            before, began = self.cpu_seconds(), time.perf_counter()
+            before, began = self.cpu_seconds_once_idle(), time.perf_counter()
             send_all(self.ports[leader], case.clients, commands)
             elapsed = time.perf_counter() - began
             self.leader()
-            cpu = [after - earlier for after, earlier in zip(self.cpu_seconds(), before)]
+            cpu = [after - earlier for after, earlier in zip(self.cpu_seconds_once_idle(), before)]
         count = len(commands)
         return elapsed / count, cpu[leader] / count, (sum(cpu) - cpu[leader]) / (MEMBERS - 1) / count
 

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, voters};
 use crate::single::{THREE, TWO, append, log, position, receive, replica_of, step};
 use consensus::{
     Effects, Input, LogBatch, LogIndex, MembershipChange, Message, NodeId, Proposal, ProposalId,
-    Replica, RoleName, Term,
+    Replica, RoleName, SnapshotContent, SnapshotMeta, Term,
 };
 
 /// Five voters, of which the last has the highest priority and leads.
@@ -203,4 +203,24 @@ fn a_fetch_without_a_conflict_keeps_the_term() {
     let mut replica = fetching(0);
     let _ = deliver_log(&mut replica, &[1, 2, 3]);
     assert_eq!((replica.term(), replica.last()), (Term(4), position(3, 3)));
+}
+
+#[test]
+fn a_snapshot_that_outlasts_its_fetch_does_not_make_the_source_the_leader() {
+    for term in [4, 5] {
+        let mut replica = fetching(0);
+        let _ = append(&mut replica, 4, position(2, 2), vec![], 0);
+        let _ = step(&mut replica, Input::PeerDisconnected(TWO));
+        let meta = SnapshotMeta {
+            content: SnapshotContent::Entries { keys_estimated: 0 },
+            leader: THREE,
+            leader_term: Term(term),
+            position: position(9, 4),
+            membership: voters(3),
+        };
+        let _ = step(&mut replica, Input::SnapshotStaged(meta));
+        assert_eq!((replica.leader(), replica.last()), (None, position(9, 4)));
+        let _ = append(&mut replica, term, position(9, 4), vec![], 9);
+        assert_eq!(replica.leader(), Some(TWO));
+    }
 }

@@ -127,7 +127,7 @@ impl Replica {
     }
 
     /// Whether this replica has asked `peer` for its log since it last knew a leader.
-    pub(crate) fn fetches_from(&self, peer: NodeId) -> bool {
+    fn fetches_from(&self, peer: NodeId) -> bool {
         let election = self.contested.as_ref();
         election.is_some_and(|it| it.sources.contains(&peer))
     }

@@ -18,12 +18,12 @@ impl Replica {
         if !plausible {
             return;
         }
-        // The source of a log fetch sends snapshots without being the leader.
-        let leads = !self.fetches_from(meta.leader);
+        // The sender may be the source of a log fetch, so a snapshot does not show who leads.
+        let sender = meta.leader;
         if meta.leader_term > self.term {
-            self.become_follower(meta.leader_term, leads.then_some(meta.leader));
-        } else if meta.leader_term == self.term && leads {
-            self.hear_leader(meta.leader);
+            self.become_follower(meta.leader_term, None);
+        } else if meta.leader_term == self.term && self.leader() == Some(sender) {
+            self.hear_leader(sender);
         }
         if matches!(self.role, Role::Leader(_)) {
             return;
@@ -37,12 +37,12 @@ impl Replica {
                 self.install(meta);
             }
         }
-        if let Some(leader) = self.leader() {
-            let outcome = AppendOutcome::Accepted {
-                match_index: self.commit,
-            };
-            self.send_after_sync(leader, Message::AppendReply { outcome });
-        }
+        // A sender that is not the leader ignores the acknowledgement.
+        let to = self.leader().unwrap_or(sender);
+        let outcome = AppendOutcome::Accepted {
+            match_index: self.commit,
+        };
+        self.send_after_sync(to, Message::AppendReply { outcome });
     }
 
     fn install(&mut self, meta: SnapshotMeta) {

@@ -224,3 +224,17 @@ fn a_snapshot_that_outlasts_its_fetch_does_not_make_the_source_the_leader() {
         assert_eq!(replica.leader(), Some(TWO));
     }
 }
+
+#[test]
+fn a_request_is_not_repeated_while_its_batch_is_arriving() {
+    for (heard, is_repeated) in [(THREE, false), (TWO, true)] {
+        let mut replica = fetching(0);
+        let asks = (0..200).any(|_| {
+            let _ = replica.step_all([Input::PeerHeard(heard), Input::Tick]);
+            let last = position(2, 3);
+            let effects = receive(&mut replica, THREE, 4, Message::LogOffer { last });
+            !effects.send_after_sync.is_empty()
+        });
+        assert_eq!(asks, is_repeated);
+    }
+}

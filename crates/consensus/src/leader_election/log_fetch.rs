@@ -141,6 +141,17 @@ impl Replica {
         self.send_after_sync(source, Message::LogRequest { previous });
     }
 
+    /// Extends the wait for a batch that is still arriving. On a narrow link, each repeated request
+    /// would queue another copy ahead of the next batch.
+    pub(super) fn source_heard(&mut self, peer: NodeId) {
+        let ticks = self.stalemate_ticks();
+        if let Some(election) = &mut self.contested
+            && election.sources.contains(&peer)
+        {
+            election.request_ticks_left = ticks;
+        }
+    }
+
     pub(crate) fn log_received(&mut self, from: NodeId, batch: LogBatch) {
         let is_newer = !self.log.last().is_up_to_date_with(batch.last);
         let is_wanted = self.may_fetch() && self.fetches_from(from) && is_newer;

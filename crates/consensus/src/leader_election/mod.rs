@@ -509,7 +509,8 @@ impl Replica {
         match &self.role {
             Role::Leader(_) => self.follower_heard(peer),
             Role::Follower(follower) if follower.leader == Some(peer) => self.restart_timer(peer),
-            Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
+            Role::Follower(_) | Role::PreCandidate(_) => self.source_heard(peer),
+            Role::Candidate(_) => {}
         }
     }
 

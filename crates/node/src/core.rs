@@ -29,7 +29,9 @@ pub use members::removed_text;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus::{Input, LogIndex, NodeId, Proposal, ProposalId, ReadTicket, Replica, RoleName};
+use consensus::{
+    Input, LogIndex, LogPosition, NodeId, Proposal, ProposalId, ReadTicket, Replica, RoleName,
+};
 use peer_transport::PeerAddress;
 
 use applied_by::AppliedBy;
@@ -84,9 +86,9 @@ pub(crate) struct Core {
     removed: LogIndex,
     /// Prevents WAL truncation while its files are being copied.
     holds_log: bool,
-    /// The last entry of the log at startup that has not been overwritten. Any entry up to it may
-    /// have been known as committed before the restart.
-    known_at_start: LogIndex,
+    /// The last entry of the log at startup. Any entry up to it may have been known as committed
+    /// before the restart.
+    known_at_start: LogPosition,
     initial_sync: InitialSync,
     applied_by: AppliedBy,
     /// The last archived index; `None` if archiving is disabled.
@@ -143,7 +145,7 @@ impl Core {
         flushed: LogIndex,
     ) -> Self {
         let removed = LogIndex(replica.first_index().0.saturating_sub(1));
-        let known_at_start = replica.last().index;
+        let known_at_start = replica.last();
         Core {
             initial_sync: InitialSync::of(&replica),
             applied_by: AppliedBy::default(),
@@ -209,10 +211,13 @@ impl Core {
     }
 
     /// Whether this member has applied everything that it may have known as committed before it
-    /// started. The persisted commit index lags, so every entry of its log counts unless a leader
-    /// has overwritten it. A new member must also have finished its initial sync.
+    /// started. The persisted commit index lags, so every entry of its log counts until one of a
+    /// later term is applied. A truncation proves nothing, because a log fetch can replace
+    /// committed entries. A new member must also have finished its initial sync.
     pub fn caught_up(&self) -> bool {
-        self.applied >= self.known_at_start && self.initial_sync == InitialSync::Done
+        let LogPosition { index, term } = self.known_at_start;
+        (self.applied >= index || self.replica.term_at(self.applied) > Some(term))
+            && self.initial_sync == InitialSync::Done
     }
 
     /// The value of the last [`Event::LacksDescriptors`].

@@ -149,9 +149,6 @@ impl Core {
         );
         let index = accepted.position.index;
         self.removed = index;
-        // The log did not have the snapshot's last entry, so none of the log's later entries was
-        // committed.
-        self.known_at_start = self.known_at_start.min(index);
         self.retention.sizes = LogSizes::default();
         self.retention.indexed_from = None;
         self.flushed = self.flushed.max(index);
@@ -170,9 +167,6 @@ impl Core {
         out: &mut Outputs,
     ) {
         if let Some(persist) = &persist {
-            if let Some(first) = persist.entries.first() {
-                self.known_at_start = self.known_at_start.min(first.index.previous());
-            }
             let bytes = persist.entries.iter().map(Entry::bytes).sum();
             self.retention.sizes.append(&persist.entries);
             self.backlog.persisting(persist.position, bytes);

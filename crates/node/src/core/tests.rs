@@ -1,6 +1,7 @@
 //! Tests of the core alone; the test acts as its workers.
 
 mod batching;
+mod log_fetch;
 mod retention;
 
 use std::sync::{Arc, Mutex};

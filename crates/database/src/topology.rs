@@ -470,7 +470,7 @@ mod tests {
         let tags = |text: &str| {
             let mut tags = Tags::default();
             for tag in text.split_whitespace() {
-                tags.add(tag).unwrap();
+                tags.add(tag).expect("a new tag");
             }
             tags
         };

@@ -299,6 +299,6 @@ fn an_older_member_reads_a_log_offer_as_a_refused_pre_vote() {
     };
     let mut body = Vec::new();
     encode_body(&mut body, &reply);
-    let released: ReleasedVoteReply = decode_body(Kind::Messages, body.into()).unwrap();
+    let released: ReleasedVoteReply = decode_body(Kind::Messages, body.into()).expect("it decodes");
     assert!(!released.granted);
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use consensus::{Entry, EntryKind, LogIndex, LogPosition};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
-use state_machine::{ApplyError, Command, Reader, StateMachine, StorageFault, WriteSet};
+use state_machine::{ApplyError, Command, Reader, Reply, StateMachine, StorageFault, WriteSet};
 use storage_engine::{Engine, TableFormat};
 
 use crate::change_history::ChangeHistory;
@@ -266,9 +266,15 @@ impl<D: Disk> ApplyWorker<D> {
                 // A command can put the formats of its level into the state.
                 let level = Command::feature_level_of(&payload);
                 self.feature_floor.raise_for_state(level);
+                if let Some(look_ahead) = &mut self.look_ahead {
+                    look_ahead.before_command(index, &payload);
+                }
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
                 let reply = applying
                     .unwrap_or_else(|panic| panic_with_entry(position, &payload, &panic))?;
+                if let (Reply::PartStored, Some(look_ahead)) = (&reply, &mut self.look_ahead) {
+                    look_ahead.after_part(&payload);
+                }
                 if let Some(changed) = self.machine.take_written() {
                     let changes_collections = !changed.collections.is_empty();
                     written.push((position.index, changed));

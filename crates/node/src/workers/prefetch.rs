@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus::{EntryKind, Payload};
 use parking_lot::{Condvar, Mutex, RwLock};
-use state_machine::{PrefetchKey, Reader};
+use state_machine::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_EVENT_BYTES_MAX};
+use state_machine::{Command, PrefetchKey, Reader};
 
 use crate::events::ApplyWork;
 use crate::monitoring::status::Gauges;
@@ -35,6 +36,10 @@ const DECIDE_EVERY: u64 = 256;
 /// Prefetching pays off when apply reads this many bytes per entry from disk on average: one block
 /// for every 16 entries.
 const BYTES_PER_ENTRY: u64 = 256;
+/// A commit in parts is prefetched only if it would fit one entry, because that takes a copy of it.
+const JOINED_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + TRANSACTION_EVENT_BYTES_MAX;
+/// A longer command is not a [`Command::CommitParts`], and need not be decoded to find that out.
+const LAST_ENTRY_BYTES_MAX: usize = 64;
 
 /// The lookups for the entry at an index.
 struct Job {
@@ -159,6 +164,8 @@ pub(crate) struct LookAhead {
     need: Need,
     /// The apply thread's own total of bytes read from disk, at the last decision.
     own_bytes: u64,
+    /// The parts of a commit so far; empty unless that commit is to be prefetched.
+    joined: Vec<u8>,
 }
 
 impl LookAhead {
@@ -167,6 +174,7 @@ impl LookAhead {
             prefetcher,
             need: Need::default(),
             own_bytes: 0,
+            joined: Vec::new(),
         }
     }
 
@@ -181,6 +189,33 @@ impl LookAhead {
         self.need.entries += work.len() as u64;
         if self.need.is_there {
             self.queue_jobs(work);
+        }
+    }
+
+    /// The apply thread calls this after it has applied a [`Command::CommitPart`].
+    pub fn after_part(&mut self, command: &[u8]) {
+        let mut joined = std::mem::take(&mut self.joined);
+        if self.need.is_there
+            && let Ok(Command::CommitPart { position, bytes }) = Command::decode(command)
+        {
+            if position == 0 {
+                self.joined = bytes;
+            } else if !joined.is_empty() && joined.len() + bytes.len() <= JOINED_BYTES_MAX {
+                joined.extend_from_slice(&bytes);
+                self.joined = joined;
+            }
+        }
+    }
+
+    /// The apply thread calls this before each command. The last entry of a commit in parts names
+    /// no documents, so the helpers get the joined parts instead.
+    pub fn before_command(&mut self, index: u64, command: &[u8]) {
+        if !self.joined.is_empty()
+            && command.len() <= LAST_ENTRY_BYTES_MAX
+            && matches!(Command::decode(command), Ok(Command::CommitParts(_)))
+        {
+            let what = What::Command(Payload::from(std::mem::take(&mut self.joined)));
+            self.prefetcher.add(std::iter::once(Job { index, what }), 1);
         }
     }
 

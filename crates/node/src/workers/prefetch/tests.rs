@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use consensus::{Entry, LogIndex, Term};
-use state_machine::StateMachine;
+use state_machine::{FEATURE_LEVEL_LARGE_COMMITS, JoinedCommit, StateMachine, Timing};
 use storage_engine::MemoryEngine;
 
 use super::*;
@@ -72,6 +72,44 @@ fn all_keys_of_a_long_command_are_looked_up() {
     let count = KEYS_AT_ONCE as i32 * 2 + 5;
     let work = [entry(2, insert(9)), entry(3, inserts(count))];
     assert_eq!(looked_up(&work, 1, count as u64), count as u64);
+}
+
+#[test]
+fn the_helpers_get_the_joined_parts_of_a_commit() {
+    let timing = Some(Timing {
+        appended_ms: 1,
+        last_timestamp: None,
+    });
+    let encode = |command: Command| {
+        let encoded = command.encode_timed(FEATURE_LEVEL_LARGE_COMMITS, timing);
+        encoded.expect("the level has parts")
+    };
+    for (reads_from_disk, parts, expected) in [
+        (true, vec![(0, "ab"), (1, "cd"), (2, "e")], Some("abcde")),
+        (true, vec![(0, "abandoned"), (0, "a"), (1, "b")], Some("ab")),
+        (true, vec![(0, "discarded"), (0, "")], None),
+        (true, vec![(1, "after"), (2, "a restart")], None),
+        (false, vec![(0, "ab"), (1, "cd")], None),
+    ] {
+        let prefetcher = Arc::new(Prefetcher::new(Arc::default()));
+        let mut look_ahead = LookAhead::new(prefetcher.clone());
+        look_ahead.need.is_there = reads_from_disk;
+        for (position, text) in parts {
+            let bytes = text.as_bytes().to_vec();
+            let part = encode(Command::CommitPart { position, bytes });
+            look_ahead.before_command(1, &part);
+            look_ahead.after_part(&part);
+            look_ahead.before_command(2, &insert(9));
+        }
+        look_ahead.before_command(3, &encode(Command::CommitParts(JoinedCommit::of(1, &[]))));
+        let job = prefetcher.queue.lock().jobs.pop_front();
+        let queued = job.as_ref().map(|job| match &job.what {
+            What::Command(payload) => (job.index, &payload[..]),
+            What::Keys(_) => panic!("no helper runs"),
+        });
+        assert_eq!(queued, expected.map(|text| (3, text.as_bytes())));
+        assert_eq!(look_ahead.joined.capacity(), 0);
+    }
 }
 
 #[test]

@@ -238,6 +238,10 @@ async fn write(
         return Ok(());
     };
     part_storage.take_if(|_| encoded.len() <= entry_bytes_max);
+    // Only a commit that exceeds one entry saves enough memory to justify retries of sorted writes.
+    if part_storage.is_some() {
+        writes = writes.without_documents();
+    }
     let applied_bytes = disk_space::applied_bytes(&work.transaction, encoded.len());
     let delays_others = preparation::would_delay_others(database, &work.transaction);
     // A full disk admits deletes, but no parts.
@@ -249,7 +253,6 @@ async fn write(
     let is_large = delays_others || part_storage.is_some();
     transaction.is_proposed.store(is_large, Ordering::Relaxed);
     if part_storage.is_some() {
-        writes = writes.without_documents();
         let last = Box::pin(parts::store(
             database,
             transaction.number,

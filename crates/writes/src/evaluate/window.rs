@@ -46,8 +46,8 @@ impl Window {
         self
     }
 
-    /// A small request stays in one entry, so that readers do not see it half applied, unless apply has
-    /// split it already.
+    /// The window does not split a request of few units, so that readers do not see it half applied,
+    /// unless apply has split it already. Beside small writes, pacing can still split it above 1 MiB.
     fn may_split(self, evaluated: usize) -> bool {
         self.limit.is_some() || evaluated > ATOMIC_STEPS_MAX
     }

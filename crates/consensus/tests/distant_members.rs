@@ -317,3 +317,42 @@ fn a_new_leader_first_sends_a_lagging_voter_the_entries_that_it_lacks() {
     assert_eq!(first_append(TWO), Some(position(1, 1)));
     assert_eq!(first_append(THREE), Some(last));
 }
+
+#[test]
+fn a_long_round_trip_does_not_excuse_the_silences_of_a_preferred_voter() {
+    for (reply_interval, expected) in [(5, true), (25, true), (40, false), (60, false)] {
+        let mut membership = voters(3);
+        membership
+            .members
+            .get_mut(&THREE)
+            .expect("a member")
+            .priority = 3;
+        let mut replica = replica_of(membership, 1, &[]);
+        lead(&mut replica);
+        measure(&mut replica, THREE, FAR);
+        let transfers = (0..400).any(|now| {
+            let _ = accept(&mut replica, TWO, 1);
+            if now % reply_interval == 0 {
+                let _ = accept(&mut replica, THREE, 1);
+            }
+            tick(&mut replica, 1);
+            replica.transferring()
+        });
+        assert_eq!(transfers, expected, "every {reply_interval} ticks");
+    }
+}
+
+#[test]
+fn a_leader_that_resigns_can_abstain_although_its_election_needed_its_log() {
+    let mut replica = replica_of(voters(3), 1, &[1]);
+    ticks_until(&mut replica, |it| it.role() == RoleName::PreCandidate);
+    let last = position(0, 0);
+    let _ = receive(&mut replica, THREE, 2, Message::PreVoteRequest { last });
+    lead(&mut replica);
+    let _ = step(&mut replica, Input::Resign);
+    let _ = step(&mut replica, Input::Abstain(true));
+    assert_eq!(tick(&mut replica, 100), []);
+
+    let _ = receive(&mut replica, THREE, 3, Message::PreVoteRequest { last });
+    ticks_until(&mut replica, |it| it.role() == RoleName::PreCandidate);
+}

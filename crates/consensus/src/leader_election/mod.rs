@@ -219,6 +219,7 @@ impl Replica {
         let next = self.log.last_index().next();
         let own = self.config.id;
         self.contested = None;
+        self.precedence.leader_found();
         let reply_ticks = self.reply_times.longest();
         self.reply_times.forget();
         let members = &self.memberships.latest().members;

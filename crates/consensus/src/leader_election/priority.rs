@@ -227,12 +227,15 @@ impl Replica {
         }
         let own = self.own_priority();
         let needed = self.commit.0.saturating_sub(READY_LAG_ENTRIES_MAX);
+        // The round trip does not extend this limit. Distance leaves no gaps between heartbeat
+        // replies, and packet loss inflates the estimate until it excuses its own gaps.
+        let is_recent = |ticks| ticks < self.config.election_ticks_max;
         let others = leader.progress.iter();
         others
             .filter(|(id, progress)| {
                 latest.voters.contains(id)
                     && latest.priority(**id) > own
-                    && progress.is_recently_active(&self.config)
+                    && progress.heard_ticks_ago().is_some_and(is_recent)
                     && progress.disk_full != Some(true)
                     && !progress.abstains
                     && progress

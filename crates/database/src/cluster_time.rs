@@ -4,16 +4,19 @@
 //! with a `SetClock` command, but only if a majority of the voters' clocks agree with its own.
 //! Times that clients gossip are ignored.
 
-use std::time::{Duration, Instant};
+mod clock_check;
+
+use std::time::Duration;
 
 use bson::Timestamp;
 use node::{NodeId, Part};
 use state_machine::{CLOCK_STEP_SECONDS_MAX, Command, Edition, Timing};
-use tokio::sync::Mutex;
 
 use crate::Database;
-use crate::runtime::ask;
+use crate::runtime::{BoxFuture, ask};
+use clock_check::{Outcome, at_least};
 
+pub(crate) use clock_check::ClockCheck;
 pub use state_machine::{index_of, is_wall_time, timestamp_of};
 
 /// The kind of peer request that asks for a member's wall clock.
@@ -26,13 +29,6 @@ const TIME_AGE_MAX_MS: i64 = 1_000;
 /// less than the largest step by which an ordinary write can advance it.
 const LAG_MS_MAX: i64 = (CLOCK_STEP_SECONDS_MAX as i64 - 10) * 1_000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a leader whose clock was not confirmed waits before it asks again.
-const RETRY_PERIOD: Duration = Duration::from_secs(10);
-
-/// The time at which the other voters last failed to confirm this member's wall clock. The lock is
-/// held while they are being asked.
-#[derive(Default)]
-pub(crate) struct ClockCheck(Mutex<Option<Instant>>);
 
 /// The reply to a [`WALL_CLOCK`] request.
 pub fn answer(wall_ms: i64) -> Vec<u8> {
@@ -131,15 +127,17 @@ pub(crate) async fn catch_up(database: &Database) {
     if !is_behind() || !database.topology.view().is_primary() {
         return;
     }
-    let mut failed_at = database.clock_check.0.lock().await;
-    if !is_behind() || failed_at.is_some_and(|at| database.runtime.since(at) < RETRY_PERIOD) {
+    let mut history = database.clock_check.lock().await;
+    if !is_behind() {
         return;
     }
     let now_ms = database.runtime.wall_ms();
-    if Box::pin(is_confirmed(database, now_ms)).await {
-        return propose(database, &Command::SetClock { now_ms }).await;
+    let check = history.check(&database.runtime, || is_confirmed(database, now_ms));
+    match Box::pin(check).await {
+        Outcome::Confirmed => return propose(database, &Command::SetClock { now_ms }).await,
+        Outcome::Postponed => return,
+        Outcome::Failed => {}
     }
-    *failed_at = Some(database.runtime.now());
     database.notices.warn(
         Part::Replication,
         format!(
@@ -157,7 +155,7 @@ fn is_far_behind(database: &Database) -> bool {
 }
 
 /// Whether a majority of the voters have clocks that are not far behind `now_ms`.
-async fn is_confirmed(database: &Database, now_ms: i64) -> bool {
+fn is_confirmed(database: &Database, now_ms: i64) -> BoxFuture<bool> {
     let (node, status) = (&database.node, database.node.status());
     let voters = &status.membership.voters;
     let ask_clock = |id: &NodeId| {
@@ -166,17 +164,12 @@ async fn is_confirmed(database: &Database, now_ms: i64) -> bool {
         runtime.ask_peer(node, &peer, WALL_CLOCK, Vec::new(), ANSWER_TIMEOUT)
     };
     let others = voters.iter().filter(|id| **id != status.id);
-    let mut agreeing = usize::from(voters.contains(&status.id));
-    // Collected first, so that the requests run in parallel.
-    for reply in others.map(ask_clock).collect::<Vec<_>>() {
-        let wall_ms = reply.await.and_then(|bytes| bytes.try_into().ok());
-        let agrees = |wall_ms| now_ms.saturating_sub(i64::from_le_bytes(wall_ms)) <= LAG_MS_MAX;
-        agreeing += usize::from(wall_ms.is_some_and(agrees));
-        if 2 * agreeing > voters.len() {
-            break;
-        }
-    }
-    2 * agreeing > voters.len()
+    let needed = voters.len() / 2 + 1 - usize::from(voters.contains(&status.id));
+    let agrees = move |reply: Option<Vec<u8>>| {
+        let wall_ms = reply.and_then(|bytes| bytes.try_into().ok());
+        wall_ms.is_some_and(|ms| now_ms.saturating_sub(i64::from_le_bytes(ms)) <= LAG_MS_MAX)
+    };
+    Box::pin(at_least(needed, others.map(ask_clock).collect(), agrees))
 }
 
 /// Proposes `command` and ignores the outcome: the operation that follows would hit the same error,

@@ -84,11 +84,11 @@ impl Comparison<'_> {
         !report.is_unhealthy && waits.all(|(at, wait)| wait <= limit || is_shared(at, wait))
     }
 
-    /// The better of the two ends' measurements, because a leader's probes queue behind its
-    /// appends. `None` unless each hears the other.
+    /// The worse of the two ends' measurements, because one end can miss a random loss by chance.
+    /// `None` unless each hears the other.
     fn link_wait(&self, first: NodeId, second: NodeId) -> Option<Duration> {
         let measured = |from, to| Some(self.reports.get(&from)?.links.get(&to)?.high);
-        Some(measured(first, second)?.min(measured(second, first)?))
+        Some(measured(first, second)?.max(measured(second, first)?))
     }
 
     /// The longest wait that a whole quorum has for its probes of this member.

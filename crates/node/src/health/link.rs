@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::losses::Losses;
 use super::report::{PROBE_TAG, Waits};
 use super::window::{Progress, QueueTimer, SLOW, Window};
 
@@ -23,11 +24,14 @@ const STEADY_INTERVAL: Duration = Duration::from_millis(250);
 const ROUND_TRIPS_MAX: usize = 3;
 /// The first small probe may queue behind a repetition of the large one.
 const SMALL_PROBES_MAX: u32 = 2;
+/// The losses outlast a pause in the probes, because a lossy link also delays the peer's reports.
+const LOSS_MEMORY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Link {
     round_trips: VecDeque<Duration>,
     probes: Window,
+    losses: Losses,
     /// Identifies the latest probe.
     number: u64,
     /// The age of that probe, until it returns.
@@ -65,6 +69,7 @@ impl Link {
             && let Some(age) = self.outstanding.take()
         {
             self.record_round_trip(age);
+            self.losses.record(age);
             self.small_probes = match self.small_probes {
                 _ if age < SLOW => 0,
                 0 => SMALL_PROBES_MAX,
@@ -88,6 +93,9 @@ impl Link {
             if is_exhausted || now < self.sent_at + BURST_INTERVAL {
                 return None;
             }
+            if now >= self.sent_at + LOSS_MEMORY {
+                self.losses = Losses::default();
+            }
             self.steady_time = self.steady_time.max(now) + STEADY_INTERVAL;
             self.number += 1;
             self.outstanding = Some(Duration::ZERO);
@@ -102,16 +110,17 @@ impl Link {
         Some(payload)
     }
 
-    /// Forgets the results too, so that a member is not blamed for the time that it was down.
+    /// Forgets the waits too, so that a member is not blamed for the time that it was down.
     pub fn stop_probing(&mut self) {
         self.outstanding = None;
         self.probes = Window::default();
     }
 
     pub fn waits(&self, now: Duration) -> Waits {
+        let losses = self.losses.waits();
         Waits {
-            sustained: self.probes.sustained(now),
-            high: self.probes.high(now),
+            sustained: self.probes.sustained(now).max(losses.sustained),
+            high: self.probes.high(now).max(losses.high),
         }
     }
 

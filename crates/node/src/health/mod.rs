@@ -17,6 +17,7 @@
 mod comparison;
 mod handover;
 mod link;
+mod losses;
 mod monitor;
 mod report;
 mod signals;

@@ -9,6 +9,7 @@ use consensus::NodeId;
 use super::comparison::{Comparison, Finding};
 use super::handover::{Handover, Step};
 use super::link::{Link, probe_number};
+use super::losses::RETRANSMISSION;
 use super::report::{HealthCause, Report};
 use super::signals::{Observation, Signals};
 use super::window::slot_of;
@@ -17,6 +18,9 @@ use super::window::slot_of;
 /// A follower gets more time, because it delays no writes.
 const LEADER_FINDINGS: u32 = 7;
 const FOLLOWER_FINDINGS: u32 = 15;
+/// For a leader whose probes need retransmissions. Such a finding already rests on most of a
+/// second, and the reports for further ones must cross the same links.
+const LOSSY_LEADER_FINDINGS: u32 = 2;
 /// Outlasts two TCP retransmissions.
 const REPORT_LIFETIME: Duration = Duration::from_millis(1_500);
 const READ_PROBE_IDLE_INTERVAL: Duration = Duration::from_millis(350);
@@ -230,7 +234,11 @@ impl Monitor {
                 Some(finding),
             ) => {
                 *findings += 1;
-                let needed = if leads {
+                let is_loss =
+                    finding.cause == HealthCause::Network && finding.wait >= RETRANSMISSION;
+                let needed = if leads && is_loss {
+                    LOSSY_LEADER_FINDINGS
+                } else if leads {
                     LEADER_FINDINGS
                 } else {
                     self.handover.note_fault(now, finding.cause);

@@ -283,12 +283,47 @@ fn intermittent_faults_and_random_loss_move_the_leader_once() {
         }
         assert_eq!(cluster.steps.len(), 1, "case {case}");
     }
-    for seed in 0..10 {
-        let mut cluster = Cluster::with(|it| it.loss_percent = 19, &[0]);
-        cluster.seed = seed;
-        cluster.run(5_000);
+    for (seed, percent) in (0..50).zip([19, 35, 51].into_iter().cycle()) {
+        let mut cluster = Cluster::new(3);
+        (cluster.seed, cluster.hosts[0].conditions.loss_percent) = (seed, percent);
+        cluster.run(4_000);
         assert_eq!(cluster.verdicts, [(0, Network)], "seed {seed}");
     }
+}
+
+#[test]
+#[ignore = "slow; .ci/run runs it"]
+fn random_loss_on_all_links_causes_no_verdict() {
+    for percent in [1, 2, 5, 10, 19, 35] {
+        let mut cluster = Cluster::new(3);
+        for host in &mut cluster.hosts {
+            host.conditions.loss_percent = percent;
+        }
+        cluster.run(120_000);
+        assert_eq!(cluster.verdicts, [], "{percent}%");
+    }
+}
+
+#[test]
+fn only_repeated_retransmissions_are_a_sustained_loss() {
+    let estimates = |runs: &[(u64, usize)]| {
+        let mut losses = losses::Losses::default();
+        for &(round_trip_ms, probes) in runs {
+            (0..probes).for_each(|_| losses.record(Duration::from_millis(round_trip_ms)));
+        }
+        let waits = losses.waits();
+        [waits.sustained, waits.high].map(|wait| wait.as_millis())
+    };
+    let lossy = [(200, 4), (0, 1)].repeat(3);
+    assert_eq!(estimates(&lossy), [200, 200]);
+    assert_eq!(estimates(&[(500, 1), (300, 9)].repeat(3)), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 32)]].concat()), [0, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 64)]].concat()), [0, 0]);
+    // Rare loss, one outage, a longer route, and jitter.
+    assert_eq!(estimates(&[(200, 1), (0, 20)].repeat(5)), [0, 200]);
+    assert_eq!(estimates(&[(0, 5), (900, 9), (0, 5)]), [0, 200]);
+    assert_eq!(estimates(&[(0, 5), (300, 20)]), [0, 0]);
+    assert_eq!(estimates(&[(0, 1), (140, 1)].repeat(20)), [0, 0]);
 }
 
 #[test]

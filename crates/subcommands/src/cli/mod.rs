@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod check;
 mod console;
+mod deferred;
 mod dev;
 mod doctor;
 mod health;
@@ -34,6 +35,7 @@ use client::{Access, Client, ClientError, ConnectionString, Login};
 use data_transfer::TransferError;
 use data_transfer::export::ExportOptions;
 use data_transfer::import::ImportOptions;
+use deferred::Deferred;
 pub(crate) use password::VARIABLE as PASSWORD_VARIABLE;
 
 /// The default addresses of the three `cstore dev` nodes. The first is also the default address of
@@ -54,30 +56,28 @@ struct CommandLine {
     command: Command,
 }
 
-// A variant whose arguments set `long_about` uses `#[command(about)]`, because a doc comment would
-// reset `long_about`.
 #[derive(Subcommand)]
 enum Command {
     /// Run a database server (one cluster member)
-    Serve(crate::serve::ServeFlags),
+    Serve(Deferred<crate::serve::ServeFlags>),
     /// Run a database server with mongod's flags and mongod.conf; see `cstore mongod --help`
     Mongod,
-    #[command(about = "Initialize a new cluster in an empty data directory")]
-    Init(init::InitFlags),
+    /// Initialize a new cluster in an empty data directory
+    Init(Deferred<init::InitFlags>),
     /// Run a local development cluster, one process per node
-    Dev(dev::DevArgs),
+    Dev(Deferred<dev::DevArgs>),
     /// Browse and edit data, and find slow queries, in a web browser
-    Console(Box<console::ConsoleArgs>),
-    #[command(about = "Run JavaScript against a server, as with mongosh")]
-    Shell(Box<::shell::Options>),
+    Console(Deferred<console::ConsoleArgs>),
+    /// Run JavaScript against a server, as with mongosh
+    Shell(Deferred<::shell::Options>),
     /// Show member roles, replication lag and disk usage
-    Status(status::StatusArgs),
-    #[command(about = "Find problems in a running cluster, and show their remedies")]
-    Doctor(doctor::DoctorArgs),
+    Status(Deferred<status::StatusArgs>),
+    /// Find problems in a running cluster, and show their remedies
+    Doctor(Deferred<doctor::DoctorArgs>),
     /// Monitor throughput, latency, slow operations and cluster events
-    Top(top::TopArgs),
-    #[command(about = "Check a node's health, for service managers and containers")]
-    Health(health::HealthArgs),
+    Top(Deferred<top::TopArgs>),
+    /// Check a node's health, for service managers and containers
+    Health(Deferred<health::HealthArgs>),
     /// Manage cluster membership
     #[command(subcommand)]
     Member(member::MemberCommand),
@@ -85,27 +85,27 @@ enum Command {
     #[command(subcommand)]
     User(user::UserCommand),
     /// Import JSON, CSV, TSV or Parquet into a collection
-    Import(Box<transfer::TransferArgs<ImportOptions>>),
+    Import(Deferred<transfer::TransferArgs<ImportOptions>>),
     /// Export a collection as JSON, CSV, TSV or Parquet
-    Export(Box<transfer::TransferArgs<ExportOptions>>),
-    #[command(about = "Dump databases in mongodump format")]
-    Dump(Box<transfer::DumpArgs>),
-    #[command(about = "Migrate from a running MongoDB deployment")]
-    Migrate(Box<migrate::MigrateArgs>),
+    Export(Deferred<transfer::TransferArgs<ExportOptions>>),
+    /// Dump databases in mongodump format
+    Dump(Deferred<transfer::DumpArgs>),
+    /// Migrate from a running MongoDB deployment
+    Migrate(Deferred<migrate::MigrateArgs>),
     /// Measure throughput and latency
-    Bench(bench::BenchFlags),
+    Bench(Deferred<bench::BenchFlags>),
     /// Take or verify a consistent online backup
-    Backup(backup::BackupArgs),
-    #[command(about = "Restore a dump into a running cluster, or a backup as a new cluster")]
-    Restore(Box<restore::RestoreArgs>),
+    Backup(Deferred<backup::BackupArgs>),
+    /// Restore a dump into a running cluster, or a backup as a new cluster
+    Restore(Deferred<restore::RestoreArgs>),
     /// Check data consistency across members, or check a data directory for corruption
-    Check(check::CheckArgs),
-    #[command(about = "Disaster recovery after permanent loss of quorum or WAL corruption")]
-    Recover(recover::RecoverArgs),
-    #[command(about = "Print a shell completion script")]
-    Completions(manual::CompletionsArgs),
-    #[command(about = "Generate man pages")]
-    Man(manual::ManArgs),
+    Check(Deferred<check::CheckArgs>),
+    /// Disaster recovery after permanent loss of quorum or WAL corruption
+    Recover(Deferred<recover::RecoverArgs>),
+    /// Print a shell completion script
+    Completions(Deferred<manual::CompletionsArgs>),
+    /// Generate man pages
+    Man(Deferred<manual::ManArgs>),
 }
 
 /// The connection flags of a subcommand.
@@ -216,32 +216,32 @@ pub fn main() -> ExitCode {
         rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     }
     let outcome = match command_line.command {
-        Command::Serve(flags) => {
+        Command::Serve(Deferred(flags)) => {
             dev::stop_with_parent();
-            return crate::serve::run(flags);
+            return crate::serve::run(*flags);
         }
         Command::Mongod => return crate::mongod::run(&[]),
         Command::Shell(_) => unreachable!("`shell::enter` has run it"),
-        Command::Init(flags) => init::run(flags),
-        Command::Dev(args) => dev::run(args),
-        Command::Console(args) => console::run(*args),
-        Command::Status(args) => status::run(&args),
-        Command::Doctor(args) => doctor::run(&args),
-        Command::Top(args) => top::run(&args),
-        Command::Health(args) => health::run(&args),
+        Command::Init(Deferred(flags)) => init::run(*flags),
+        Command::Dev(Deferred(args)) => dev::run(*args),
+        Command::Console(Deferred(args)) => console::run(*args),
+        Command::Status(Deferred(args)) => status::run(&args),
+        Command::Doctor(Deferred(args)) => doctor::run(&args),
+        Command::Top(Deferred(args)) => top::run(&args),
+        Command::Health(Deferred(args)) => health::run(&args),
         Command::Member(command) => member::run(&command),
         Command::User(command) => user::run(&command),
-        Command::Import(args) => transfer::import(&args),
-        Command::Export(args) => transfer::export(&args),
-        Command::Dump(args) => transfer::dump(*args),
-        Command::Migrate(args) => migrate::run(&args),
-        Command::Bench(args) => bench::run(&args),
-        Command::Backup(args) => backup::run(&args),
-        Command::Restore(args) => restore::run(&args),
-        Command::Check(args) => check::run(&args),
-        Command::Recover(args) => recover::run(&args),
-        Command::Completions(args) => manual::print_completions(&args),
-        Command::Man(args) => manual::write_pages(&args),
+        Command::Import(Deferred(args)) => transfer::import(&args),
+        Command::Export(Deferred(args)) => transfer::export(&args),
+        Command::Dump(Deferred(args)) => transfer::dump(*args),
+        Command::Migrate(Deferred(args)) => migrate::run(&args),
+        Command::Bench(Deferred(args)) => bench::run(&args),
+        Command::Backup(Deferred(args)) => backup::run(&args),
+        Command::Restore(Deferred(args)) => restore::run(&args),
+        Command::Check(Deferred(args)) => check::run(&args),
+        Command::Recover(Deferred(args)) => recover::run(&args),
+        Command::Completions(Deferred(args)) => manual::print_completions(&args),
+        Command::Man(Deferred(args)) => manual::write_pages(&args),
     };
     match outcome {
         Ok(code) => code,
@@ -260,7 +260,9 @@ pub(crate) fn is_subcommand(name: &str) -> bool {
 /// The flags of a subcommand, which must exist.
 pub(crate) fn definition(subcommand: &str) -> clap::Command {
     let all = <CommandLine as clap::CommandFactory>::command();
-    all.find_subcommand(subcommand).expect("it exists").clone()
+    let mut chosen = all.find_subcommand(subcommand).expect("it exists").clone();
+    chosen.build();
+    chosen
 }
 
 /// The message for `arguments` if they are invalid, without credentials.
@@ -364,7 +366,7 @@ mod tests {
         ] {
             let arguments = ["cstore", "status", "--uri", uri, "--password-file", "/f"];
             let parsed = CommandLine::try_parse_from(arguments).expect("sound");
-            let Command::Status(args) = parsed.command else {
+            let Command::Status(Deferred(args)) = parsed.command else {
                 panic!("the status was asked for");
             };
             let error = status::run(&args).expect_err("not sound").to_string();

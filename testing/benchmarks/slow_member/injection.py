@@ -35,6 +35,8 @@ BPF_LOAD_WORD, BPF_JUMP_IF_EQUAL, BPF_RETURN = 0x20, 0x15, 0x06
 SET_MODE_FILTER, NEW_LISTENER, WAIT_KILLABLE_RECV = 1, 8, 32
 RET_ALLOW, RET_USER_NOTIF = 0x7FFF0000, 0x7FC00000
 NOTIF_RECV, NOTIF_SEND, NOTIF_BYTES, NOTIF_CONTINUE = 0xC0502100, 0xC0182101, 80, 1
+# The id of the call, its thread and its first argument.
+NOTIF_FIELDS = "QI20xQ"
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -89,8 +91,8 @@ class Machines:
 
         while True:
             with suppress(FileNotFoundError, InterruptedError):  # A signal interrupted the call.
-                (call,) = struct.unpack_from("Q", fcntl.ioctl(listener, NOTIF_RECV, bytes(NOTIF_BYTES)))
-                if member in self.disk_delay_seconds and not self.healed.is_set():
+                call, thread, descriptor = struct.unpack_from(NOTIF_FIELDS, fcntl.ioctl(listener, NOTIF_RECV, bytes(NOTIF_BYTES)))
+                if member in self.disk_delay_seconds and not self.healed.is_set() and _is_on_disk(thread, descriptor):
                     self.events += 1
                     threading.Thread(target=resume, args=[call, self.disk_delay_seconds[member]], daemon=True).start()
                 else:
@@ -121,6 +123,11 @@ def _checked(result: int, call: str) -> int:
     if result < 0:
         raise OSError(ctypes.get_errno(), f"{call}: {os.strerror(ctypes.get_errno())}")
     return result
+
+
+def _is_on_disk(thread: int, descriptor: int) -> bool:
+    """A slow disk does not delay a read of the kernel's statistics."""
+    return not os.readlink(f"/proc/{thread}/fd/{descriptor}").startswith(("/proc/", "/sys/"))
 
 
 def _ip(*commands: str) -> None:

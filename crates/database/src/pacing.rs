@@ -15,8 +15,9 @@ use state_machine::limits::ATOMIC_STEPS_MAX;
 
 /// The lowest limit. An entry below this size is small, and is never split.
 const LIMIT_MIN: usize = 128;
-/// How much longer than the fastest entry a large one may take during contention.
-const BUDGET_MIN: Duration = Duration::from_millis(15);
+/// How much longer than the fastest entry a large one may take during contention. Each entry has a
+/// fixed cost of a millisecond or two, so a smaller budget would noticeably slow a single bulk.
+const BUDGET_MIN: Duration = Duration::from_millis(30);
 /// The budget is at least this multiple of the fastest entry's latency. With distant members or
 /// slow disks, a large write would otherwise spend most of its time waiting for replication.
 const BUDGET_ROUNDS: u32 = 2;

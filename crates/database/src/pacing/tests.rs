@@ -5,7 +5,7 @@ use super::*;
 const FULL_SIZE: usize = 10_000;
 const DOCUMENT_TIME: Duration = Duration::from_micros(10);
 /// The documents that take `BUDGET_MIN`.
-const BUDGET_SIZE: usize = 1_500;
+const BUDGET_SIZE: usize = 3_000;
 
 struct Log<'a> {
     pacer: &'a Pacer,
@@ -84,11 +84,11 @@ fn neither_an_earlier_write_nor_a_short_entry_of_a_bulk_is_contention() {
 fn a_longer_round_trip_is_not_charged_to_the_entries() {
     let pacer = Pacer::default();
     let mut log = Log::new(&pacer, 1);
-    log.round = Duration::from_millis(14);
+    log.round = Duration::from_millis(28);
     pacer.record_round_trip(log.round);
     pacer.record_round_trip(Duration::ZERO);
     assert_eq!(pacer.round_time(), log.round);
-    assert_eq!(log.run(5, true), 2_800);
+    assert_eq!(log.run(5, true), 5_600);
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::log::Log;
 use crate::membership::Membership;
 use crate::membership::history::MembershipHistory;
 use crate::messages::{Envelope, Message};
-use crate::position::{EntryKind, LogIndex, LogPosition, NodeId, Term};
+use crate::position::{Entry, EntryKind, LogIndex, LogPosition, NodeId, Term};
 use crate::roles::{Follower, Role, RoleName};
 
 /// A message with a term or index above this is dropped, so that arithmetic on values from peers
@@ -610,6 +610,13 @@ impl Replica {
     #[must_use]
     pub fn durable(&self) -> LogIndex {
         self.durability.last()
+    }
+
+    /// The committed entries after `after` that are not yet released for apply, because they are
+    /// not locally durable.
+    pub fn unreleased_after(&self, after: LogIndex) -> impl Iterator<Item = &Entry> {
+        let first = self.released.max(after).next();
+        self.log.cached(first, self.commit)
     }
 
     /// The position of the last entry.

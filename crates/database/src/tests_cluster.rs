@@ -120,6 +120,8 @@ pub struct Members {
     pub isolated: Option<NodeId>,
     /// The member whose apply worker does not run.
     pub held_apply: Option<NodeId>,
+    /// The member whose WAL is not written.
+    pub held_log: Option<NodeId>,
     pub heartbeats: usize,
     /// If set, collects the replicated commands by their log index.
     pub log: Option<BTreeMap<u64, Vec<u8>>>,
@@ -155,8 +157,12 @@ impl Members {
     pub fn settle(&mut self) {
         loop {
             for Member { node, .. } in &mut self.all {
-                let applies = Some(node.status().id) != self.held_apply;
-                while node.step_core() | node.step_log() | (applies && node.step_apply()) {}
+                let id = Some(node.status().id);
+                let logs = id != self.held_log;
+                let applies = id != self.held_apply;
+                while node.step_core() | (logs && node.step_log()) | (applies && node.step_apply())
+                {
+                }
             }
             let envelopes = std::mem::take(&mut *self.network.0.lock());
             if envelopes.is_empty() {

@@ -118,6 +118,26 @@ fn a_read_waits_only_for_the_writes_of_its_collection() {
 }
 
 #[test]
+fn a_read_does_not_wait_until_the_local_wal_has_the_writes_of_other_collections() {
+    with_cluster(|members| {
+        members.write(0, insert_into(namespace("other")));
+        for member in [0, 1] {
+            announce_commit(members);
+            members.held_log = Some(members.all[member].node.status().id);
+            let written = pin!(write(members.all[0].database.clone(), insert(2)));
+            assert_eq!(members.drive(written).is_pending(), member == 0);
+            announce_commit(members);
+            let replica = members.all[member].node.replica();
+            assert!(replica.durable() < replica.commit());
+            assert!(!waits(members, member, "other"));
+            assert!(waits(members, member, "things"));
+            members.held_log = None;
+            assert!(!waits(members, member, "things"));
+        }
+    });
+}
+
+#[test]
 fn a_read_that_may_see_other_collections_waits_for_every_entry() {
     with_cluster(|members| {
         let other = namespace("other");

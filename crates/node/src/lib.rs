@@ -17,7 +17,7 @@
 //!
 //! # Reads
 //!
-//! Before a committed entry is queued for apply, the core worker records which collections it writes
+//! As soon as an entry is committed, the core worker records which collections it writes
 //! (`workers/committed_writes.rs`). A snapshot from before the read index can serve a query if no
 //! entry in between writes its collection ([`Node::is_current`]). Ignoring all unapplied entries
 //! would be wrong even on the leader, because another member may already have shown them.

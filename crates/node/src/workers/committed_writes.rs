@@ -1,8 +1,9 @@
 //! The last committed entry that writes each collection, so that a read need not wait until the
 //! entries of other collections are applied.
 //!
-//! The core worker records each entry when it queues it for apply, on every member and whichever
-//! leader proposed it. Only committed entries get there, so no record is ever revoked.
+//! The core worker records each entry once it is committed, on every member and whichever leader
+//! proposed it, so no record is ever revoked. That can be before the local WAL has synced the entry,
+//! which takes long for a large one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,7 +55,7 @@ impl CommittedWrites {
 pub(crate) struct WriteRecorder {
     writes: Arc<CommittedWrites>,
     scanner: TargetScanner,
-    /// Confirmed reads whose index is not yet committed and durable here, in order of arrival.
+    /// Confirmed reads whose index is not yet committed here, in order of arrival.
     reads: VecDeque<(LogIndex, ReadDone)>,
 }
 
@@ -67,10 +68,19 @@ impl WriteRecorder {
         }
     }
 
+    /// The last entry that is recorded.
+    pub fn recorded(&self) -> LogIndex {
+        LogIndex(self.writes.recorded.load(Ordering::Relaxed))
+    }
+
+    /// Ignores an entry that is recorded already.
     pub fn record(&mut self, entry: &Entry) {
+        if entry.index <= self.recorded() {
+            return;
+        }
         let previous = entry.index.0 - 1;
         // The entries from before a restart or in a snapshot may have written anything.
-        if self.writes.recorded.load(Ordering::Relaxed) != previous {
+        if self.recorded().0 != previous {
             self.scanner = TargetScanner::default();
             self.writes.record(&[WriteTarget::ALL], previous);
         }
@@ -83,7 +93,7 @@ impl WriteRecorder {
 
     /// Answers the new and the waiting reads whose index is recorded or applied, and keeps the rest.
     pub fn answer_reads(&mut self, confirmed: Vec<(LogIndex, ReadDone)>, applied: u64) {
-        let known = LogIndex(self.writes.recorded.load(Ordering::Relaxed).max(applied));
+        let known = self.recorded().max(LogIndex(applied));
         while let Some((index, done)) = self.reads.pop_front_if(|(index, _)| *index <= known) {
             done(Ok(index.0));
         }
@@ -128,6 +138,7 @@ mod tests {
         let required = |read_index| writes.required_index(&[WriteTarget::ALL], read_index);
         recorder.record(&time_mark(5));
         recorder.record(&time_mark(6));
+        recorder.record(&time_mark(5));
         assert_eq!([3, 6, 7].map(required), [3, 4, 7]);
         recorder.record(&time_mark(9));
         assert_eq!([7, 9].map(required), [7, 8]);

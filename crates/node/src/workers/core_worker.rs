@@ -396,6 +396,10 @@ impl<C: Clock> CoreWorker<C> {
                 self.recorder.record(entry);
             }
         }
+        let recorded = self.recorder.recorded();
+        for entry in self.core.replica().unreleased_after(recorded) {
+            self.recorder.record(entry);
+        }
         // Publish the commit index before any follower can learn it; `Node::leader_position` relies
         // on that.
         self.measure();

@@ -201,6 +201,11 @@ impl Core {
         }
     }
 
+    /// The bytes of the entries that this member has appended since it started.
+    pub fn appended_bytes(&self) -> u64 {
+        self.backlog.appended_bytes()
+    }
+
     /// A leader accepts writes and reads once it has committed an entry of its own term (Raft §8),
     /// and until it starts a leadership transfer.
     pub fn writable(&self) -> bool {

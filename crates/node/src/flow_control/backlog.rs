@@ -42,6 +42,7 @@ pub(crate) struct Backlog {
     /// Memtables that wait to be flushed. Each has size 1, so `bytes` is their number.
     sealed: Pieces,
     limits: QueueLimits,
+    appended_bytes: u64,
 }
 
 impl Backlog {
@@ -61,6 +62,12 @@ impl Backlog {
     /// Records `bytes` of entries queued for the log thread.
     pub fn persisting(&mut self, position: PersistPosition, bytes: usize) {
         self.unsynced.add(position.0, bytes);
+        self.appended_bytes += bytes as u64;
+    }
+
+    /// The bytes of all entries that were queued for the log thread.
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
     }
 
     /// Records that the log thread has synced up to `position`.

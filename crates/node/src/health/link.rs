@@ -116,6 +116,10 @@ impl Link {
         self.probes = Window::default();
     }
 
+    pub fn excuse_losses(&mut self) {
+        self.losses.excuse();
+    }
+
     pub fn waits(&self, now: Duration) -> Waits {
         let losses = self.losses.waits();
         Waits {

@@ -199,6 +199,9 @@ impl Monitor {
                 .and_then(|it| it.followers.get(peer));
             let appends = follower.map(|it| it.appends).unwrap_or_default();
             link.time_appends(seen.now, appends, elapsed);
+            if self.signals.are_links_busy() {
+                link.excuse_losses();
+            }
             if !self.reports.contains_key(peer) {
                 link.stop_probing();
             } else if let Some(payload) = link.probe(seen.now, elapsed) {
@@ -234,8 +237,9 @@ impl Monitor {
                 Some(finding),
             ) => {
                 *findings += 1;
-                let is_loss =
-                    finding.cause == HealthCause::Network && finding.wait >= RETRANSMISSION;
+                let is_loss = finding.cause == HealthCause::Network
+                    && finding.wait >= RETRANSMISSION
+                    && !self.signals.are_links_busy();
                 let needed = if leads && is_loss {
                     LOSSY_LEADER_FINDINGS
                 } else if leads {

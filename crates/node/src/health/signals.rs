@@ -31,6 +31,12 @@ const WAL_BYTES_PER_MICROSECOND: u64 = 50;
 /// The rate expected of a leader until a quorum has synced all of its entries. Before that, the
 /// followers' short waits may be those of earlier, smaller entries.
 const UNCOMPARED_WAL_BYTES_PER_MICROSECOND: u64 = 5;
+/// Entries within this rate and burst size do not queue as long as a retransmission takes, on an
+/// uplink of 100 Mbit/s or more.
+const QUIET_LINK_BYTES_PER_SECOND: f64 = 2e6;
+const QUIET_LINK_BURST_BYTES: f64 = 128e3;
+/// The links count as busy for up to a second after a large burst.
+const BURST_BYTES_MAX: f64 = QUIET_LINK_BURST_BYTES + QUIET_LINK_BYTES_PER_SECOND;
 /// A long WAL write or apply is reported for this multiple of its duration, because another member
 /// may still be working on the same entry.
 const MEMORY_FACTOR: u32 = 4;
@@ -48,6 +54,8 @@ pub(crate) struct Observation<'a> {
     pub is_exempt: bool,
     pub wal: Progress,
     pub unsynced_bytes: u64,
+    /// The size of all entries that this member has appended so far.
+    pub appended_bytes: u64,
     pub read_probes: Progress,
     pub apply: Progress,
     /// The resource usage of the process so far. It is called only a few times a second.
@@ -81,6 +89,9 @@ pub(super) struct Signals {
     cores_used: f64,
     writeback_until: Duration,
     is_disk_busy: bool,
+    appended_bytes: u64,
+    /// A leaky bucket of the appended bytes.
+    burst_bytes: f64,
 }
 
 /// The longest recent wait for one entry or batch.
@@ -95,6 +106,7 @@ impl Signals {
     pub fn tick(&mut self, seen: &Observation<'_>, elapsed: Duration, late: Duration) {
         let now = seen.now;
         self.measure_usage(seen);
+        self.measure_burst(seen, elapsed);
         let wal = self.wal.tick(seen.wal, elapsed);
         let reads = self.read_probes.tick(seen.read_probes, elapsed);
         let apply = self.apply.tick(seen.apply, elapsed);
@@ -126,6 +138,11 @@ impl Signals {
         self.windows.iter().any(|window| window.is_suspicious(now))
     }
 
+    /// Whether replication may fill a queue in the network, which then delays probes too.
+    pub fn are_links_busy(&self) -> bool {
+        self.burst_bytes > QUIET_LINK_BURST_BYTES
+    }
+
     pub fn has_slow_read(&self, now: Duration) -> bool {
         self.windows[HealthCause::Reads as usize].is_slow(now)
     }
@@ -147,6 +164,13 @@ impl Signals {
             waits[cause as usize] = long.wait.max(waits[cause as usize]);
         }
         waits
+    }
+
+    fn measure_burst(&mut self, seen: &Observation<'_>, elapsed: Duration) {
+        let before = std::mem::replace(&mut self.appended_bytes, seen.appended_bytes);
+        let added = (seen.appended_bytes - before) as f64;
+        let drained = QUIET_LINK_BYTES_PER_SECOND * elapsed.as_secs_f64();
+        self.burst_bytes = (self.burst_bytes + added - drained).clamp(0.0, BURST_BYTES_MAX);
     }
 
     fn measure_usage(&mut self, seen: &Observation<'_>) {

@@ -26,6 +26,8 @@ struct Conditions {
     distance_ms: u64,
     /// The transmission time on a narrow link.
     ms_per_kilobyte: u64,
+    /// The time at which the queue of this member's uplink is empty.
+    queued_until_ms: u64,
     cpu_percent: u64,
     read_mb_per_second: u64,
     written_mb_per_second: u64,
@@ -97,6 +99,7 @@ struct Cluster {
     steps: Vec<Step>,
     verdicts: Vec<(usize, HealthCause)>,
     sent_bytes: usize,
+    appended_bytes: u64,
     seed: u64,
 }
 
@@ -180,6 +183,7 @@ impl Cluster {
                 let takes_ms = takes_ms + 3 * own.ms_per_kilobyte.max(other.ms_per_kilobyte);
                 // The clients wait for a large entry.
                 let refills = own.unsynced_bytes == 0;
+                let takes_ms = takes_ms + u64::from(now_ms < own.queued_until_ms) * HANG_MS;
                 let queue = &mut self.hosts[peer].appends;
                 let appends = queue.run(now_ms, own.send_ms + takes_ms, refills);
                 leadership.followers.insert(
@@ -201,6 +205,7 @@ impl Cluster {
             is_exempt: own.is_exempt,
             wal: host.wal.run(now_ms, own.wal_ms, true),
             unsynced_bytes: own.unsynced_bytes,
+            appended_bytes: self.appended_bytes,
             read_probes: host.reads.run(now_ms, own.read_ms, false),
             apply: host.apply.run(now_ms, own.apply_ms, true),
             usage: &|| host.usage,
@@ -222,6 +227,7 @@ impl Cluster {
                 let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
                 let ms_per_kilobyte = own.ms_per_kilobyte.max(other.ms_per_kilobyte);
                 arrival_ms += 2 * payload.len() as u64 * ms_per_kilobyte / 1_000;
+                arrival_ms = arrival_ms.max(own.queued_until_ms.max(other.queued_until_ms));
                 for attempt in 0..4 {
                     if self.below(100) >= own.loss_percent.max(other.loss_percent) {
                         arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
@@ -294,13 +300,34 @@ fn intermittent_faults_and_random_loss_move_the_leader_once() {
 #[test]
 #[ignore = "slow; .ci/run runs it"]
 fn random_loss_on_all_links_causes_no_verdict() {
-    for percent in [1, 2, 5, 10, 19, 35] {
+    for (seed, percent) in (0..36).zip([1, 2, 5, 10, 19, 35].into_iter().cycle()) {
         let mut cluster = Cluster::new(3);
+        cluster.seed = seed;
         for host in &mut cluster.hosts {
             host.conditions.loss_percent = percent;
         }
-        cluster.run(120_000);
-        assert_eq!(cluster.verdicts, [], "{percent}%");
+        cluster.run(20_000);
+        assert_eq!(cluster.verdicts, [], "seed {seed}");
+    }
+}
+
+#[test]
+fn bursts_that_queue_on_the_leaders_uplink_are_not_losses() {
+    for (queue_ms, period_ms) in [(200, 700), (300, 1_000), (300, 1_800), (500, 2_500)] {
+        for (burst_bytes, is_excused) in [(1_200_000, true), (3_000, false)] {
+            let mut cluster = Cluster::new(3);
+            for _ in 0..40_000 / period_ms {
+                cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
+                cluster.run(queue_ms);
+                cluster.appended_bytes += burst_bytes;
+                cluster.run(period_ms - queue_ms);
+            }
+            assert_eq!(
+                cluster.verdicts.is_empty(),
+                is_excused,
+                "every {period_ms} ms"
+            );
+        }
     }
 }
 

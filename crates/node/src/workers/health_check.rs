@@ -49,6 +49,7 @@ impl HealthCheck {
                 is_pending: replica.durable() < replica.last().index,
             },
             unsynced_bytes: core.queue_bytes().unsynced_bytes,
+            appended_bytes: core.appended_bytes(),
             read_probes: Progress {
                 done: probes,
                 // The host of a stepped node need not run the probe at all.

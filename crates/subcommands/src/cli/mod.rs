@@ -260,7 +260,8 @@ pub(crate) fn is_subcommand(name: &str) -> bool {
 /// The flags of a subcommand, which must exist.
 pub(crate) fn definition(subcommand: &str) -> clap::Command {
     let all = <CommandLine as clap::CommandFactory>::command();
-    let mut chosen = all.find_subcommand(subcommand).expect("it exists").clone();
+    let chosen = all.find_subcommand(subcommand).expect("it exists");
+    let mut chosen = chosen.clone().disable_help_flag(true);
     chosen.build();
     chosen
 }

@@ -69,7 +69,7 @@ impl Link {
             && let Some(age) = self.outstanding.take()
         {
             self.record_round_trip(age);
-            self.losses.record(age);
+            self.losses.record(self.sent_at, age);
             self.small_probes = match self.small_probes {
                 _ if age < SLOW => 0,
                 0 => SMALL_PROBES_MAX,
@@ -121,7 +121,7 @@ impl Link {
     }
 
     pub fn waits(&self, now: Duration) -> Waits {
-        let losses = self.losses.waits();
+        let losses = self.losses.waits(now);
         Waits {
             sustained: self.probes.sustained(now).max(losses.sustained),
             high: self.probes.high(now).max(losses.high),

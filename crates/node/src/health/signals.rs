@@ -168,7 +168,7 @@ impl Signals {
 
     fn measure_burst(&mut self, seen: &Observation<'_>, elapsed: Duration) {
         let before = std::mem::replace(&mut self.appended_bytes, seen.appended_bytes);
-        let added = (seen.appended_bytes - before) as f64;
+        let added = seen.appended_bytes.saturating_sub(before) as f64;
         let drained = QUIET_LINK_BYTES_PER_SECOND * elapsed.as_secs_f64();
         self.burst_bytes = (self.burst_bytes + added - drained).clamp(0.0, BURST_BYTES_MAX);
     }

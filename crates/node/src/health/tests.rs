@@ -313,38 +313,45 @@ fn random_loss_on_all_links_causes_no_verdict() {
 
 #[test]
 fn bursts_that_queue_on_the_leaders_uplink_are_not_losses() {
+    let verdicts = |queue_ms, period_ms, burst_bytes| {
+        let mut cluster = Cluster::new(3);
+        for _ in 0..40_000 / period_ms {
+            cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
+            cluster.run(queue_ms);
+            cluster.appended_bytes += burst_bytes;
+            cluster.run(period_ms - queue_ms);
+        }
+        cluster.verdicts
+    };
     for (queue_ms, period_ms) in [(200, 700), (300, 1_000), (300, 1_800), (500, 2_500)] {
-        for (burst_bytes, is_excused) in [(1_200_000, true), (3_000, false)] {
-            let mut cluster = Cluster::new(3);
-            for _ in 0..40_000 / period_ms {
-                cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
-                cluster.run(queue_ms);
-                cluster.appended_bytes += burst_bytes;
-                cluster.run(period_ms - queue_ms);
-            }
-            assert_eq!(
-                cluster.verdicts.is_empty(),
-                is_excused,
-                "every {period_ms} ms"
-            );
+        for burst_bytes in [0, 120_000, 1_200_000] {
+            let found = verdicts(queue_ms, period_ms, burst_bytes);
+            assert_eq!(found, [], "{burst_bytes} bytes every {period_ms} ms");
         }
     }
+    // Only the size of the entries tells bursts this frequent from losses.
+    assert_eq!(verdicts(190, 600, 1_200_000), []);
+    assert_eq!(verdicts(190, 600, 3_000), [(0, Network)]);
 }
 
 #[test]
 fn only_repeated_retransmissions_are_a_sustained_loss() {
     let estimates = |runs: &[(u64, usize)]| {
         let mut losses = losses::Losses::default();
+        let mut now = Duration::ZERO;
         for &(round_trip_ms, probes) in runs {
-            (0..probes).for_each(|_| losses.record(Duration::from_millis(round_trip_ms)));
+            for _ in 0..probes {
+                losses.record(now, Duration::from_millis(round_trip_ms));
+                now += Duration::from_millis(round_trip_ms.max(25));
+            }
         }
-        let waits = losses.waits();
+        let waits = losses.waits(now);
         [waits.sustained, waits.high].map(|wait| wait.as_millis())
     };
-    let lossy = [(200, 4), (0, 1)].repeat(3);
+    let lossy = [(200, 2), (0, 1)].repeat(3);
     assert_eq!(estimates(&lossy), [200, 200]);
-    assert_eq!(estimates(&[(500, 1), (300, 9)].repeat(3)), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 32)]].concat()), [0, 200]);
+    assert_eq!(estimates(&[(280, 1), (80, 3)].repeat(3)), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 60)]].concat()), [0, 200]);
     assert_eq!(estimates(&[&lossy[..], &[(0, 64)]].concat()), [0, 0]);
     // Rare loss, one outage, a longer route, and jitter.
     assert_eq!(estimates(&[(200, 1), (0, 20)].repeat(5)), [0, 200]);

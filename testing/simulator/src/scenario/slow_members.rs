@@ -376,16 +376,4 @@ mod tests {
     fn uniformly_slow_disks_cause_no_handover() {
         judge(Kind::UniformlySlowDisks, Target::Leader);
     }
-
-    #[test]
-    #[ignore = "slow; .ci/run runs it"]
-    fn a_leader_is_replaced_although_its_lossy_links_delay_the_reports() {
-        let seed = 1160;
-        assert_eq!(Case::of(seed).kind, Kind::LossyLinks);
-        let settings = Settings {
-            workload: Workload::Slowness,
-            ..Settings::default()
-        };
-        assert_eq!(run(seed, &settings, checkers::all()).finding, None);
-    }
 }

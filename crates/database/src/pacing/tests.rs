@@ -96,6 +96,6 @@ fn entries_grow_again_if_replication_has_become_slow() {
     let pacer = Pacer::default();
     let mut log = Log::new(&pacer, 1);
     log.round = Duration::from_millis(80);
-    assert_eq!(log.run(4, true), LIMIT_MIN);
+    assert_eq!(log.run(5, true), LIMIT_MIN);
     assert_eq!(log.run(10, true), FULL_SIZE);
 }

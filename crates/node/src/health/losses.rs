@@ -55,9 +55,10 @@ impl Losses {
     /// A single loss raises the high estimate, so that members with equally lossy links are not
     /// witnesses against each other.
     pub fn waits(&self, now: Duration) -> Waits {
+        let is_sustained = now < self.sustained_until;
         Waits {
-            sustained: RETRANSMISSION * u32::from(now < self.sustained_until),
-            high: RETRANSMISSION * u32::from(self.retransmitted != 0),
+            sustained: RETRANSMISSION * u32::from(is_sustained),
+            high: RETRANSMISSION * u32::from(is_sustained || self.retransmitted != 0),
         }
     }
 }

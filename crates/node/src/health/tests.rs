@@ -342,7 +342,7 @@ fn only_repeated_retransmissions_are_a_sustained_loss() {
         for &(round_trip_ms, probes) in runs {
             for _ in 0..probes {
                 losses.record(now, Duration::from_millis(round_trip_ms));
-                now += Duration::from_millis(round_trip_ms.max(25));
+                now += Duration::from_millis(round_trip_ms.max(20));
             }
         }
         let waits = losses.waits(now);
@@ -351,10 +351,10 @@ fn only_repeated_retransmissions_are_a_sustained_loss() {
     let lossy = [(200, 2), (0, 1)].repeat(3);
     assert_eq!(estimates(&lossy), [200, 200]);
     assert_eq!(estimates(&[(280, 1), (80, 3)].repeat(3)), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 60)]].concat()), [0, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 64)]].concat()), [0, 0]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 70)]].concat()), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 80)]].concat()), [0, 0]);
     // Rare loss, one outage, a longer route, and jitter.
-    assert_eq!(estimates(&[(200, 1), (0, 20)].repeat(5)), [0, 200]);
+    assert_eq!(estimates(&[(200, 1), (0, 25)].repeat(5)), [0, 200]);
     assert_eq!(estimates(&[(0, 5), (900, 9), (0, 5)]), [0, 200]);
     assert_eq!(estimates(&[(0, 5), (300, 20)]), [0, 0]);
     assert_eq!(estimates(&[(0, 1), (140, 1)].repeat(20)), [0, 0]);

@@ -78,6 +78,13 @@ pub enum LanePhase {
     Pausing,
 }
 
+/// The purpose of a ping besides the regular ones.
+#[derive(Clone, Copy)]
+pub enum ExtraPing {
+    Probe,
+    Report,
+}
+
 struct State {
     phase: Phase,
     queue: VecDeque<QueuedMessage>,
@@ -93,8 +100,8 @@ struct State {
     dial_soon: bool,
     /// Whether to send the next ping without waiting for its interval.
     ping_now: bool,
-    /// The payload of an extra ping that is not sent yet.
-    extra_ping: Option<Vec<u8>>,
+    /// The payloads of the extra pings that are not sent yet, by [`ExtraPing`].
+    extra_pings: [Option<Vec<u8>>; 2],
     since: Instant,
     last_error: Option<String>,
     /// The peer's capabilities, from the latest handshake.
@@ -157,7 +164,7 @@ impl Lane {
                 removed: false,
                 dial_soon: false,
                 ping_now: false,
-                extra_ping: None,
+                extra_pings: [None, None],
                 since: Instant::now(),
                 last_error: None,
                 peer: None,
@@ -272,10 +279,10 @@ impl Lane {
     }
 
     /// Sends an extra ping, which does not affect the regular ones.
-    pub fn ping_with(&self, payload: Vec<u8>) {
+    pub fn ping_with(&self, kind: ExtraPing, payload: Vec<u8>) {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Connected(_)) {
-            state.extra_ping = Some(payload);
+            state.extra_pings[kind as usize] = Some(payload);
             self.wake.notify_all();
         }
     }
@@ -450,8 +457,8 @@ impl Lane {
     ) -> Result<(), FrameError> {
         let pong: wire::Ping = codec::decode_body(Kind::Pong, frame.body)?;
         shared.heard(self.id);
+        shared.handler.ping_returned(self.id, &pong.payload);
         if self.purpose == Purpose::Bulk {
-            shared.handler.probe_returned(self.id, &pong.payload);
             return Ok(());
         }
         // Extra pings come in bursts, and one stall would then dominate the recent samples.
@@ -500,13 +507,13 @@ impl Lane {
         let mut batch = Vec::new();
         let mut next_ping = (self.purpose == Purpose::Messages).then(Instant::now);
         loop {
-            let extra_ping = {
+            let extra_pings = {
                 let mut state = self.state.lock();
                 state.writing = false;
                 while state.idle()
                     && state.carries(channel)
                     && !state.ping_now
-                    && state.extra_ping.is_none()
+                    && state.extra_pings.iter().all(Option::is_none)
                 {
                     match next_ping {
                         Some(at) if at <= Instant::now() => break,
@@ -524,7 +531,7 @@ impl Lane {
                 buffer.append(&mut state.unsent);
                 state.take_batch(&mut batch);
                 state.writing = true;
-                state.extra_ping.take()
+                std::mem::take(&mut state.extra_pings)
             };
             let count = batch.len();
             let sealed = buffer.len();
@@ -532,7 +539,7 @@ impl Lane {
                 next_ping = Some(Instant::now() + PING_INTERVAL);
                 encode_ping(&mut buffer, shared, shared.handler.ping_payload());
             }
-            if let Some(payload) = extra_ping {
+            for payload in extra_pings.into_iter().flatten() {
                 encode_ping(&mut buffer, shared, payload);
             }
             let written = encoder.encode(&mut buffer, &mut batch).and_then(|()| {
@@ -581,7 +588,7 @@ impl Lane {
         state.queue.clear();
         state.queued_bytes = 0;
         state.unsent.clear();
-        state.extra_ping = None;
+        state.extra_pings = [None, None];
     }
 
     fn count_dropped(&self, count: usize) {

@@ -191,8 +191,8 @@ pub trait Handler: Send + Sync + 'static {
     /// A peer's ping has arrived. The payload is empty if the peer runs an older version.
     fn pinged(&self, peer: NodeId, payload: &[u8]);
 
-    /// The peer has echoed the payload of [`Transport::send_probe`].
-    fn probe_returned(&self, peer: NodeId, payload: &[u8]);
+    /// The peer has echoed the payload of a ping, such as those of [`Transport::send_probes`].
+    fn ping_returned(&self, peer: NodeId, payload: &[u8]);
 
     /// A connection from or to this peer broke, most likely because its process exited. Called once
     /// per connection, so one peer failure causes several calls.

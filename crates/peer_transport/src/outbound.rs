@@ -14,7 +14,7 @@ use consensus::{Envelope, GroupId, Message, NodeId};
 use parking_lot::Mutex;
 
 use crate::compression_policy::LinkPolicy;
-use crate::lane::{Lane, LanePhase};
+use crate::lane::{ExtraPing, Lane, LanePhase};
 use crate::transport::{Shared, spawn};
 use crate::wire::Purpose;
 use crate::{Compression, Limits, PeerAddress, PeerHealth, PeerState};
@@ -99,11 +99,12 @@ impl Peer {
     }
 
     pub fn send_report(&self, payload: Vec<u8>) {
-        self.messages.ping_with(payload);
+        self.messages.ping_with(ExtraPing::Report, payload);
     }
 
-    pub fn send_probe(&self, payload: Vec<u8>) {
-        self.bulk.ping_with(payload);
+    pub fn send_probes(&self, [control, bulk]: [Vec<u8>; 2]) {
+        self.messages.ping_with(ExtraPing::Probe, control);
+        self.bulk.ping_with(ExtraPing::Probe, bulk);
     }
 
     /// Closes the connections and stops the threads of this peer.

@@ -105,7 +105,7 @@ impl Handler for Host {
             .note(|seen| seen.pings.push((peer, payload.to_vec())));
     }
 
-    fn probe_returned(&self, peer: NodeId, payload: &[u8]) {
+    fn ping_returned(&self, peer: NodeId, payload: &[u8]) {
         self.0
             .note(|seen| seen.echoes.push((peer, payload.to_vec())));
     }

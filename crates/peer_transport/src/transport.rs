@@ -177,11 +177,11 @@ impl Transport {
         }
     }
 
-    /// Like [`Transport::send_report`] on the connection for appends, where a lost packet delays no
-    /// heartbeat. The echo goes to [`Handler::probe_returned`].
-    pub fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
+    /// Like [`Transport::send_report`], with one ping on the control connection and one on the
+    /// connection for appends. The echoes go to [`Handler::ping_returned`].
+    pub fn send_probes(&self, to: NodeId, payloads: [Vec<u8>; 2]) {
         if let Some(peer) = self.shared.peers.read().get(&to) {
-            peer.send_probe(payload);
+            peer.send_probes(payloads);
         }
     }
 

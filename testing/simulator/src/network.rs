@@ -14,7 +14,7 @@ use peer_transport::{PeerAddress, PeerHealth, SnapshotChunks, SnapshotSink, Snap
 
 use crate::Random;
 use crate::clock::Micros;
-use crate::slowness::{ImpairedLink, Impairment, Lane, Traffic};
+use crate::slowness::{ImpairedLink, Impairment, Traffic};
 
 /// How messages fare in general.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,6 +227,17 @@ impl Network {
     }
 }
 
+/// The pings of the health checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealthPing {
+    /// On the control connection. Its echo has no use.
+    Report,
+    /// A probe on the control connection.
+    ControlProbe,
+    /// A probe on the connection for appends.
+    AppendProbe,
+}
+
 /// What a node wants carried.
 pub enum Outgoing {
     /// Messages to several members.
@@ -234,7 +245,7 @@ pub enum Outgoing {
     /// An extra ping to every peer.
     Pings,
     /// The payload of a health report or link probe, for one member.
-    Health(NodeId, Lane, Vec<u8>),
+    Health(NodeId, HealthPing, Vec<u8>),
     /// A snapshot.
     Snapshot {
         /// The receiver.
@@ -299,13 +310,15 @@ impl Peers for SimulatedPeers {
     }
 
     fn send_report(&self, to: NodeId, payload: Vec<u8>) {
-        let report = Outgoing::Health(to, Lane::Control, payload);
+        let report = Outgoing::Health(to, HealthPing::Report, payload);
         self.0.outgoing.lock().push(report);
     }
 
-    fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
-        let probe = Outgoing::Health(to, Lane::Append, payload);
-        self.0.outgoing.lock().push(probe);
+    fn send_probes(&self, to: NodeId, [control, append]: [Vec<u8>; 2]) {
+        self.0.outgoing.lock().extend([
+            Outgoing::Health(to, HealthPing::ControlProbe, control),
+            Outgoing::Health(to, HealthPing::AppendProbe, append),
+        ]);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

@@ -70,8 +70,10 @@ pub enum Lane {
     Control,
     /// Append requests and link probes.
     Append,
+    /// The return direction of the receiver's control connection.
+    ControlEcho,
     /// The return direction of the receiver's append connection.
-    Echo,
+    AppendEcho,
 }
 
 /// The properties of a message that matter to an impaired link.
@@ -106,14 +108,14 @@ impl Traffic {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ImpairedLink {
     impairment: Impairment,
-    busy_until: [Micros; 3],
+    busy_until: [Micros; 4],
 }
 
 impl ImpairedLink {
     pub fn new(impairment: Impairment) -> ImpairedLink {
         ImpairedLink {
             impairment,
-            busy_until: [0; 3],
+            busy_until: [0; 4],
         }
     }
 

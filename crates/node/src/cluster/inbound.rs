@@ -71,7 +71,7 @@ impl<D: Disk> Handler for Inbound<D> {
         }
     }
 
-    fn probe_returned(&self, peer: NodeId, payload: &[u8]) {
+    fn ping_returned(&self, peer: NodeId, payload: &[u8]) {
         self.gauges.health.lock().probe_returned(peer, payload);
     }
 

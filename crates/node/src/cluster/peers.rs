@@ -19,8 +19,8 @@ pub trait Peers: Send + Sync + 'static {
     fn ping(&self) {}
     /// Sends a health report; see [`Transport::send_report`].
     fn send_report(&self, _to: NodeId, _payload: Vec<u8>) {}
-    /// Tests the link to a member; see [`Transport::send_probe`].
-    fn send_probe(&self, _to: NodeId, _payload: Vec<u8>) {}
+    /// Tests the link to a member; see [`Transport::send_probes`].
+    fn send_probes(&self, _to: NodeId, _payloads: [Vec<u8>; 2]) {}
     /// Replaces the addresses of the other members.
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>);
     /// Streams a snapshot; `done` is called once.
@@ -50,8 +50,8 @@ impl Peers for Transport {
         Transport::send_report(self, to, payload);
     }
 
-    fn send_probe(&self, to: NodeId, payload: Vec<u8>) {
-        Transport::send_probe(self, to, payload);
+    fn send_probes(&self, to: NodeId, payloads: [Vec<u8>; 2]) {
+        Transport::send_probes(self, to, payloads);
     }
 
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>) {

@@ -1,20 +1,20 @@
-//! Probes the link to one peer with packets of full size, which the peer's transport echoes.
+//! Probes the link to one peer with pairs of pings, which the peer's transport echoes.
 //!
-//! Probes use the connection for appends. From a follower to the leader that one is idle, so the
-//! followers can test the leader's links in both directions without queueing behind its load.
+//! A small probe uses the control connection, and one of full packet size the connection for
+//! appends. From a follower to the leader that one is idle, so the followers can test the leader's
+//! links in both directions without waiting behind its appends.
 //!
-//! Small probes follow a slow one. Distance and queues delay both sizes alike, but a narrow link
-//! delays only the large one.
+//! Only the *gap* between the two echoes counts against a member. Distance and queues delay both
+//! probes alike. A lost packet delays only its own connection, and low bandwidth the large probe.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::losses::Losses;
-use super::report::{PROBE_TAG, Waits};
-use super::window::{Progress, QueueTimer, SLOW, Window};
+use super::probe::{ProbeId, Size};
+use super::report::Waits;
+use super::window::{Progress, QueueTimer, Window};
 
-/// More than the payload of an Ethernet frame.
-const PROBE_BYTES: usize = 1_600;
 /// Random loss shows only in a rapid series of probes.
 const BURST_INTERVAL: Duration = Duration::from_millis(20);
 const BURST_PROBES: u32 = 250;
@@ -22,9 +22,7 @@ const BURST_PROBES: u32 = 250;
 const STEADY_INTERVAL: Duration = Duration::from_millis(250);
 /// Few, so that a change of the distance is soon accepted as normal.
 const ROUND_TRIPS_MAX: usize = 3;
-/// The first small probe may queue behind a repetition of the large one.
-const SMALL_PROBES_MAX: u32 = 2;
-/// The losses outlast a pause in the probes, because a lossy link also delays the peer's reports.
+/// How long a lossy link is probed without a report from the peer, which the losses delay too.
 const LOSS_MEMORY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -32,22 +30,32 @@ pub(super) struct Link {
     round_trips: VecDeque<Duration>,
     probes: Window,
     losses: Losses,
-    /// Identifies the latest probe.
+    /// Identifies the latest pair.
     number: u64,
-    /// The age of that probe, until it returns.
-    outstanding: Option<Duration>,
-    /// The small probes before the next large one, including the outstanding probe.
-    small_probes: u32,
+    /// That pair, until both of its probes have returned.
+    outstanding: Option<Pair>,
     sent_at: Duration,
     /// When the probes so far would have been sent at the steady rate.
     steady_time: Duration,
+    /// When the peer's latest report arrived.
+    pub reported_at: Option<Duration>,
+    /// A copy of this member's latest report, for the next large probe.
+    pub unsent_report: Option<Vec<u8>>,
     append_timer: QueueTimer,
     appends: Window,
 }
 
-/// The number of an echoed probe.
-pub(super) fn probe_number(payload: &[u8]) -> Option<u64> {
-    byte_fields::Fields(payload.strip_prefix(&[PROBE_TAG])?).u64()
+#[derive(Default)]
+struct Pair {
+    age: Duration,
+    /// The probe that has returned, and the age at which it did.
+    first: Option<(Size, Duration)>,
+}
+
+impl Pair {
+    fn gap(&self) -> Duration {
+        self.first.map_or(Duration::ZERO, |(_, age)| self.age - age)
+    }
 }
 
 impl Link {
@@ -64,27 +72,33 @@ impl Link {
         shortest.copied().unwrap_or(Duration::MAX)
     }
 
-    pub fn probe_returned(&mut self, number: u64) {
-        if number == self.number
-            && let Some(age) = self.outstanding.take()
-        {
-            self.record_round_trip(age);
-            self.losses.record(self.sent_at, age);
-            self.small_probes = match self.small_probes {
-                _ if age < SLOW => 0,
-                0 => SMALL_PROBES_MAX,
-                left => left - 1,
-            };
+    pub fn probe_returned(&mut self, id: ProbeId) {
+        let pair = self.outstanding.as_mut();
+        let Some(pair) = pair.filter(|_| id.number == self.number) else {
+            return;
+        };
+        match pair.first {
+            None => {
+                let age = pair.age;
+                pair.first = Some((id.size, age));
+                self.record_round_trip(age);
+            }
+            Some((size, _)) if size == id.size => {}
+            Some(_) => self.outstanding = None,
         }
     }
 
-    /// Returns the probe to send at this tick, if one is due.
-    pub fn probe(&mut self, now: Duration, elapsed: Duration) -> Option<Vec<u8>> {
-        if let Some(age) = self.outstanding {
-            self.outstanding = Some(age + elapsed);
-            let wait = self.beyond_distance(age + elapsed);
-            self.probes.record(now, wait, Duration::ZERO);
-            // A connection that breaks loses its probe, so it is repeated.
+    /// Returns the small and the large probe to send at this tick, if they are due.
+    pub fn probe(&mut self, now: Duration, elapsed: Duration) -> Option<[Vec<u8>; 2]> {
+        if let Some(pair) = &mut self.outstanding {
+            let gap_before = pair.gap();
+            pair.age += elapsed;
+            let (age, gap) = (pair.age, pair.gap());
+            self.losses.watch_gap(now, gap_before..gap);
+            // Any delay keeps the link from being a witness.
+            let wait = self.beyond_distance(age).max(gap);
+            self.probes.record(now, wait, wait - gap);
+            // A connection that breaks loses its probe, so the pair is repeated.
             if now < self.sent_at + STEADY_INTERVAL {
                 return None;
             }
@@ -96,28 +110,33 @@ impl Link {
             if now >= self.sent_at + LOSS_MEMORY {
                 self.losses = Losses::default();
             }
+            self.losses.begin_pair();
             self.steady_time = self.steady_time.max(now) + STEADY_INTERVAL;
             self.number += 1;
-            self.outstanding = Some(Duration::ZERO);
+            self.outstanding = Some(Pair::default());
             self.probes.record(now, Duration::ZERO, Duration::ZERO);
         }
         self.sent_at = now;
-        let mut payload = vec![PROBE_TAG];
-        payload.extend(self.number.to_le_bytes());
-        if self.small_probes == 0 {
-            payload.resize(PROBE_BYTES, 0);
-        }
-        Some(payload)
+        let report = self.unsent_report.take().unwrap_or_default();
+        let number = self.number;
+        Some([Size::Small, Size::Large].map(|size| ProbeId { number, size }.encode(&report)))
     }
 
     /// Forgets the waits too, so that a member is not blamed for the time that it was down.
     pub fn stop_probing(&mut self) {
         self.outstanding = None;
+        self.unsent_report = None;
         self.probes = Window::default();
     }
 
     pub fn excuse_losses(&mut self) {
         self.losses.excuse();
+    }
+
+    /// Whether recent losses may be what holds up the peer's reports.
+    pub fn is_losing(&self, now: Duration) -> bool {
+        self.reported_at.is_some_and(|at| now < at + LOSS_MEMORY)
+            && (self.losses.has_recent_loss(now) || self.probes.is_suspicious(now))
     }
 
     pub fn waits(&self, now: Duration) -> Waits {
@@ -137,7 +156,7 @@ impl Link {
 
     /// Late acknowledgements only start the probes, because load or the peer's disk delay them too.
     pub fn is_suspicious(&self, now: Duration) -> bool {
-        self.appends.is_suspicious(now)
+        self.appends.is_suspicious(now) || self.is_losing(now)
     }
 
     fn beyond_distance(&self, wait: Duration) -> Duration {

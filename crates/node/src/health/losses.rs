@@ -1,47 +1,51 @@
-//! Infers from the round trips of one link's probes that TCP has retransmitted them.
+//! Counts the retransmissions that the gaps between one link's probes show.
 //!
-//! The waits alone show random loss badly: most probes are fast, and a few late ones in a row look
-//! like distance. A late probe that is followed by a fast one cannot be distance. It can be a queue
-//! that has drained, so only a rapid series counts, and the caller excuses those around a burst of
-//! entries.
+//! The waits alone show random loss badly, because most probes are fast. A saturated link loses
+//! packets too, so the caller excuses the losses around a burst of entries.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::report::Waits;
 
-/// Linux retransmits after 200 ms at the earliest. This leaves room for jitter.
-const RETRANSMISSION_MIN: Duration = Duration::from_millis(150);
+/// The gaps that show the first, second and third retransmission of a probe. Linux waits 200 ms at
+/// least, and doubles that each time. These leave room for jitter.
+const RETRANSMISSION_GAPS: [Duration; 3] = [
+    Duration::from_millis(150),
+    Duration::from_millis(550),
+    Duration::from_millis(1_350),
+];
 /// The wait that a lossy link reports.
 pub(super) const RETRANSMISSION: Duration = Duration::from_millis(200);
-/// The loss is sustained after this many losses within `SERIES_SPAN`. One outage counts once,
-/// however long it is.
-const SERIES_LOSSES: usize = 3;
-const SERIES_SPAN: Duration = Duration::from_millis(1_200);
+/// The loss is sustained after this many losses within `SERIES_SPAN`.
+const SERIES_LOSSES: usize = 4;
+const SERIES_SPAN: Duration = Duration::from_millis(2_000);
 /// How long a series counts. It bridges the random gaps between losses.
-const SERIES_MEMORY: Duration = Duration::from_millis(1_500);
+const SERIES_MEMORY: Duration = Duration::from_millis(2_000);
 
 #[derive(Default)]
 pub(super) struct Losses {
-    /// One bit for each of the last 64 probes; the latest is the lowest.
+    /// One bit for each of the last 64 pairs; the latest is the lowest.
     retransmitted: u64,
     /// The times of the losses within `SERIES_SPAN`, without the excused ones.
     series: VecDeque<Duration>,
     sustained_until: Duration,
-    latest_round_trip: Duration,
 }
 
 impl Losses {
-    /// Records a probe that was sent at `sent_at` and has returned.
-    pub fn record(&mut self, sent_at: Duration, round_trip: Duration) {
-        let previous = std::mem::replace(&mut self.latest_round_trip, round_trip);
-        let is_loss = previous >= round_trip + RETRANSMISSION_MIN;
-        self.retransmitted = self.retransmitted << 1 | u64::from(is_loss);
-        if is_loss {
-            self.series.retain(|at| sent_at <= *at + SERIES_SPAN);
-            self.series.push_back(sent_at);
+    pub fn begin_pair(&mut self) {
+        self.retransmitted <<= 1;
+    }
+
+    /// The gap of the latest pair has grown through `gaps`.
+    pub fn watch_gap(&mut self, now: Duration, gaps: Range<Duration>) {
+        if RETRANSMISSION_GAPS.iter().any(|gap| gaps.contains(gap)) {
+            self.retransmitted |= 1;
+            self.series.retain(|at| now <= *at + SERIES_SPAN);
+            self.series.push_back(now);
             if self.series.len() >= SERIES_LOSSES {
-                self.sustained_until = sent_at + SERIES_MEMORY;
+                self.sustained_until = now + SERIES_MEMORY;
             }
         }
     }
@@ -50,6 +54,10 @@ impl Losses {
     pub fn excuse(&mut self) {
         self.series.clear();
         self.sustained_until = Duration::ZERO;
+    }
+
+    pub fn has_recent_loss(&self, now: Duration) -> bool {
+        self.series.back().is_some_and(|at| now < *at + SERIES_SPAN)
     }
 
     /// A single loss raises the high estimate, so that members with equally lossy links are not

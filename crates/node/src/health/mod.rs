@@ -19,6 +19,7 @@ mod handover;
 mod link;
 mod losses;
 mod monitor;
+mod probe;
 mod report;
 mod signals;
 mod window;

@@ -8,8 +8,9 @@ use consensus::NodeId;
 
 use super::comparison::{Comparison, Finding};
 use super::handover::{Handover, Step};
-use super::link::{Link, probe_number};
+use super::link::Link;
 use super::losses::RETRANSMISSION;
+use super::probe::{ProbeId, Size};
 use super::report::{HealthCause, Report};
 use super::signals::{Observation, Signals};
 use super::window::slot_of;
@@ -37,7 +38,7 @@ const LEADERLESS_SPAN: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     reports: BTreeMap<NodeId, Report>,
-    echoes: BTreeMap<NodeId, u64>,
+    echoes: BTreeMap<(NodeId, Size), u64>,
     round_trips: BTreeMap<NodeId, Duration>,
 }
 
@@ -45,7 +46,8 @@ pub(crate) struct Inbox {
 #[derive(Debug)]
 pub(crate) enum Action {
     SendReport(NodeId, Vec<u8>),
-    SendProbe(NodeId, Vec<u8>),
+    /// The probes for the control connection and for the connection for appends.
+    SendProbes(NodeId, [Vec<u8>; 2]),
     ProbeReads,
     /// Publish that the member is unhealthy, with its typical wait.
     Unhealthy(HealthCause, Duration),
@@ -61,7 +63,6 @@ pub(crate) struct Monitor {
     signals: Signals,
     links: BTreeMap<NodeId, Link>,
     reports: BTreeMap<NodeId, Report>,
-    reported_at: BTreeMap<NodeId, Duration>,
     reads_probed_at: Duration,
     leader_known_at: Duration,
     abstains: bool,
@@ -83,16 +84,21 @@ enum State {
 }
 
 impl Inbox {
-    /// Ignores a payload that is not a health report.
+    /// Ignores a payload that holds no health report.
     pub fn pinged(&mut self, peer: NodeId, payload: &[u8]) {
-        if let Some(report) = Report::decode(payload) {
+        let payload = ProbeId::decode(payload).map_or(payload, |(_, rest)| rest);
+        if let Some(report) = Report::decode(payload)
+            && report.supersedes(self.reports.get(&peer))
+        {
             self.reports.insert(peer, report);
         }
     }
 
+    /// Ignores a payload that is not a probe.
     pub fn probe_returned(&mut self, peer: NodeId, payload: &[u8]) {
-        if let Some(number) = probe_number(payload) {
-            self.echoes.insert(peer, number);
+        if let Some((id, _)) = ProbeId::decode(payload) {
+            let number = self.echoes.entry((peer, id.size)).or_default();
+            *number = id.number.max(*number);
         }
     }
 
@@ -111,7 +117,6 @@ impl Monitor {
             signals: Signals::default(),
             links: BTreeMap::new(),
             reports: BTreeMap::new(),
-            reported_at: BTreeMap::new(),
             reads_probed_at: Duration::ZERO,
             leader_known_at: Duration::ZERO,
             abstains: false,
@@ -175,20 +180,22 @@ impl Monitor {
         for (peer, time) in inbox.round_trips {
             self.links.entry(peer).or_default().record_round_trip(time);
         }
-        for (peer, number) in inbox.echoes {
-            self.links.entry(peer).or_default().probe_returned(number);
+        for ((peer, size), number) in inbox.echoes {
+            let link = self.links.entry(peer).or_default();
+            link.probe_returned(ProbeId { number, size });
         }
         for (peer, report) in inbox.reports {
-            self.links.entry(peer).or_default();
-            self.reports.insert(peer, report);
-            self.reported_at.insert(peer, seen.now);
+            if report.supersedes(self.reports.get(&peer)) {
+                self.links.entry(peer).or_default().reported_at = Some(seen.now);
+                self.reports.insert(peer, report);
+            }
         }
         let is_peer = |id: &NodeId| *id != self.id && seen.membership.members.contains_key(id);
         self.links.retain(|id, _| is_peer(id));
-        self.reported_at
-            .retain(|id, at| is_peer(id) && seen.now < *at + REPORT_LIFETIME);
-        self.reports
-            .retain(|id, _| self.reported_at.contains_key(id));
+        self.reports.retain(|id, _| {
+            let reported_at = self.links.get(id).and_then(|link| link.reported_at);
+            reported_at.is_some_and(|at| seen.now < at + REPORT_LIFETIME)
+        });
     }
 
     fn tick_links(&mut self, seen: &Observation<'_>, elapsed: Duration, actions: &mut Vec<Action>) {
@@ -202,10 +209,10 @@ impl Monitor {
             if self.signals.are_links_busy() {
                 link.excuse_losses();
             }
-            if !self.reports.contains_key(peer) {
+            if !self.reports.contains_key(peer) && !link.is_losing(seen.now) {
                 link.stop_probing();
-            } else if let Some(payload) = link.probe(seen.now, elapsed) {
-                actions.push(Action::SendProbe(*peer, payload));
+            } else if let Some(payloads) = link.probe(seen.now, elapsed) {
+                actions.push(Action::SendProbes(*peer, payloads));
             }
         }
     }
@@ -315,7 +322,7 @@ impl Monitor {
             .begin(seen.now, leadership, finding.cause, successor)
     }
 
-    fn report(&self, seen: &Observation<'_>, actions: &mut Vec<Action>) {
+    fn report(&mut self, seen: &Observation<'_>, actions: &mut Vec<Action>) {
         let now = seen.now;
         let is_unhealthy = self.unhealthy().is_some();
         let is_suspicious = is_unhealthy
@@ -325,20 +332,26 @@ impl Monitor {
         if !is_suspicious && !self.reports.keys().any(asks) {
             return;
         }
-        let heard = self.reports.keys();
+        let links = self.links.iter();
+        let probed =
+            links.filter(|(id, link)| self.reports.contains_key(id) || link.is_losing(now));
         let report = Report {
+            sequence: now.as_millis() as u64,
             is_suspicious,
             is_unhealthy,
             can_lead: seen.can_lead,
             handed_over: self.handover.recent_cause(now),
             waits: self.signals.reported(now),
-            links: heard.map(|id| (*id, self.links[id].waits(now))).collect(),
+            links: probed.map(|(id, link)| (*id, link.waits(now))).collect(),
         };
         // The voters also report to each other, which tests the links between them. An unhealthy
         // member asks the non-voting members too, because they may take its reads.
         for id in seen.membership.members.keys() {
             if *id != self.id && (is_unhealthy || seen.membership.is_voter(*id) || asks(id)) {
                 actions.push(Action::SendReport(*id, report.encode()));
+                if let Some(link) = self.links.get_mut(id) {
+                    link.unsent_report = Some(report.encode());
+                }
             }
         }
     }

@@ -10,7 +10,6 @@ use byte_fields::Fields;
 use consensus::NodeId;
 
 const REPORT_TAG: u8 = 0x80;
-pub(super) const PROBE_TAG: u8 = 0x81;
 
 /// What an unhealthy member waits for. The numbers are part of the peer protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +31,8 @@ pub(super) type Local<T> = [T; HealthCause::Network as usize];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
+    /// The sender's time in milliseconds. It orders the reports that use different connections.
+    pub sequence: u64,
     /// Asks the receiver for its reports.
     pub is_suspicious: bool,
     pub is_unhealthy: bool,
@@ -41,7 +42,7 @@ pub(super) struct Report {
     pub handed_over: Option<HealthCause>,
     /// The high estimates of the sender's waits.
     pub waits: Local<Duration>,
-    /// The members from which the sender receives reports.
+    /// The members that the sender probes.
     pub links: BTreeMap<NodeId, Waits>,
 }
 
@@ -87,6 +88,10 @@ impl std::fmt::Display for HealthCause {
 }
 
 impl Report {
+    pub fn supersedes(&self, known: Option<&Report>) -> bool {
+        known.is_none_or(|known| known.sequence < self.sequence)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let millis = |wait: Duration| u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         let mut bytes = vec![
@@ -96,6 +101,7 @@ impl Report {
             self.can_lead.into(),
             self.handed_over.map_or(u8::MAX, |cause| cause as u8),
         ];
+        bytes.extend(self.sequence.to_le_bytes());
         for wait in self.waits {
             bytes.extend(millis(wait).to_le_bytes());
         }
@@ -118,6 +124,7 @@ impl Report {
             is_unhealthy: fields.u8()? != 0,
             can_lead: fields.u8()? != 0,
             handed_over: HealthCause::ALL.get(usize::from(fields.u8()?)).copied(),
+            sequence: fields.u64()?,
             ..Report::default()
         };
         for wait in &mut report.waits {

@@ -31,8 +31,7 @@ const WAL_BYTES_PER_MICROSECOND: u64 = 50;
 /// The rate expected of a leader until a quorum has synced all of its entries. Before that, the
 /// followers' short waits may be those of earlier, smaller entries.
 const UNCOMPARED_WAL_BYTES_PER_MICROSECOND: u64 = 5;
-/// Entries within this rate and burst size do not queue as long as a retransmission takes, on an
-/// uplink of 100 Mbit/s or more.
+/// Entries within this rate and burst size do not overflow the queue of an uplink of 100 Mbit/s.
 const QUIET_LINK_BYTES_PER_SECOND: f64 = 2e6;
 const QUIET_LINK_BURST_BYTES: f64 = 128e3;
 /// The links count as busy for up to a second after a large burst.
@@ -138,7 +137,7 @@ impl Signals {
         self.windows.iter().any(|window| window.is_suspicious(now))
     }
 
-    /// Whether replication may fill a queue in the network, which then delays probes too.
+    /// Whether replication may fill a queue in the network, which then drops probes too.
     pub fn are_links_busy(&self) -> bool {
         self.burst_bytes > QUIET_LINK_BURST_BYTES
     }

@@ -21,7 +21,7 @@ struct Conditions {
     apply_ms: u64,
     /// Delays the appends that this member sends.
     send_ms: u64,
-    /// The share of large messages that need a retransmission.
+    /// The share of messages that need a retransmission. At 100, only the large ones do.
     loss_percent: u64,
     distance_ms: u64,
     /// The transmission time on a narrow link.
@@ -221,19 +221,9 @@ impl Cluster {
                     .inbox
                     .pinged(NodeId(at as u64), &payload);
             }
-            Action::SendProbe(to, payload) => {
-                self.sent_bytes += 2 * payload.len();
-                let [own, other] = [at, to.0 as usize].map(|at| self.hosts[at].conditions);
-                let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
-                let ms_per_kilobyte = own.ms_per_kilobyte.max(other.ms_per_kilobyte);
-                arrival_ms += 2 * payload.len() as u64 * ms_per_kilobyte / 1_000;
-                arrival_ms = arrival_ms.max(own.queued_until_ms.max(other.queued_until_ms));
-                for attempt in 0..4 {
-                    if self.below(100) >= own.loss_percent.max(other.loss_percent) {
-                        arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
-                        return self.echoes.push((arrival_ms, at, to, payload));
-                    }
-                    arrival_ms += RETRANSMISSION_MS << attempt;
+            Action::SendProbes(to, payloads) => {
+                for payload in payloads {
+                    self.send_probe(at, to, payload);
                 }
             }
             Action::ProbeReads => self.hosts[at].reads.since_ms = Some(self.now_ms),
@@ -248,6 +238,26 @@ impl Cluster {
                     self.leader = Some(to.0 as usize);
                 }
             }
+        }
+    }
+
+    fn send_probe(&mut self, at: usize, to: NodeId, payload: Vec<u8>) {
+        self.sent_bytes += 2 * payload.len();
+        let [own, other] = [at, to.0 as usize].map(|at| self.hosts[at].conditions);
+        let mut arrival_ms = self.now_ms + own.distance_ms.max(other.distance_ms);
+        arrival_ms = arrival_ms.max(own.queued_until_ms.max(other.queued_until_ms));
+        let ms_per_kilobyte = own.ms_per_kilobyte.max(other.ms_per_kilobyte);
+        arrival_ms += 2 * payload.len() as u64 * ms_per_kilobyte / 1_000;
+        let loss_percent = match own.loss_percent.max(other.loss_percent) {
+            100 if payload.len() < 1_400 => 0,
+            percent => percent,
+        };
+        for attempt in 0..4 {
+            if self.below(100) >= loss_percent {
+                arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
+                return self.echoes.push((arrival_ms, at, to, payload));
+            }
+            arrival_ms += RETRANSMISSION_MS << attempt;
         }
     }
 
@@ -312,26 +322,31 @@ fn random_loss_on_all_links_causes_no_verdict() {
 }
 
 #[test]
-fn bursts_that_queue_on_the_leaders_uplink_are_not_losses() {
-    let verdicts = |queue_ms, period_ms, burst_bytes| {
-        let mut cluster = Cluster::new(3);
-        for _ in 0..40_000 / period_ms {
-            cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
-            cluster.run(queue_ms);
-            cluster.appended_bytes += burst_bytes;
-            cluster.run(period_ms - queue_ms);
-        }
-        cluster.verdicts
-    };
-    for (queue_ms, period_ms) in [(200, 700), (300, 1_000), (300, 1_800), (500, 2_500)] {
-        for burst_bytes in [0, 120_000, 1_200_000] {
-            let found = verdicts(queue_ms, period_ms, burst_bytes);
-            assert_eq!(found, [], "{burst_bytes} bytes every {period_ms} ms");
+#[ignore = "slow; .ci/run runs it"]
+fn queues_on_the_leaders_uplink_are_not_losses() {
+    for period_ms in [300, 700, 1_000, 2_500] {
+        for percent in [30, 60, 90, 100] {
+            let queue_ms = period_ms * percent / 100;
+            let mut cluster = Cluster::new(3);
+            for _ in 0..15_000 / period_ms {
+                cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
+                cluster.run(period_ms);
+            }
+            assert_eq!(cluster.verdicts, [], "{queue_ms} ms every {period_ms} ms");
         }
     }
-    // Only the size of the entries tells bursts this frequent from losses.
-    assert_eq!(verdicts(190, 600, 1_200_000), []);
-    assert_eq!(verdicts(190, 600, 3_000), [(0, Network)]);
+}
+
+#[test]
+fn occasional_losses_beside_bursts_of_entries_are_no_fault() {
+    for (burst_bytes, verdicts) in [(3_000, 1), (1_200_000, 0)] {
+        let mut cluster = Cluster::with(|it| it.loss_percent = 3, &[0]);
+        for _ in 0..10 {
+            cluster.appended_bytes += burst_bytes;
+            cluster.run(500);
+        }
+        assert_eq!(cluster.verdicts.len(), verdicts);
+    }
 }
 
 #[test]
@@ -339,25 +354,56 @@ fn only_repeated_retransmissions_are_a_sustained_loss() {
     let estimates = |runs: &[(u64, usize)]| {
         let mut losses = losses::Losses::default();
         let mut now = Duration::ZERO;
-        for &(round_trip_ms, probes) in runs {
-            for _ in 0..probes {
-                losses.record(now, Duration::from_millis(round_trip_ms));
-                now += Duration::from_millis(round_trip_ms.max(20));
+        let tick = Duration::from_millis(TICK_MS);
+        for &(gap_ms, pairs) in runs {
+            for _ in 0..pairs {
+                losses.begin_pair();
+                now += tick * 2;
+                for gap in (0..gap_ms / TICK_MS).map(|ticks| tick * ticks as u32) {
+                    now += tick;
+                    losses.watch_gap(now, gap..gap + tick);
+                }
             }
         }
         let waits = losses.waits(now);
         [waits.sustained, waits.high].map(|wait| wait.as_millis())
     };
-    let lossy = [(200, 2), (0, 1)].repeat(3);
+    let lossy = [(200, 1), (0, 5)].repeat(4);
     assert_eq!(estimates(&lossy), [200, 200]);
-    assert_eq!(estimates(&[(280, 1), (80, 3)].repeat(3)), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 70)]].concat()), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 80)]].concat()), [0, 0]);
-    // Rare loss, one outage, a longer route, and jitter.
-    assert_eq!(estimates(&[(200, 1), (0, 25)].repeat(5)), [0, 200]);
-    assert_eq!(estimates(&[(0, 5), (900, 9), (0, 5)]), [0, 200]);
-    assert_eq!(estimates(&[(0, 5), (300, 20)]), [0, 0]);
+    assert_eq!(estimates(&[(600, 2)]), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 85)]].concat()), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 95)]].concat()), [0, 0]);
+    // Rare loss, one short outage, and jitter.
+    assert_eq!(estimates(&[(200, 1), (0, 50)].repeat(5)), [0, 200]);
+    assert_eq!(estimates(&[(0, 5), (900, 1), (0, 5)]), [0, 200]);
     assert_eq!(estimates(&[(0, 1), (140, 1)].repeat(20)), [0, 0]);
+}
+
+#[test]
+fn a_large_probe_carries_a_report_and_an_older_report_does_not_replace_it() {
+    let report = |sequence, is_unhealthy| Report {
+        sequence,
+        is_unhealthy,
+        can_lead: true,
+        ..Report::default()
+    };
+    let id = probe::ProbeId {
+        number: 7,
+        size: probe::Size::Large,
+    };
+    let carrier = id.encode(&report(1_000_000, true).encode());
+    assert_eq!(carrier[..11], [0x81, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0x80]);
+    assert_eq!(carrier.len(), 1_600);
+
+    let mut cluster = Cluster::with(|it| it.wal_ms = 100, &[1]);
+    cluster.run(3_000);
+    assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2].map(NodeId));
+    cluster.hosts[1].inbox.pinged(NodeId(2), &carrier);
+    cluster.run(500);
+    assert_eq!(cluster.monitors[1].healthy_peers(), [NodeId(0)]);
+    // As after a restart of the sender, whose clock then starts again.
+    cluster.run(1_200);
+    assert_eq!(cluster.monitors[1].healthy_peers(), [0, 2].map(NodeId));
 }
 
 #[test]
@@ -678,6 +724,7 @@ fn traffic_is_bounded_during_a_suspicion_and_ends_with_it() {
 fn a_report_has_a_fixed_encoding_that_can_be_extended() {
     let [sustained, high] = [5, 6].map(Duration::from_millis);
     let report = Report {
+        sequence: 9,
         is_suspicious: true,
         is_unhealthy: false,
         can_lead: true,
@@ -685,7 +732,7 @@ fn a_report_has_a_fixed_encoding_that_can_be_extended() {
         waits: [1, 2, 3, 4].map(Duration::from_millis),
         links: [(NodeId(7), Waits { sustained, high })].into(),
     };
-    let mut bytes = vec![0x80, 1, 0, 1, 3];
+    let mut bytes = vec![0x80, 1, 0, 1, 3, 9, 0, 0, 0, 0, 0, 0, 0];
     bytes.extend([1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0]);
     bytes.extend([1, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 6, 0, 0, 0]);
     assert_eq!(report.encode(), bytes);

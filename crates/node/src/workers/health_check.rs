@@ -70,7 +70,7 @@ impl HealthCheck {
         for action in actions {
             match action {
                 Action::SendReport(to, payload) => self.peers.send_report(to, payload),
-                Action::SendProbe(to, payload) => self.peers.send_probe(to, payload),
+                Action::SendProbes(to, payloads) => self.peers.send_probes(to, payloads),
                 Action::ProbeReads if probes < self.read_probes_requested => {}
                 Action::ProbeReads => {
                     self.read_probes_requested += 1;

@@ -171,20 +171,21 @@ fn a_ping_carries_the_payload_of_the_senders_handler() {
 }
 
 #[test]
-fn a_report_is_delivered_and_only_a_probe_returns() {
+fn a_report_and_both_probes_are_delivered_and_echoed() {
     let (a, b) = (node(1, 1), node(1, 2));
     a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     a.transport.send_report(NodeId(2), b"report".to_vec());
-    let report = (NodeId(1), b"report".to_vec());
-    b.recorder.wait_for("the report", |seen| {
-        seen.pings.contains(&report).then_some(())
-    });
-    a.transport.send_probe(NodeId(2), vec![7; 1_600]);
-    let echo = a
-        .recorder
-        .wait_for("the echo", |seen| seen.echoes.first().cloned());
-    assert_eq!(echo, (NodeId(2), vec![7; 1_600]));
+    a.transport
+        .send_probes(NodeId(2), [vec![7; 10], vec![7; 1_600]]);
+    for payload in [b"report".to_vec(), vec![7; 10], vec![7; 1_600]] {
+        let ping = (NodeId(1), payload.clone());
+        b.recorder
+            .wait_for("the ping", |seen| seen.pings.contains(&ping).then_some(()));
+        let echo = (NodeId(2), payload);
+        a.recorder
+            .wait_for("the echo", |seen| seen.echoes.contains(&echo).then_some(()));
+    }
 }
 
 #[test]

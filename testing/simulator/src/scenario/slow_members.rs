@@ -373,6 +373,16 @@ mod tests {
 
     #[test]
     #[ignore = "slow; .ci/run runs it"]
+    fn a_leader_whose_losses_hold_up_the_health_reports_is_replaced() {
+        let settings = Settings {
+            workload: Workload::Slowness,
+            ..Settings::default()
+        };
+        assert_eq!(run(1160, &settings, checkers::all()).finding, None);
+    }
+
+    #[test]
+    #[ignore = "slow; .ci/run runs it"]
     fn uniformly_slow_disks_cause_no_handover() {
         judge(Kind::UniformlySlowDisks, Target::Leader);
     }

@@ -7,31 +7,49 @@ use consensus::NodeId;
 
 use super::pings::PAUSE_POLL;
 use super::{Event, Process, World};
+use crate::network::HealthPing;
 use crate::slowness::{Lane, Traffic};
 
-/// A report on [`Lane::Control`], a probe on [`Lane::Append`], or its echo.
+/// A report, a probe, or the echo of a probe.
 #[derive(Clone, Debug)]
 pub struct HealthPacket {
     sender: Process,
     peer: NodeId,
     peer_machine: usize,
     connection: u64,
-    lane: Lane,
+    kind: HealthPing,
+    is_echo: bool,
     payload: Vec<u8>,
 }
 
 impl HealthPacket {
     /// The machines that it travels from and to.
     fn way(&self) -> (usize, usize) {
-        match self.lane {
-            Lane::Control | Lane::Append => (self.sender.machine, self.peer_machine),
-            Lane::Echo => (self.peer_machine, self.sender.machine),
+        if self.is_echo {
+            (self.peer_machine, self.sender.machine)
+        } else {
+            (self.sender.machine, self.peer_machine)
+        }
+    }
+
+    fn lane(&self) -> Lane {
+        match (self.kind, self.is_echo) {
+            (HealthPing::AppendProbe, false) => Lane::Append,
+            (HealthPing::AppendProbe, true) => Lane::AppendEcho,
+            (_, false) => Lane::Control,
+            (_, true) => Lane::ControlEcho,
         }
     }
 }
 
 impl World {
-    pub(super) fn send_health(&mut self, at: usize, peer: NodeId, lane: Lane, payload: Vec<u8>) {
+    pub(super) fn send_health(
+        &mut self,
+        at: usize,
+        peer: NodeId,
+        kind: HealthPing,
+        payload: Vec<u8>,
+    ) {
         let Some(peer_machine) = self.hosts[at].peers.0.machine_of(peer) else {
             return;
         };
@@ -40,7 +58,8 @@ impl World {
             peer,
             peer_machine,
             connection: self.network.connection(at, peer_machine),
-            lane,
+            kind,
+            is_echo: false,
             payload,
         });
     }
@@ -49,7 +68,7 @@ impl World {
         let (from, to) = packet.way();
         let traffic = Traffic {
             bytes: packet.payload.len(),
-            lane: packet.lane,
+            lane: packet.lane(),
         };
         let delivery = self.network.send_independently(from, to, self.now, traffic);
         for arrival in delivery.arrivals {
@@ -72,13 +91,13 @@ impl World {
         } else if runnable > self.now {
             self.queue.plan(runnable, Event::Health(packet));
         } else if let Some((handler, member)) = self.handler(to).zip(self.machines[from].member()) {
-            match packet.lane {
-                Lane::Control => handler.pinged(member, &packet.payload),
-                Lane::Append => {
-                    packet.lane = Lane::Echo;
-                    self.carry_health(packet);
-                }
-                Lane::Echo => handler.probe_returned(member, &packet.payload),
+            if packet.is_echo {
+                return handler.ping_returned(member, &packet.payload);
+            }
+            handler.pinged(member, &packet.payload);
+            if packet.kind != HealthPing::Report {
+                packet.is_echo = true;
+                self.carry_health(packet);
             }
         }
     }

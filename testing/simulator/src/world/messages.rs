@@ -20,7 +20,7 @@ impl World {
                     }
                 }
                 Outgoing::Pings => self.send_pings(self.process(at)),
-                Outgoing::Health(to, lane, payload) => self.send_health(at, to, lane, payload),
+                Outgoing::Health(to, kind, payload) => self.send_health(at, to, kind, payload),
                 Outgoing::Snapshot {
                     to,
                     meta,

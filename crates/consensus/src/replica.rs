@@ -394,6 +394,9 @@ impl Replica {
             Message::VoteRequest { last, transfer } => {
                 self.out.transfer_term = transfer.then_some(self.term);
                 self.vote_requested(from, last);
+                if transfer {
+                    self.prepare_to_replace_successor();
+                }
             }
             Message::VoteReply { granted } => self.vote_replied(from, granted),
             Message::AppendRequest {

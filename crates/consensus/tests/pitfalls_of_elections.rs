@@ -474,3 +474,29 @@ fn a_resigning_leader_keeps_its_vote_and_asks_the_longest_log_to_campaign() {
     assert_eq!((leader.leader(), leader.vote()), (None, Some(ONE)));
     assert_eq!(step(&mut leader, Input::Resign).lead_ended, None);
 }
+
+#[test]
+fn a_voter_that_refuses_a_successor_campaigns_soon_unless_that_one_wins() {
+    let ticks_until_campaign = |transfer, last_index, wins| {
+        let mut voter = replica_of(voters(3), 1, &[1, 1]);
+        let last = position(last_index, 1);
+        let _ = receive(&mut voter, TWO, 2, Message::VoteRequest { last, transfer });
+        if wins {
+            let heartbeat = Message::Heartbeat {
+                commit: LogIndex(0),
+                read_round: 0,
+                needed_after: LogIndex(0),
+            };
+            let _ = receive(&mut voter, TWO, 2, heartbeat);
+        }
+        (1..200).find(|_| {
+            let _ = step(&mut voter, Input::Tick);
+            voter.role() == RoleName::PreCandidate
+        })
+    };
+    let soon = ticks_until_campaign(true, 1, false);
+    assert!(soon >= Some(8), "the successor gets time for its votes");
+    assert!(soon < ticks_until_campaign(false, 1, false));
+    assert!(soon < ticks_until_campaign(true, 2, false));
+    assert!(soon < ticks_until_campaign(true, 1, true));
+}

@@ -153,6 +153,14 @@ impl ElectionTimer {
         }
     }
 
+    /// A hurried timer that first allows for the votes of a campaign in progress.
+    pub(crate) fn hurried_after_vote(random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
+        let mut timer = ElectionTimer::hurried(random, timeouts);
+        timer.extend(timeouts.answer_ticks(VOTE_TICKS, random));
+        timer.extend(timeouts.round_trip);
+        timer
+    }
+
     fn hurried_or_ordinary(
         self,
         ticks: (u32, u32),

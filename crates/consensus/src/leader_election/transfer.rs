@@ -10,6 +10,7 @@
 
 use crate::effects::LeadEnd;
 use crate::leader_election::full_disk::HANDOVER_PAUSE_ELECTION_TIMEOUTS;
+use crate::leader_election::timer::ElectionTimer;
 use crate::messages::Message;
 use crate::position::{LogIndex, NodeId};
 use crate::replica::Replica;
@@ -232,6 +233,17 @@ impl Replica {
             matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
         if asked_by_leader && self.may_campaign() {
             self.campaign(true);
+        }
+    }
+
+    /// Called after answering a successor's vote request. A leader that resigns cannot know which
+    /// log is longest if acknowledgements are late. A voter that had to refuse its choice therefore
+    /// campaigns soon, unless the successor wins without it.
+    pub(crate) fn prepare_to_replace_successor(&mut self) {
+        if self.vote.is_none() && self.leader().is_none() {
+            let timeouts = self.timeouts();
+            let timer = ElectionTimer::hurried_after_vote(&mut self.random, timeouts);
+            self.become_follower_with(self.term, None, timer);
         }
     }
 

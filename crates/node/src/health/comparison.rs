@@ -15,6 +15,8 @@ const SIMILAR_FACTOR: u32 = 2;
 
 pub(super) struct Comparison<'a> {
     pub id: NodeId,
+    /// Whether this member leads, and its entries are too few to cause packet loss.
+    pub leads_on_quiet_links: bool,
     pub membership: &'a Membership,
     pub own: Local<Waits>,
     /// The recent reports of the other members.
@@ -37,10 +39,17 @@ impl Comparison<'_> {
             HealthCause::Network if self.own[HealthCause::Cpu as usize].high >= SLOW => {
                 Waits::default()
             }
-            HealthCause::Network => Waits {
-                sustained: self.seen_by_quorum(|waits| waits.sustained),
-                high: self.seen_by_quorum(|waits| waits.high),
-            },
+            HealthCause::Network => {
+                let high = self.seen_by_quorum(|waits| waits.high);
+                // Random loss takes long to show on every link, and writes wait for a leader. So
+                // one voter's series is enough for it, if a quorum has seen any delay.
+                let sustained = if self.leads_on_quiet_links {
+                    self.seen_by_any_voter().min(high)
+                } else {
+                    self.seen_by_quorum(|waits| waits.sustained)
+                };
+                Waits { sustained, high }
+            }
             _ => self.own[cause as usize],
         }
     }
@@ -89,6 +98,14 @@ impl Comparison<'_> {
     fn link_wait(&self, first: NodeId, second: NodeId) -> Option<Duration> {
         let measured = |from, to| Some(self.reports.get(&from)?.links.get(&to)?.high);
         Some(measured(first, second)?.max(measured(second, first)?))
+    }
+
+    /// The longest sustained wait that a voter has for its probes of this member.
+    fn seen_by_any_voter(&self) -> Duration {
+        let reports = self.reports.iter();
+        let voters = reports.filter(|(id, _)| self.membership.is_voter(**id));
+        let waits = voters.filter_map(|(_, report)| report.links.get(&self.id));
+        waits.map(|it| it.sustained).max().unwrap_or_default()
     }
 
     /// The longest wait that a whole quorum has for its probes of this member.

@@ -223,6 +223,7 @@ impl Monitor {
         let leads = seen.leadership.is_some();
         let comparison = Comparison {
             id: self.id,
+            leads_on_quiet_links: leads && !self.signals.are_links_busy(),
             membership: seen.membership,
             own: self.signals.waits(now),
             reports: &self.reports,
@@ -244,10 +245,8 @@ impl Monitor {
                 Some(finding),
             ) => {
                 *findings += 1;
-                let is_loss = finding.cause == HealthCause::Network
-                    && finding.wait >= RETRANSMISSION
-                    && !self.signals.are_links_busy();
-                let needed = if leads && is_loss {
+                let is_loss = finding.cause == HealthCause::Network && finding.wait >= RETRANSMISSION;
+                let needed = if comparison.leads_on_quiet_links && is_loss {
                     LOSSY_LEADER_FINDINGS
                 } else if leads {
                     LEADER_FINDINGS

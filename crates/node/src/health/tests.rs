@@ -368,13 +368,13 @@ fn only_repeated_retransmissions_are_a_sustained_loss() {
         let waits = losses.waits(now);
         [waits.sustained, waits.high].map(|wait| wait.as_millis())
     };
-    let lossy = [(200, 1), (0, 5)].repeat(4);
+    let lossy = [(200, 1), (0, 3)].repeat(3);
     assert_eq!(estimates(&lossy), [200, 200]);
-    assert_eq!(estimates(&[(600, 2)]), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 85)]].concat()), [200, 200]);
-    assert_eq!(estimates(&[&lossy[..], &[(0, 95)]].concat()), [0, 0]);
+    assert_eq!(estimates(&[(600, 1), (200, 1)]), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 87)]].concat()), [200, 200]);
+    assert_eq!(estimates(&[&lossy[..], &[(0, 97)]].concat()), [0, 0]);
     // Rare loss, one short outage, and jitter.
-    assert_eq!(estimates(&[(200, 1), (0, 50)].repeat(5)), [0, 200]);
+    assert_eq!(estimates(&[(200, 1), (0, 4)].repeat(5)), [0, 200]);
     assert_eq!(estimates(&[(0, 5), (900, 1), (0, 5)]), [0, 200]);
     assert_eq!(estimates(&[(0, 1), (140, 1)].repeat(20)), [0, 0]);
 }

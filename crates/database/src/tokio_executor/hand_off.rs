@@ -19,8 +19,9 @@ use state_machine::limits::STACK_BYTES;
 
 /// How long a query may run before it hands off: about ten times the cost of a hand-off.
 const INLINE_TIME: Duration = Duration::from_micros(500);
-/// Work that runs this long without a hand-off has either stalled or been preempted.
-const STALL_TIME: Duration = Duration::from_millis(2);
+/// Work that runs this long without a hand-off may have stalled. It is less than a read from a
+/// network volume takes, or each worker thread would wait for one such read after another.
+const STALL_TIME: Duration = INLINE_TIME;
 /// The number of queries that hand off before they start after a stall.
 const EAGER_RUNS_PER_STALL: u32 = 16;
 

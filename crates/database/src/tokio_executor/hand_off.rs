@@ -19,9 +19,14 @@ use state_machine::limits::STACK_BYTES;
 
 /// How long a query may run before it hands off: about ten times the cost of a hand-off.
 const INLINE_TIME: Duration = Duration::from_micros(500);
-/// Work that runs this long without a hand-off may have stalled. It is less than a read from a
-/// network volume takes, or each worker thread would wait for one such read after another.
-const STALL_TIME: Duration = INLINE_TIME;
+/// Work that takes this much longer than expected has either stalled or been preempted. A read from
+/// a network volume takes longer, or each worker thread would wait for one after another. Only
+/// Linux tells whether the thread has read at all.
+const STALL_TIME: Duration = if cfg!(target_os = "linux") {
+    Duration::from_micros(500)
+} else {
+    Duration::from_millis(2)
+};
 /// The number of queries that hand off before they start after a stall.
 const EAGER_RUNS_PER_STALL: u32 = 16;
 
@@ -97,8 +102,9 @@ impl HandOff {
         });
         coroutine.scope(|mut coroutine| {
             let progress = coroutine.resume(());
-            self.detect_stall(began);
-            if progress == CoroutineResult::Yield(()) {
+            let has_yielded = progress == CoroutineResult::Yield(());
+            self.detect_stall(began + INLINE_TIME * u32::from(has_yielded));
+            if has_yielded {
                 block_in_place(&mut || {
                     let progress = coroutine.resume(());
                     assert_eq!(progress, CoroutineResult::Return(()), "work hands off once");
@@ -117,8 +123,8 @@ impl HandOff {
         }
     }
 
-    fn detect_stall(&self, began: Instant) {
-        if began.elapsed() >= STALL_TIME && (self.may_have_read)() {
+    fn detect_stall(&self, expected: Instant) {
+        if expected.elapsed() >= STALL_TIME && (self.may_have_read)() {
             self.eager_runs
                 .store(EAGER_RUNS_PER_STALL, Ordering::Relaxed);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use consensus::{Membership, NodeId};
 
-use super::report::{HealthCause, Local, Report, Waits};
+use super::report::{HealthCause, LinkReport, Local, Report, Waits};
 use super::window::SLOW;
 
 /// A witness waits at most one such part of this member's wait.
@@ -41,10 +41,12 @@ impl Comparison<'_> {
             }
             HealthCause::Network => {
                 let high = self.seen_by_quorum(|waits| waits.high);
-                // Random loss takes long to show on every link, and writes wait for a leader. So
-                // one voter's series is enough for it, if a quorum has seen any delay.
-                let sustained = if self.leads_on_quiet_links {
-                    self.seen_by_any_voter().min(high)
+                // Random loss takes long to be sustained on every link, and writes wait for a
+                // leader. So one such link is enough for it, if those to a quorum are suspect.
+                let is_suspect = |id| self.link_from(id).is_some_and(|it| it.is_suspect);
+                let is_agreed = self.leads_on_quiet_links && self.membership.has_quorum(is_suspect);
+                let sustained = if is_agreed {
+                    self.seen_by_any_voter()
                 } else {
                     self.seen_by_quorum(|waits| waits.sustained)
                 };
@@ -96,21 +98,26 @@ impl Comparison<'_> {
     /// The worse of the two ends' measurements, because one end can miss a random loss by chance.
     /// `None` unless each hears the other.
     fn link_wait(&self, first: NodeId, second: NodeId) -> Option<Duration> {
-        let measured = |from, to| Some(self.reports.get(&from)?.links.get(&to)?.high);
+        let measured = |from, to| Some(self.reports.get(&from)?.links.get(&to)?.waits.high);
         Some(measured(first, second)?.max(measured(second, first)?))
     }
 
     /// The longest sustained wait that a voter has for its probes of this member.
     fn seen_by_any_voter(&self) -> Duration {
-        let reports = self.reports.iter();
-        let voters = reports.filter(|(id, _)| self.membership.is_voter(**id));
-        let waits = voters.filter_map(|(_, report)| report.links.get(&self.id));
-        waits.map(|it| it.sustained).max().unwrap_or_default()
+        let voters = self.membership.voters.iter();
+        let links = voters.filter_map(|id| self.link_from(*id));
+        let waits = links.map(|it| it.waits.sustained);
+        waits.max().unwrap_or_default()
+    }
+
+    /// What `peer` reports of its probes of this member.
+    fn link_from(&self, peer: NodeId) -> Option<&LinkReport> {
+        self.reports.get(&peer)?.links.get(&self.id)
     }
 
     /// The longest wait that a whole quorum has for its probes of this member.
     fn seen_by_quorum(&self, estimate: fn(&Waits) -> Duration) -> Duration {
-        let seen_by = |id| self.reports.get(&id)?.links.get(&self.id).map(estimate);
+        let seen_by = |id| Some(estimate(&self.link_from(id)?.waits));
         let waits = self.reports.keys().filter_map(|id| seen_by(*id));
         let is_agreed =
             |wait: &Duration| self.membership.has_quorum(|id| seen_by(id) >= Some(*wait));

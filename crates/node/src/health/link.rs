@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use super::losses::Losses;
 use super::probe::{ProbeId, Size};
-use super::report::Waits;
-use super::window::{Progress, QueueTimer, Window};
+use super::report::{LinkReport, Waits};
+use super::window::{Progress, QueueTimer, SLOW, Window};
 
 /// Random loss shows only in a rapid series of probes.
 const BURST_INTERVAL: Duration = Duration::from_millis(20);
@@ -139,12 +139,14 @@ impl Link {
             && (self.losses.has_recent_loss(now) || self.probes.is_suspicious(now))
     }
 
-    pub fn waits(&self, now: Duration) -> Waits {
+    pub fn report(&self, now: Duration) -> LinkReport {
         let losses = self.losses.waits(now);
-        Waits {
+        let waits = Waits {
             sustained: self.probes.sustained(now).max(losses.sustained),
             high: self.probes.high(now).max(losses.high),
-        }
+        };
+        let is_suspect = waits.sustained >= SLOW || self.losses.are_repeated(now);
+        LinkReport { waits, is_suspect }
     }
 
     pub fn time_appends(&mut self, now: Duration, appends: Progress, elapsed: Duration) {

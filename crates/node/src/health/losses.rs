@@ -63,6 +63,10 @@ impl Losses {
         self.latest.is_some_and(|(_, at)| now < at + SERIES_MEMORY)
     }
 
+    pub fn are_repeated(&self, now: Duration) -> bool {
+        self.series.len() > 1 && self.has_recent_loss(now)
+    }
+
     /// A single loss raises the high estimate, so that members with equally lossy links are not
     /// witnesses against each other.
     pub fn waits(&self, now: Duration) -> Waits {

@@ -245,7 +245,8 @@ impl Monitor {
                 Some(finding),
             ) => {
                 *findings += 1;
-                let is_loss = finding.cause == HealthCause::Network && finding.wait >= RETRANSMISSION;
+                let is_loss =
+                    finding.cause == HealthCause::Network && finding.wait >= RETRANSMISSION;
                 let needed = if comparison.leads_on_quiet_links && is_loss {
                     LOSSY_LEADER_FINDINGS
                 } else if leads {
@@ -341,7 +342,7 @@ impl Monitor {
             can_lead: seen.can_lead,
             handed_over: self.handover.recent_cause(now),
             waits: self.signals.reported(now),
-            links: probed.map(|(id, link)| (*id, link.waits(now))).collect(),
+            links: probed.map(|(id, link)| (*id, link.report(now))).collect(),
         };
         // The voters also report to each other, which tests the links between them. An unhealthy
         // member asks the non-voting members too, because they may take its reads.

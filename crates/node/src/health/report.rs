@@ -43,7 +43,15 @@ pub(super) struct Report {
     /// The high estimates of the sender's waits.
     pub waits: Local<Duration>,
     /// The members that the sender probes.
-    pub links: BTreeMap<NodeId, Waits>,
+    pub links: BTreeMap<NodeId, LinkReport>,
+}
+
+/// What a member's probes of one peer show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct LinkReport {
+    pub waits: Waits,
+    /// Gaps have occurred repeatedly, but perhaps not often enough for a sustained wait.
+    pub is_suspect: bool,
 }
 
 /// The two estimates of a window.
@@ -107,10 +115,11 @@ impl Report {
         }
         let count = u8::try_from(self.links.len()).unwrap_or(u8::MAX);
         bytes.push(count);
-        for (peer, waits) in self.links.iter().take(count.into()) {
+        for (peer, link) in self.links.iter().take(count.into()) {
             bytes.extend(peer.0.to_le_bytes());
-            bytes.extend(millis(waits.sustained).to_le_bytes());
-            bytes.extend(millis(waits.high).to_le_bytes());
+            bytes.extend(millis(link.waits.sustained).to_le_bytes());
+            bytes.extend(millis(link.waits.high).to_le_bytes());
+            bytes.push(link.is_suspect.into());
         }
         bytes
     }
@@ -136,7 +145,8 @@ impl Report {
                 sustained: read(&mut fields)?,
                 high: read(&mut fields)?,
             };
-            report.links.insert(peer, waits);
+            let is_suspect = fields.u8()? != 0;
+            report.links.insert(peer, LinkReport { waits, is_suspect });
         }
         Some(report)
     }

@@ -6,7 +6,7 @@ use consensus::{Member, Membership, NodeId, Term};
 use platform::ProcessUsage;
 
 use super::HealthCause::{Apply, Cpu, Network, Reads, Wal};
-use super::report::{Report, Waits};
+use super::report::{LinkReport, Report, Waits};
 use super::*;
 
 const TICK_MS: u64 = 10;
@@ -94,6 +94,10 @@ struct Cluster {
     monitors: Vec<Monitor>,
     leader: Option<usize>,
     transfers_fail: bool,
+    /// The share of messages between members 0 and 1 that need a retransmission, in addition.
+    bad_link_percent: u64,
+    /// The next probe of member 0 by member 2 needs one retransmission.
+    loses_next_probe: bool,
     /// The arrival time, sender, peer and payload of each probe.
     echoes: Vec<(u64, usize, NodeId, Vec<u8>)>,
     steps: Vec<Step>,
@@ -252,8 +256,12 @@ impl Cluster {
             100 if payload.len() < 1_400 => 0,
             percent => percent,
         };
+        let link_percent = self.bad_link_percent * u64::from(at as u64 + to.0 == 1);
+        if (at, to.0) == (2, 0) && std::mem::take(&mut self.loses_next_probe) {
+            arrival_ms += RETRANSMISSION_MS;
+        }
         for attempt in 0..4 {
-            if self.below(100) >= loss_percent {
+            if self.below(100) >= loss_percent + link_percent {
                 arrival_ms = (arrival_ms + 1).next_multiple_of(other.pause_ms.max(1));
                 return self.echoes.push((arrival_ms, at, to, payload));
             }
@@ -334,6 +342,24 @@ fn queues_on_the_leaders_uplink_are_not_losses() {
             }
             assert_eq!(cluster.verdicts, [], "{queue_ms} ms every {period_ms} ms");
         }
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/run runs it"]
+fn a_single_bad_link_causes_no_verdict_beside_queues_and_isolated_losses() {
+    let conditions = [(0, false), (250, false), (0, true)];
+    for (seed, (queue_ms, loses)) in (0..12).zip(conditions.into_iter().cycle()) {
+        let mut cluster = Cluster::new(3);
+        (cluster.seed, cluster.bad_link_percent) = (seed, 15);
+        cluster.hosts[0].conditions.send_ms = 100;
+        for _ in 0..5 {
+            cluster.hosts[0].conditions.queued_until_ms = cluster.now_ms + queue_ms;
+            cluster.loses_next_probe = loses;
+            cluster.run(3_500);
+            assert!(!cluster.loses_next_probe, "seed {seed}");
+        }
+        assert_eq!(cluster.verdicts, [], "seed {seed}");
     }
 }
 
@@ -723,6 +749,10 @@ fn traffic_is_bounded_during_a_suspicion_and_ends_with_it() {
 #[test]
 fn a_report_has_a_fixed_encoding_that_can_be_extended() {
     let [sustained, high] = [5, 6].map(Duration::from_millis);
+    let link = LinkReport {
+        waits: Waits { sustained, high },
+        is_suspect: true,
+    };
     let report = Report {
         sequence: 9,
         is_suspicious: true,
@@ -730,11 +760,11 @@ fn a_report_has_a_fixed_encoding_that_can_be_extended() {
         can_lead: true,
         handed_over: Some(Apply),
         waits: [1, 2, 3, 4].map(Duration::from_millis),
-        links: [(NodeId(7), Waits { sustained, high })].into(),
+        links: [(NodeId(7), link)].into(),
     };
     let mut bytes = vec![0x80, 1, 0, 1, 3, 9, 0, 0, 0, 0, 0, 0, 0];
     bytes.extend([1, 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 4, 0, 0, 0]);
-    bytes.extend([1, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 6, 0, 0, 0]);
+    bytes.extend([1, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 6, 0, 0, 0, 1]);
     assert_eq!(report.encode(), bytes);
     assert!((0..bytes.len()).all(|end| Report::decode(&bytes[..end]).is_none()));
     bytes.push(9);

@@ -50,7 +50,7 @@ pub(super) struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LinkReport {
     pub waits: Waits,
-    /// Gaps have occurred repeatedly, but perhaps not often enough for a sustained wait.
+    /// The sustained wait is long, or the probes have needed two retransmissions of a series.
     pub is_suspect: bool,
 }
 

@@ -364,6 +364,17 @@ fn a_single_bad_link_causes_no_verdict_beside_queues_and_isolated_losses() {
 }
 
 #[test]
+#[ignore = "slow; .ci/run runs it"]
+fn one_link_that_is_worse_than_the_other_lossy_ones_causes_no_verdict() {
+    for seed in 0..8 {
+        let mut cluster = Cluster::with(|it| it.loss_percent = 8, &[0, 1, 2]);
+        (cluster.seed, cluster.bad_link_percent) = (seed, 70);
+        cluster.run(8_000);
+        assert_eq!(cluster.verdicts, [], "seed {seed}");
+    }
+}
+
+#[test]
 fn occasional_losses_beside_bursts_of_entries_are_no_fault() {
     for (burst_bytes, verdicts) in [(3_000, 1), (1_200_000, 0)] {
         let mut cluster = Cluster::with(|it| it.loss_percent = 3, &[0]);

@@ -134,6 +134,14 @@ impl Durability {
         self.issued.front().map_or(0, |issued| issued.age_ticks)
     }
 
+    /// The end of the log after the persists that have been pending for at least `ticks`; the
+    /// durable index if there are none.
+    pub(crate) fn last_pending_for(&self, ticks: u32) -> LogIndex {
+        let old = (self.issued).partition_point(|issued| issued.age_ticks >= ticks);
+        let newest = old.checked_sub(1).map(|at| self.issued[at].last);
+        newest.unwrap_or(self.durable_last)
+    }
+
     pub(crate) fn check_invariants(&self, last: LogIndex) {
         assert!(self.durable_last <= last, "durable past the end of the log");
         assert!(

@@ -36,7 +36,7 @@
 //! then campaigns; `leader_election/log_fetch.rs` has the safety argument.
 //!
 //! A leader steps down if it hears from no quorum for the maximum election timeout (check-quorum),
-//! or if its disk stalls for four such timeouts while another voter's disk is ahead. When the
+//! or if its disk stalls for four such timeouts while another voter's disk works. When the
 //! leader's connection is reset, its followers consider it unreachable and campaign within two
 //! ticks (later at a lower priority), with quick retries. If the leader is in fact alive, the
 //! leader and its connected followers refuse the pre-votes, and its next heartbeat ends the

@@ -6,8 +6,8 @@ use crate::single::{
     sync, win,
 };
 use consensus::{
-    AppendOutcome, Config, Effects, Input, LogIndex, LogPosition, Message, NodeId, PersistPosition,
-    Recovered, Replica, RoleName, Term,
+    AppendOutcome, Config, Effects, Input, LeadEnd, LogIndex, LogPosition, Message, NodeId,
+    PersistPosition, Recovered, Replica, RoleName, Term,
 };
 
 #[test]
@@ -478,9 +478,22 @@ fn a_resigning_leader_keeps_its_vote_and_asks_the_longest_log_to_campaign() {
 #[test]
 fn a_voter_that_refuses_a_successor_campaigns_soon_unless_that_one_wins() {
     let ticks_until_campaign = |transfer, last_index, wins| {
-        let mut voter = replica_of(voters(3), 1, &[1, 1]);
+        // Long timeouts, as after the false ones that packet loss causes.
+        let config = Config {
+            election_ticks_min: 100,
+            election_ticks_max: 150,
+            ..Config::new(ONE, 7)
+        };
+        let mut recovered = Recovered {
+            membership: voters(3),
+            entries: log(&[1, 1]),
+            ..Recovered::default()
+        };
+        recovered.hard_state.term = Term(1);
+        let (mut voter, _) = Replica::new(config, recovered);
         let last = position(last_index, 1);
-        let _ = receive(&mut voter, TWO, 2, Message::VoteRequest { last, transfer });
+        let voted = receive(&mut voter, TWO, 2, Message::VoteRequest { last, transfer });
+        let _ = sync(&mut voter, &voted);
         if wins {
             let heartbeat = Message::Heartbeat {
                 commit: LogIndex(0),
@@ -495,8 +508,31 @@ fn a_voter_that_refuses_a_successor_campaigns_soon_unless_that_one_wins() {
         })
     };
     let soon = ticks_until_campaign(true, 1, false);
-    assert!(soon >= Some(8), "the successor gets time for its votes");
-    assert!(soon < ticks_until_campaign(false, 1, false));
-    assert!(soon < ticks_until_campaign(true, 2, false));
-    assert!(soon < ticks_until_campaign(true, 1, true));
+    assert!(matches!(soon, Some(8..=17)), "{soon:?}");
+    assert!(ticks_until_campaign(false, 1, false) >= Some(100));
+    assert!(ticks_until_campaign(true, 2, false) >= Some(100));
+    assert!(ticks_until_campaign(true, 1, true) >= Some(100));
+}
+
+#[test]
+fn a_leader_with_a_stalled_disk_steps_down_only_for_a_disk_that_keeps_working() {
+    // The follower syncs each entry after `lag` ticks, but only `syncs` of them.
+    let steps_down = |lag: u64, syncs: u64| {
+        let mut leader = replica_of(voters(3), 1, &[1]);
+        let elected = win(&mut leader, &[TWO]);
+        let _ = sync(&mut leader, &elected);
+        (1..400_u64).any(|tick| {
+            let _ = propose(&mut leader, "never synced");
+            let _ = accept(&mut leader, TWO, 2 + tick.saturating_sub(lag).min(syncs));
+            let end = step(&mut leader, Input::Tick).lead_ended;
+            assert!(matches!(end, None | Some(LeadEnd::DiskStalled)), "{end:?}");
+            end.is_some()
+        })
+    };
+    for lag in [0, 10, 100] {
+        assert!(steps_down(lag, u64::MAX), "a lag of {lag} ticks");
+        for syncs in [0, 1, 20] {
+            assert!(!steps_down(lag, syncs), "{syncs} syncs after {lag} ticks");
+        }
+    }
 }

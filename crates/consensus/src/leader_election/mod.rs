@@ -582,16 +582,21 @@ impl Replica {
         }
     }
 
-    /// Whether another voter has persisted entries that this leader is still writing. If all disks
-    /// are equally slow, stepping down would not help.
+    /// Whether another voter has persisted all entries that this leader issued early in its stall.
+    /// If all disks stall, stepping down would not help, and a follower is usually one sync ahead.
+    /// That case looks like a local stall only if no write has followed that sync.
     fn other_voter_disk_is_ahead(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
-        let own = Some(self.durability.last());
+        let early_ticks =
+            (self.config.election_ticks_max).saturating_mul(DISK_STALL_ELECTION_TIMEOUTS / 2);
+        let age_ticks = self.durability.waiting_ticks().saturating_sub(early_ticks);
+        let overdue = self.durability.last_pending_for(age_ticks);
+        let needed = Some(overdue.max(self.durability.last().next()));
         let mut others = leader.progress.iter();
         others.any(|(id, progress)| {
-            self.memberships.latest().is_voter(*id) && progress.match_index() > own
+            self.memberships.latest().is_voter(*id) && progress.match_index() >= needed
         })
     }
 

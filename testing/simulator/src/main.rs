@@ -14,12 +14,14 @@ use simulator::scenario::{self, Report, Settings, Workload};
 const USAGE: &str = "\
 Runs clusters of production nodes on simulated time, network and disks.
 
-cargo sim [--seed N | --seeds A..B] [--workload W] [--trace] [--nodes N] [--ops N] [--feature-level N] [--keep-going] [--seconds N]
+cargo sim [--seed N | --seeds A..B] [--workload W] [--case C] [--trace] [--nodes N] [--ops N] [--feature-level N] [--keep-going]
+          [--seconds N]
 cargo sim prove [--within N] [--build-only] [FAULT…]
 
   --seed N       runs one seed (0 if nothing is given)
   --seeds A..B   runs the seeds from A up to, not including, B
   --workload W   runs only the workload `fixed`, `replay`, `search`, `divergence`, `cost`, `background` or `slowness`
+  --case C       limits the slowness run to a condition, target or pattern, such as `SlowSyncs` or `LossyLinks,Leader,Lasting`
   --trace        prints what happens
   --nodes N      begins with N voters instead of a number drawn from the seed
   --ops N        lets each client begin N operations
@@ -85,6 +87,7 @@ fn parse() -> Result<Arguments, String> {
                     ));
                 }
             }
+            "--case" => arguments.settings.cases = value()?.parse()?,
             "--nodes" => arguments.settings.members = Some(number(value()?)? as usize),
             "--ops" => arguments.settings.operations = Some(number(value()?)? as u32),
             "--feature-level" => arguments.settings.feature_level = Some(number(value()?)? as u32),

@@ -15,7 +15,7 @@ use crate::view::Checker;
 use crate::workload::{Mixed, check_state};
 use crate::world::{CheckResult, Clients, Event, Trace, World};
 
-pub use slow_members::Recovery;
+pub use slow_members::{Cases, Recovery};
 
 /// How long a cluster may take to form.
 const FORMATION_MAX: Micros = 60_000_000;
@@ -61,6 +61,8 @@ pub struct Settings {
     pub feature_level: Option<u32>,
     /// Operations of each client; drawn if not given.
     pub operations: Option<u32>,
+    /// The cases among which the seed of a slowness run chooses.
+    pub cases: Cases,
     /// Whether to print what happens.
     pub prints: bool,
 }
@@ -141,7 +143,7 @@ pub fn run_planned(
         background::adapt(&mut plan);
     }
     if settings.workload == Workload::Slowness {
-        slow_members::adapt(&mut plan, seed);
+        slow_members::adapt(&mut plan, settings.cases.of(seed));
     }
     change(&mut plan);
     let trace = Trace::new(settings.prints);
@@ -180,7 +182,8 @@ pub fn run_planned(
         Workload::Cost => costs::stages(&mut world, &plan, seed, &mut faults).err(),
         Workload::Background => background::stages(&mut world, &plan, &mut faults).err(),
         Workload::Slowness => {
-            slow_members::stages(&mut world, &plan, seed, &mut faults, &mut recovery).err()
+            let case = settings.cases.of(seed);
+            slow_members::stages(&mut world, &plan, case, &mut faults, &mut recovery).err()
         }
         _ => stages(&mut world, &mut Injector::new(plan, faults)).err(),
     };

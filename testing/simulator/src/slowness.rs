@@ -54,6 +54,11 @@ pub enum Impairment {
         /// Of 100 transmissions.
         percent: u64,
     },
+    /// Single large packets are lost, and retransmitted once.
+    IsolatedLosses {
+        /// The shortest time between two losses.
+        interval: Micros,
+    },
     /// Messages queue for bandwidth.
     Narrow {
         /// Of each connection.
@@ -109,6 +114,7 @@ impl Traffic {
 pub(crate) struct ImpairedLink {
     impairment: Impairment,
     busy_until: [Micros; 4],
+    next_isolated_loss: Micros,
 }
 
 impl ImpairedLink {
@@ -116,6 +122,7 @@ impl ImpairedLink {
         ImpairedLink {
             impairment,
             busy_until: [0; 4],
+            next_isolated_loss: 0,
         }
     }
 
@@ -131,6 +138,13 @@ impl ImpairedLink {
                 }
                 (due + delay).max(*busy_until)
             }
+            Impairment::IsolatedLosses { interval }
+                if traffic.bytes > SMALL_PACKET_BYTES_MAX && due >= self.next_isolated_loss =>
+            {
+                self.next_isolated_loss = due + interval;
+                (due + RETRANSMISSION_TIMEOUT).max(*busy_until)
+            }
+            Impairment::IsolatedLosses { .. } => due.max(*busy_until),
             Impairment::Narrow { bytes_per_second } => {
                 due.max(*busy_until) + traffic.bytes as u64 * SECOND / bytes_per_second
             }
@@ -165,6 +179,10 @@ mod tests {
             bytes_per_second: 1_000_000,
         };
         assert_eq!(arrivals(narrow), [Some(3_005), Some(3_105), Some(105)]);
+        assert_eq!(
+            arrivals(Impairment::IsolatedLosses { interval: SECOND }),
+            [Some(200_005), Some(200_005), Some(5)]
+        );
         assert_eq!(
             arrivals(Impairment::DropsLargePackets),
             [None, None, Some(5)]

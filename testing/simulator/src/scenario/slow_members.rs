@@ -18,6 +18,7 @@ use crate::Random;
 use crate::clock::{Micros, SECOND};
 use crate::faults::{Plan, leader, separate_regions};
 use crate::world::{CheckResult, World};
+pub use case::Cases;
 use case::{Case, Kind, PREFERRED, SlowFault, Target};
 use writer::{PERIOD, Sample, Writer};
 
@@ -36,6 +37,8 @@ const INACTIVE: Range<Micros> = 100_000..300_000;
 const RECOVERY_MAX: Micros = 2 * SECOND;
 /// The same for an intermittent fault, and for a network fault, which can make a transfer fail.
 const IRREGULAR_RECOVERY_MAX: Micros = 5 * SECOND;
+/// From the campaign of a sick leader's healthy successor until it or another voter leads.
+const SUCCESSION_MAX: Micros = 300_000;
 /// From the start of a fault until the sick members offer no reads.
 const WITHDRAWAL_MAX: Micros = 5 * SECOND;
 /// From the end of a fault until all members offer reads, and the preferred one leads.
@@ -52,8 +55,7 @@ pub struct Recovery {
     pub time: Micros,
 }
 
-pub(super) fn adapt(plan: &mut Plan, seed: u64) {
-    let case = Case::of(seed);
+pub(super) fn adapt(plan: &mut Plan, case: Case) {
     // Three members have few partial partitions.
     let members_min = if case.kind == Kind::PartialPartition {
         5
@@ -78,11 +80,10 @@ pub(super) fn adapt(plan: &mut Plan, seed: u64) {
 pub(super) fn stages(
     world: &mut World,
     plan: &Plan,
-    seed: u64,
+    case: Case,
     random: &mut Random,
     recovery: &mut Option<Recovery>,
 ) -> CheckResult {
-    let case = Case::of(seed);
     if case.kind == Kind::DistantRegions {
         separate_regions(world, random.within(20_000..150_000));
         // Two followers in one region would commit sooner than the leader does.
@@ -127,8 +128,10 @@ impl MeasuredCluster<'_> {
         }
         let recoverable_since = self.inject(&mut fault, random)?;
         let samples = self.writer.take_samples();
-        if self.case.kind.is_uniform() {
-            median(&samples).ok_or("most writes fail")?;
+        if self.case.kind.is_blameless() {
+            if self.case.kind != Kind::UniformlyStalledDisks {
+                median(&samples).ok_or("most writes fail")?;
+            }
         } else if recoverable_since + self.recovery_max() < self.world.now {
             let normal = 2 * healthy + LATENCY_SLACK;
             let is_slow = |it: &&Sample| it.latency.is_none_or(|latency| latency > normal);
@@ -153,6 +156,9 @@ impl MeasuredCluster<'_> {
             }
         }
         fault.set_active(self.world, false);
+        if self.case.kind == Kind::UniformlyStalledDisks {
+            fault.spread_stall(self.world);
+        }
         self.await_full_service()
     }
 
@@ -195,6 +201,10 @@ impl MeasuredCluster<'_> {
                 };
             }
             self.write_for(PERIOD)?;
+            if self.case.kind == Kind::UniformlyStalledDisks {
+                fault.spread_stall(self.world);
+            }
+            self.check_succession(&fault.sick)?;
             match self.case.kind {
                 // A partition has no sick side, so any member may lose its role.
                 Kind::PartialPartition if has_electable_voter(self.world, self.case) => {}
@@ -215,6 +225,20 @@ impl MeasuredCluster<'_> {
             }
         }
         Ok(recoverable_since)
+    }
+
+    /// Checks that a handover from a sick leader does not wait for an election timeout, which the
+    /// fault has lengthened.
+    fn check_succession(&mut self, sick: &[usize]) -> CheckResult {
+        if sick.is_empty() || leader(self.world).is_some() {
+            self.world.successor_campaign = None;
+        }
+        match self.world.successor_campaign {
+            Some((at, began)) if !sick.contains(&at) && self.world.now > began + SUCCESSION_MAX => {
+                Err(format!("no leader follows the campaign of successor {at}"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks who leads and who offers reads, `elapsed` after a fault began in `term`.
@@ -336,39 +360,34 @@ fn has_electable_voter(world: &World, case: Case) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Case, Kind, Recovery, Target};
+    use super::Recovery;
     use crate::checkers;
     use crate::scenario::{Settings, Workload, run};
 
-    fn judge(kind: Kind, target: Target) -> Option<Recovery> {
-        let case = Case {
-            kind,
-            target,
-            is_intermittent: false,
-        };
-        let seed = (0..96).find(|seed| Case::of(*seed) == case).unwrap();
+    fn judge(case: &str) -> Option<Recovery> {
         let settings = Settings {
             workload: Workload::Slowness,
+            cases: format!("{case},Lasting").parse().unwrap(),
             members: Some(3),
             operations: Some(20),
             ..Settings::default()
         };
-        let report = run(seed, &settings, checkers::all());
-        assert_eq!(report.finding, None, "seed {seed}");
+        let report = run(0, &settings, checkers::all());
+        assert_eq!(report.finding, None);
         report.recovery
     }
 
     #[test]
     #[ignore = "slow; .ci/run runs it"]
     fn a_leader_with_slow_syncs_is_replaced_until_it_recovers_despite_its_priority() {
-        let recovery = judge(Kind::SlowSyncs, Target::PreferredLeader).unwrap();
+        let recovery = judge("SlowSyncs,PreferredLeader").unwrap();
         assert_ne!(recovery.time, 0, "the fault had no effect");
     }
 
     #[test]
     #[ignore = "slow; .ci/run runs it"]
     fn a_follower_whose_reads_hang_leaves_the_read_rotation_and_returns() {
-        judge(Kind::HangingReads, Target::Follower);
+        judge("HangingReads,Follower");
     }
 
     #[test]
@@ -376,6 +395,7 @@ mod tests {
     fn a_leader_whose_losses_hold_up_the_health_reports_is_replaced() {
         let settings = Settings {
             workload: Workload::Slowness,
+            cases: "LossyLinks,Leader,Lasting".parse().unwrap(),
             ..Settings::default()
         };
         assert_eq!(run(1160, &settings, checkers::all()).finding, None);
@@ -384,6 +404,6 @@ mod tests {
     #[test]
     #[ignore = "slow; .ci/run runs it"]
     fn uniformly_slow_disks_cause_no_handover() {
-        judge(Kind::UniformlySlowDisks, Target::Leader);
+        judge("UniformlySlowDisks,Leader");
     }
 }

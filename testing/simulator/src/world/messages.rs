@@ -1,6 +1,6 @@
 //! Messages on their way.
 
-use consensus::{Envelope, NodeId};
+use consensus::{Envelope, Message, NodeId};
 use node::GROUP;
 use peer_transport::PeerAddress;
 
@@ -35,6 +35,9 @@ impl World {
     fn send(&mut self, at: usize, envelope: Envelope) -> CheckResult {
         for checker in &mut self.checkers {
             checker.sent(&envelope)?;
+        }
+        if let Message::VoteRequest { transfer: true, .. } = envelope.message {
+            self.successor_campaign = Some((at, self.now));
         }
         let Some(to) = self.hosts[at].peers.0.machine_of(envelope.to) else {
             return Ok(());

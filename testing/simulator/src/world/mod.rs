@@ -77,6 +77,8 @@ pub struct World {
     pub hosts: Vec<Host>,
     /// The members that the operator has ever asked to promote.
     pub promotions_requested: BTreeSet<NodeId>,
+    /// The machine that a leader has most recently made campaign in its place, and the time.
+    pub successor_campaign: Option<(usize, Micros)>,
     /// Who uses the cluster.
     pub clients: Clients,
     /// What happened.
@@ -125,6 +127,7 @@ impl World {
             machines: Vec::new(),
             hosts: Vec::new(),
             promotions_requested: BTreeSet::new(),
+            successor_campaign: None,
             clients,
             trace,
             settings,

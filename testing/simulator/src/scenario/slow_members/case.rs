@@ -1,10 +1,12 @@
 //! The fault of a slowness run. Consecutive seeds enumerate the combinations of kind, pattern and
 //! target, and draw the severity.
 
+use std::str::FromStr;
+
 use node::HealthCause;
 
 use crate::Random;
-use crate::clock::Micros;
+use crate::clock::{Micros, SECOND};
 use crate::slowness::{CPU_PERIOD, HANG, Impairment, Slowness};
 use crate::world::World;
 
@@ -30,9 +32,14 @@ pub(super) enum Kind {
     DistantRegions,
     /// Slows the apply of whichever member leads, so that it looks like a fault at first.
     LoadOnLeader,
+    /// All syncs hang, the leader's slightly earlier, so that the followers' logs are longer.
+    UniformlyStalledDisks,
+    OneLossyLink,
+    /// Each link of a minority loses one packet every few seconds.
+    IsolatedLosses,
 }
 
-const KINDS: [Kind; 16] = [
+const KINDS: [Kind; 19] = [
     Kind::SlowSyncs,
     Kind::HangingSyncs,
     Kind::SlowWrites,
@@ -49,14 +56,23 @@ const KINDS: [Kind; 16] = [
     Kind::Overload,
     Kind::DistantRegions,
     Kind::LoadOnLeader,
+    Kind::UniformlyStalledDisks,
+    Kind::OneLossyLink,
+    Kind::IsolatedLosses,
 ];
 
 impl Kind {
-    /// Whether it is a condition of the whole cluster, in which no member is sick.
-    pub fn is_uniform(self) -> bool {
+    /// Whether no member is to blame for it, so that a handover would not help.
+    pub fn is_blameless(self) -> bool {
         matches!(
             self,
-            Kind::UniformlySlowDisks | Kind::Overload | Kind::DistantRegions | Kind::LoadOnLeader
+            Kind::UniformlySlowDisks
+                | Kind::Overload
+                | Kind::DistantRegions
+                | Kind::LoadOnLeader
+                | Kind::UniformlyStalledDisks
+                | Kind::OneLossyLink
+                | Kind::IsolatedLosses
         )
     }
 
@@ -85,22 +101,67 @@ pub(super) enum Target {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Case {
-    pub kind: Kind,
-    pub target: Target,
-    pub is_intermittent: bool,
+pub(in crate::scenario) struct Case {
+    pub(super) kind: Kind,
+    pub(super) target: Target,
+    pub(super) is_intermittent: bool,
 }
 
 impl Case {
-    pub fn of(seed: u64) -> Case {
-        let kinds = KINDS.len() as u64;
-        let round = seed / kinds;
-        Case {
-            kind: KINDS[(seed % kinds) as usize],
-            target: [Target::Leader, Target::PreferredLeader, Target::Follower]
-                [(round % 3) as usize],
-            is_intermittent: round % 6 >= 3,
+    fn has_name(self, name: &str) -> bool {
+        let pattern = if self.is_intermittent {
+            "Intermittent"
+        } else {
+            "Lasting"
+        };
+        name == pattern
+            || name == format!("{:?}", self.kind)
+            || name == format!("{:?}", self.target)
+    }
+}
+
+/// The cases that consecutive seeds enumerate: all by default, and never none.
+#[derive(Clone, Debug)]
+pub struct Cases(Vec<Case>);
+
+impl Cases {
+    pub(in crate::scenario) fn of(&self, seed: u64) -> Case {
+        self.0[(seed % self.0.len() as u64) as usize]
+    }
+}
+
+impl Default for Cases {
+    fn default() -> Cases {
+        let mut cases = Vec::new();
+        for is_intermittent in [false, true] {
+            for target in [Target::Leader, Target::PreferredLeader, Target::Follower] {
+                cases.extend(KINDS.map(|kind| Case {
+                    kind,
+                    target,
+                    is_intermittent,
+                }));
+            }
         }
+        // Each phase would begin with a loss, so the losses would not be isolated.
+        cases.retain(|case| !(case.kind == Kind::IsolatedLosses && case.is_intermittent));
+        Cases(cases)
+    }
+}
+
+/// Selects the cases that have all of the names in a comma-separated list.
+impl FromStr for Cases {
+    type Err = String;
+
+    fn from_str(names: &str) -> Result<Cases, String> {
+        let Cases(mut cases) = Cases::default();
+        cases.retain(|case| names.split(',').all(|name| case.has_name(name)));
+        if cases.is_empty() {
+            return Err(format!(
+                "no case is {names}; the conditions are {KINDS:?}, the targets Leader, \
+                 PreferredLeader and Follower, and the patterns Lasting and Intermittent"
+            ));
+        }
+        Ok(Cases(cases))
     }
 }
 
@@ -108,7 +169,7 @@ impl Case {
 #[derive(Debug)]
 pub(super) struct SlowFault {
     pub case: Case,
-    /// A minority. Empty for uniform conditions and partitions.
+    /// A minority. Empty for blameless conditions and partitions.
     pub sick: Vec<usize>,
     /// The latest leader, which has the load.
     pub leader: usize,
@@ -134,7 +195,7 @@ impl SlowFault {
         let has_hub = is_partition && !case.is_intermittent && random.chance(1, 2);
         let hub = has_hub.then(|| (leader + 1 + random.index(members - 1)) % members);
         let pairs = (0..members).flat_map(|a| (0..a).map(move |b| (a, b)));
-        let links = pairs
+        let mut links: Vec<_> = pairs
             .filter(|(a, b)| {
                 let is_targeted = sick.contains(a) || sick.contains(b);
                 if let Some(hub) = hub {
@@ -147,7 +208,10 @@ impl SlowFault {
                 }
             })
             .collect();
-        if is_partition || case.kind.is_uniform() {
+        if case.kind == Kind::OneLossyLink {
+            links = vec![links[random.index(links.len())]];
+        }
+        if is_partition || case.kind.is_blameless() {
             sick.clear();
         }
         let delay = random.within(100_000..400_000);
@@ -162,8 +226,11 @@ impl SlowFault {
                 .collect(),
             cpu_quota: random.within(2_000..10_000),
             impairment: match case.kind {
-                Kind::LossyLinks => Some(Impairment::Lossy {
+                Kind::LossyLinks | Kind::OneLossyLink => Some(Impairment::Lossy {
                     percent: random.within(10..30),
+                }),
+                Kind::IsolatedLosses => Some(Impairment::IsolatedLosses {
+                    interval: random.within(3 * SECOND..4 * SECOND),
                 }),
                 Kind::NarrowLinks => Some(Impairment::Narrow {
                     bytes_per_second: random.within(10_000..30_000),
@@ -192,6 +259,16 @@ impl SlowFault {
         }
     }
 
+    /// Makes the followers' disks follow the leader's, one write after [`Self::set_active`].
+    pub fn spread_stall(&self, world: &mut World) {
+        let sync = world.hosts[self.leader].slowness.sync;
+        for at in 0..self.delays.len() {
+            if std::mem::replace(&mut world.hosts[at].slowness.sync, sync) != sync {
+                world.poke(at);
+            }
+        }
+    }
+
     /// Begins or ends the fault.
     pub fn set_active(&self, world: &mut World, is_active: bool) {
         world
@@ -205,14 +282,17 @@ impl SlowFault {
                 .impair(from, to, self.impairment.filter(|_| is_active));
         }
         for (at, &delay) in self.delays.iter().enumerate() {
+            if self.case.kind == Kind::UniformlyStalledDisks && at != self.leader {
+                continue;
+            }
             let host = &mut world.hosts[at];
             host.slowness = Slowness::default();
             host.apply_delay = 0;
-            let is_affected = self.case.kind.is_uniform() || self.sick.contains(&at);
+            let is_affected = self.case.kind.is_blameless() || self.sick.contains(&at);
             match self.case.kind {
                 _ if !is_active || !is_affected => {}
                 Kind::SlowSyncs | Kind::UniformlySlowDisks => host.slowness.sync = delay,
-                Kind::HangingSyncs => host.slowness.sync = HANG,
+                Kind::HangingSyncs | Kind::UniformlyStalledDisks => host.slowness.sync = HANG,
                 Kind::SlowWrites => host.slowness.write = delay,
                 Kind::HangingWrites => host.slowness.write = HANG,
                 Kind::SlowReads => host.slowness.read = delay,
@@ -234,6 +314,8 @@ impl SlowFault {
                     host.slowness.sync = delay / 2;
                 }
                 Kind::LossyLinks
+                | Kind::OneLossyLink
+                | Kind::IsolatedLosses
                 | Kind::NarrowLinks
                 | Kind::LargePacketsDropped
                 | Kind::PartialPartition

@@ -60,6 +60,7 @@ fn parse() -> Result<Arguments, String> {
         keep_going: false,
         seconds: None,
     };
+    let mut has_case = false;
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or(format!("{word} needs a value"));
@@ -87,7 +88,10 @@ fn parse() -> Result<Arguments, String> {
                     ));
                 }
             }
-            "--case" => arguments.settings.cases = value()?.parse()?,
+            "--case" => {
+                arguments.settings.cases = value()?.parse()?;
+                has_case = true;
+            }
             "--nodes" => arguments.settings.members = Some(number(value()?)? as usize),
             "--ops" => arguments.settings.operations = Some(number(value()?)? as u32),
             "--feature-level" => arguments.settings.feature_level = Some(number(value()?)? as u32),
@@ -96,6 +100,9 @@ fn parse() -> Result<Arguments, String> {
             "--keep-going" => arguments.keep_going = true,
             other => return Err(format!("unknown argument {other}\n\n{USAGE}")),
         }
+    }
+    if has_case && !matches!(arguments.workloads[..], [(_, Workload::Slowness)]) {
+        return Err("--case needs --workload slowness".to_owned());
     }
     Ok(arguments)
 }

@@ -1,7 +1,8 @@
 //! A run in which the cluster must work around a slow minority while the fault lasts.
 //!
-//! It observes only what a client can: write latency, the leader and its term, and which members
-//! offer reads. The fixed workloads run across the start of the fault, with all safety checkers.
+//! It observes write latency, the leader and its term, which members offer reads, and when a
+//! successor campaigns. The fixed workloads run across the start of the fault, with all safety
+//! checkers.
 //!
 //! No latency is required while a partition leaves no voter that can win an election. For the other
 //! exceptions, see `SlowFault::is_known_limit`.
@@ -129,6 +130,7 @@ impl MeasuredCluster<'_> {
         let recoverable_since = self.inject(&mut fault, random)?;
         let samples = self.writer.take_samples();
         if self.case.kind.is_blameless() {
+            // No write can commit while all syncs hang.
             if self.case.kind != Kind::UniformlyStalledDisks {
                 median(&samples).ok_or("most writes fail")?;
             }
@@ -227,18 +229,22 @@ impl MeasuredCluster<'_> {
         Ok(recoverable_since)
     }
 
-    /// Checks that a handover from a sick leader does not wait for an election timeout, which the
-    /// fault has lengthened.
+    /// Checks that the campaign of a sick leader's healthy successor ends without an election
+    /// timeout, which the fault has lengthened.
     fn check_succession(&mut self, sick: &[usize]) -> CheckResult {
-        if sick.is_empty() || leader(self.world).is_some() {
+        let Some((candidate, term, began)) = self.world.successor_campaign else {
+            return Ok(());
+        };
+        let leader = leader(self.world).and_then(|at| self.world.machines[at].node.as_ref());
+        let has_ended = leader.is_some_and(|node| node.replica().term() >= term);
+        if has_ended || sick.is_empty() || sick.contains(&candidate) {
             self.world.successor_campaign = None;
+        } else if self.world.now > began + SUCCESSION_MAX {
+            return Err(format!(
+                "no leader follows the campaign of machine {candidate}"
+            ));
         }
-        match self.world.successor_campaign {
-            Some((at, began)) if !sick.contains(&at) && self.world.now > began + SUCCESSION_MAX => {
-                Err(format!("no leader follows the campaign of successor {at}"))
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Checks who leads and who offers reads, `elapsed` after a fault began in `term`.

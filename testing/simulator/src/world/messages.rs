@@ -37,7 +37,7 @@ impl World {
             checker.sent(&envelope)?;
         }
         if let Message::VoteRequest { transfer: true, .. } = envelope.message {
-            self.successor_campaign = Some((at, self.now));
+            self.successor_campaign = Some((at, envelope.term, self.now));
         }
         let Some(to) = self.hosts[at].peers.0.machine_of(envelope.to) else {
             return Ok(());

@@ -77,8 +77,8 @@ pub struct World {
     pub hosts: Vec<Host>,
     /// The members that the operator has ever asked to promote.
     pub promotions_requested: BTreeSet<NodeId>,
-    /// The machine that a leader has most recently made campaign in its place, and the time.
-    pub successor_campaign: Option<(usize, Micros)>,
+    /// The machine of the latest leadership transfer's candidate, its term, and when it campaigned.
+    pub successor_campaign: Option<(usize, consensus::Term, Micros)>,
     /// Who uses the cluster.
     pub clients: Clients,
     /// What happened.

@@ -157,7 +157,7 @@ impl FromStr for Cases {
         cases.retain(|case| names.split(',').all(|name| case.has_name(name)));
         if cases.is_empty() {
             return Err(format!(
-                "no case is {names}; the conditions are {KINDS:?}, the targets Leader, \
+                "no case matches {names}; the conditions are {KINDS:?}, the targets Leader, \
                  PreferredLeader and Follower, and the patterns Lasting and Intermittent"
             ));
         }
@@ -259,7 +259,8 @@ impl SlowFault {
         }
     }
 
-    /// Makes the followers' disks follow the leader's, one write after [`Self::set_active`].
+    /// Makes the followers' disks follow the leader's, which is all that [`Self::set_active`]
+    /// changes. A write between the two calls reaches only the followers' disks.
     pub fn spread_stall(&self, world: &mut World) {
         let sync = world.hosts[self.leader].slowness.sync;
         for at in 0..self.delays.len() {

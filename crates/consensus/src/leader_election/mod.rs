@@ -584,7 +584,7 @@ impl Replica {
 
     /// Whether another voter has persisted all entries that this leader issued early in its stall.
     /// If all disks stall, stepping down would not help, and a follower is usually one sync ahead.
-    /// That case looks like a local stall only if no write has followed that sync.
+    /// That case looks like a local stall only if no write has followed that sync early in it.
     fn other_voter_disk_is_ahead(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;

@@ -46,8 +46,8 @@ impl Comparison<'_> {
                 let is_suspect = |id| self.link_from(id).is_some_and(|it| it.is_suspect);
                 let is_agreed = self.leads_on_quiet_links && self.membership.has_quorum(is_suspect);
                 let sustained = if is_agreed {
-                    // The witnesses must be far better than its links to a quorum, not only than the
-                    // worst one.
+                    // The witnesses must be far better than its links to a quorum, not only than
+                    // the worst one.
                     self.seen_by_any_voter().min(high)
                 } else {
                     self.seen_by_quorum(|waits| waits.sustained)

@@ -37,8 +37,8 @@
 //! Batch execution has three layers. `query_language/src/batch` has typed vectors and SIMD kernels.
 //! `aggregation/batch` compiles a filter and the per-document stages before a `$group` into a
 //! program, by tracking where each path's value comes from. `scan/segments` runs it on ranges of
-//! record ids, whose vectors stay in the block cache until apply stamps the range as written
-//! (`state_machine/src/reader/write_stamps.rs`). A program never fails: it declines the batch, and
+//! record ids, whose vectors stay in the block cache and are patched from the documents written
+//! since (`state_machine/src/reader/write_stamps.rs`). A program never fails: it declines the batch, and
 //! the interpreter, which is also the test oracle, takes its documents. Accumulators run on the
 //! query's thread in scan order, so sums of doubles do not depend on scheduling.
 //! `planner/vector_cost.rs` compares an index scan with a scan of those vectors.

@@ -1,8 +1,6 @@
 //! Runs a batch program on rows that are not a segment of a collection: those of an index scan, a
 //! time series, a sort, or a transaction.
 
-use std::sync::Arc;
-
 use query_language::aggregation::{Output, Program};
 use query_language::batch::{Declined, Extraction};
 use query_language::resources::{MemoryShare, QueryResources, SHARE_BYTES_FREE};
@@ -82,7 +80,7 @@ impl RowBatches {
         }
         let mut extractor = extraction.begin(rows.len(), SHARE_BYTES_FREE);
         rows.iter().try_for_each(|it| extractor.push(it))?;
-        let columns: Vec<_> = extractor.finish().map(Arc::new).collect();
+        let columns: Vec<_> = extractor.finish().map(|it| it.vector).collect();
         program.run(&columns, rows.len(), SHARE_BYTES_FREE)
     }
 }

@@ -84,11 +84,11 @@ fn cached_vectors_replace_an_unselective_index() {
 }
 
 #[test]
-fn the_index_stays_while_writes_invalidate_the_vectors() {
-    let write = |database: &mut Database| {
+fn the_index_returns_only_if_many_writes_invalidate_the_vectors() {
+    let write = |database: &mut Database, step: usize| {
         let change = RawBson::Document(raw(&doc! { "$inc": { "other": 1 } }));
         let updates = (0..DOCUMENTS)
-            .step_by(500)
+            .step_by(step)
             .map(|id| update_one(&doc! { "_id": id }, change.clone()));
         database
             .write(WritePlanner::update(
@@ -105,6 +105,8 @@ fn the_index_stays_while_writes_invalidate_the_vectors() {
     let stages = report(&filter, &sum);
     cache_vectors(&database);
     assert_eq!(plan(&database, &stages), "C");
-    write(&mut database);
+    write(&mut database, 500);
+    assert_eq!(plan(&database, &stages), "C");
+    write(&mut database, 3);
     assert_eq!(plan(&database, &stages), "I");
 }

@@ -1,5 +1,5 @@
 //! Batch execution returns the interpreter's bytes, errors and examined counts, whether its columns
-//! are extracted or cached.
+//! are extracted, cached or patched.
 //!
 //! `BATCH_SEED` is the first seed and `BATCH_CASES` the number of seeds. Each seed makes one
 //! collection and several queries.
@@ -7,7 +7,7 @@
 
 mod grammar;
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -72,8 +72,8 @@ impl ReadableState for Counted {
         self.snapshot.derived_cache().filter(|_| self.has_cache)
     }
 
-    fn records_written_at(&self, collection_id: u32, record_id: u64) -> u64 {
-        self.snapshot.records_written_at(collection_id, record_id)
+    fn records_differing(&self, id: u32, records: Range<u64>, other: u64) -> Option<Vec<u64>> {
+        self.snapshot.records_differing(id, records, other)
     }
 
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
@@ -100,6 +100,12 @@ fn insert(database: &mut Database, documents: impl IntoIterator<Item = Document>
 
 fn remove(database: &mut Database, filter: &Document) {
     let planner = WritePlanner::delete(WriteOptions::new(namespace()), vec![delete(filter, true)]);
+    database.write(planner).unwrap();
+}
+
+fn update(database: &mut Database, id: i32, change: &Document) {
+    let statement = update_one(&doc! { "_id": id }, RawBson::Document(raw(change)));
+    let planner = WritePlanner::update(WriteOptions::new(namespace()), vec![statement]);
     database.write(planner).unwrap();
 }
 
@@ -152,6 +158,22 @@ fn finding(filter: Document, sort: Option<Document>, limit: Option<u64>) -> Quer
     }
 }
 
+/// Replaces, deletes and inserts a few documents.
+fn change(database: &mut Database, grammar: &mut Grammar, next_id: &mut i32, rarity: u64) {
+    for _ in 0..grammar.0.below(12) {
+        let id = 6 * grammar.0.below(550) as i32;
+        match grammar.0.below(4) {
+            0 => remove(database, &doc! { "_id": id }),
+            1 => {
+                *next_id += 1;
+                insert(database, [grammar.document(*next_id, rarity)]);
+            }
+            2 => update(database, id, &doc! { "$set": { "unused": *next_id } }),
+            _ => update(database, id, &grammar.document(id, rarity)),
+        }
+    }
+}
+
 /// Returns the number of queries that needed no scan once their columns were cached.
 fn check_seed(seed: u64) -> u64 {
     let mut grammar = Grammar(Random::new(seed));
@@ -170,8 +192,8 @@ fn check_seed(seed: u64) -> u64 {
     };
     insert(&mut database, (0..3_300).map(document));
     remove(&mut database, &doc! { "i": { "$exists": false } });
-    let (plain, cached) = (Counted::of(&database, false), Counted::of(&database, true));
     let mut cached_queries = 0;
+    let mut next_id = 3_300;
     for number in 0..QUERIES_PER_CASE {
         let (query, oracle) = match number % 8 {
             0 => (Query::Count(grammar.filter(2, false), None), None),
@@ -188,12 +210,21 @@ fn check_seed(seed: u64) -> u64 {
                 )
             }
         };
-        let (expected, examined, _) = plain.run(oracle.as_ref().unwrap_or(&query));
-        for (state, round) in [
-            (&plain, "rows"),
-            (&cached, "cold"),
-            (&cached, "warm"),
-            (&cached, "hot"),
+        let states = |database: &Database| {
+            let plain = Counted::of(database, false);
+            let expected = plain.run(oracle.as_ref().unwrap_or(&query));
+            (plain, Counted::of(database, true), expected)
+        };
+        let (plain, before, expected_before) = states(&database);
+        change(&mut database, &mut grammar, &mut next_id, rarity);
+        let (_, after, expected_after) = states(&database);
+        for (state, (expected, examined, _), round) in [
+            (&plain, &expected_before, "rows"),
+            (&before, &expected_before, "cold"),
+            (&before, &expected_before, "warm"),
+            (&after, &expected_after, "patched"),
+            (&after, &expected_after, "hot"),
+            (&before, &expected_before, "older"),
         ] {
             let (rows, counted, read) = state.run(&query);
             let case = format!("BATCH_SEED={seed} BATCH_CASES=1, {round}: {query:?}");
@@ -204,7 +235,7 @@ fn check_seed(seed: u64) -> u64 {
             };
             let differing = rows
                 .iter()
-                .zip(&expected)
+                .zip(expected)
                 .find(|(row, wanted)| row != wanted);
             assert_eq!(
                 differing.map(|(row, wanted)| (shown(row), shown(wanted))),
@@ -216,14 +247,14 @@ fn check_seed(seed: u64) -> u64 {
             let examined = if counted == 0 && only_counts(&query) {
                 0
             } else {
-                examined
+                *examined
             };
             // Rows are read ahead of a stage that fails.
             assert!(
                 counted == examined || expected.iter().any(Result::is_err),
                 "{case}: {counted} examined instead of {examined}"
             );
-            cached_queries += u64::from(round == "hot" && read == PROBED_ENTRIES);
+            cached_queries += u64::from(round == "patched" && read == PROBED_ENTRIES);
         }
     }
     cached_queries
@@ -243,33 +274,35 @@ fn batches_give_the_results_of_the_interpreter() {
 }
 
 #[test]
-fn a_write_invalidates_only_its_segment_and_no_snapshot_sees_another_version() {
+fn only_many_writes_invalidate_a_segment_and_no_snapshot_sees_another_version() {
     let mut database = numbered(3_500);
     let (query, oracle) = (grouped(vec![], sums()), interpreted(vec![], sums()));
     let mut states = vec![Counted::of(&database, true)];
     assert_eq!(states[0].run(&query).2, 3_500 + PROBED_ENTRIES);
     assert_eq!(states[0].run(&query).2, PROBED_ENTRIES);
-    let writes: [&dyn Fn(&mut Database); 4] = [
-        &|it| {
-            let update = update_one(
-                &doc! { "_id": 1_500 },
-                RawBson::Document(raw(&doc! { "$inc": { "v": 9 } })),
-            );
-            it.write(WritePlanner::update(
-                WriteOptions::new(namespace()),
-                vec![update],
-            ))
-            .unwrap();
-        },
-        &|it| remove(it, &doc! { "_id": 1_501 }),
-        &|it| insert(it, [doc! { "_id": -1, "k": 9, "v": 2.5 }]),
-        &|it| remove(it, &doc! { "_id": { "$in": [0, 1] } }),
+    type Write<'a> = &'a dyn Fn(&mut Database);
+    let writes: [(Write<'_>, u64); 7] = [
+        (&|it| update(it, 1_500, &doc! { "$inc": { "v": 9 } }), 0),
+        (
+            &|it| update(it, 1_502, &doc! { "$set": { "k": "text" } }),
+            0,
+        ),
+        (&|it| update(it, 1_502, &doc! { "$set": { "other": 1 } }), 0),
+        (&|it| remove(it, &doc! { "_id": 1_501 }), 0),
+        (&|it| insert(it, [doc! { "_id": -1, "k": 9, "v": 2.5 }]), 0),
+        (&|it| remove(it, &doc! { "_id": { "$in": [0, 1] } }), 0),
+        (
+            &|it| remove(it, &doc! { "_id": { "$gte": 2_100, "$lt": 2_400 } }),
+            1_024 - 300,
+        ),
     ];
-    for write in writes {
+    for (write, scanned) in writes {
         write(&mut database);
         states.push(Counted::of(&database, true));
-        let (_, _, read) = states.last().unwrap().run(&query);
-        assert!((400..=1_024 + PROBED_ENTRIES).contains(&read), "{read}");
+        assert_eq!(
+            states.last().unwrap().run(&query).2,
+            scanned + PROBED_ENTRIES
+        );
         for state in states.iter().chain(states.iter().rev()) {
             assert!(
                 state.run(&query).0 == state.run(&oracle).0,
@@ -296,6 +329,8 @@ fn a_filter_extracts_only_what_the_previous_query_has_read_too() {
     );
     remove(&mut database, &doc! { "_id": 2_999 });
     insert(&mut database, [doc! { "_id": 2_999 }]);
+    assert_eq!(reads(&database), PROBED_ENTRIES);
+    (2_100..2_400).for_each(|id| update(&mut database, id, &doc! { "$set": { "k": 7 } }));
     let last_segment = 3_000 - 2_047 + PROBED_ENTRIES;
     assert_eq!(
         [0; 3].map(|_| reads(&database)),

@@ -116,6 +116,10 @@ impl Builder {
         }
     }
 
+    pub(super) fn rows(&self) -> usize {
+        self.rows
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.typed.as_ref().map_or(0, Vector::bytes) + self.variable_bytes()
     }

@@ -4,12 +4,15 @@
 //! then have one row per member. A column depends only on its path and the documents, so columns
 //! that were extracted at different times can be used together.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::spec::ElementType;
 use document::encoded::Encoded;
 
 use super::builder::Builder;
-use super::vector::{Declined, Vector};
+use super::extracted::Extracted;
+use super::vector::Declined;
 
 /// The maximum number of columns of one extraction; the fields found are tracked in a `u64`.
 pub(crate) const COLUMNS_MAX: usize = 63;
@@ -50,6 +53,8 @@ pub(crate) enum Content {
 pub struct Extraction {
     root: Node,
     columns: usize,
+    /// The columns that have a row for each member of an array.
+    unwound: Vec<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +79,8 @@ struct Unwound {
 pub struct Extractor<'e> {
     root: &'e Node,
     columns: Vec<Builder>,
+    /// Each of [`Extraction::unwound`], with the row at which each document ends.
+    ends: Vec<(usize, Vec<u32>)>,
     bytes_max: usize,
     unchecked_bytes: usize,
 }
@@ -82,7 +89,11 @@ impl Extraction {
     /// `paths` must be distinct columns of one program.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ColumnPath>) -> Extraction {
         let (mut root, mut columns) = (Node::default(), 0);
+        let mut unwound = Vec::new();
         for path in paths {
+            if (path.descents.iter()).any(|it| matches!(it, Descent::Members { .. })) {
+                unwound.push(columns);
+            }
             let node = path.descents.iter().fold(&mut root, Node::below);
             let place = match path.content {
                 Content::Value => &mut node.value,
@@ -92,7 +103,11 @@ impl Extraction {
             assert!(place.replace(columns).is_none() && columns < COLUMNS_MAX);
             columns += 1;
         }
-        Extraction { root, columns }
+        Extraction {
+            root,
+            columns,
+            unwound,
+        }
     }
 
     /// Starts a batch of about `documents` documents, whose vectors may take `bytes_max`.
@@ -100,6 +115,7 @@ impl Extraction {
         Extractor {
             root: &self.root,
             columns: (0..self.columns).map(|_| Builder::new(documents)).collect(),
+            ends: Vec::from_iter(self.unwound.iter().map(|it| (*it, Vec::new()))),
             bytes_max,
             unchecked_bytes: 0,
         }
@@ -113,6 +129,9 @@ impl Extractor<'_> {
         let (kind, bytes) = (ElementType::EmbeddedDocument, document.as_bytes());
         self.root
             .visit(Some(Encoded { kind, bytes }), &mut self.columns);
+        for (column, ends) in &mut self.ends {
+            ends.push(self.columns[*column].rows() as u32);
+        }
         self.unchecked_bytes += bytes.len();
         if self.unchecked_bytes > CHECK_INTERVAL_BYTES {
             self.unchecked_bytes = 0;
@@ -124,9 +143,14 @@ impl Extractor<'_> {
         Ok(())
     }
 
-    /// The vectors, in the order of their paths.
-    pub fn finish(self) -> impl Iterator<Item = Vector> + use<> {
-        self.columns.into_iter().map(Builder::finish)
+    /// The columns, in the order of their paths.
+    pub fn finish(self) -> impl Iterator<Item = Extracted> + use<> {
+        let mut ends = self.ends.into_iter().peekable();
+        let columns = self.columns.into_iter().enumerate();
+        columns.map(move |(column, builder)| Extracted {
+            vector: Arc::new(builder.finish()),
+            ends: ends.next_if(|it| it.0 == column).map(|it| it.1.into()),
+        })
     }
 }
 

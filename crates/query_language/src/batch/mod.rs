@@ -7,12 +7,14 @@
 
 mod builder;
 mod distinct;
+mod extracted;
 mod extraction;
 mod frame;
 pub(crate) mod kernels;
 mod vector;
 
 pub(crate) use distinct::Distinct;
+pub use extracted::{Extracted, Replacement};
 pub(crate) use extraction::{COLUMNS_MAX, Content, Descent};
 pub use extraction::{ColumnPath, Extraction, Extractor};
 pub(crate) use frame::{Bindings, Frame, Inputs, Rows, Source};

@@ -347,6 +347,16 @@ impl ReadableState for Snapshot {
         self.shared().write_stamps.get(collection_id, record_id)
     }
 
+    fn records_differing(
+        &self,
+        collection_id: u32,
+        records: std::ops::Range<u64>,
+        other: u64,
+    ) -> Option<Vec<u64>> {
+        let stamps = &self.shared().write_stamps;
+        stamps.written_between(collection_id, records, [self.as_of(), other])
+    }
+
     fn lookup(&self) -> Option<Lookup> {
         self.engine().lookup(self.as_of())
     }

@@ -1,6 +1,6 @@
 //! The read interface for planners and scans.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use storage_engine::{ColumnScan, DerivedCache, ForwardScan, Lookup, Slice, StorageFault};
@@ -43,7 +43,7 @@ pub trait ReadableState: Send + Sync {
     }
 
     /// Where readers may keep what they compute from documents. `None` unless this state is a plain
-    /// snapshot, for which [`ReadableState::records_written_at`] says when that is outdated.
+    /// snapshot, for which [`ReadableState::records_differing`] says how that is outdated.
     fn derived_cache(&self) -> Option<&dyn DerivedCache> {
         None
     }
@@ -53,6 +53,18 @@ pub trait ReadableState: Send + Sync {
     /// is not above [`ReadableState::as_of`] in either.
     fn records_written_at(&self, _collection_id: u32, _record_id: u64) -> u64 {
         u64::MAX
+    }
+
+    /// The ids among `records` whose documents may differ in the snapshot at the log index `other`,
+    /// ascending; `None` if that is unknown. `records` must lie in one block of
+    /// [`crate::STAMPED_RECORDS`].
+    fn records_differing(
+        &self,
+        _collection_id: u32,
+        _records: Range<u64>,
+        _other: u64,
+    ) -> Option<Vec<u64>> {
+        None
     }
 
     /// Keys and values between two keys.

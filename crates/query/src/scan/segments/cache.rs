@@ -1,25 +1,24 @@
-//! Keeps the columns of segments in the engine's cache, for as long as their documents are
-//! unchanged. See `state_machine::ReadableState::records_written_at`.
+//! Keeps the columns of segments in the engine's cache, each with the snapshot that it stems from.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use query_language::batch::{ColumnPath, Vector};
-use state_machine::DerivedCache;
+use query_language::batch::{ColumnPath, Extracted, Vector};
+use state_machine::{DerivedCache, STAMPED_RECORDS};
 
-/// The memory of an entry beside its vector, with its path, which a program keeps short.
-const ENTRY_BYTES: usize = 512;
+/// The memory of an entry beside its values, with its path, which a program keeps short.
+const ENTRY_BYTES: usize = 512 + size_of::<Records>();
 /// After vectors were of no use to a query, this many with the same columns do not try them.
 const SKIPPED_QUERIES: u32 = 32;
 
-/// The documents with the record ids `first..first + width`, since their last write.
+/// The documents with the record ids `first..first + width`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SegmentVersion {
+pub(super) struct Segment {
     pub collection_id: u32,
     pub first: u64,
     pub width: u64,
-    pub written_at: u64,
 }
 
 /// A column of any segment.
@@ -30,11 +29,18 @@ pub(super) struct ColumnKey {
     hash: u64,
 }
 
-struct Entry {
-    segment: SegmentVersion,
-    column: ColumnKey,
-    vector: Arc<Vector>,
+/// A column of one segment in the snapshot at `as_of`.
+pub(super) struct CachedColumn {
+    segment: Segment,
+    key: ColumnKey,
+    pub as_of: u64,
+    pub records: Records,
+    pub values: Extracted,
 }
+
+/// The record ids that have a document, relative to the segment's first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Records([u64; STAMPED_RECORDS as usize / 64]);
 
 impl ColumnKey {
     pub fn new(path: Option<&ColumnPath>) -> ColumnKey {
@@ -44,29 +50,72 @@ impl ColumnKey {
         }
     }
 
-    pub fn find(&self, cache: &dyn DerivedCache, segment: SegmentVersion) -> Option<Arc<Vector>> {
+    pub fn find(&self, cache: &dyn DerivedCache, segment: Segment) -> Option<Arc<CachedColumn>> {
         let found = cache.find(self.key(segment))?;
-        let entry = found.downcast_ref::<Entry>()?;
-        (entry.segment == segment && entry.column == *self).then(|| Arc::clone(&entry.vector))
+        let found = found.downcast::<CachedColumn>().ok()?;
+        (found.segment == segment && found.key == *self).then_some(found)
     }
 
-    pub fn keep(&self, cache: &dyn DerivedCache, segment: SegmentVersion, vector: &Arc<Vector>) {
-        let entry = Entry {
+    pub fn keep(
+        &self,
+        cache: &dyn DerivedCache,
+        (segment, as_of): (Segment, u64),
+        records: Records,
+        values: Extracted,
+    ) {
+        let bytes = ENTRY_BYTES + values.bytes();
+        let column = CachedColumn {
             segment,
-            column: self.clone(),
-            vector: Arc::clone(vector),
+            key: self.clone(),
+            as_of,
+            records,
+            values,
         };
-        cache.keep(
-            self.key(segment),
-            Arc::new(entry),
-            ENTRY_BYTES + vector.bytes(),
-        );
+        cache.keep(self.key(segment), Arc::new(column), bytes);
     }
 
     /// A new version of a column replaces the old one.
-    fn key(&self, segment: SegmentVersion) -> u64 {
+    fn key(&self, segment: Segment) -> u64 {
         let collection = splitmix::mix64(self.hash ^ u64::from(segment.collection_id));
         splitmix::mix64(collection ^ segment.first)
+    }
+}
+
+impl Records {
+    pub fn len(&self) -> usize {
+        self.0.iter().map(|it| it.count_ones() as usize).sum()
+    }
+
+    pub fn contains(&self, offset: u64) -> bool {
+        self.0[offset as usize / 64] & (1 << (offset % 64)) != 0
+    }
+
+    pub fn set(&mut self, offset: u64, is_present: bool) {
+        let word = &mut self.0[offset as usize / 64];
+        *word = (*word & !(1 << (offset % 64))) | (u64::from(is_present) << (offset % 64));
+    }
+
+    /// The position of the record's document among the segment's; empty if it has none.
+    pub fn position(&self, offset: u64) -> Range<usize> {
+        let (whole, rest) = self.0.split_at(offset as usize / 64);
+        let partial = rest[0] & ((1 << (offset % 64)) - 1);
+        let before: u32 = whole
+            .iter()
+            .chain([&partial])
+            .map(|it| it.count_ones())
+            .sum();
+        before as usize..before as usize + usize::from(self.contains(offset))
+    }
+
+    /// The column of the record ids.
+    pub fn column(&self) -> Extracted {
+        let mut ids = Vec::with_capacity(self.len());
+        ids.extend(
+            (0..STAMPED_RECORDS)
+                .filter(|it| self.contains(*it))
+                .map(|it| it as i32),
+        );
+        Extracted::of_documents(Vector::Int32(ids))
     }
 }
 

@@ -1,13 +1,14 @@
 //! Runs a collection scan on vectors instead of documents.
 //!
 //! A *segment* is an aligned range of record ids. Its columns come from the cache or are extracted
-//! ([`job`]), and a batch program runs on them, on idle cores if that takes long. The consumer
+//! ([`columns`]), and a batch program runs on them, on idle cores if that takes long. The consumer
 //! receives either the program's output, or the few documents that it has selected.
 //!
 //! A segment that the program declines is scanned as documents, and so is the whole remainder if
 //! that happens often. Rows, their order, errors and examined counts are thus those of a plain scan.
 
 mod cache;
+mod columns;
 mod job;
 pub(crate) mod survey;
 

@@ -1,10 +1,11 @@
 //! Tells the planner how much of a scan would run on cached vectors.
 
 use query_language::aggregation::Program;
-use query_language::batch::{Declined, Vector};
+use query_language::batch::Declined;
 use query_language::resources::{MemoryShare, QueryResources};
 use state_machine::{CollectionEntry, ReadableState};
 
+use super::columns::Columns;
 use super::job::{Job, VECTOR_BYTES_MAX};
 use crate::interrupt::Interrupt;
 
@@ -32,18 +33,14 @@ impl<'a> Survey<'a> {
         let (job, ids) = Job::new(state.pin(), collection, program)?;
         let (mut uncached_segments, mut cached) = (0, Vec::new());
         for first in ids.step_by(job.width as usize) {
-            let columns = job.cached_columns(job.segment(first));
-            if columns
-                .iter()
-                .flatten()
-                .any(|it| matches!(**it, Vector::Irregular))
-            {
+            let columns = Columns::find(&job, first);
+            if columns.has_irregular() {
                 return None;
             }
-            if columns.iter().all(Option::is_some) {
-                cached.push(first);
-            } else {
+            if columns.needs_scan() {
                 uncached_segments += 1;
+            } else {
+                cached.push(first);
             }
         }
         let mut survey = Survey {

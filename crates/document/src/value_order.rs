@@ -38,9 +38,9 @@ impl ValueOrder {
     /// Compares two values.
     #[inline]
     pub fn compare(&self, left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
-        match self.collation {
+        match &self.collation {
             None => order::compare(left, right),
-            Some(_) => order::compare(self.collate(left).as_ref(), self.collate(right).as_ref()),
+            Some(collation) => collation.compare(left, right),
         }
     }
 
@@ -64,8 +64,12 @@ impl ValueOrder {
         sought: RawBsonRef<'_>,
     ) -> Option<usize> {
         let sought = self.collate(sought);
-        values
-            .position(|value| order::compare(self.collate(value).as_ref(), sought.as_ref()).is_eq())
+        values.position(|value| match &self.collation {
+            None => order::compare(value, sought.as_ref()).is_eq(),
+            Some(collation) => collation
+                .compare_with_collated(value, sought.as_ref())
+                .is_eq(),
+        })
     }
 
     /// Sorts values; the sort is stable.

@@ -10,6 +10,7 @@
 //! Indexes store sort keys, which may differ between versions of the rules. The version is
 //! therefore pinned in the workspace's `Cargo.toml`, and is part of [`Collation::document`].
 
+mod comparison;
 mod options;
 mod supplement;
 mod tailoring;

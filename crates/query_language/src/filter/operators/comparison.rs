@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::collation::{Collation, collated, holds_strings};
+use document::collation::{Collation, holds_strings};
 use document::error::DocumentError;
 use document::order::{self, Number, type_class};
 use document::path::Path;
@@ -172,8 +172,10 @@ impl Comparison {
         if type_class(value) != type_class(operand) {
             return false;
         }
-        let collation = self.collated.as_ref().map(|(collation, _)| collation);
-        let ordering = order::compare(collated(collation, value).as_ref(), operand);
+        let ordering = match &self.collated {
+            Some((collation, _)) => collation.compare_with_collated(value, operand),
+            None => order::compare(value, operand),
+        };
         if ordering.is_eq() {
             return self.operator.includes_equal();
         }

@@ -1,0 +1,120 @@
+//! Compares strings without building their whole sort keys.
+//!
+//! The key of a string is compared while it is written, up to the first difference. So the result
+//! is that of the keys that indexes store, by construction.
+
+use std::cmp::Ordering;
+use std::str::Chars;
+
+use bson::raw::RawBsonRef;
+use icu_collator::CollationKeySink;
+
+use super::{Collation, Collator};
+use crate::order;
+
+/// The part of a key that the written bytes have not reached yet.
+struct Remainder<'k>(Chars<'k>);
+
+impl Collation {
+    /// Compares `value` with another to which [`Collation::of`] has been applied.
+    pub fn compare_with_collated(
+        &self,
+        value: RawBsonRef<'_>,
+        collated: RawBsonRef<'_>,
+    ) -> Ordering {
+        match (&self.inner.collator, value, collated) {
+            (Collator::Icu(collator), RawBsonRef::String(text), RawBsonRef::String(key)) => {
+                let (Ok(ordering) | Err(ordering)) =
+                    collator.write_sort_key_to(text, &mut Remainder(key.chars()));
+                ordering
+            }
+            _ => order::compare(self.of(value).as_ref(), collated),
+        }
+    }
+
+    /// Whether [`Collation::compare_with_collated`] costs little for `value`, however long it is.
+    pub fn compares_lazily(&self, value: RawBsonRef<'_>) -> bool {
+        matches!(
+            (&self.inner.collator, value),
+            (Collator::Icu(_), RawBsonRef::String(_))
+        )
+    }
+
+    /// Compares two values. Of two strings, only the shorter one gets a key.
+    pub fn compare(&self, left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
+        if left.as_str().map(str::len) >= right.as_str().map(str::len) {
+            self.compare_with_collated(left, self.of(right).as_ref())
+        } else {
+            self.compare_with_collated(right, self.of(left).as_ref())
+                .reverse()
+        }
+    }
+}
+
+impl CollationKeySink for Remainder<'_> {
+    /// The first difference ends the writing.
+    type Error = Ordering;
+    type State = ();
+    type Output = Ordering;
+
+    fn write(&mut self, (): &mut (), bytes: &[u8]) -> Result<(), Ordering> {
+        let mut orderings = bytes
+            .iter()
+            .map(|it| Some(char::from(*it)).cmp(&self.0.next()));
+        orderings.find(|it| it.is_ne()).map_or(Ok(()), Err)
+    }
+
+    fn finish(&mut self, (): ()) -> Result<Ordering, Ordering> {
+        Ok(None.cmp(&self.0.next()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::rawdoc;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::testing::any_value;
+
+    fn collations() -> Vec<Collation> {
+        let specifications = [
+            rawdoc! { "locale": "en", "strength": 1 },
+            rawdoc! { "locale": "en", "strength": 2, "numericOrdering": true },
+            rawdoc! { "locale": "fr_CA", "caseLevel": true, "caseFirst": "upper" },
+            rawdoc! { "locale": "cs", "strength": 4, "alternate": "shifted" },
+            rawdoc! { "locale": "ru", "strength": 5 },
+        ];
+        let parsed = specifications
+            .iter()
+            .map(|it| Collation::parse(it).unwrap());
+        parsed.flatten().collect()
+    }
+
+    fn check(left: RawBsonRef<'_>, right: RawBsonRef<'_>) {
+        for collation in collations() {
+            let keys = [left, right].map(|it| collation.of(it));
+            let expected = order::compare(keys[0].as_ref(), keys[1].as_ref());
+            assert_eq!(collation.compare(left, right), expected, "{collation:?}");
+            assert_eq!(
+                collation.compare_with_collated(left, keys[1].as_ref()),
+                expected
+            );
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn strings_compare_as_their_keys(
+            shared in "[aAéch 019я-]{0,3}", ends in ["[aAeéÉch 019я\u{301}\u{0}-]{0,3}"; 2],
+        ) {
+            let [left, right] = ends.map(|it| shared.clone() + &it);
+            check(RawBsonRef::String(&left), RawBsonRef::String(&right));
+        }
+
+        #[test]
+        fn other_values_compare_as_their_keys(left in any_value(), right in any_value()) {
+            check(left.as_raw_bson_ref(), right.as_raw_bson_ref());
+        }
+    }
+}

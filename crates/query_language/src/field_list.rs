@@ -1,23 +1,26 @@
-//! An insertion-ordered map from field names to values, with logarithmic lookup.
+//! An insertion-ordered map from field names to values, with lookup in constant time.
 
-use std::collections::BTreeMap;
+use crate::key_table::KeyTable;
 
-/// The maximum length for which a linear search is used instead of the `places` map.
+/// The maximum length for which a linear search is used instead of the `places` table.
 const SHORT: usize = 16;
 
 /// Entries with unique names, in insertion order.
 #[derive(Debug, Clone)]
 pub(crate) struct FieldList<T> {
     entries: Vec<(String, T)>,
-    /// The index of each name; empty while the list is short.
-    places: BTreeMap<String, usize>,
+    /// The index of each name; `None` while the list is short.
+    places: Option<Box<KeyTable>>,
+    /// A Bloom filter of the names, because most fields of a wide document are not listed.
+    filter: [u64; 4],
 }
 
 impl<T> Default for FieldList<T> {
     fn default() -> Self {
         FieldList {
             entries: Vec::new(),
-            places: BTreeMap::new(),
+            places: None,
+            filter: [0; 4],
         }
     }
 }
@@ -33,10 +36,23 @@ impl<T> FieldList<T> {
 
     /// The index of the name.
     pub fn position(&self, name: &str) -> Option<usize> {
-        match self.places.is_empty() {
-            true => self.entries.iter().position(|(known, _)| known == name),
-            false => self.places.get(name).copied(),
+        self.position_of_bytes(name.as_bytes())
+    }
+
+    #[inline]
+    fn position_of_bytes(&self, name: &[u8]) -> Option<usize> {
+        let (word, bit) = filter_bit(name);
+        if self.filter[word] & bit == 0 {
+            return None;
         }
+        if let Some(places) = &self.places {
+            return places.find(name);
+        }
+        // Names are short, and most differ at their end, so a loop is faster than a call of `memcmp`.
+        let is_named = |known: &str| {
+            known.len() == name.len() && known.bytes().zip(name).rev().all(|(a, b)| a == *b)
+        };
+        self.entries.iter().position(|it| is_named(&it.0))
     }
 
     pub fn get(&self, name: &str) -> Option<&T> {
@@ -46,17 +62,7 @@ impl<T> FieldList<T> {
     /// Like [`FieldList::get`], for a name that has not been decoded.
     #[inline]
     pub fn get_by_bytes(&self, name: &[u8]) -> Option<&T> {
-        if !self.places.is_empty() {
-            return self.get(str::from_utf8(name).ok()?);
-        }
-        // Names are short, and most differ early, so a loop is faster than a call of `memcmp`.
-        let is_named = |known: &str| {
-            known.len() == name.len() && known.bytes().zip(name).all(|(a, b)| a == *b)
-        };
-        self.entries
-            .iter()
-            .find(|it| is_named(&it.0))
-            .map(|it| &it.1)
+        Some(&self.entries[self.position_of_bytes(name)?].1)
     }
 
     pub fn get_mut(&mut self, name: &str) -> Option<&mut T> {
@@ -73,12 +79,16 @@ impl<T> FieldList<T> {
     pub fn push(&mut self, name: &str, thing: T) {
         debug_assert!(self.position(name).is_none());
         if self.entries.len() == SHORT {
-            let names = self.entries.iter().map(|(name, _)| name.clone());
-            self.places = names.zip(0..).collect();
+            let places = self.places.insert(Box::default());
+            for (known, _) in &self.entries {
+                places.insert(known.as_bytes());
+            }
         }
-        if self.entries.len() >= SHORT {
-            self.places.insert(name.to_owned(), self.entries.len());
+        if let Some(places) = &mut self.places {
+            places.insert(name.as_bytes());
         }
+        let (word, bit) = filter_bit(name.as_bytes());
+        self.filter[word] |= bit;
         self.entries.push((name.to_owned(), thing));
     }
 
@@ -88,6 +98,18 @@ impl<T> FieldList<T> {
             .iter()
             .map(|(name, thing)| (name.as_str(), thing))
     }
+}
+
+/// Hashes the length and the last three bytes, in which numbered names differ.
+#[inline]
+fn filter_bit(name: &[u8]) -> (usize, u64) {
+    let [a, b, c] = match *name {
+        [.., a, b, c] => [a, b, c],
+        [.., c] => [0, 0, c],
+        [] => [0; 3],
+    };
+    let hash = u32::from_le_bytes([a, b, c, name.len() as u8]).wrapping_mul(0x9e37_79b9) >> 24;
+    (hash as usize / 64, 1 << (hash % 64))
 }
 
 impl<T> IntoIterator for FieldList<T> {

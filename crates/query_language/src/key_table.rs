@@ -16,7 +16,7 @@ const RADIX_BYTES_MAX: usize = 64;
 const SEEDS: [u64; 2] = [0x243f_6a88_85a3_08d3, 0xb7e1_5162_8aed_2a6a];
 
 /// Maps distinct byte strings to their insertion numbers.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct KeyTable {
     /// All keys, concatenated.
     bytes: Vec<u8>,

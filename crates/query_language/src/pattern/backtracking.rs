@@ -14,6 +14,7 @@ use fancy_regex::{CompileError, Error, Regex, RegexBuilder, RuntimeError};
 
 use super::cache::Cache;
 use super::cost::Cost;
+use super::look_around::Automata;
 use super::rewrite::Rewritten;
 use super::{Groups, PROGRAM_BYTES_MAX};
 use crate::interruption;
@@ -50,6 +51,7 @@ pub(super) struct Backtracking {
     groups: usize,
     /// One program for each of the [`LIMITS`], compiled when it is first needed.
     programs: [OnceLock<Result<Regex, Error>>; LIMITS.len()],
+    automata: OnceLock<Option<Arc<Automata>>>,
     cost: Cost,
     back_references: usize,
 }
@@ -74,6 +76,7 @@ impl Backtracking {
             source: source.clone(),
             groups: 0,
             programs: Default::default(),
+            automata: OnceLock::new(),
             cost,
             back_references: rewritten.back_references,
         };
@@ -100,10 +103,36 @@ impl Backtracking {
         self.groups
     }
 
+    /// The same pattern for [`super::look_around`], if it is supported there.
+    pub fn automata(&self) -> Option<Arc<Automata>> {
+        let compile = || Automata::of(&self.source).map(Arc::new);
+        self.automata.get_or_init(compile).clone()
+    }
+
     /// The first match that starts at byte `start` or later.
     pub fn find(&self, text: &str, start: usize) -> Result<Option<Groups>, DocumentError> {
+        let found = self.attempt(LIMITS.len(), text, start)?;
+        found.ok_or_else(limit_exceeded)
+    }
+
+    /// The result of [`Backtracking::find`], if that takes only a few steps.
+    pub fn find_quickly(
+        &self,
+        text: &str,
+        start: usize,
+    ) -> Result<Option<Option<Groups>>, DocumentError> {
+        self.attempt(1, text, start)
+    }
+
+    /// `None` if all `attempts` exceed their limits.
+    fn attempt(
+        &self,
+        attempts: usize,
+        text: &str,
+        start: usize,
+    ) -> Result<Option<Option<Groups>>, DocumentError> {
         let steps_per_backtrack = self.steps_per_backtrack(text.len());
-        for (attempt, limit) in LIMITS.into_iter().enumerate() {
+        for (attempt, limit) in LIMITS.into_iter().enumerate().take(attempts) {
             let steps = limit.saturating_mul(steps_per_backtrack);
             if steps > ATTEMPT_STEPS_MAX {
                 break;
@@ -115,16 +144,16 @@ impl Backtracking {
                 .expect("it compiled with another limit");
             match program.captures_from_pos(text, start) {
                 Ok(found) => {
-                    return Ok(
-                        found.map(|found| found.iter().map(|group| Some(group?.range())).collect())
-                    );
+                    let groups =
+                        found.map(|it| it.iter().map(|group| Some(group?.range())).collect());
+                    return Ok(Some(groups));
                 }
                 Err(Error::RuntimeError(RuntimeError::BacktrackLimitExceeded)) => {}
                 // The backtracking stack overflowed, so a higher limit would not help.
                 Err(_) => break,
             }
         }
-        Err(limit_exceeded())
+        Ok(None)
     }
 
     fn steps_per_backtrack(&self, text_bytes: usize) -> usize {

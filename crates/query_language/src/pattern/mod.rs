@@ -2,8 +2,9 @@
 //!
 //! The syntax is rewritten to that of the `regex` crate, which runs in linear time. Only syntax
 //! that it does not support (look-around, back-references, atomic groups, possessive quantifiers,
-//! conditionals) goes to [`backtracking`], which has a step limit. Recursion and verbs are rejected
-//! with an explicit error. Matching is on UTF-8 text: a dot is a character, `\d \w \s` and `\b`
+//! conditionals) goes to [`backtracking`], which has a step limit. In the current edition,
+//! [`look_around`] does most of that engine's work if only look-around needs it. Recursion and verbs
+//! are rejected with an explicit error. Matching is on UTF-8 text: a dot is a character, `\d \w \s` and `\b`
 //! match only ASCII unless the pattern starts with `(*UCP)`, as in MongoDB.
 
 mod admission;
@@ -12,12 +13,14 @@ mod backtracking;
 mod cache;
 mod cost;
 mod linear;
+mod look_around;
 mod prefix;
 mod program;
 mod rewrite;
 #[cfg(test)]
 mod tests;
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -32,6 +35,7 @@ use admission::Admission;
 use backtracking::Backtracking;
 use cost::Cost;
 use linear::{Linear, Subject};
+use look_around::LookAround;
 use prefix::Prefix;
 use program::{Program, Reduction, Source};
 
@@ -48,6 +52,9 @@ const PARSE_STEPS_MAX: usize = 1 << 27;
 const BACKTRACKING_PATTERN_BYTES_MAX: usize = 32 << 10;
 /// The maximum steps for one compilation of a pattern that needs backtracking.
 const BACKTRACKING_COMPILE_STEPS_MAX: usize = 1 << 22;
+/// From this length, passes over the whole text cost more than a few steps of backtracking, which
+/// may decide the search.
+const LONG_TEXT_BYTES_MIN: usize = 1 << 10;
 
 /// A compiled pattern.
 #[derive(Debug, Clone)]
@@ -65,6 +72,7 @@ enum Engine {
     Linear(Arc<Linear>, Cost),
     Backtracking {
         compiled: Arc<Backtracking>,
+        look_around: Option<Arc<LookAround>>,
         _admission: Arc<Admission>,
     },
 }
@@ -108,6 +116,7 @@ impl Engine {
         pattern: &str,
         options: &str,
         modes: rewrite::Modes,
+        edition: Edition,
     ) -> Result<Engine, DocumentError> {
         let too_large = || invalid("regular expression is too large".to_owned());
         if pattern.len() > BACKTRACKING_PATTERN_BYTES_MAX {
@@ -122,10 +131,15 @@ impl Engine {
         }
         work::charge_steps(Backtracking::compile_steps(cost))?;
         let admission = Admission::begin(cost.compile_steps())?;
-        let admission = admission.finish(Backtracking::program_bytes(cost))?;
+        let admission = Arc::new(admission.finish(Backtracking::program_bytes(cost))?);
+        let compiled = Backtracking::of(rewritten, &flags_of(options), cost).map_err(invalid)?;
+        // The frozen editions must keep their limits and charges.
+        let automata = (edition > Edition::LAST_FROZEN).then(|| compiled.automata());
+        let look_around = |automata| Arc::new(LookAround::new(automata, Arc::clone(&admission)));
         Ok(Engine::Backtracking {
-            compiled: Backtracking::of(rewritten, &flags_of(options), cost).map_err(invalid)?,
-            _admission: Arc::new(admission),
+            compiled,
+            look_around: automata.flatten().map(look_around),
+            _admission: admission,
         })
     }
 }
@@ -194,10 +208,10 @@ impl Pattern {
         let engine = match rewrite::linear(pattern, modes, captures, edition) {
             // The linear engine ignores `\K`, which moves the start of the reported match.
             Ok(_) if may_backtrack && captures && has_match_reset(pattern) => {
-                Engine::backtracking(pattern, options, modes)?
+                Engine::backtracking(pattern, options, modes, edition)?
             }
             Ok(rewritten) => Engine::linear(rewritten, options, edition)?,
-            Err(_) if may_backtrack => Engine::backtracking(pattern, options, modes)?,
+            Err(_) if may_backtrack => Engine::backtracking(pattern, options, modes, edition)?,
             Err(why) => return Err(invalid(why)),
         };
         Ok(Pattern {
@@ -232,21 +246,23 @@ impl Pattern {
                 if !is_found || !self.may_start_line_at_end(compiled, text) {
                     return is_found;
                 }
-                self.find_linear(compiled, *cost, text, &compiled.subject(text), 0)
+                let found = self.find_linear(compiled, *cost, text, &compiled.subject(text), 0);
+                found.map(|it| it.is_some())
             }
-            Engine::Backtracking { compiled, .. } => compiled.find(text, 0),
+            Engine::Backtracking {
+                compiled,
+                look_around,
+                ..
+            } => has_match(compiled, look_around.as_deref(), text),
         };
-        found.map_or_else(
-            |error| {
-                // In the frozen editions, update operators and validators ignore the errors of
-                // their filters. Exhaust the `document::work` limit too, because they cannot ignore
-                // that error.
-                work::charge_steps(u32::MAX as usize).ok();
-                failure::give_up(error);
-                false
-            },
-            |found| found.is_some(),
-        )
+        found.unwrap_or_else(|error| {
+            // In the frozen editions, update operators and validators ignore the errors of
+            // their filters. Exhaust the `document::work` limit too, because they cannot ignore
+            // that error.
+            work::charge_steps(u32::MAX as usize).ok();
+            failure::give_up(error);
+            false
+        })
     }
 
     /// Whether the linear engine may match a multi-line `^` after the final newline of `text`,
@@ -275,12 +291,16 @@ impl Pattern {
             return Ok(found);
         };
         let options = self.source.options.as_str();
-        let repeated =
-            Engine::backtracking(self.source.pattern.as_str(), options, modes_of(options))
-                .and_then(|engine| match engine {
-                    Engine::Backtracking { compiled, .. } => compiled.find(text, whole.start),
-                    Engine::Linear(..) => unreachable!("it was compiled for backtracking"),
-                });
+        let repeated = Engine::backtracking(
+            self.source.pattern.as_str(),
+            options,
+            modes_of(options),
+            Edition::LAST_FROZEN,
+        )
+        .and_then(|engine| match engine {
+            Engine::Backtracking { compiled, .. } => compiled.find(text, whole.start),
+            Engine::Linear(..) => unreachable!("it was compiled for backtracking"),
+        });
         match repeated {
             // The backtracking engine's limits must not fail a pattern that needs no backtracking.
             Err(error) if matches!(error.kind, ErrorKind::Location(_)) => Ok(found),
@@ -326,9 +346,15 @@ impl Pattern {
                 let find = move |start| self.find_linear(compiled, *cost, text, &subject, start);
                 Box::new(successive(text, to_end, find))
             }
-            Engine::Backtracking { compiled, .. } => {
-                Box::new(successive(text, to_end, move |start| {
-                    compiled.find(text, start)
+            Engine::Backtracking {
+                compiled,
+                look_around,
+                ..
+            } => {
+                let starts = OnceCell::new();
+                Box::new(successive(text, to_end, move |start| match look_around {
+                    Some(look_around) => next_match(compiled, look_around, &starts, text, start),
+                    None => compiled.find(text, start),
                 }))
             }
         }
@@ -348,6 +374,50 @@ impl Pattern {
         let itself = Interval::point(RawBson::RegularExpression(self.source.clone()));
         intervals::union(strings.chain([itself]).collect(), exact)
     }
+}
+
+fn has_match(
+    compiled: &Backtracking,
+    look_around: Option<&LookAround>,
+    text: &str,
+) -> Result<bool, DocumentError> {
+    if let Some(look_around) = look_around {
+        if !look_around.may_match(text) {
+            return Ok(false);
+        }
+        if text.len() >= LONG_TEXT_BYTES_MIN
+            && let Some(found) = compiled.find_quickly(text, 0)?
+        {
+            return Ok(found.is_some());
+        }
+        if let Some(is_found) = look_around.is_match(text)? {
+            return Ok(is_found);
+        }
+    }
+    Ok(compiled.find(text, 0)?.is_some())
+}
+
+/// The first match at or after `start`. Unless it is near, the backtracking engine begins only where
+/// it is known to succeed. `starts` keeps those offsets for the later matches in `text`.
+fn next_match(
+    compiled: &Backtracking,
+    look_around: &LookAround,
+    starts: &OnceCell<Option<Vec<bool>>>,
+    text: &str,
+    start: usize,
+) -> Result<Option<Groups>, DocumentError> {
+    if starts.get().is_none() {
+        if let Some(found) = compiled.find_quickly(text, start)? {
+            return Ok(found);
+        }
+        let found = look_around.starts(text)?;
+        starts.get_or_init(|| found);
+    }
+    let Some(Some(starts)) = starts.get() else {
+        return compiled.find(text, start);
+    };
+    let skipped = starts[start..].iter().position(|is_start| *is_start);
+    skipped.map_or(Ok(None), |it| compiled.find(text, start + it))
 }
 
 /// Iterates over all matches; `find` returns the first match at or after a byte offset. As in

@@ -11,7 +11,7 @@ use bson::RawDocumentBuf;
 use document::Collation;
 use document::path::{Path, split_first};
 use query_language::Context;
-use query_language::aggregation::{GroupEnds, PerDocumentSplit, Program};
+use query_language::aggregation::{Consumption, GroupEnds, PerDocumentSplit, Program};
 use query_language::filter::Filter;
 use query_language::projection::{Projection, TopLevelFields};
 use query_language::resources::QueryResources;
@@ -66,6 +66,7 @@ pub(crate) struct ParsedFind {
     pub needed_paths: Option<BTreeSet<String>>,
     /// See [`Requirements::ignores_order`].
     pub ignores_order: bool,
+    pub consumption: Consumption,
     /// The top-level fields that the filter, the sort and the consumer of the rows need; `None` for
     /// all.
     pub stored_fields: Option<BTreeSet<String>>,
@@ -125,6 +126,7 @@ impl ParsedFind {
             needed: None,
             needed_paths: None,
             ignores_order: false,
+            consumption: Consumption::Streamed,
             stored_fields: None,
             group_ends: None,
             takes_columns: false,
@@ -203,6 +205,7 @@ impl ParsedFind {
             sort: self.sort.as_ref(),
             needed: self.paths_of_rows(),
             ignores_order: self.ignores_order,
+            consumption: self.consumption,
             collation: self.collation.as_ref(),
             rows_max: self.limit.map(|limit| limit.saturating_add(self.skip)),
             skip: self.skip,

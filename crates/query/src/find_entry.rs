@@ -1,5 +1,7 @@
 //! The entry points of `find` and `count`, which run as pipelines on a view.
 
+use document::number::Numeric;
+use document::raw;
 use state_machine::ReadableState;
 
 use crate::aggregate::aggregate;
@@ -8,7 +10,7 @@ use crate::cursor::FindCursor;
 use crate::error::QueryError;
 use crate::find::{by_id, parse_find};
 use crate::plan_summary::PlanSummary;
-use crate::request::{CountRequest, FindRequest};
+use crate::request::{COUNT_FIELD, CountRequest, FindRequest};
 
 /// Starts a find. A missing collection reads as empty. An invalid request fails immediately; errors
 /// that depend on the data are returned by the cursor.
@@ -49,10 +51,14 @@ pub fn count(state: &dyn ReadableState, request: CountRequest) -> Result<u64, Qu
 }
 
 fn count_view(state: &dyn ReadableState, request: CountRequest) -> Result<u64, QueryError> {
-    let mut count = 0;
-    for row in find(state, request.into_find())? {
-        row?;
-        count += 1;
-    }
-    Ok(count)
+    let Some(row) = aggregate(state, request.into_aggregate())?
+        .next()
+        .transpose()?
+    else {
+        return Ok(0);
+    };
+    let count = raw::field(&row, COUNT_FIELD)
+        .and_then(Numeric::of)
+        .and_then(Numeric::as_whole);
+    Ok(count.expect("`$count` returns an integer").unsigned_abs())
 }

@@ -172,7 +172,8 @@ impl Candidate {
         let searched = |fields| fields - index_kind::constant_fields(index, fields);
         Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
-            leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str())
+            leaves_out: (index.sparse || index.partial.is_some())
+                && conjunction.needs(index.fields[0].0.as_str())
                 || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
             sound: is_sound(index, conjunction) || excludes_omitted(&scan),
             covers_filter: bounds.is_exact
@@ -305,6 +306,7 @@ pub(crate) fn may_be_eligible(
     };
     let mut sorted = sort.iter().flat_map(|sort| sort.fields());
     index.sparse
+        || index.partial.is_some() && conjunction.needs(first.as_str())
         || !index.kind.is_ordered()
         || conjunction
             .bounds

@@ -2,13 +2,15 @@
 //!
 //! An equality on `_id`, a hint, `$text` and `$near` each determine the plan. Otherwise `choice`
 //! decides among the ready indexes (`candidate`), unions of index scans for the branches of a
-//! disjunction (`union`), and a collection scan. If the winner reads much of the collection,
-//! `whole_scan` looks for a cheaper way to do that.
+//! disjunction (`union`), and a collection scan. If the winner has to sort, `first_rows` looks for a
+//! plan that streams. If it reads much of the collection, `whole_scan` looks for a cheaper way to do
+//! that.
 
 mod cached_choice;
 pub(crate) mod candidate;
 mod choice;
 mod field_bounds;
+mod first_rows;
 pub(crate) mod index_filters;
 mod intersection;
 mod key_count;
@@ -101,6 +103,7 @@ pub(crate) fn choose(
         return Ok(collection_scan(wanted, direction));
     }
     let plan = choice::best_plan(state, collection, &conjunction, wanted)?;
+    let plan = first_rows::reconsider(state, collection, &conjunction, wanted, plan)?;
     whole_scan::reconsider(state, collection, &conjunction, wanted, plan)
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bson::{RawBsonRef, RawDocument};
 use document::{Collation, raw};
-use query_language::aggregation::{GroupEnds, Program};
+use query_language::aggregation::{Consumption, GroupEnds, Program};
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
@@ -20,6 +20,7 @@ use crate::request::Hint;
 pub(crate) type CompileProgram<'a> = &'a dyn Fn(&Filter) -> Option<Program>;
 
 /// The parts of a find that affect plan selection.
+#[derive(Clone)]
 pub(crate) struct Requirements<'a> {
     pub filter: &'a Filter,
     pub filter_document: &'a RawDocument,
@@ -28,6 +29,7 @@ pub(crate) struct Requirements<'a> {
     pub needed: Option<BTreeSet<String>>,
     /// Whether the consumer reads all rows, and its result does not depend on their order.
     pub ignores_order: bool,
+    pub consumption: Consumption,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
     /// The sum of the skip and the limit; `None` without a limit.

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod bound_current;
+mod first_rows;
 mod group_model;
 mod join_model;
 mod partial_rows;

@@ -115,6 +115,157 @@ fn unwinding_copies_a_large_document_only_for_the_rows_that_need_it() {
 }
 
 #[test]
+fn stages_between_an_unwind_and_its_group_get_a_large_document_once() {
+    let large = |id| doc! { "_id": id, "k": id, "xs": Vec::from_iter(0..200), "body": format!("{id}").repeat(50_000) };
+    let database = database(&doc! {}, [1, 2].map(large));
+    for (between, first, saves) in [
+        (doc! { "$set": { "y": "$xs" } }, bson!("$$ROOT"), true),
+        (
+            doc! { "$project": { "k": 1, "body": 1, "y": "$xs" } },
+            bson!({ "$strLenBytes": "$body" }),
+            true,
+        ),
+        (
+            doc! { "$set": { "y": { "$strLenBytes": "$body" } } },
+            bson!("$body"),
+            false,
+        ),
+        (
+            doc! { "$set": { "k": { "$mod": ["$xs", 2] } } },
+            bson!("$body"),
+            false,
+        ),
+        (
+            doc! { "$match": { "xs": { "$gt": 5 } } },
+            bson!("$body"),
+            false,
+        ),
+    ] {
+        let group =
+            doc! { "$group": { "_id": "$k", "n": { "$sum": "$y" }, "first": { "$first": first } } };
+        let (stages, mut found) = ([doc! { "$unwind": "$xs" }, between, group], Vec::new());
+        let bytes = allocation_counter::measure(|| found = run(&database, &stages)).bytes_total;
+        assert!(
+            found.len() == 2 && found == run(&database, &separated(&stages)),
+            "{stages:?}"
+        );
+        assert!(!saves || bytes < 3_000_000, "{bytes}: {stages:?}");
+    }
+}
+
+#[test]
+fn an_unwound_row_that_begins_a_random_group_is_whole() {
+    let document = doc! { "xs": Vec::from_iter(0..50), "body": "x".repeat(9_000) };
+    let group = doc! { "_id": { "$rand": {} }, "first": { "$first": "$body" }, "all": { "$first": "$$ROOT" } };
+    let stages = [doc! { "$unwind": "$xs" }, doc! { "$group": group }];
+    let found = run(&database(&doc! {}, [document]), &stages);
+    assert!(found.len() == 50 && found.iter().all(|it| it.get_str("first").is_ok()));
+}
+
+#[test]
+fn a_first_value_is_evaluated_only_for_the_document_that_provides_it() {
+    let database = database(&doc! {}, [2, 1, 0].map(|n| doc! { "k": 1, "n": n }));
+    let first = doc! { "$first": { "$divide": [4, "$n"] } };
+    let output = doc! { "q": &first };
+    for stage in [
+        doc! { "$group": { "_id": "$k", "q": &first } },
+        doc! { "$bucket": { "groupBy": "$k", "boundaries": [0, 5], "output": &output } },
+        doc! { "$setWindowFields": { "output": &output } },
+    ] {
+        let found = run(&database, std::slice::from_ref(&stage));
+        assert_eq!(found[0].get_f64("q").ok(), Some(2.0), "{stage}");
+    }
+}
+
+#[test]
+fn a_range_or_prefix_of_a_group_key_reaches_the_index() {
+    let file = |n| doc! { "path": format!("/img/{n:04}"), "bytes": n };
+    let mut database = database(&doc! {}, (0..1_000).map(file));
+    index(&mut database, doc! { "path": 1 });
+    let sort = doc! { "$sort": { "path": -1 } };
+    let group = |fields: Document| doc! { "$group": fields };
+    for condition in [
+        doc! { "$regex": "^/img/012" },
+        doc! { "$gte": "/img/0120", "$lt": "/img/0130" },
+    ] {
+        for mut stages in [
+            vec![group(doc! { "_id": "$path" })],
+            vec![group(doc! { "_id": "$path", "n": { "$sum": "$bytes" } })],
+            vec![
+                sort.clone(),
+                group(doc! { "_id": "$path", "n": { "$first": "$bytes" } }),
+            ],
+            vec![
+                sort.clone(),
+                group(doc! { "_id": "$path", "n": { "$push": "$bytes" } }),
+            ],
+        ] {
+            stages.push(doc! { "$match": { "_id": &condition } });
+            let (found, work) = measure(&database, pipeline(&stages));
+            assert!(
+                found.len() == 10 && found == run(&database, &separated(&stages)),
+                "{stages:?}"
+            );
+            assert!(work.keys + work.documents < 50, "{work:?}: {stages:?}");
+        }
+    }
+}
+
+#[test]
+fn a_pattern_on_a_collated_group_key_keeps_the_whole_group() {
+    let options = doc! { "collation": case_insensitive() };
+    let database = database(&options, ["a", "A"].map(|name| doc! { "name": name }));
+    let stages = [
+        doc! { "$sort": { "name": 1 } },
+        doc! { "$group": { "_id": "$name", "n": { "$sum": 1 } } },
+        doc! { "$match": { "_id": { "$regex": "^a" } } },
+    ];
+    assert_eq!(run(&database, &stages), [doc! { "_id": "a", "n": 2 }]);
+}
+
+#[test]
+fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
+    let database = orders();
+    let is_mine = doc! { "$eq": ["$user", "$$u"] };
+    let (mine, marked) = (
+        doc! { "$match": { "$expr": &is_mine } },
+        doc! { "$set": { "mine": &is_mine } },
+    );
+    let rank = doc! { "$setWindowFields": { "sortBy": { "_id": -1 }, "output": { "rank": { "$rank": {} } } } };
+    let late = doc! { "$match": { "m.x": { "$gt": 900 } } };
+    let top = [doc! { "$sort": { "m.x": -1 } }, doc! { "$limit": 30 }];
+    for (stages, documents_max) in [
+        (vec![late.clone(), marked.clone()], 2_100),
+        (vec![marked.clone(), late.clone()], 2_100),
+        ([&top[..], std::slice::from_ref(&mine)].concat(), 2_100),
+        (vec![rank, mine.clone(), doc! { "$limit": 1 }], 2_100),
+        (vec![doc! { "$unwind": "$m" }, mine.clone()], 2_100),
+        // The index serves the join's condition.
+        (vec![doc! { "$set": { "a": 1 } }, mine.clone()], 600),
+        (
+            vec![doc! { "$unwind": "$m" }, mine, doc! { "$limit": 1 }],
+            200,
+        ),
+    ] {
+        let join = |stages: &[Document]| {
+            let join =
+                doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": stages };
+            measure(
+                &database,
+                pipeline(&[doc! { "$limit": 10 }, doc! { "$lookup": join }]),
+            )
+        };
+        let (found, work) = join(&stages);
+        // A variable in the first stage leaves no start.
+        let correlated =
+            doc! { "$redact": { "$cond": [{ "$gte": ["$$u", 0] }, "$$KEEP", "$$PRUNE"] } };
+        let (expected, _) = join(&[&[correlated], &separated(&stages)[..]].concat());
+        assert!(found == expected, "{stages:?}");
+        assert!(work.documents <= documents_max, "{work:?}: {stages:?}");
+    }
+}
+
+#[test]
 fn a_group_gets_the_fields_that_were_set_aside_for_every_unwound_row() {
     let document = doc! { "k": 1, "xs": Vec::from_iter(0..9), "body": "x".repeat(9_000), "other": "y".repeat(2_000) };
     let found = run(
@@ -458,14 +609,14 @@ proptest! {
 }
 
 #[test]
-fn a_join_on_a_computed_field_computes_it_once_unless_a_later_stage_saves_more() {
+fn a_join_on_a_computed_field_computes_it_once_unless_a_limit_saves_more() {
     let database = database(&doc! {}, (0..100).map(|n| doc! { "_id": n }));
     let computed = doc! { "$set": { "key": { "$mod": ["$_id", 10] } } };
     let equal = doc! { "$match": { "$expr": { "$eq": ["$key", "$$u"] } } };
     for (last, matches, documents) in [
         (doc! { "$unset": "key" }, 10, 2 * 100),
         (doc! { "$limit": 1 }, 1, 1 + 2 + 3 + 4 + 5),
-        (doc! { "$match": { "_id": { "$lt": 10 } } }, 1, 5 * 10),
+        (doc! { "$match": { "_id": { "$lt": 10 } } }, 1, 2 * 10),
     ] {
         let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": [&computed, &equal, &last] };
         let ids = doc! { "$project": { "o": "$o._id" } };

@@ -7,6 +7,7 @@ use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use super::column_demand::ColumnDemand;
+use super::consumption::Consumption;
 use super::group_ends::GroupEnds;
 use super::hints::Hints;
 use super::leading_sample::LeadingSample;
@@ -42,6 +43,8 @@ pub struct LeadingFind {
     pub needed_paths: Option<BTreeSet<String>>,
     /// Whether the result is the same in whichever order the documents are found.
     pub ignores_order: bool,
+    /// How the rest reads the rows.
+    pub consumption: Consumption,
     /// The top-level fields that the filter, the sort and the rest read; `None` if they may read
     /// any field.
     pub stored_fields: Option<BTreeSet<String>>,
@@ -145,6 +148,10 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         },
         ignores_order: is_whole
             && (count.is_some() || !super::dependencies::needs_order(&rest.stages)),
+        consumption: match count {
+            Some(_) => Consumption::Whole,
+            None => Consumption::of(&rest.stages),
+        },
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,
         filter_document,
         sort,

@@ -19,7 +19,7 @@ use crate::metadata::{self, Meta};
 use crate::sort::SortSpec;
 
 /// Stages that combine their input rows, so that their output has no metadata.
-pub(super) const GROUPING_STAGES: &[&str] = &[
+const GROUPING_STAGES: &[&str] = &[
     "$bucket",
     "$bucketAuto",
     "$count",

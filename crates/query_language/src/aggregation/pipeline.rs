@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bson::raw::{RawArray, RawBsonRef, cstr};
+use bson::raw::{RawArray, RawBsonRef, RawDocument, cstr};
 use bson::{RawDocumentBuf, rawdoc};
 use document::{DocumentError, Edition, raw};
 
@@ -155,10 +155,19 @@ impl Pipeline {
 
     /// The whole pipeline, optimized as by [`Pipeline::split_leading`]. Only the part `later` of its
     /// output is needed.
-    pub(super) fn optimized(mut self, later: Wanted) -> Result<Pipeline, DocumentError> {
-        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, &|_| true)?;
+    pub(super) fn optimized(self, later: Wanted) -> Result<Pipeline, DocumentError> {
+        let mut pipeline = self.reordered(&|_| true)?;
+        pipeline.hints = Hints::plan(&mut pipeline.stages, later, &pipeline.context).0;
+        Ok(pipeline)
+    }
+
+    /// The pipeline after [`pushdown::reorder`].
+    pub(super) fn reordered(
+        mut self,
+        is_worthwhile: &dyn Fn(&RawDocument) -> bool,
+    ) -> Result<Pipeline, DocumentError> {
+        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, is_worthwhile)?;
         (self.stages, self.written) = placed.into_iter().unzip();
-        self.hints = Hints::plan(&mut self.stages, later, &self.context).0;
         Ok(self)
     }
 
@@ -243,7 +252,7 @@ impl Pipeline {
     }
 
     /// The specification of each stage; `None` for an internal one.
-    fn specifications(&self, written: &RawArray) -> Vec<Option<RawDocumentBuf>> {
+    pub(super) fn specifications(&self, written: &RawArray) -> Vec<Option<RawDocumentBuf>> {
         let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
         let shown = self.stages.iter().zip(&self.written);
         let shown = shown.map(|(stage, position)| match (stage.as_ref(), position) {

@@ -250,9 +250,9 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// Like [`RunStage::needs`] for a document that follows one from which it differs only in the
-    /// top-level fields `varying`. `None` unless that needs fewer fields.
-    fn needs_of_repeats(&self, _varying: &BTreeSet<String>) -> Needs {
+    /// Like [`RunStage::needs`] for a document that follows one with which it shares the top-level
+    /// fields that pass `is_shared`. `None` unless that needs fewer fields.
+    fn needs_of_repeats(&self, _is_shared: &dyn Fn(&str) -> bool) -> Needs {
         None
     }
 
@@ -269,6 +269,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// Whether the output for each document depends on that document alone.
     fn is_stateless(&self) -> bool {
         self.gives_one_for_each()
+    }
+
+    /// Whether the stage can return rows long before it has read all of its input.
+    fn streams(&self) -> bool {
+        self.is_stateless()
     }
 
     /// Whether the stage stores its input rows, so that their size matters.

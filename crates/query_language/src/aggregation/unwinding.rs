@@ -12,7 +12,6 @@ use document::{DocumentError, raw};
 
 use super::nested_field::with_field;
 use crate::context::DocumentStream;
-use crate::wanted::PLACEHOLDER;
 
 /// The size of the fields beside the array from which it pays to leave them out of rows.
 const OMITTED_BYTES_MIN: usize = 4 << 10;
@@ -43,9 +42,7 @@ impl Unwinding {
         let fields = self.repeated_fields.as_ref()?;
         let beside = Some(document.as_bytes().len() - slot.value.len())
             .filter(|it| *it >= OMITTED_BYTES_MIN)?;
-        let kept = || {
-            raw::elements(document).filter(|it| fields.contains(it.name) || it.name == PLACEHOLDER)
-        };
+        let kept = || raw::elements(document).filter(|it| fields.contains(it.name));
         let kept_bytes: usize = kept().map(|it| it.bytes.len()).sum();
         if kept_bytes - slot.value.len() > beside / 4 {
             return None;

@@ -51,7 +51,7 @@ impl QueryResources {
     }
 
     /// The memory limit of one stage.
-    pub(crate) fn bytes_max(&self) -> usize {
+    pub fn bytes_max(&self) -> usize {
         self.disk()
             .map_or(MEMORY_BYTES_MAX, SpillSpace::memory_bytes_max)
     }

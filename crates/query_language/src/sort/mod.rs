@@ -158,6 +158,42 @@ impl SortSpec {
         }
     }
 
+    /// An ascending sort by `path`, and then by the other fields of `rest`. `None` if that sorts by a
+    /// score, or has too many fields.
+    pub(crate) fn by_path_then(
+        path: &str,
+        rest: Option<&SortSpec>,
+        context: &Context,
+    ) -> Option<SortSpec> {
+        if rest.is_some_and(|it| it.is_by_score() || it.natural.is_some()) {
+            return None;
+        }
+        let first = SortField {
+            path: path.to_owned(),
+            direction: Direction::Ascending,
+            by_score: false,
+        };
+        let others = rest.into_iter().flat_map(SortSpec::fields);
+        let fields = Vec::from_iter(
+            [first]
+                .into_iter()
+                .chain(others.filter(|it| it.path != path).cloned()),
+        );
+        let paths = fields
+            .iter()
+            .map(|it| (Path::parse(it.path.as_str()), it.direction));
+        Some(SortSpec {
+            paths: paths.collect(),
+            fields,
+            natural: None,
+            collation: context.collation().cloned(),
+            scores: Vec::new(),
+            edition: context.edition(),
+            compares_whole_arrays: false,
+        })
+        .filter(|it| it.fields.len() <= SORT_FIELDS_MAX)
+    }
+
     /// The `$meta` keyword of each field that is [`SortField::by_score`].
     pub fn score_names(&self) -> impl Iterator<Item = &'static str> {
         self.scores.iter().map(|score| match score {

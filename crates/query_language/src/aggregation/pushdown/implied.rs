@@ -1,48 +1,74 @@
 //! Lets a stage use what the stage after it implies. That later stage stays in place, so the earlier
 //! one only has to keep every row and field that can affect the result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument, RawRegexRef, cstr};
 use document::number::Numeric;
 use document::path::Path;
-use document::raw::{self, DocumentWriter};
+use document::raw;
 
-use super::{Condition, Dependence, PlacedStage, conditions, destination, filter_of, rename};
+use super::{Condition, Dependence, PlacedStage, conditions, destination, filter_of};
 use crate::aggregation::consumer::Consumer;
 use crate::aggregation::stage::{Inherited, RunStage, Stage};
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::Context;
 use crate::filter::Filter;
+use crate::wanted::Wanted;
 
-/// If `condition` follows `placed` and fixes the key of a `$group`, a condition that holds for every
-/// document of the matching groups, with its position.
+/// If `condition` follows `placed` and restricts the key of a `$group`, a condition that holds for
+/// every document of the matching groups, with its position.
 pub(super) fn before_group(
     condition: &Condition,
     placed: &[PlacedStage],
+    context: &Context,
     is_worthwhile: &dyn Fn(&RawDocument) -> bool,
 ) -> Option<(usize, Condition)> {
     let at = placed
         .iter()
         .rposition(|it| !matches!(*it.0, Stage::Match { .. }))?;
-    let (Stage::Other(stage), (path, operand)) = (&*placed[at].0, equality(condition)?) else {
+    let stage = placed[at].0.as_other()?;
+    // A group has the strings that a collation considers equal, which a pattern can tell apart.
+    let is_operand = |it: RawBsonRef<'_>| {
+        is_scalar(it)
+            || matches!(it, RawBsonRef::RegularExpression(_)) && context.collation().is_none()
+    };
+    let implied = condition
+        .renamed(&|path| stage.key_origin(path))
+        .filter(|it| requires(&it.document, &is_operand))?;
+    let (place, implied) = destination(implied, &placed[..at]);
+    let Dependence::Paths(paths) = &implied.looks_at else {
         return None;
     };
-    // A filter could displace the plan that serves another filter, an order or a limit, or that reads
-    // only the ends of each group.
-    let is_plain_scan = placed[..at]
-        .iter()
-        .all(|it| matches!(*it.0, Stage::Other(_)) || it.0.matches_all())
-        && stage.group_ends().is_none();
-    let origin = stage.key_origin(path).filter(|_| is_plain_scan)?;
-    let implied = Condition {
-        document: single(&origin, operand),
-        looks_at: Dependence::Paths([origin].into()),
+    // A filter could displace the plan that serves another filter, a limit, an order that begins
+    // with another field, or that reads only the ends of each group.
+    let mut is_ordered_by_key = false;
+    for (position, (earlier, _)) in placed[..at].iter().enumerate() {
+        match &**earlier {
+            _ if earlier.matches_all() => {}
+            _ if position < place => return None,
+            Stage::Other(_) => {}
+            Stage::Sort(sort) if paths.iter().eq(sort.fields().first().map(|it| &it.path)) => {
+                is_ordered_by_key = true;
+            }
+            _ => return None,
+        }
+    }
+    let has_exact_bounds = || {
+        let filter = Filter::parse_in(&implied.document, context);
+        filter.is_ok_and(|filter| {
+            let bounds = filter.conjunct_bounds();
+            bounds.len() == filter.conjunct_count() && bounds.iter().all(|it| it.exact)
+        })
     };
-    Some(destination(implied, &placed[..at])).filter(|(place, it)| {
-        placed[..*place].iter().all(|it| it.0.matches_all()) && is_worthwhile(&it.document)
-    })
+    let gains = match stage.group_ends() {
+        // The bounds narrow the scan of the same index.
+        Some(group) => (is_ordered_by_key || group.ends.is_empty()) && has_exact_bounds(),
+        None => is_ordered_by_key || is_worthwhile(&implied.document),
+    };
+    gains.then_some((place, implied))
 }
 
 /// If `condition` follows `placed` and holds for the input of their last stage too, a copy of it and
@@ -65,7 +91,9 @@ pub(super) fn inherited(
             !paths
                 .iter()
                 .any(|it| Path::parse(it.as_str()).has_positions())
-                && requires_scalars(&condition.document)
+                && requires(&condition.document, &|it| {
+                    is_scalar(it) || matches!(it, RawBsonRef::RegularExpression(_))
+                })
         }
     };
     is_inherited.then(|| {
@@ -74,21 +102,23 @@ pub(super) fn inherited(
     })
 }
 
-/// Whether a document can match only by having certain scalars, and never by lacking a value.
-fn requires_scalars(filter: &RawDocument) -> bool {
+/// Whether a document can match only by having certain values, and never by lacking one. The filter's
+/// operands must pass `is_operand`.
+fn requires(filter: &RawDocument, is_operand: &dyn Fn(RawBsonRef<'_>) -> bool) -> bool {
     use RawBsonRef as V;
-    let is_operand = |it: V<'_>| is_scalar(it) || matches!(it, V::RegularExpression(_));
+    let any_pattern = V::RegularExpression(RawRegexRef {
+        pattern: cstr!(""),
+        options: cstr!(""),
+    });
     let is_test = |it: raw::Element<'_>| match (it.name, it.value()) {
-        ("$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$regex" | "$options", value) => {
-            is_operand(value)
-        }
+        ("$eq" | "$gt" | "$gte" | "$lt" | "$lte", value) => is_operand(value),
+        ("$regex" | "$options", _) => is_operand(any_pattern),
         ("$in", V::Array(values)) => raw::members(values).all(is_operand),
         _ => false,
     };
     raw::elements(filter).all(|it| match (it.name, it.value()) {
-        ("$and" | "$or", V::Array(clauses)) => {
-            raw::members(clauses).all(|it| it.as_document().is_some_and(requires_scalars))
-        }
+        ("$and" | "$or", V::Array(clauses)) => raw::members(clauses)
+            .all(|it| it.as_document().is_some_and(|it| requires(it, is_operand))),
         (_, V::Document(tests)) => !tests.is_empty() && raw::elements(tests).all(is_test),
         (_, value) => is_operand(value),
     })
@@ -111,12 +141,10 @@ fn informed(stage: &dyn RunStage, after: &[PlacedStage], context: &Context) -> O
         let filter = next_conditions(after, &|path| Some(path.to_owned()), context)?;
         return stage.with_consumer(Consumer::ForeignFilter(&filter));
     }
-    let next = after[0].0.as_other()?;
     if let Some(unwinding) = stage.unwinding() {
-        let written = unwinding.written_fields();
-        let fields = &next.needs_of_repeats(&written)? | &written;
-        return stage.with_consumer(Consumer::Group(&fields));
+        return stage.with_consumer(Consumer::Group(&repeated_fields(unwinding, after)?));
     }
+    let next = after[0].0.as_other()?;
     let unwinding = next
         .unwinding()
         .filter(|_| stage.fused_with(next).is_some())?;
@@ -125,6 +153,24 @@ fn informed(stage: &dyn RunStage, after: &[PlacedStage], context: &Context) -> O
         &after[1..],
         context,
     )?))
+}
+
+/// The fields that are read in the rows of a document after its first, if a `$group` gets all of
+/// those rows and reads more of the first.
+fn repeated_fields(unwinding: &Unwinding, after: &[PlacedStage]) -> Option<BTreeSet<String>> {
+    let stages = after.iter().map_while(|it| it.0.as_other());
+    let between = Vec::from_iter(stages.take_while(|it| it.gives_one_for_each()));
+    let group = after.get(between.len())?.0.as_other()?;
+    let written = unwinding.written_fields();
+    let is_shared = |field: &str| {
+        !written.contains(field)
+            && between
+                .iter()
+                .all(|it| it.origin(field).as_deref() == Some(field))
+    };
+    let of_group = Wanted::of_top_level(Some(group.needs_of_repeats(&is_shared)?));
+    let wanted = (between.iter().rev()).fold(of_group, |later, stage| stage.wants(later));
+    Some(&wanted.top_level()? | &written)
 }
 
 /// The filter that `after` applies to the unwound members, if those that fail it may be left out of
@@ -161,18 +207,9 @@ fn next_conditions(
         Stage::Match { specification, .. } => Some(specification),
         _ => None,
     });
-    let renamed = |condition: Condition| {
-        let mut document = DocumentWriter::with_capacity(64);
-        matches!(condition.looks_at, Dependence::Paths(_))
-            .then(|| rename(&condition.document, new_name, &mut document))??;
-        Some(Condition {
-            document: document.finish(),
-            ..condition
-        })
-    };
     let found = filters
         .flat_map(|it| conditions(it, context))
-        .filter_map(renamed);
+        .filter_map(|it| it.renamed(new_name));
     let filter = filter_of(Vec::from_iter(found).iter());
     // A conjunction adds nesting, which may exceed the limit.
     (!filter.is_empty() && Filter::parse_in(&filter, context).is_ok()).then_some(filter)
@@ -185,27 +222,4 @@ fn is_scalar(value: RawBsonRef<'_>) -> bool {
             value,
             V::String(_) | V::ObjectId(_) | V::DateTime(_) | V::Boolean(_) | V::Binary(_)
         )
-}
-
-/// The path and operand of a test for equality with scalars. It treats equal values alike, and fails
-/// for a missing one.
-fn equality(condition: &Condition) -> Option<(&str, RawBsonRef<'_>)> {
-    use RawBsonRef as V;
-    let is_test = |it: raw::Element<'_>| match (it.name, it.value()) {
-        ("$eq", value) => is_scalar(value),
-        ("$in", V::Array(values)) => raw::members(values).all(is_scalar),
-        _ => false,
-    };
-    let only = raw::elements(&condition.document).next()?;
-    let is_equality = match only.value() {
-        V::Document(tests) => !tests.is_empty() && raw::elements(tests).all(is_test),
-        value => is_scalar(value),
-    };
-    is_equality.then(|| (only.name, only.value()))
-}
-
-fn single(path: &str, operand: RawBsonRef<'_>) -> RawDocumentBuf {
-    let mut document = DocumentWriter::with_capacity(64);
-    document.append(path, operand);
-    document.finish()
 }

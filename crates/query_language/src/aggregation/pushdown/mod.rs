@@ -64,7 +64,7 @@ pub(super) fn reorder(
                 let moves = conditions.into_iter().map(|one| destination(one, &placed));
                 let moves: Vec<(usize, Condition)> = moves.collect();
                 let implied = moves.iter().filter_map(|(place, it)| {
-                    implied::before_group(it, &placed[..*place], is_worthwhile)
+                    implied::before_group(it, &placed[..*place], context, is_worthwhile)
                         .or_else(|| implied::inherited(it, &placed[..*place]))
                 });
                 let mut inserted = Vec::from_iter(implied);
@@ -241,22 +241,25 @@ impl Condition {
         let Stage::Other(stage) = stage else {
             return None;
         };
-        let paths = match &self.looks_at {
-            Dependence::Paths(paths) => paths,
-            Dependence::Fields(fields) => {
-                let stays = |field: &String| stage.origin(field).as_ref() == Some(field);
-                let passes = stage.gives_one_for_each() && fields.iter().all(stays);
-                return passes.then(|| self.clone());
-            }
-            Dependence::Anything => return None,
+        let Dependence::Fields(fields) = &self.looks_at else {
+            return self.renamed(&|path| stage.origin(path));
         };
-        let origins: Option<Vec<String>> = paths.iter().map(|path| stage.origin(path)).collect();
+        let stays = |field: &String| stage.origin(field).as_ref() == Some(field);
+        (stage.gives_one_for_each() && fields.iter().all(stays)).then(|| self.clone())
+    }
+
+    /// The same condition on the `origin` of each path, if it only tests paths.
+    fn renamed(&self, origin: &dyn Fn(&str) -> Option<String>) -> Option<Condition> {
+        let Dependence::Paths(paths) = &self.looks_at else {
+            return None;
+        };
+        let origins: Option<Vec<String>> = paths.iter().map(|path| origin(path)).collect();
         let origins = origins?;
         if origins.iter().eq(paths) {
             return Some(self.clone());
         }
         let mut document = DocumentWriter::with_capacity(self.document.as_bytes().len() + 16);
-        rename(&self.document, &|path| stage.origin(path), &mut document)?;
+        rename(&self.document, origin, &mut document)?;
         Some(Condition {
             document: document.finish(),
             looks_at: Dependence::Paths(origins.into_iter().collect()),

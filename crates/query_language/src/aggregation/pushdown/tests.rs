@@ -154,7 +154,7 @@ fn conditions_are_not_pushed_down_if_the_result_could_change() {
         [doc! { "$limit": 5 }, doc! { "$match": { "a": 5 } }],
         [
             doc! { "$group": { "_id": "$a" } },
-            doc! { "$match": { "_id": 5 } },
+            doc! { "$match": { "_id": null } },
         ],
         [
             doc! { "$group": { "_id": "$a", "n": { "$sum": 1 } } },

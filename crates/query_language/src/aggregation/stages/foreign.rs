@@ -304,7 +304,8 @@ impl Lookup {
             (None, None) => None,
         };
         Lookup {
-            start: UncorrelatedStart::of(pipeline, &names).filter(|_| is_analyzable),
+            start: (is_analyzable && correlation.is_none() && !names.is_empty())
+                .then(UncorrelatedStart::default),
             correlation,
             index,
             cache: JoinCache::new(context.resources()),
@@ -354,13 +355,12 @@ impl Lookup {
             pipeline,
             ..
         } = definition;
+        let names = || definition.variables.iter().map(|it| it.0.clone()).collect();
         if let Some(start) = &self.start
-            && let Some(rows) = start.rows(from, context)?
+            && let Some((rows, rest)) = start.rows((pipeline, names), from, context)
         {
-            return Ok(definition
-                .parse(&start.rest, &definition.context_of(arguments))?(
-                rows
-            ));
+            let run = definition.parse(rest, &definition.context_of(arguments))?;
+            return Ok(run(rows));
         }
         let Some(candidates) = self.candidates(arguments)? else {
             return definition.query(arguments);

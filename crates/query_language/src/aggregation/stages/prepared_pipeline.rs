@@ -16,7 +16,7 @@ use crate::context::{Context, DocumentStream, Parameters};
 use crate::expression::bytes_of;
 
 /// The stages that do not keep the context to parse more later, or that bind the parameters then.
-const STAGES_WITH_PARAMETERS: [&str; 9] = [
+pub(super) const STAGES_WITH_PARAMETERS: [&str; 9] = [
     "$addFields",
     "$group",
     "$lookup",

@@ -1,123 +1,130 @@
 //! Runs the start of a `$lookup`'s sub-pipeline only once, if it uses no variable of `let`.
 //!
-//! The start must end in a stage that reads all of its input, or that computes the field which the
-//! join compares. Otherwise a later `$match` might have used an index. Like the join cache, it takes
-//! only memory that the pool can spare.
+//! The sub-pipeline is optimized first, so a condition that can reach an index does so, and leaves
+//! no start. Like the join cache, the rows take only memory that the pool can spare.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBsonRef};
+use bson::{RawArrayBuf, RawDocumentBuf};
 use document::{DocumentError, raw};
 
 use super::join_cache;
 use super::mentions::{mentions, mentions_variable};
 use super::other_collections::ForeignCollection;
-use crate::aggregation::metadata_propagation::GROUPING_STAGES;
-use crate::aggregation::stage::name_of;
-use crate::context::{Context, DocumentStream};
+use super::prepared_pipeline::STAGES_WITH_PARAMETERS;
+use crate::aggregation::consumption::Consumption;
+use crate::aggregation::pipeline::Pipeline;
+use crate::aggregation::stage::{Stage, name_of};
+use crate::context::{Context, DocumentStream, Parameters};
 use crate::resources::MemoryShare;
 
 const ROWS_BYTES_MAX: usize = 32 << 20;
 
-/// A sub-pipeline, divided into its start and the rest.
-#[derive(Debug)]
+/// The start of one sub-pipeline, which is looked for at the second input document, because the first
+/// may be the only one.
+#[derive(Debug, Default)]
 pub(super) struct UncorrelatedStart {
-    start: RawArrayBuf,
-    pub rest: RawArrayBuf,
     has_run: AtomicBool,
-    /// `None` if the rows are too large or random, or the start has failed.
-    rows: OnceLock<Option<(Arc<RawArrayBuf>, MemoryShare)>>,
+    /// `None` if there is no start, if its rows are too large or random, or if it has failed.
+    result: OnceLock<Option<StartResult>>,
+}
+
+#[derive(Debug)]
+struct StartResult {
+    rows: Arc<RawArrayBuf>,
+    _share: MemoryShare,
+    rest: RawArrayBuf,
 }
 
 impl UncorrelatedStart {
-    pub fn of(pipeline: &RawArray, variables: &[&str]) -> Option<Self> {
-        let stages = Vec::from_iter(raw::members(pipeline));
-        let correlated = stages
-            .iter()
-            .position(|it| mentions_variable(*it, variables))?;
-        let groups = |it: &RawBsonRef<'_>| {
-            it.as_document()
-                .is_some_and(|it| GROUPING_STAGES.contains(&name_of(it)))
-        };
-        let (before, after) = stages.split_at(correlated);
-        let grouped = before.iter().rposition(groups).map(|it| it + 1);
-        let computed = || compares_computed(*before.last()?, after)?.then_some(correlated);
-        let (start, rest) = stages.split_at(grouped.or_else(computed)?);
-        let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
-        (!rest.iter().any(|it| mentions(*it, &is_metadata))).then(|| UncorrelatedStart {
-            start: raw::array_of(start.iter().copied()),
-            rest: raw::array_of(rest.iter().copied()),
-            has_run: AtomicBool::new(false),
-            rows: OnceLock::new(),
-        })
-    }
-
-    /// The output of the start. `None` if the caller must run the whole sub-pipeline, as it does for the
-    /// first document, which may be the only one.
+    /// The output of the start, and the stages to run on it. `None` if the caller must run the whole
+    /// sub-pipeline.
     pub fn rows(
         &self,
+        (pipeline, variables): (&RawArray, impl FnOnce() -> Vec<String>),
         from: &ForeignCollection,
         context: &Context,
-    ) -> Result<Option<DocumentStream>, DocumentError> {
-        if self.has_run.swap(true, Ordering::Relaxed) && self.rows.get().is_none() {
-            // The start alone may fail on a document that a later `$match` keeps from it in the
-            // whole sub-pipeline. Any other error recurs there.
-            let rows = self.collect(from, context).unwrap_or(None);
-            self.rows.get_or_init(|| rows);
+    ) -> Option<(DocumentStream, &RawArray)> {
+        if self.has_run.swap(true, Ordering::Relaxed) && self.result.get().is_none() {
+            let result = divide(pipeline, variables(), context).and_then(|(start, rest)| {
+                // The start alone may fail on a document that the whole sub-pipeline never reaches.
+                // Any other error recurs there.
+                let (rows, _share) = collect(&start, from, context).ok()??;
+                Some(StartResult { rows, _share, rest })
+            });
+            self.result.get_or_init(|| result);
         }
-        let rows = self.rows.get().and_then(Option::as_ref);
-        Ok(rows.map(|(rows, _)| join_cache::replay(Arc::clone(rows))))
-    }
-
-    fn collect(
-        &self,
-        from: &ForeignCollection,
-        context: &Context,
-    ) -> Result<Option<(Arc<RawArrayBuf>, MemoryShare)>, DocumentError> {
-        let drawn = || context.random_numbers().map(|it| it.drawn());
-        let (before, mut rows) = (drawn(), RawArrayBuf::new());
-        let mut share = context.resources().optional_share(ROWS_BYTES_MAX);
-        for row in from.aggregate(&self.start, context)? {
-            let row = row?;
-            if !share.hold(rows.as_bytes().len() + row.as_bytes().len()) {
-                return Ok(None);
-            }
-            rows.push(row);
-        }
-        Ok((drawn() == before).then(|| (Arc::new(rows), share)))
+        let result = self.result.get()?.as_ref()?;
+        Some((join_cache::replay(Arc::clone(&result.rows)), &result.rest))
     }
 }
 
-/// Whether `rest` begins by comparing a field that `stage` computes, and so needs all of its rows.
-fn compares_computed(stage: RawBsonRef<'_>, rest: &[RawBsonRef<'_>]) -> Option<bool> {
-    let ("$addFields" | "$set" | "$project", RawBsonRef::Document(fields)) = only_field(stage)?
-    else {
+/// The start and the rest, if running the start to its end costs no more than one whole run.
+fn divide(
+    pipeline: &RawArray,
+    variables: Vec<String>,
+    context: &Context,
+) -> Option<(RawArrayBuf, RawArrayBuf)> {
+    let parameters = Arc::new(Parameters::new(variables));
+    let names = Vec::from_iter(parameters.names.iter().map(String::as_str));
+    let is_correlated = |stage: RawBsonRef<'_>| mentions_variable(stage, &names);
+    // A stage that needs the values of the variables to be parsed ends the analysis.
+    let is_parsable = |stage: &RawBsonRef<'_>| {
+        !is_correlated(*stage)
+            || STAGES_WITH_PARAMETERS.contains(&stage.as_document().map_or("", name_of))
+    };
+    let analyzed = raw::array_of(raw::members(pipeline).take_while(is_parsable));
+    let unanalyzed = Vec::from_iter(raw::members(pipeline).skip_while(is_parsable));
+    let context = context
+        .clone()
+        .with_parameters(Some(Arc::clone(&parameters)));
+    let plan = Pipeline::parse(&analyzed, &context)
+        .ok()?
+        .reordered(&|_| false)
+        .ok()?;
+    let specifications = plan.specifications(&analyzed);
+    let is_first_of_rest =
+        |it: &Option<RawDocumentBuf>| it.as_deref().is_some_and(|it| is_correlated(it.into()));
+    let position = specifications.iter().position(is_first_of_rest);
+    let position = position.or((!unanalyzed.is_empty()).then_some(plan.len()))?;
+
+    let (start, rest) = plan.stages.split_at(position);
+    let is_one_find = |stage: &Arc<Stage>| matches!(**stage, Stage::Match { .. } | Stage::Sort(_));
+    let is_filtered_next = rest
+        .first()
+        .is_some_and(|it| matches!(**it, Stage::Match { .. }));
+    if start.iter().all(|it| it.matches_all()) || is_filtered_next && start.iter().all(is_one_find)
+    {
         return None;
-    };
-    let (_, filter) = only_field(rest[0]).filter(|it| it.0 == "$match")?;
-    let (_, comparison) = only_field(filter).filter(|it| it.0 == "$expr")?;
-    let ("$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte" | "$in", operands) =
-        only_field(comparison)?
-    else {
-        return None;
-    };
-    let is_computed = |operand: RawBsonRef<'_>| {
-        let value = raw::field(fields, operand.as_str()?.strip_prefix('$')?)?;
-        Some(only_field(value)?.0.starts_with('$'))
-    };
-    // A filter may move ahead of `stage`, and a limit may end the scan.
-    let saves_rows =
-        |it: &RawBsonRef<'_>| mentions(*it, &|name| matches!(name, "$match" | "$limit"));
-    Some(
-        raw::members(operands.as_array()?).any(|it| is_computed(it) == Some(true))
-            && !rest[1..].iter().any(saves_rows),
-    )
+    }
+    // An index may provide the order of a leading sort, which then reads only as far as it is asked.
+    let after_find = start.iter().take_while(|it| is_one_find(it)).count();
+    let may_end_early = Consumption::of(&start[after_find..]) == Consumption::Streamed
+        && (!unanalyzed.is_empty() || plan.part(position..plan.len()).has_limit());
+    let [start, rest] = [&specifications[..position], &specifications[position..]]
+        .map(|part| part.iter().flatten().map(|it| RawBsonRef::Document(it)));
+    let rest = raw::array_of(rest.chain(unanalyzed));
+    let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
+    (!may_end_early && !mentions(RawBsonRef::Array(&rest), &is_metadata))
+        .then(|| (raw::array_of(start), rest))
 }
 
-fn only_field(value: RawBsonRef<'_>) -> Option<(&str, RawBsonRef<'_>)> {
-    let mut fields = raw::elements(value.as_document()?);
-    let first = fields.next().filter(|_| fields.next().is_none())?;
-    Some((first.name, first.value()))
+fn collect(
+    start: &RawArray,
+    from: &ForeignCollection,
+    context: &Context,
+) -> Result<Option<(Arc<RawArrayBuf>, MemoryShare)>, DocumentError> {
+    let drawn = || context.random_numbers().map(|it| it.drawn());
+    let (before, mut rows) = (drawn(), RawArrayBuf::new());
+    let mut share = context.resources().optional_share(ROWS_BYTES_MAX);
+    for row in from.aggregate(start, context)? {
+        let row = row?;
+        if !share.hold(rows.as_bytes().len() + row.as_bytes().len()) {
+            return Ok(None);
+        }
+        rows.push(row);
+    }
+    Ok((drawn() == before).then(|| (Arc::new(rows), share)))
 }

@@ -149,7 +149,8 @@ impl RunStage for Unwind {
         for path in self.0.index_path.iter().chain([&self.0.path]) {
             paths.add_dotted(path.as_str());
         }
-        true
+        // Completing each row would add the fields that it was made without.
+        self.0.repeated_fields.is_none()
     }
 
     fn origin(&self, path: &str) -> Option<String> {

@@ -201,6 +201,7 @@ impl Field {
             Argument::Expression if states.is_boxed() => {
                 return states.with_accumulator(group, |it| specification.feed(document, it));
             }
+            Argument::Expression if states.is_settled(group) => return Ok(()),
             Argument::Expression => {
                 computed = specification.argument().evaluate(document)?;
                 computed.as_ref().map(Value::as_ref)

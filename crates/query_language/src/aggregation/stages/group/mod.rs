@@ -221,12 +221,11 @@ impl RunStage for Group {
         (!Path::parse(origin.as_str()).has_positions()).then_some(origin)
     }
 
-    fn needs_of_repeats(&self, varying: &BTreeSet<String>) -> Needs {
+    fn needs_of_repeats(&self, is_shared: &dyn Fn(&str) -> bool) -> Needs {
         let mut fields = BTreeSet::new();
-        let is_same_group =
-            self.inner.id.expression.add_needs(&mut fields) && fields.is_disjoint(varying);
-        let is_done =
-            |it: &AccumulatedField| it.name() == "$first" && it.argument().as_path().is_some();
+        let is_same_group = self.inner.id.expression.add_needs(&mut fields)
+            && fields.iter().all(|it| is_shared(it));
+        let is_done = |it: &AccumulatedField| it.name() == "$first";
         let mut all = self.inner.fields.iter().map(|field| &field.specification);
         let is_less = is_same_group && all.clone().any(is_done);
         (is_less && all.all(|it| is_done(it) || it.add_needs(&mut fields))).then_some(fields)

@@ -79,6 +79,12 @@ impl States {
         matches!(self.kind, Kind::Other(_))
     }
 
+    /// Whether a `$first` has its value. As in MongoDB, later ones are then not evaluated.
+    #[inline]
+    pub fn is_settled(&self, group: usize) -> bool {
+        matches!(&self.kind, Kind::First(all) if group < all.len())
+    }
+
     /// Adds a value to an accumulator that is not boxed.
     #[inline]
     pub fn add(&mut self, group: usize, value: Option<RawBsonRef<'_>>) {

@@ -49,10 +49,14 @@ impl Accumulation {
     /// The result for `window`. Neither end of the window may move backward between calls.
     pub fn over(
         &mut self,
-        window: Range<usize>,
+        mut window: Range<usize>,
         field: &AccumulatedField,
         partition: &mut Partition,
     ) -> Result<RawBson, DocumentError> {
+        // As in MongoDB, the argument is not evaluated for the other documents.
+        if field.name() == "$first" {
+            window.end = window.end.min(window.start + 1);
+        }
         match self {
             Accumulation::Whole(Some(result)) => Ok(result.clone()),
             Accumulation::Whole(result) => {

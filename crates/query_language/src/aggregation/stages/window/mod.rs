@@ -57,6 +57,8 @@ struct Inner {
     sort: Option<SortSpec>,
     /// `sortBy` as it orders each partition.
     input_order: Option<SortSpec>,
+    /// The order by partition and `sortBy`, if it is a sort by fields.
+    whole_order: Option<SortSpec>,
     /// Maps each output field to its index in `functions`.
     targets: Assignments<usize>,
     functions: Vec<Function>,
@@ -97,18 +99,21 @@ impl RunStage for SetWindowFields {
         later.or_whole(is_known)
     }
 
+    fn streams(&self) -> bool {
+        self.is_input_sorted
+    }
+
     fn holds_rows(&self) -> bool {
         true
     }
 
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
-        let sort = self.inner.input_order.clone()?;
+        let sort = self.inner.whole_order.clone()?;
         let stage = Box::new(SetWindowFields {
             inner: Arc::clone(&self.inner),
             is_input_sorted: true,
         });
-        let is_plain = self.inner.partition_by.is_none() && !sort.is_by_score();
-        is_plain.then_some((sort, stage))
+        Some((sort, stage))
     }
 }
 
@@ -178,24 +183,33 @@ impl Iterator for Rows {
 }
 
 impl Inner {
-    fn sorted(&self, input: DocumentStream, is_sorted: bool) -> Result<KeyedStream, DocumentError> {
+    fn sorted(
+        self: &Arc<Self>,
+        input: DocumentStream,
+        is_sorted: bool,
+    ) -> Result<KeyedStream, DocumentError> {
         if is_sorted || (self.partition_by.is_none() && self.sort.is_none()) {
-            let unkeyed = |document| KeyedDocument {
-                key: Vec::new(),
-                document,
-            };
-            return Ok(Box::new(input.map(move |document| document.map(unkeyed))));
+            let inner = Arc::clone(self);
+            return Ok(Box::new(input.map(move |document| {
+                let document = document?;
+                let key = inner.partition_key(&document)?;
+                Ok(KeyedDocument { key, document })
+            })));
         }
         let mut sorter = DocumentSorter::new(None, &self.resources);
         for document in input {
             let document = document?;
-            sorter.push(self.key(&document)?, document)?;
+            let mut key = self.partition_key(&document)?;
+            if let Some(sort) = &self.input_order {
+                sort.encode_key(&document, &mut key)?;
+            }
+            sorter.push(key, document)?;
         }
         sorter.finish_keyed()
     }
 
-    /// The sort key: the partition value, then the `sortBy` fields.
-    fn key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
+    /// The start of the sort key; empty without `partitionBy`.
+    fn partition_key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::new();
         if let Some(partition_by) = &self.partition_by {
             let value = partition_by.evaluate(document)?;
@@ -206,9 +220,6 @@ impl Inner {
                 ));
             }
             self.order.encode(value, &mut key);
-        }
-        if let Some(sort) = &self.input_order {
-            sort.encode_key(document, &mut key)?;
         }
         Ok(key)
     }

@@ -70,6 +70,15 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     } else {
         sort.clone()
     };
+    let whole_order = match &partition_by {
+        None => input_order.clone().filter(|it| !it.is_by_score()),
+        // A sort reads a number in a path as a position, and an expression does not.
+        Some(value) => (value.as_path().map(|names| names.join(".")))
+            .filter(|it| {
+                check_path(it).is_ok() && !document::path::Path::parse(it.as_str()).has_positions()
+            })
+            .and_then(|it| SortSpec::by_path_then(&it, input_order.as_ref(), context)),
+    };
     Ok(Stage::Other(Box::new(SetWindowFields {
         inner: Arc::new(Inner {
             partition_by,
@@ -77,6 +86,7 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             current: context.bound_current(),
             sort,
             input_order,
+            whole_order,
             targets,
             functions,
             order: context.value_order(),

@@ -35,6 +35,8 @@ const ATTEMPT_STEPS_MAX: usize = 1 << 23;
 /// The bytes that a back-reference compares per step: case-sensitively, and (below) ignoring case.
 const COMPARED_BYTES_PER_STEP: usize = 16 << 10;
 const FOLDED_BYTES_PER_STEP: usize = 1 << 10;
+/// A backtrack costs about as much as the passes of [`super::look_around`] over this many bytes.
+const PASSED_BYTES_PER_BACKTRACK: usize = 3;
 /// The library does not report its memory, so it is estimated from the steps for compiling.
 const BYTES_PER_COMPILE_STEP: usize = 10;
 /// The minimum size that a cache entry is counted as. A cached pattern also keeps the scratch space
@@ -51,7 +53,7 @@ pub(super) struct Backtracking {
     groups: usize,
     /// One program for each of the [`LIMITS`], compiled when it is first needed.
     programs: [OnceLock<Result<Regex, Error>>; LIMITS.len()],
-    automata: OnceLock<Option<Arc<Automata>>>,
+    automata: OnceLock<Option<Automata>>,
     cost: Cost,
     back_references: usize,
 }
@@ -104,24 +106,35 @@ impl Backtracking {
     }
 
     /// The same pattern for [`super::look_around`], if it is supported there.
-    pub fn automata(&self) -> Option<Arc<Automata>> {
-        let compile = || Automata::of(&self.source).map(Arc::new);
-        self.automata.get_or_init(compile).clone()
+    pub fn automata(&self) -> Option<&Automata> {
+        self.automata
+            .get_or_init(|| Automata::of(&self.source))
+            .as_ref()
     }
 
     /// The first match that starts at byte `start` or later.
     pub fn find(&self, text: &str, start: usize) -> Result<Option<Groups>, DocumentError> {
-        let found = self.attempt(LIMITS.len(), text, start)?;
-        found.ok_or_else(limit_exceeded)
+        self.find_within_limit(text, start)?
+            .ok_or_else(limit_exceeded)
     }
 
-    /// The result of [`Backtracking::find`], if that takes only a few steps.
+    /// The result of [`Backtracking::find`], unless that exceeds the limit.
+    pub fn find_within_limit(
+        &self,
+        text: &str,
+        start: usize,
+    ) -> Result<Option<Option<Groups>>, DocumentError> {
+        self.attempt(LIMITS.len(), text, start)
+    }
+
+    /// The result of [`Backtracking::find`], if that costs less than a few passes over the text.
     pub fn find_quickly(
         &self,
         text: &str,
         start: usize,
     ) -> Result<Option<Option<Groups>>, DocumentError> {
-        self.attempt(1, text, start)
+        let is_cheap = |limit: &&usize| **limit * PASSED_BYTES_PER_BACKTRACK <= text.len();
+        self.attempt(LIMITS.iter().filter(is_cheap).count().max(1), text, start)
     }
 
     /// `None` if all `attempts` exceed their limits.
@@ -177,7 +190,7 @@ impl Backtracking {
 }
 
 /// MongoDB's error for a search that exceeds PCRE's match limit.
-fn limit_exceeded() -> DocumentError {
+pub(super) fn limit_exceeded() -> DocumentError {
     DocumentError::location(
         51156,
         "Error occurred while executing the regular expression: match limit exceeded; simplify the pattern, \

@@ -52,9 +52,6 @@ const PARSE_STEPS_MAX: usize = 1 << 27;
 const BACKTRACKING_PATTERN_BYTES_MAX: usize = 32 << 10;
 /// The maximum steps for one compilation of a pattern that needs backtracking.
 const BACKTRACKING_COMPILE_STEPS_MAX: usize = 1 << 22;
-/// From this length, passes over the whole text cost more than a few steps of backtracking, which
-/// may decide the search.
-const LONG_TEXT_BYTES_MIN: usize = 1 << 10;
 
 /// A compiled pattern.
 #[derive(Debug, Clone)]
@@ -134,11 +131,15 @@ impl Engine {
         let admission = Arc::new(admission.finish(Backtracking::program_bytes(cost))?);
         let compiled = Backtracking::of(rewritten, &flags_of(options), cost).map_err(invalid)?;
         // The frozen editions must keep their limits and charges.
-        let automata = (edition > Edition::LAST_FROZEN).then(|| compiled.automata());
-        let look_around = |automata| Arc::new(LookAround::new(automata, Arc::clone(&admission)));
+        let look_around = (edition > Edition::LAST_FROZEN).then(|| {
+            Arc::new(LookAround::new(
+                Arc::clone(&compiled),
+                Arc::clone(&admission),
+            ))
+        });
         Ok(Engine::Backtracking {
             compiled,
-            look_around: automata.flatten().map(look_around),
+            look_around,
             _admission: admission,
         })
     }
@@ -250,10 +251,10 @@ impl Pattern {
                 found.map(|it| it.is_some())
             }
             Engine::Backtracking {
-                compiled,
-                look_around,
+                look_around: Some(look_around),
                 ..
-            } => has_match(compiled, look_around.as_deref(), text),
+            } => look_around.is_match(text),
+            Engine::Backtracking { compiled, .. } => compiled.find(text, 0).map(|it| it.is_some()),
         };
         found.unwrap_or_else(|error| {
             // In the frozen editions, update operators and validators ignore the errors of
@@ -353,7 +354,7 @@ impl Pattern {
             } => {
                 let starts = OnceCell::new();
                 Box::new(successive(text, to_end, move |start| match look_around {
-                    Some(look_around) => next_match(compiled, look_around, &starts, text, start),
+                    Some(look_around) => look_around.find(text, start, &starts),
                     None => compiled.find(text, start),
                 }))
             }
@@ -374,50 +375,6 @@ impl Pattern {
         let itself = Interval::point(RawBson::RegularExpression(self.source.clone()));
         intervals::union(strings.chain([itself]).collect(), exact)
     }
-}
-
-fn has_match(
-    compiled: &Backtracking,
-    look_around: Option<&LookAround>,
-    text: &str,
-) -> Result<bool, DocumentError> {
-    if let Some(look_around) = look_around {
-        if !look_around.may_match(text) {
-            return Ok(false);
-        }
-        if text.len() >= LONG_TEXT_BYTES_MIN
-            && let Some(found) = compiled.find_quickly(text, 0)?
-        {
-            return Ok(found.is_some());
-        }
-        if let Some(is_found) = look_around.is_match(text)? {
-            return Ok(is_found);
-        }
-    }
-    Ok(compiled.find(text, 0)?.is_some())
-}
-
-/// The first match at or after `start`. Unless it is near, the backtracking engine begins only where
-/// it is known to succeed. `starts` keeps those offsets for the later matches in `text`.
-fn next_match(
-    compiled: &Backtracking,
-    look_around: &LookAround,
-    starts: &OnceCell<Option<Vec<bool>>>,
-    text: &str,
-    start: usize,
-) -> Result<Option<Groups>, DocumentError> {
-    if starts.get().is_none() {
-        if let Some(found) = compiled.find_quickly(text, start)? {
-            return Ok(found);
-        }
-        let found = look_around.starts(text)?;
-        starts.get_or_init(|| found);
-    }
-    let Some(Some(starts)) = starts.get() else {
-        return compiled.find(text, start);
-    };
-    let skipped = starts[start..].iter().position(|is_start| *is_start);
-    skipped.map_or(Ok(None), |it| compiled.find(text, start + it))
 }
 
 /// Iterates over all matches; `find` returns the first match at or after a byte offset. As in

@@ -12,9 +12,6 @@ use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
 use crate::pattern::Pattern;
 
-/// The sort key of a longer string costs more than beginning it again at each step of a search.
-const KEYED_BYTES_MAX: usize = 128;
-
 #[derive(Debug)]
 struct In {
     /// The listed values other than regular expressions: collated, ascending and distinct.
@@ -81,29 +78,6 @@ pub(super) fn parse_nin(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     parse_in(operand).map(Node::not)
 }
 
-impl In {
-    #[inline]
-    fn lists(&self, value: RawBsonRef<'_>) -> bool {
-        let is_long = || value.as_str().is_some_and(|it| it.len() > KEYED_BYTES_MAX);
-        let found = match &self.collation {
-            Some(collation) if is_long() && collation.compares_lazily(value) => {
-                self.values.binary_search_by(|member| {
-                    collation
-                        .compare_with_collated(value, member.as_raw_bson_ref())
-                        .reverse()
-                })
-            }
-            collation => {
-                let seen = collated(collation.as_ref(), value);
-                self.values.binary_search_by(|member| {
-                    order::compare(member.as_raw_bson_ref(), seen.as_ref())
-                })
-            }
-        };
-        found.is_ok()
-    }
-}
-
 impl Predicate for In {
     fn rank(&self) -> Rank {
         match (self.values.len(), self.patterns.len()) {
@@ -117,7 +91,13 @@ impl Predicate for In {
         match value {
             None | Some(RawBsonRef::Undefined) => self.has_null,
             Some(value) => {
-                self.lists(value) || self.patterns.iter().any(|pattern| pattern.matches(value))
+                let seen = collated(self.collation.as_ref(), value);
+                self.values
+                    .binary_search_by(|member| {
+                        order::compare(member.as_raw_bson_ref(), seen.as_ref())
+                    })
+                    .is_ok()
+                    || self.patterns.iter().any(|pattern| pattern.matches(value))
             }
         }
     }

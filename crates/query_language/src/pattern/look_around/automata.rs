@@ -16,6 +16,8 @@ const ASSERTIONS_MAX: usize = 64;
 const NODES_MAX: usize = 4_096;
 /// The limit on the ranges of characters that the pattern distinguishes.
 const SYMBOLS_MAX: usize = 4_096;
+/// The number of searches for required text that precede one pass.
+const REQUIRED_MAX: usize = 4;
 /// The number of places in a sequence at which required text is looked for.
 const REQUIRED_STARTS_MAX: usize = 8;
 /// The parser knows no look-around, so each becomes a group whose name begins with one of these.
@@ -304,9 +306,13 @@ fn add_required(pattern: &Hir, required: &mut Vec<Prefilter>) {
         if let HirKind::Capture(group) = part.kind()
             && group.name.is_some()
             && !is_negative(group)
+            && required.len() < REQUIRED_MAX
         {
             add_required(&group.sub, required);
         }
+    }
+    if required.len() == REQUIRED_MAX {
+        return;
     }
     let consumed = parts.iter().map(without_assertions);
     let consumed = Vec::from_iter(consumed.filter(|it| *it.kind() != HirKind::Empty));

@@ -10,8 +10,6 @@ use super::automata::{Assertion, Automata, Automaton, Node, NodeId};
 use crate::interruption;
 use crate::key_table::KeyTable;
 
-/// The maximum memory of the states of all automata.
-const STATES_BYTES_MAX: usize = 2 << 20;
 /// The labels of a longer text are freed after its search.
 const KEPT_LABELS_MAX: usize = 64 << 10;
 /// The bytes of one pass that count as one [`interruption`] step.
@@ -37,6 +35,7 @@ pub(super) struct Passes {
     extended: Vec<[u8; LABELS_MAX]>,
     /// One for each assertion, and one for the whole pattern.
     states: Vec<States>,
+    states_bytes_max: usize,
 }
 
 /// The deterministic states of one automaton. A state is a sorted list of nodes.
@@ -67,11 +66,12 @@ impl From<DocumentError> for Stop {
 }
 
 impl Passes {
-    pub fn new(automata: &Automata) -> Passes {
+    pub fn new(automata: &Automata, states_bytes_max: usize) -> Passes {
         let assertions = automata.assertions.len();
         Passes {
             labels: Vec::new(),
             sets: vec![0],
+            states_bytes_max,
             extended: vec![[0; LABELS_MAX]; assertions],
             states: (0..=assertions).map(|_| States::default()).collect(),
         }
@@ -92,13 +92,8 @@ impl Passes {
     ) -> Result<(), Stop> {
         self.labels.clear();
         self.labels.resize(text.len() + 1, 0);
-        let mut room = STATES_BYTES_MAX
-            - self
-                .states
-                .iter()
-                .map(States::bytes)
-                .sum::<usize>()
-                .min(STATES_BYTES_MAX);
+        let used_bytes = self.states.iter().map(States::bytes).sum();
+        let mut room = self.states_bytes_max.saturating_sub(used_bytes);
         let (whole, of_assertions) = self.states.split_last_mut().expect("it is always there");
         let (labels, sets) = (&mut self.labels[..], &mut self.sets);
         for (number, assertion) in automata.assertions.iter().enumerate() {

@@ -2,8 +2,9 @@ use bson::RawBsonRef;
 use document::Edition;
 use splitmix::Random;
 
+use super::*;
 use crate::failure;
-use crate::pattern::{Engine, Groups, Pattern};
+use crate::pattern::{Engine, Pattern};
 
 fn search(pattern: &str, options: &str, text: &str) -> Result<bool, i32> {
     let pattern = Pattern::compile(pattern, options, Edition::CURRENT).unwrap();
@@ -53,16 +54,14 @@ fn matches_are_those_of_the_backtracking_engine() {
         let (Ok(frozen), Ok(current)) = (compile(Edition::Third), compile(Edition::CURRENT)) else {
             continue;
         };
-        let Engine::Backtracking { look_around, .. } = &current.engine else {
+        let Engine::Backtracking { compiled, .. } = &frozen.engine else {
             continue;
         };
-        let look_around = look_around.as_ref().expect(&source);
+        let automata = compiled.automata().expect(&source);
+        let mut passes = Passes::new(automata, STATES_BYTES_MAX);
         for _ in 0..12 {
             let character = |_| ['a', 'a', 'b', 'A', 'é', ' ', '\n'][random.index(7)];
             let text: String = (0..compared % 9).map(character).collect();
-            let Engine::Backtracking { compiled, .. } = &frozen.engine else {
-                unreachable!("the editions choose the same engine");
-            };
             let starts_match = |offset| {
                 let first = text
                     .is_char_boundary(offset)
@@ -73,9 +72,14 @@ fn matches_are_those_of_the_backtracking_engine() {
             };
             let expected = Vec::from_iter((0..=text.len()).map(starts_match));
             let case = format!("/{source}/{options} in {text:?}");
-            assert_eq!(
-                look_around.starts(&text).unwrap().as_ref(),
-                Some(&expected),
+            let mut starts = vec![false; text.len() + 1];
+            let outcome = passes.run(automata, &text, &mut |offset| {
+                starts[offset] = true;
+                true
+            });
+            assert!(outcome.is_ok() && starts == expected, "{case}: {starts:?}");
+            assert!(
+                automata.whole.may_match(&text) || !starts.contains(&true),
                 "{case}"
             );
             let is_found = current.matches(RawBsonRef::String(&text));
@@ -123,15 +127,37 @@ fn groups_are_found_behind_a_long_line_without_a_match() {
 }
 
 #[test]
-fn a_pattern_with_too_many_states_backtracks() {
+fn a_pattern_with_many_states_backtracks_first() {
     let mut random = Random::new(1);
     let text: String = (0..20_000).map(|_| ['a', 'b'][random.index(2)]).collect();
-    let source = "(?=[ab]{15}a)[ab]c?$";
-    let pattern = Pattern::compile(source, "", Edition::CURRENT).unwrap();
-    let Engine::Backtracking { look_around, .. } = &pattern.engine else {
+    // Backtracking takes linear time for the first, and exceeds its limit for the second.
+    for source in ["(?=[ab]{15}a)[ab]c?$", "(?=[ab]{8}a)(?=.*[^ab])"] {
+        let pattern = Pattern::compile(source, "", Edition::CURRENT).unwrap();
+        let Engine::Backtracking {
+            look_around: Some(look_around),
+            ..
+        } = &pattern.engine
+        else {
+            panic!("it has a look-ahead");
+        };
+        assert_eq!(look_around.is_match(&text), Ok(false), "{source}");
+        assert!(look_around.has_many_states.load(Relaxed), "{source}");
+        assert!(look_around.scratch.get().is_none(), "{source}");
+    }
+}
+
+#[test]
+fn a_pattern_that_its_first_characters_decide_takes_no_pass() {
+    let pattern = Pattern::compile("^(?!test)", "", Edition::CURRENT).unwrap();
+    let Engine::Backtracking {
+        look_around: Some(look_around),
+        ..
+    } = &pattern.engine
+    else {
         panic!("it has a look-ahead");
     };
-    assert_eq!(look_around.as_ref().unwrap().is_match(&text), Ok(None));
-    assert_eq!(search(source, "", &text), Ok(false));
-    assert_eq!(search("(?=[ab]{15}a)", "", &text), Ok(true));
+    for length in 0..100 {
+        assert_eq!(look_around.is_match(&"text ".repeat(length)), Ok(true));
+    }
+    assert!(look_around.scratch.get().is_none());
 }

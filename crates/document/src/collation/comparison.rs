@@ -6,14 +6,20 @@
 use std::cmp::Ordering;
 use std::str::Chars;
 
-use bson::raw::RawBsonRef;
+use bson::raw::{RawBson, RawBsonRef};
 use icu_collator::CollationKeySink;
 
-use super::{Collation, Collator};
+use super::{CollatedValue, Collation, Collator};
 use crate::order;
 
 /// The part of a key that the written bytes have not reached yet.
 struct Remainder<'k>(Chars<'k>);
+
+/// The start of a key.
+struct Prefix {
+    key: String,
+    bytes_max: usize,
+}
 
 impl Collation {
     /// Compares `value` with another to which [`Collation::of`] has been applied.
@@ -32,12 +38,17 @@ impl Collation {
         }
     }
 
-    /// Whether [`Collation::compare_with_collated`] costs little for `value`, however long it is.
-    pub fn compares_lazily(&self, value: RawBsonRef<'_>) -> bool {
-        matches!(
-            (&self.inner.collator, value),
-            (Collator::Icu(_), RawBsonRef::String(_))
-        )
+    /// Like [`Collation::of`], for comparisons with keys of at most `bytes_max` bytes. The key of a
+    /// string may end once it is longer than those.
+    pub fn of_prefix<'v>(&self, value: RawBsonRef<'v>, bytes_max: usize) -> CollatedValue<'v> {
+        let (Collator::Icu(collator), RawBsonRef::String(text)) = (&self.inner.collator, value)
+        else {
+            return self.of(value);
+        };
+        let key = String::with_capacity(bytes_max.min(3 * text.len()) + 8);
+        let mut prefix = Prefix { key, bytes_max };
+        let (Ok(()) | Err(())) = collator.write_sort_key_to(text, &mut prefix);
+        CollatedValue::Key(RawBson::String(prefix.key))
     }
 
     /// Compares two values. Of two strings, only the shorter one gets a key.
@@ -69,6 +80,22 @@ impl CollationKeySink for Remainder<'_> {
     }
 }
 
+impl CollationKeySink for Prefix {
+    /// The prefix is long enough.
+    type Error = ();
+    type State = ();
+    type Output = ();
+
+    fn write(&mut self, (): &mut (), bytes: &[u8]) -> Result<(), ()> {
+        bytes.iter().for_each(|it| self.key.push(char::from(*it)));
+        (self.key.len() <= self.bytes_max).then_some(()).ok_or(())
+    }
+
+    fn finish(&mut self, (): ()) -> Result<(), ()> {
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bson::rawdoc;
@@ -96,6 +123,8 @@ mod tests {
             let keys = [left, right].map(|it| collation.of(it));
             let expected = order::compare(keys[0].as_ref(), keys[1].as_ref());
             assert_eq!(collation.compare(left, right), expected, "{collation:?}");
+            let prefix = collation.of_prefix(left, keys[1].as_ref().as_str().map_or(0, str::len));
+            assert_eq!(order::compare(prefix.as_ref(), keys[1].as_ref()), expected);
             assert_eq!(
                 collation.compare_with_collated(left, keys[1].as_ref()),
                 expected

@@ -23,8 +23,10 @@ const DOCUMENTS_PER_CHECK: usize = 64;
 /// The columns of one scan are cached only if they fit the cache's capacity divided by this.
 /// Otherwise each repetition of the scan would evict them before it reached them.
 const CACHE_DIVISOR: u64 = 3;
-/// Fetching a document by its key costs as much as scanning this many.
-const SCANNED_PER_FETCHED: u64 = 4;
+/// Patching a document in costs as much as extracting the columns of this many.
+const EXTRACTED_PER_PATCHED: u64 = 4;
+/// It costs as much as testing this many in a plain scan, the alternative of a query that filters.
+const TESTED_PER_PATCHED: u64 = 24;
 
 /// The columns of one segment, in the order of [`Job::columns`].
 pub(super) struct Columns<'j> {
@@ -81,8 +83,12 @@ impl<'j> Columns<'j> {
             });
             columns.states.push(match differing {
                 Some(none) if none.is_empty() => State::Current(Arc::clone(&cached.values.vector)),
-                // An irregular column does not record which documents make it so.
                 Some(_) if !cached.values.is_irregular() => State::Outdated(cached),
+                // An irregular column cannot be patched. It probably still is irregular, and a filter
+                // should not pay for finding that out. The program declines it.
+                Some(_) if job.stable_since.is_some() => {
+                    State::Current(Arc::clone(&cached.values.vector))
+                }
                 _ => State::Missing,
             });
         }
@@ -132,7 +138,11 @@ impl<'j> Columns<'j> {
         let Job { state, width, .. } = self.job;
         let records = self.first..self.first + width;
         let differing = state.records_differing(self.job.collection_id, records, index)?;
-        (differing.len() as u64 * SCANNED_PER_FETCHED <= *width).then_some(differing)
+        let cost = self
+            .job
+            .stable_since
+            .map_or(EXTRACTED_PER_PATCHED, |_| TESTED_PER_PATCHED);
+        (differing.len() as u64 * cost <= *width).then_some(differing)
     }
 
     /// The columns of `extraction` and then the record ids, from all documents.
@@ -204,6 +214,9 @@ impl<'j> Columns<'j> {
                 None if old.records == records => old.values.clone(),
                 None => records.column(),
             });
+        }
+        if values.iter().map(Extracted::bytes).sum::<usize>() > job.bytes_max {
+            return Err(Declined::TooLarge);
         }
         Ok((records, values))
     }

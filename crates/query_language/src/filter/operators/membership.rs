@@ -2,7 +2,7 @@
 //! turn.
 
 use bson::raw::{RawBson, RawBsonRef};
-use document::collation::{Collation, collated, holds_strings};
+use document::collation::{CollatedValue, Collation, collated, holds_strings};
 use document::error::DocumentError;
 use document::order;
 
@@ -18,6 +18,8 @@ struct In {
     values: Vec<RawBson>,
     /// Set if any value contains strings.
     collation: Option<Collation>,
+    /// The length of the longest string in `values`.
+    string_bytes_max: usize,
     patterns: Vec<Pattern>,
     has_null: bool,
     /// The original operand, if there is only one value.
@@ -65,6 +67,12 @@ pub(super) fn parse_in(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     Ok(Node::Test(
         operand.path.clone(),
         Box::new(In {
+            string_bytes_max: values
+                .iter()
+                .filter_map(RawBson::as_str)
+                .map(str::len)
+                .max()
+                .unwrap_or(0),
             values,
             collation: operand.collation.filter(|_| has_strings).cloned(),
             patterns,
@@ -91,7 +99,10 @@ impl Predicate for In {
         match value {
             None | Some(RawBsonRef::Undefined) => self.has_null,
             Some(value) => {
-                let seen = collated(self.collation.as_ref(), value);
+                let seen = match &self.collation {
+                    Some(collation) => collation.of_prefix(value, self.string_bytes_max),
+                    None => CollatedValue::Same(value),
+                };
                 self.values
                     .binary_search_by(|member| {
                         order::compare(member.as_raw_bson_ref(), seen.as_ref())

@@ -1,7 +1,9 @@
 //! The entry points of `find` and `count`, which run as pipelines on a view.
 
+use bson::rawdoc;
 use document::number::Numeric;
 use document::raw;
+use query_language::aggregation::STAGES_MAX;
 use state_machine::ReadableState;
 
 use crate::aggregate::aggregate;
@@ -10,7 +12,9 @@ use crate::cursor::FindCursor;
 use crate::error::QueryError;
 use crate::find::{by_id, parse_find};
 use crate::plan_summary::PlanSummary;
-use crate::request::{COUNT_FIELD, CountRequest, FindRequest};
+use crate::request::{AggregateRequest, CountRequest, FindRequest};
+
+const COUNT_FIELD: &str = "count";
 
 /// Starts a find. A missing collection reads as empty. An invalid request fails immediately; errors
 /// that depend on the data are returned by the cursor.
@@ -51,14 +55,28 @@ pub fn count(state: &dyn ReadableState, request: CountRequest) -> Result<u64, Qu
 }
 
 fn count_view(state: &dyn ReadableState, request: CountRequest) -> Result<u64, QueryError> {
-    let Some(row) = aggregate(state, request.into_aggregate())?
-        .next()
-        .transpose()?
-    else {
-        return Ok(0);
-    };
-    let count = raw::field(&row, COUNT_FIELD)
-        .and_then(Numeric::of)
-        .and_then(Numeric::as_whole);
-    Ok(count.expect("`$count` returns an integer").unsigned_abs())
+    let (request, is_counted) = count_pipeline(state, request)?;
+    let mut count = 0;
+    for row in aggregate(state, request)? {
+        let row = row?;
+        let counted = raw::field(&row, COUNT_FIELD).filter(|_| is_counted);
+        let counted = counted.and_then(Numeric::of).and_then(Numeric::as_whole);
+        count += counted.map_or(1, i64::unsigned_abs);
+    }
+    Ok(count)
+}
+
+/// The pipeline for the count of a view, and whether it had room for a final `$count`.
+pub(crate) fn count_pipeline(
+    state: &dyn ReadableState,
+    request: CountRequest,
+) -> Result<(AggregateRequest, bool), QueryError> {
+    let mut request = request.into_find().into_aggregate();
+    let view = state.catalog().resolve_view(&request.namespace)?;
+    let stages = view.iter().map(|it| &it.1).chain([&request.pipeline]);
+    let has_room = stages.flat_map(|it| raw::members(it)).count() < STAGES_MAX;
+    if has_room {
+        request.pipeline.push(rawdoc! { "$count": COUNT_FIELD });
+    }
+    Ok((request, has_room))
 }

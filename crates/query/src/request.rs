@@ -12,9 +12,6 @@ use state_machine::{CommandError, Namespace};
 use crate::error::QueryError;
 use crate::interrupt::Interrupt;
 
-/// The name that MongoDB's `explain` shows for the count of a view.
-pub(crate) const COUNT_FIELD: &str = "count";
-
 /// The direction of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanDirection {
@@ -217,15 +214,6 @@ pub struct CountRequest {
 }
 
 impl CountRequest {
-    /// Converts the request to a pipeline, for a view. It returns [`COUNT_FIELD`], or no row for 0.
-    pub(crate) fn into_aggregate(self) -> AggregateRequest {
-        let mut request = self.into_find().into_aggregate();
-        request
-            .pipeline
-            .push(bson::rawdoc! { "$count": COUNT_FIELD });
-        request
-    }
-
     /// Converts the request to the find whose rows are counted.
     pub(crate) fn into_find(self) -> FindRequest {
         FindRequest {

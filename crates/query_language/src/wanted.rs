@@ -81,6 +81,14 @@ impl Wanted {
         Some(fields.iter().map(|(name, _)| name.to_owned()).collect())
     }
 
+    /// Whether [`Wanted::top_level`] wants no more than this.
+    pub fn is_of_whole_fields(&self) -> bool {
+        match self {
+            Wanted::Fields(fields) => fields.iter().all(|it| !matches!(it.1, Wanted::Fields(_))),
+            Wanted::Position | Wanted::Whole => true,
+        }
+    }
+
     pub fn is_whole(&self) -> bool {
         matches!(self, Wanted::Whole)
     }

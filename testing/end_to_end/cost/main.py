@@ -22,6 +22,8 @@ from meter import Failure, Meter
 from shrinking import shrink
 
 _PRINTED_CHARACTERS_MAX = 1_500
+# With more, the generator makes invalid queries.
+_UNANSWERED_SHARE_MAX = 0.1
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -98,7 +100,8 @@ def main() -> int:
                         print_excess(seed, data, excess, shrink(comparison, outcome, excess, arguments.shrink_seconds))
     print_summary(outcomes)
     print(f"MongoDB did not answer {unanswered} further queries")
-    passed = bool(outcomes) and not any(any(it.excesses()) for of_family in outcomes.values() for it in of_family)
+    answered = [it for of_family in outcomes.values() for it in of_family]
+    passed = unanswered < _UNANSWERED_SHARE_MAX * len(answered) and not any(any(it.excesses()) for it in answered)
     print("passed" if passed else "FAILED")
     return 0 if passed else 1
 

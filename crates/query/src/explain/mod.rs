@@ -87,7 +87,7 @@ fn view_read_to_aggregate(
             ExplainedCommand::Aggregate(find.into_aggregate(), None)
         }
         ExplainedCommand::Count(count) if state.catalog().is_view(&count.namespace) => {
-            ExplainedCommand::Aggregate(count.into_aggregate(), None)
+            ExplainedCommand::Aggregate(crate::find_entry::count_pipeline(state, count)?.0, None)
         }
         ExplainedCommand::Distinct(distinct) if state.catalog().is_view(&distinct.namespace) => {
             ExplainedCommand::Aggregate(distinct.into_find().into_aggregate(), None)

@@ -42,7 +42,7 @@ pub(super) fn reconsider(
         return Ok(plan);
     }
     if wanted.consumption == Consumption::Streamed {
-        ordered = affordable(state, collection, wanted, &plan.access, ordered)?;
+        ordered = affordable(state, collection, wanted, &plan, ordered)?;
     }
     if ordered.is_empty() {
         return Ok(plan);
@@ -67,26 +67,35 @@ fn affordable<'a>(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
     wanted: &Requirements<'_>,
-    sorted: &'a Access,
+    sorted: &'a Plan,
     mut ordered: Vec<&'a Access>,
 ) -> Result<Vec<&'a Access>, QueryError> {
-    // Such a sort would spill, or fail if it may not.
-    let document_bytes = collection.average_document_bytes().max(1);
-    let fitting = (wanted.resources.bytes_max() / document_bytes) as u64;
-    let counts = state.counts(&collection.namespace);
-    let documents = counts.map_or(0, |it| it.documents);
-    ordered.retain(|it| selectivity::is_supported(it));
-    let accesses = Vec::from_iter(ordered.iter().copied().chain([sorted]));
-    let shares = selectivity::is_supported(sorted)
-        .then(|| selectivity::shares(state, collection, &accesses));
-    let shares = shares.transpose()?.flatten().unwrap_or_default();
-    let is_cheap = |at: &usize| {
-        let sorted_share = shares.last().filter(|it| **it > 0.0);
-        sorted_share.is_some_and(|it| shares[*at] <= FETCHED_FACTOR_MAX * it)
-    };
-    let cheap = Vec::from_iter((0..ordered.len()).filter(is_cheap).map(|at| ordered[at]));
-    let overflows = cheap.is_empty()
-        && documents > fitting / 2
-        && KeyCount::sampled(state, sorted, wanted.interrupt).reaches(fitting / 2)?;
-    Ok(if overflows { ordered } else { cheap })
+    if !wanted.fetches_for(sorted) {
+        return Ok(Vec::new());
+    }
+    // Any scan is better than a sort that may fail for lack of memory.
+    let fitting = wanted.resources.bytes_max() / collection.average_document_bytes().max(1);
+    let (counts, keys_min) = (state.counts(&collection.namespace), fitting as u64 / 2);
+    if !wanted.resources.may_spill()
+        && counts.is_some_and(|it| it.documents > keys_min)
+        && KeyCount::sampled(state, &sorted.access, wanted.interrupt).reaches(keys_min)?
+    {
+        return Ok(ordered);
+    }
+    // A sample does not show the keys that a scan passes over.
+    let fetches_every_key = |it: &Access| it.index_scans().iter().all(|it| it.check.is_none());
+    ordered.retain(|it| selectivity::is_supported(it) && fetches_every_key(it));
+    if ordered.is_empty() || !selectivity::is_supported(&sorted.access) {
+        return Ok(Vec::new());
+    }
+    let accesses = Vec::from_iter(ordered.iter().copied().chain([&sorted.access]));
+    let shares = selectivity::shares(state, collection, &accesses)?.unwrap_or_default();
+    let share_max = shares.last().map_or(0.0, |it| FETCHED_FACTOR_MAX * it);
+    let is_cheap = |(_, share): &(&Access, f64)| share_max > 0.0 && *share <= share_max;
+    Ok(ordered
+        .into_iter()
+        .zip(shares)
+        .filter(is_cheap)
+        .map(|it| it.0)
+        .collect())
 }

@@ -119,6 +119,12 @@ fn may_be_replaced(plan: &Plan, conjunction: &Conjunction<'_>, wanted: &Requirem
         })
     };
     let is_order_free = match &plan.access {
+        // A partial index that is read whole saves nothing unless it omits most documents.
+        Access::Index(scan)
+            if scan.index.partial.is_some() && !bounds::is_selective(&scan.bounds[0]) =>
+        {
+            true
+        }
         Access::Index(scan) => !scan.index.is_id() && (wanted.ignores_order || is_inferred(scan)),
         // A union of lookups is common and rarely long, so it is not worth a probe.
         Access::Union(union) => {

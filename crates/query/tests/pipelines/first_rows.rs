@@ -93,3 +93,62 @@ fn a_later_limit_ends_an_ordered_scan() {
         assert!(work.documents < 300, "{work:?}: {stages:?}");
     }
 }
+
+#[test]
+fn the_selective_index_stays_if_an_ordered_scan_would_cost_more() {
+    let database = orders();
+    let sort = doc! { "$sort": { "at": 1 } };
+    let total = doc! { "sortBy": { "at": 1 }, "output": { "n": { "$count": {} } } };
+    let covered = doc! { "$project": { "_id": 0, "at": 1 } };
+    for (stages, plan) in [
+        (
+            vec![
+                doc! { "$match": { "tenant": 1 } },
+                doc! { "$setWindowFields": total },
+                doc! { "$limit": 10 },
+            ],
+            "IXSCAN { tenant",
+        ),
+        (
+            vec![doc! { "$match": { "user": { "$lt": 90 } } }, sort, covered],
+            "IXSCAN { user",
+        ),
+    ] {
+        let work = first_row(&database, &stages);
+        assert!(work.plans[0].starts_with(plan), "{work:?}: {stages:?}");
+    }
+}
+
+#[test]
+fn a_window_that_reads_part_of_a_field_sorts_its_own_narrow_rows() {
+    let database = orders();
+    for (input, plan) in [("$xs", "IXSCAN { user"), ("$xs.a", "COLLSCAN")] {
+        let window = doc! { "partitionBy": "$user", "sortBy": { "at": -1 }, "output": { "n": { "$push": input } } };
+        let stages = [
+            doc! { "$setWindowFields": window },
+            doc! { "$project": { "n": 1 } },
+        ];
+        let work = first_row(&database, &stages);
+        assert!(work.plans[0].starts_with(plan), "{work:?}: {stages:?}");
+    }
+}
+
+#[test]
+fn a_partial_index_is_read_whole_only_if_it_omits_most_documents() {
+    for (every, plan) in [(100, "IXSCAN"), (1, "COLLSCAN")] {
+        let order = |n: i32| {
+            if n % every == 0 {
+                doc! { "token": n }
+            } else {
+                doc! {}
+            }
+        };
+        let mut database = database(&doc! {}, (0..ORDERS).map(order));
+        let filter = doc! { "token": { "$exists": true } };
+        let index =
+            doc! { "name": "token", "key": { "token": 1 }, "partialFilterExpression": &filter };
+        database.create_index(raw(&index)).unwrap();
+        let work = first_row(&database, &[doc! { "$match": filter }]);
+        assert!(work.plans[0].starts_with(plan), "{work:?}");
+    }
+}

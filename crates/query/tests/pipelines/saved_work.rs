@@ -266,6 +266,85 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
 }
 
 #[test]
+fn a_cached_start_displaces_no_cheaper_access() {
+    let database = orders();
+    let (shifted, sort) = (
+        doc! { "$add": ["$state", "$$u"] },
+        doc! { "$sort": { "user": 1, "state": 1 } },
+    );
+    let restriction = [doc! { "$unwind": "$o" }, doc! { "$match": { "o._id": 5 } }];
+    for (stages, after, documents_max) in [
+        (
+            vec![
+                doc! { "$match": { "m.x": { "$gte": 0 } } },
+                doc! { "$set": { "d": &shifted } },
+            ],
+            &restriction[..],
+            20,
+        ),
+        (
+            vec![
+                sort,
+                doc! { "$group": { "_id": "$user", "d": { "$first": &shifted } } },
+            ],
+            &[],
+            300,
+        ),
+    ] {
+        let join =
+            doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": &stages };
+        let all = [&[doc! { "$limit": 10 }, doc! { "$lookup": join }], after].concat();
+        let (found, work) = measure(&database, pipeline(&all));
+        assert!(
+            found.len() == 10 && work.documents <= documents_max,
+            "{work:?}: {stages:?}"
+        );
+    }
+}
+
+#[test]
+fn a_filter_on_a_later_group_key_keeps_the_distinct_scan() {
+    let group = doc! { "$group": { "_id": { "u": "$user", "s": "$state" } } };
+    let (found, work) = measure(
+        &orders(),
+        pipeline(&[group, doc! { "$match": { "_id.s": 1 } }]),
+    );
+    assert!(
+        found.len() == 20 && work.plans[0].starts_with("DISTINCT_SCAN"),
+        "{work:?}"
+    );
+}
+
+#[test]
+fn a_view_is_counted_on_an_index_or_with_the_most_stages() {
+    let mut database = orders();
+    let filter = doc! { "$match": { "user": 1 } };
+    let short = vec![filter.clone(), doc! { "$unset": "m" }];
+    for (name, stages, documents) in [("short", short, 0), ("long", vec![filter; 1_000], 50)] {
+        super::create(
+            &mut database,
+            name,
+            &doc! { "viewOn": "things", "pipeline": stages },
+        );
+        let meter = std::sync::Arc::new(super::Meter::default());
+        let request = query::CountRequest {
+            namespace: state_machine::Namespace::new(&crate::support::namespace().database, name),
+            filter: raw(&doc! {}),
+            skip: 0,
+            limit: None,
+            hint: None,
+            context: query_language::Context::at(0, 1),
+            interrupt: Interrupt::of(meter.clone()),
+        };
+        assert_eq!(
+            query::count(&database.reader().snapshot(), request).unwrap(),
+            50
+        );
+        assert_eq!(meter.0.lock().unwrap().documents, documents, "{name}");
+    }
+}
+
+#[test]
 fn a_group_gets_the_fields_that_were_set_aside_for_every_unwound_row() {
     let document = doc! { "k": 1, "xs": Vec::from_iter(0..9), "body": "x".repeat(9_000), "other": "y".repeat(2_000) };
     let found = run(

@@ -13,9 +13,11 @@ use super::hints::Hints;
 use super::leading_sample::LeadingSample;
 use super::needs::{add_filtered, add_sorted};
 use super::pipeline::Pipeline;
-use super::pushdown::{self, conjunction};
+use super::pushdown::{self, PlacedStage, conjunction};
 use super::stage::{CountShape, Stage};
+use crate::context::Context;
 use crate::filter::Filter;
+use crate::projection::TopLevelFields;
 use crate::sort::SortSpec;
 use crate::wanted::Wanted;
 
@@ -112,12 +114,13 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
     }
     if sort.is_none()
         && (skip, limit, &count) == (0, None, &None)
-        && let Some((stage, _)) = placed.get_mut(taken)
-        && let Stage::Other(other) = stage.as_ref()
-        && let Some((order, rest)) = other.without_sort()
+        && let Some(other) = placed.get(taken).and_then(|it| it.0.as_other())
+        && other.holds_rows()
+        && let Some((order, rest)) =
+            other.without_sort(is_narrowed_by_find(&placed[taken..], context))
     {
         sort = Some(order);
-        *stage = Arc::new(Stage::Other(rest));
+        placed[taken].0 = Arc::new(Stage::Other(rest));
     }
     let (group_ends, column_demand, sample) =
         match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
@@ -165,4 +168,12 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         sample,
     };
     Ok((leading, rest))
+}
+
+/// Whether a find, which drops only top-level fields, drops all that `stages` do not read.
+fn is_narrowed_by_find(stages: &[PlacedStage], context: &Context) -> bool {
+    let stages = Vec::from_iter(stages.iter().map(|it| Arc::clone(&it.0)));
+    let wanted = super::dependencies::of_stages(&stages, Wanted::Whole, context);
+    let fields = wanted.top_level();
+    wanted.is_of_whole_fields() && fields.is_none_or(|it| TopLevelFields::new(&it).is_some())
 }

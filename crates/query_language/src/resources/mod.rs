@@ -50,6 +50,11 @@ impl QueryResources {
         self.disk.as_deref()
     }
 
+    /// Whether a stage that exceeds its memory limit continues on disk.
+    pub fn may_spill(&self) -> bool {
+        self.disk.is_some()
+    }
+
     /// The memory limit of one stage.
     pub fn bytes_max(&self) -> usize {
         self.disk()

@@ -56,18 +56,17 @@ pub(super) fn before_group(
             _ => return None,
         }
     }
-    let has_exact_bounds = || {
-        let filter = Filter::parse_in(&implied.document, context);
-        filter.is_ok_and(|filter| {
-            let bounds = filter.conjunct_bounds();
-            bounds.len() == filter.conjunct_count() && bounds.iter().all(|it| it.exact)
-        })
-    };
-    let gains = match stage.group_ends() {
-        // The bounds narrow the scan of the same index.
-        Some(group) => (is_ordered_by_key || group.ends.is_empty()) && has_exact_bounds(),
-        None => is_ordered_by_key || is_worthwhile(&implied.document),
-    };
+    // Other conditions cost more for each document than they save for each group.
+    let filter = Filter::parse_in(&implied.document, context).ok()?;
+    let bounds = filter.conjunct_bounds();
+    let is_exact = bounds.len() == filter.conjunct_count() && bounds.iter().all(|it| it.exact);
+    let gains = is_exact
+        && match stage.group_ends() {
+            _ if is_ordered_by_key => true,
+            // The bounds narrow the scan of the same index.
+            Some(group) => group.ends.is_empty() && group.keys.len() == 1,
+            None => is_worthwhile(&implied.document),
+        };
     gains.then_some((place, implied))
 }
 

@@ -355,9 +355,15 @@ impl Lookup {
             pipeline,
             ..
         } = definition;
-        let names = || definition.variables.iter().map(|it| it.0.clone()).collect();
+        let restricted = || {
+            let stages = followed_by(pipeline.clone(), definition.restriction.as_deref(), context);
+            (
+                stages,
+                definition.variables.iter().map(|it| it.0.clone()).collect(),
+            )
+        };
         if let Some(start) = &self.start
-            && let Some((rows, rest)) = start.rows((pipeline, names), from, context)
+            && let Some((rows, rest)) = start.rows(restricted, from, context)
         {
             let run = definition.parse(rest, &definition.context_of(arguments))?;
             return Ok(run(rows));

@@ -14,6 +14,7 @@ use super::join_cache;
 use super::mentions::{mentions, mentions_variable};
 use super::other_collections::ForeignCollection;
 use super::prepared_pipeline::STAGES_WITH_PARAMETERS;
+use crate::aggregation::batch_stage::BatchStage;
 use crate::aggregation::consumption::Consumption;
 use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::stage::{Stage, name_of};
@@ -40,15 +41,16 @@ struct StartResult {
 
 impl UncorrelatedStart {
     /// The output of the start, and the stages to run on it. `None` if the caller must run the whole
-    /// sub-pipeline.
+    /// sub-pipeline. `definition` gives that and the names of its variables.
     pub fn rows(
         &self,
-        (pipeline, variables): (&RawArray, impl FnOnce() -> Vec<String>),
+        definition: impl FnOnce() -> (RawArrayBuf, Vec<String>),
         from: &ForeignCollection,
         context: &Context,
     ) -> Option<(DocumentStream, &RawArray)> {
         if self.has_run.swap(true, Ordering::Relaxed) && self.result.get().is_none() {
-            let result = divide(pipeline, variables(), context).and_then(|(start, rest)| {
+            let (pipeline, variables) = definition();
+            let result = divide(&pipeline, variables, context).and_then(|(start, rest)| {
                 // The start alone may fail on a document that the whole sub-pipeline never reaches.
                 // Any other error recurs there.
                 let (rows, _share) = collect(&start, from, context).ok()??;
@@ -99,6 +101,9 @@ fn divide(
     {
         return None;
     }
+    if has_faster_input(start, rest) {
+        return None;
+    }
     // An index may provide the order of a leading sort, which then reads only as far as it is asked.
     let after_find = start.iter().take_while(|it| is_one_find(it)).count();
     let may_end_early = Consumption::of(&start[after_find..]) == Consumption::Streamed
@@ -109,6 +114,30 @@ fn divide(
     let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
     (!may_end_early && !mentions(RawBsonRef::Array(&rest), &is_metadata))
         .then(|| (raw::array_of(start), rest))
+}
+
+/// Whether `rest` groups rows that it could take from column vectors or from the ends of index runs,
+/// which beats cached documents. That is not so if it compares a field that `start` computes.
+fn has_faster_input(start: &[Arc<Stage>], rest: &[Arc<Stage>]) -> bool {
+    fn batch_stage(stage: &Stage) -> Option<BatchStage<'_>> {
+        stage.as_other()?.batch_stage()
+    }
+    let groups = |stage: &Stage| matches!(batch_stage(stage), Some(BatchStage::Consume(_)));
+    let feeds = |stage: &Stage| {
+        matches!(stage, Stage::Match { .. } | Stage::Sort(_))
+            || batch_stage(stage).is_some() && !groups(stage)
+    };
+    let computes = |stage: &Arc<Stage>| matches!(batch_stage(stage), Some(BatchStage::Reshape(..)));
+    let compares_computed = start.last().is_some_and(computes)
+        && rest
+            .first()
+            .is_some_and(|it| matches!(**it, Stage::Match { .. }));
+    !compares_computed
+        && start.iter().all(|it| feeds(it))
+        && rest
+            .iter()
+            .find(|it| !feeds(it))
+            .is_some_and(|it| groups(it))
 }
 
 fn collect(

@@ -79,7 +79,7 @@ impl States {
         matches!(self.kind, Kind::Other(_))
     }
 
-    /// Whether a `$first` has its value. As in MongoDB, later ones are then not evaluated.
+    /// Whether a `$first` has its value. As in MongoDB's classic engine, later ones are not evaluated.
     #[inline]
     pub fn is_settled(&self, group: usize) -> bool {
         matches!(&self.kind, Kind::First(all) if group < all.len())

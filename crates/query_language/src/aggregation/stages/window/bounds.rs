@@ -86,6 +86,11 @@ impl Bounds {
             && !matches!(to, End::Offset(it) if it.as_double() < 0.0)
     }
 
+    /// Whether every window ends with the partition.
+    pub fn reaches_end(&self) -> bool {
+        matches!(self.ends().1, End::Unbounded)
+    }
+
     /// Whether no document ever leaves the window.
     pub fn only_grows(&self) -> bool {
         matches!(self.ends().0, End::Unbounded)

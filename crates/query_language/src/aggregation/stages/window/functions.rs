@@ -197,6 +197,11 @@ impl Function {
         }
     }
 
+    /// Whether the first result needs the last document of the partition.
+    pub fn reads_to_end(&self) -> bool {
+        self.bounds().is_some_and(Bounds::reaches_end)
+    }
+
     fn bounds(&self) -> Option<&Bounds> {
         match self {
             Function::Accumulated(_, bounds)

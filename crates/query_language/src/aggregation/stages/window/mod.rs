@@ -100,20 +100,21 @@ impl RunStage for SetWindowFields {
     }
 
     fn streams(&self) -> bool {
-        self.is_input_sorted
+        self.is_input_sorted && !self.inner.functions.iter().any(Function::reads_to_end)
     }
 
     fn holds_rows(&self) -> bool {
         true
     }
 
-    fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
+    fn without_sort(&self, is_as_narrow: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
         let sort = self.inner.whole_order.clone()?;
         let stage = Box::new(SetWindowFields {
             inner: Arc::clone(&self.inner),
             is_input_sorted: true,
         });
-        Some((sort, stage))
+        // An index on the partition and `sortBy` is too rare to risk a sort that spills.
+        (is_as_narrow || self.inner.partition_by.is_none()).then_some((sort, stage))
     }
 }
 

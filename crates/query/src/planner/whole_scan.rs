@@ -4,7 +4,8 @@
 //! share if its vectors are cached (`vector_cost`). An index that covers the query replaces a
 //! collection scan. Both change the order of the rows.
 //! Applications rely on the order that MongoDB's plan gives, even without a sort, so a plan is
-//! replaced only if the consumer ignores the order, or if MongoDB's order is arbitrary too.
+//! replaced only if the consumer ignores the order, or if MongoDB's order is arbitrary too. The
+//! exception is a partial index that would be read whole.
 
 use state_machine::ReadableState;
 use state_machine::catalog::{CollectionEntry, IndexEntry};

@@ -303,6 +303,31 @@ fn a_cached_start_displaces_no_cheaper_access() {
 }
 
 #[test]
+fn a_cached_start_keeps_only_the_fields_that_are_read() {
+    let database = database(
+        &doc! {},
+        (0..20).map(|n| doc! { "_id": n, "body": "x".repeat(50_000) }),
+    );
+    let stages = [
+        doc! { "$limit": 15 },
+        doc! { "$match": { "$expr": { "$eq": ["$_id", "$$u"] } } },
+    ];
+    let join =
+        doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": stages.to_vec() };
+    let (all, mut found) = (
+        [
+            doc! { "$lookup": join },
+            doc! { "$project": { "o._id": 1 } },
+        ],
+        Vec::new(),
+    );
+    let bytes = allocation_counter::measure(|| found = run(&database, &all)).bytes_total;
+    let row = |n: i32| doc! { "_id": n, "o": Vec::from_iter((n < 15).then(|| doc! { "_id": n })) };
+    assert_eq!(found, Vec::from_iter((0..20).map(row)));
+    assert!(bytes < 5_000_000, "{bytes}");
+}
+
+#[test]
 fn a_filter_on_a_later_group_key_keeps_the_distinct_scan() {
     let group = doc! { "$group": { "_id": { "u": "$user", "s": "$state" } } };
     let (found, work) = measure(

@@ -363,7 +363,7 @@ impl Lookup {
             )
         };
         if let Some(start) = &self.start
-            && let Some((rows, rest)) = start.rows(restricted, from, context)
+            && let Some((rows, rest)) = start.rows(restricted, &definition.wanted, from, context)
         {
             let run = definition.parse(rest, &definition.context_of(arguments))?;
             return Ok(run(rows));

@@ -20,6 +20,7 @@ use crate::aggregation::pipeline::Pipeline;
 use crate::aggregation::stage::{Stage, name_of};
 use crate::context::{Context, DocumentStream, Parameters};
 use crate::resources::MemoryShare;
+use crate::wanted::Wanted;
 
 const ROWS_BYTES_MAX: usize = 32 << 20;
 
@@ -39,22 +40,35 @@ struct StartResult {
     rest: RawArrayBuf,
 }
 
+struct Division {
+    start: RawArrayBuf,
+    rest: RawArrayBuf,
+    /// The part of the start's rows that the rest reads.
+    read: Wanted,
+}
+
 impl UncorrelatedStart {
     /// The output of the start, and the stages to run on it. `None` if the caller must run the whole
-    /// sub-pipeline. `definition` gives that and the names of its variables.
+    /// sub-pipeline. `definition` gives that and the names of its variables, and `wanted` is the
+    /// part of its output that is read.
     pub fn rows(
         &self,
         definition: impl FnOnce() -> (RawArrayBuf, Vec<String>),
+        wanted: &Wanted,
         from: &ForeignCollection,
         context: &Context,
     ) -> Option<(DocumentStream, &RawArray)> {
         if self.has_run.swap(true, Ordering::Relaxed) && self.result.get().is_none() {
             let (pipeline, variables) = definition();
-            let result = divide(&pipeline, variables, context).and_then(|(start, rest)| {
+            let result = divide(&pipeline, variables, wanted, context).and_then(|division| {
                 // The start alone may fail on a document that the whole sub-pipeline never reaches.
                 // Any other error recurs there.
-                let (rows, _share) = collect(&start, from, context).ok()??;
-                Some(StartResult { rows, _share, rest })
+                let (rows, _share) = collect(&division, from, context).ok()??;
+                Some(StartResult {
+                    rows,
+                    _share,
+                    rest: division.rest,
+                })
             });
             self.result.get_or_init(|| result);
         }
@@ -67,8 +81,9 @@ impl UncorrelatedStart {
 fn divide(
     pipeline: &RawArray,
     variables: Vec<String>,
+    wanted: &Wanted,
     context: &Context,
-) -> Option<(RawArrayBuf, RawArrayBuf)> {
+) -> Option<Division> {
     let parameters = Arc::new(Parameters::new(variables));
     let names = Vec::from_iter(parameters.names.iter().map(String::as_str));
     let is_correlated = |stage: RawBsonRef<'_>| mentions_variable(stage, &names);
@@ -108,12 +123,17 @@ fn divide(
     let after_find = start.iter().take_while(|it| is_one_find(it)).count();
     let may_end_early = Consumption::of(&start[after_find..]) == Consumption::Streamed
         && (!unanalyzed.is_empty() || plan.part(position..plan.len()).has_limit());
+    let read = plan.part(position..plan.len()).wants(wanted.clone());
+    let read = read.or_whole(unanalyzed.is_empty());
     let [start, rest] = [&specifications[..position], &specifications[position..]]
         .map(|part| part.iter().flatten().map(|it| RawBsonRef::Document(it)));
     let rest = raw::array_of(rest.chain(unanalyzed));
     let is_metadata = |text: &str| text == "$meta" || text.starts_with("$$SEARCH_META");
-    (!may_end_early && !mentions(RawBsonRef::Array(&rest), &is_metadata))
-        .then(|| (raw::array_of(start), rest))
+    (!may_end_early && !mentions(RawBsonRef::Array(&rest), &is_metadata)).then(|| Division {
+        start: raw::array_of(start),
+        rest,
+        read,
+    })
 }
 
 /// Whether `rest` groups rows that it could take from column vectors or from the ends of index runs,
@@ -141,15 +161,15 @@ fn has_faster_input(start: &[Arc<Stage>], rest: &[Arc<Stage>]) -> bool {
 }
 
 fn collect(
-    start: &RawArray,
+    division: &Division,
     from: &ForeignCollection,
     context: &Context,
 ) -> Result<Option<(Arc<RawArrayBuf>, MemoryShare)>, DocumentError> {
     let drawn = || context.random_numbers().map(|it| it.drawn());
     let (before, mut rows) = (drawn(), RawArrayBuf::new());
     let mut share = context.resources().optional_share(ROWS_BYTES_MAX);
-    for row in from.aggregate(start, context)? {
-        let row = row?;
+    for row in from.aggregate(&division.start, context)? {
+        let row = division.read.narrow(row?);
         if !share.hold(rows.as_bytes().len() + row.as_bytes().len()) {
             return Ok(None);
         }

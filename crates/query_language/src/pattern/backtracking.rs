@@ -14,9 +14,10 @@ use fancy_regex::{CompileError, Error, Regex, RegexBuilder, RuntimeError};
 
 use super::cache::Cache;
 use super::cost::Cost;
+use super::groups::Groups;
 use super::look_around::Automata;
+use super::program::PROGRAM_BYTES_MAX;
 use super::rewrite::Rewritten;
-use super::{Groups, PROGRAM_BYTES_MAX};
 use crate::interruption;
 
 /// The backtrack limit of each successive attempt.

@@ -11,8 +11,8 @@ use regex_automata::util::iter::Searcher;
 use regex_automata::util::pool::Pool;
 use regex_automata::{Input, PatternID, meta};
 
-use super::Groups;
 use super::admission::Admission;
+use super::groups::Groups;
 use super::program::Program;
 use crate::resources::MemoryShare;
 

@@ -12,6 +12,7 @@ mod alphabet;
 mod backtracking;
 mod cache;
 mod cost;
+mod groups;
 mod linear;
 mod look_around;
 mod prefix;
@@ -34,16 +35,14 @@ use crate::{failure, interruption};
 use admission::Admission;
 use backtracking::Backtracking;
 use cost::Cost;
+pub(crate) use groups::Groups;
 use linear::{Linear, Subject};
 use look_around::LookAround;
 use prefix::Prefix;
-use program::{Program, Reduction, Source};
+use program::{Program, Reduction, Source, invalid};
 
 /// The bytes of searched text that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
-/// The maximum size of a compiled pattern. A search takes up to a step for each character and each
-/// state of the program.
-const PROGRAM_BYTES_MAX: usize = 10 << 20;
 /// The maximum steps for parsing a client's pattern, which cannot be interrupted. It is eight times
 /// the limit that holds when a log entry is applied.
 const PARSE_STEPS_MAX: usize = 1 << 27;
@@ -61,9 +60,6 @@ pub(crate) struct Pattern {
     edition: Edition,
 }
 
-/// The bytes that each group of a match covers, the whole match first.
-pub(crate) type Groups = Vec<Option<Range<usize>>>;
-
 #[derive(Debug, Clone)]
 enum Engine {
     Linear(Arc<Linear>, Cost),
@@ -72,10 +68,6 @@ enum Engine {
         look_around: Option<Arc<LookAround>>,
         _admission: Arc<Admission>,
     },
-}
-
-fn invalid(why: String) -> DocumentError {
-    DocumentError::location(51091, format!("Regular expression is invalid: {why}"))
 }
 
 fn has_match_reset(pattern: &str) -> bool {

@@ -15,8 +15,10 @@ use regex_syntax::utf8::{Utf8Sequence, Utf8Sequences};
 use super::admission::Admission;
 use super::alphabet::Alphabet;
 use super::cache::Cache;
-use super::{PROGRAM_BYTES_MAX, invalid};
 
+/// The maximum size of a compiled pattern. A search takes up to a step for each character and each
+/// state of the program.
+pub(super) const PROGRAM_BYTES_MAX: usize = 10 << 20;
 /// Patterns with up to this many capture groups are exempt from the group limit.
 const GROUPS_FREE: usize = 64;
 /// The limit on the program's size (at most [`PROGRAM_BYTES_MAX`]) times its number of capture
@@ -166,6 +168,10 @@ impl From<DocumentError> for Failure {
     fn from(error: DocumentError) -> Failure {
         Failure::NotAdmitted(error)
     }
+}
+
+pub(super) fn invalid(why: String) -> DocumentError {
+    DocumentError::location(51091, format!("Regular expression is invalid: {why}"))
 }
 
 pub(super) fn parse(rewritten: &str, flags: &str) -> Result<Hir, Failure> {

@@ -1,18 +1,15 @@
-//! Runs a program on one segment, on any thread.
+//! Divides a collection into the segments of one scan.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use query_language::aggregation::{Output, Program};
-use query_language::batch::{Declined, Vector};
+use query_language::aggregation::Program;
 use query_language::resources::SHARE_BYTES_FREE;
 use state_machine::{CollectionEntry, Layout, ReadableState, STAMPED_RECORDS, keyspace};
 
 use super::cache::{ColumnKey, Segment};
-use super::columns::Columns;
 use crate::request::ScanDirection;
 use crate::scan::parallel::boundaries::Keys;
-use crate::scan::parallel::read_ahead::RangeJob;
 use crate::scan::range::{RangeScan, document_bounds};
 
 /// A smaller collection does not pay for compiling a program.
@@ -42,24 +39,6 @@ pub(super) struct Job {
     /// many of its documents were written after this index, or if it cannot be cached.
     pub stable_since: Option<u64>,
     pub bytes_max: usize,
-}
-
-/// The result of a program for one segment.
-pub(super) struct Evaluated {
-    pub output: Output,
-    /// The record id of each document, relative to the segment's first.
-    ids: Arc<Vector>,
-    /// Whether all documents had to be read.
-    pub is_extracted: bool,
-}
-
-impl Evaluated {
-    pub fn ids(&self) -> &[i32] {
-        match &*self.ids {
-            Vector::Int32(ids) => ids,
-            _ => unreachable!("`Records::column` makes integers"),
-        }
-    }
 }
 
 /// The number of record ids in a segment; `None` if the collection is not read in segments.
@@ -124,36 +103,5 @@ impl Job {
             from: keyspace::record_key(self.collection_id, first),
             to: keyspace::record_key(self.collection_id, first + self.width),
         }
-    }
-
-    pub fn run(&self, first: u64, should_stop: &dyn Fn() -> bool) -> Result<Evaluated, Declined> {
-        let columns = Columns::find(self, first);
-        let is_extracted = columns.needs_scan();
-        let mut columns = columns.complete(should_stop)?;
-        let ids = columns.pop().expect("the record ids are a column");
-        let Vector::Int32(documents) = &*ids else {
-            unreachable!("`Records::column` makes integers");
-        };
-        let output = self
-            .program
-            .run(&columns, documents.len(), self.bytes_max)?;
-        Ok(Evaluated {
-            output,
-            ids,
-            is_extracted,
-        })
-    }
-}
-
-impl RangeJob for Job {
-    type Outcome = Result<Evaluated, Declined>;
-
-    fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Self::Outcome {
-        let first = keyspace::record_id(&keys.from).expect("`Job::keys` made it");
-        self.run(first, should_stop)
-    }
-
-    fn outcome_bytes_max(&self) -> usize {
-        self.bytes_max
     }
 }

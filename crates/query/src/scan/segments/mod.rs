@@ -9,6 +9,7 @@
 
 mod cache;
 mod columns;
+mod evaluation;
 mod job;
 pub(crate) mod survey;
 
@@ -32,7 +33,8 @@ use crate::error::QueryError;
 use crate::request::ScanDirection;
 use crate::row::Row;
 use cache::LastUse;
-use job::{Evaluated, Job, VECTOR_BYTES_MAX};
+use evaluation::Evaluated;
+use job::{Job, VECTOR_BYTES_MAX};
 
 /// Fetching a document by its key costs as much as scanning it and this many more bytes.
 const FETCH_BYTES: u64 = 1 << 10;

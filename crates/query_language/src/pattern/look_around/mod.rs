@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use document::DocumentError;
 use regex_automata::util::pool::Pool;
 
-use super::Groups;
 use super::admission::Admission;
 use super::backtracking::{Backtracking, limit_exceeded};
+use super::groups::Groups;
 use crate::resources::MemoryShare;
 pub(super) use automata::Automata;
 use passes::{Passes, Stop};

@@ -264,10 +264,10 @@ proptest! {
             .unwrap();
         let parsed = program::parse(&rewritten, &flags).unwrap();
         let linear = |program| Linear::new(Arc::new(program), Admission::begin(0).unwrap());
-        let regex = program::build(&parsed, PROGRAM_BYTES_MAX).unwrap();
+        let regex = program::build(&parsed, program::PROGRAM_BYTES_MAX).unwrap();
         let exact = linear(Program::new(regex, None, &parsed));
         let reduced = alphabet::Alphabet::reduce(&parsed).map(|(alphabet, reduced)| {
-            let regex = program::build(&reduced, PROGRAM_BYTES_MAX).unwrap();
+            let regex = program::build(&reduced, program::PROGRAM_BYTES_MAX).unwrap();
             linear(Program::new(regex, Some(alphabet), &parsed))
         });
         let groups = |found: regex::bytes::Captures<'_>| -> Groups {

@@ -13,10 +13,10 @@ use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
 use super::candidate::{Candidate, dominates, is_sound, mark_dominated};
-use super::requirements::Requirements;
+use super::requirements::{Requirements, collection_scan};
 use super::trial_runs::CONTENDERS_MAX;
 use super::union::Unions;
-use super::{cached_choice, collection_scan, intersection, probe, trial_runs, union, vector_cost};
+use super::{cached_choice, intersection, probe, trial_runs, union, vector_cost};
 use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::{Access, Plan};

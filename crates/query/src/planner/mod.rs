@@ -51,7 +51,7 @@ use crate::request::{Hint, ScanDirection};
 use candidate::{self as one_index, Candidate};
 use field_bounds::FieldBounds;
 use key_limits::KeyLimits;
-use requirements::Requirements;
+use requirements::{Requirements, collection_scan};
 
 /// The plan for `wanted`. Fails for a hint that names no usable index.
 pub(crate) fn choose(
@@ -221,16 +221,6 @@ fn check_scan_is_allowed(
         ErrorKind::NoQueryExecutionPlans,
         message,
     ))
-}
-
-fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirection) -> Plan {
-    Plan {
-        access: Access::Collection(direction),
-        must_sort: wanted.wants_order(),
-        covers_filter: wanted.filter.is_always_true(),
-        covering: None,
-        rejected: Vec::new(),
-    }
 }
 
 /// The name of the `_id` index of a collection that was created with `clusteredIndex`.

@@ -13,8 +13,8 @@ use state_machine::catalog::IndexEntry;
 use super::key_limits::KeyLimits;
 use super::query_shape::QueryShape;
 use crate::interrupt::Interrupt;
-use crate::plan::Plan;
-use crate::request::Hint;
+use crate::plan::{Access, Plan};
+use crate::request::{Hint, ScanDirection};
 
 /// Compiles a filter together with the stages that consume its matches.
 pub(crate) type CompileProgram<'a> = &'a dyn Fn(&Filter) -> Option<Program>;
@@ -83,6 +83,17 @@ impl Requirements<'_> {
     pub fn allows(&self, index: &IndexEntry) -> bool {
         let allowed = self.allowed_indexes.as_ref();
         allowed.is_none_or(|ids| ids.contains(&index.id))
+    }
+}
+
+/// The plan that reads every document.
+pub(super) fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirection) -> Plan {
+    Plan {
+        access: Access::Collection(direction),
+        must_sort: wanted.wants_order(),
+        covers_filter: wanted.filter.is_always_true(),
+        covering: None,
+        rejected: Vec::new(),
     }
 }
 

@@ -12,9 +12,9 @@ use state_machine::catalog::{CollectionEntry, IndexEntry};
 
 use super::candidate::Candidate;
 use super::key_count::KeyCount;
-use super::requirements::Requirements;
+use super::requirements::{Requirements, collection_scan};
+use super::selectivity;
 use super::vector_cost::{self, DOCUMENTS_MIN};
-use super::{collection_scan, selectivity};
 use crate::error::QueryError;
 use crate::plan::bounds;
 use crate::plan::conjunction::Conjunction;

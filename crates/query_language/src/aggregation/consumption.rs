@@ -37,3 +37,14 @@ impl Consumption {
         })
     }
 }
+
+/// Whether a `$limit` precedes the first stage that is known to read all of its input.
+pub(super) fn has_limit(stages: &[Arc<Stage>]) -> bool {
+    let streams = |stage: &&Arc<Stage>| match &***stage {
+        Stage::Sort(_) => false,
+        Stage::Other(stage) => stage.batch_stage().is_none() || stage.is_stateless(),
+        _ => true,
+    };
+    let mut streaming = stages.iter().take_while(streams);
+    streaming.any(|it| matches!(**it, Stage::Limit(_)))
+}

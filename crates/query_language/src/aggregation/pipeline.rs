@@ -16,7 +16,7 @@ use super::set_aside::OpenRun;
 use super::stack::Pull;
 use super::stage::{Provided, Stage, geo_near_not_first, rows_wanted, stoppable};
 use super::statistics::{Meter, StageStatistics, Stopwatch};
-use super::{dependencies, metadata_propagation, stages};
+use super::{consumption, dependencies, metadata_propagation, stages};
 use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
 use crate::metadata::Meta;
 use crate::resources::QueryResources;
@@ -188,13 +188,7 @@ impl Pipeline {
 
     /// Whether a `$limit` precedes the first stage that reads all of its input.
     pub fn has_limit(&self) -> bool {
-        let streams = |stage: &&Arc<Stage>| match &***stage {
-            Stage::Sort(_) => false,
-            Stage::Other(stage) => stage.batch_stage().is_none() || stage.is_stateless(),
-            _ => true,
-        };
-        let mut streaming = self.stages.iter().take_while(streams);
-        streaming.any(|it| matches!(**it, Stage::Limit(_)))
+        consumption::has_limit(&self.stages)
     }
 
     /// The memory and disk that the stages may use.

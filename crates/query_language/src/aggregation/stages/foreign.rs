@@ -16,7 +16,7 @@ use super::mentions::mentions_variable;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use super::prepared_pipeline::{PreparedPipeline, Run};
-use super::uncorrelated_start::UncorrelatedStart;
+use super::uncorrelated_start::{Plan, UncorrelatedStart};
 use super::{nesting, placement, skip_limit};
 use crate::aggregation::consumer::Consumer;
 use crate::aggregation::pipeline::{Pipeline, STAGES_MAX};
@@ -363,7 +363,8 @@ impl Lookup {
             )
         };
         if let Some(start) = &self.start
-            && let Some((rows, rest)) = start.rows(restricted, &definition.wanted, from, context)
+            && let Some((rows, rest)) =
+                start.rows(restricted, (plan, &definition.wanted), from, context)
         {
             let run = definition.parse(rest, &definition.context_of(arguments))?;
             return Ok(run(rows));
@@ -499,6 +500,14 @@ impl Lookup {
         }
         Ok(found)
     }
+}
+
+/// Adds no filter that only a look at the indexes could justify.
+fn plan(stages: &RawArray, context: &Context) -> Option<Plan> {
+    let pipeline = Pipeline::parse(stages, context).ok()?;
+    let pipeline = pipeline.reordered(&|_| false).ok()?;
+    let specifications = pipeline.specifications(stages);
+    Some((pipeline.stages, specifications))
 }
 
 /// `stages` and then `last`, unless that would exceed the limit on the length of a pipeline.

@@ -15,14 +15,19 @@ use super::mentions::{mentions, mentions_variable};
 use super::other_collections::ForeignCollection;
 use super::prepared_pipeline::STAGES_WITH_PARAMETERS;
 use crate::aggregation::batch_stage::BatchStage;
-use crate::aggregation::consumption::Consumption;
-use crate::aggregation::pipeline::Pipeline;
+use crate::aggregation::consumption::{Consumption, has_limit};
+use crate::aggregation::dependencies;
 use crate::aggregation::stage::{Stage, name_of};
 use crate::context::{Context, DocumentStream, Parameters};
 use crate::resources::MemoryShare;
 use crate::wanted::Wanted;
 
 const ROWS_BYTES_MAX: usize = 32 << 20;
+
+/// Parses and reorders a pipeline. Returns its stages and their specifications, of which an internal
+/// stage has none.
+pub(super) type Planner = fn(&RawArray, &Context) -> Option<Plan>;
+pub(super) type Plan = (Vec<Arc<Stage>>, Vec<Option<RawDocumentBuf>>);
 
 /// The start of one sub-pipeline, which is looked for at the second input document, because the first
 /// may be the only one.
@@ -54,22 +59,23 @@ impl UncorrelatedStart {
     pub fn rows(
         &self,
         definition: impl FnOnce() -> (RawArrayBuf, Vec<String>),
-        wanted: &Wanted,
+        (plan, wanted): (Planner, &Wanted),
         from: &ForeignCollection,
         context: &Context,
     ) -> Option<(DocumentStream, &RawArray)> {
         if self.has_run.swap(true, Ordering::Relaxed) && self.result.get().is_none() {
             let (pipeline, variables) = definition();
-            let result = divide(&pipeline, variables, wanted, context).and_then(|division| {
-                // The start alone may fail on a document that the whole sub-pipeline never reaches.
-                // Any other error recurs there.
-                let (rows, _share) = collect(&division, from, context).ok()??;
-                Some(StartResult {
-                    rows,
-                    _share,
-                    rest: division.rest,
-                })
-            });
+            let result =
+                divide(&pipeline, variables, (plan, wanted), context).and_then(|division| {
+                    // The start alone may fail on a document that the whole sub-pipeline never reaches.
+                    // Any other error recurs there.
+                    let (rows, _share) = collect(&division, from, context).ok()??;
+                    Some(StartResult {
+                        rows,
+                        _share,
+                        rest: division.rest,
+                    })
+                });
             self.result.get_or_init(|| result);
         }
         let result = self.result.get()?.as_ref()?;
@@ -81,7 +87,7 @@ impl UncorrelatedStart {
 fn divide(
     pipeline: &RawArray,
     variables: Vec<String>,
-    wanted: &Wanted,
+    (plan, wanted): (Planner, &Wanted),
     context: &Context,
 ) -> Option<Division> {
     let parameters = Arc::new(Parameters::new(variables));
@@ -97,17 +103,13 @@ fn divide(
     let context = context
         .clone()
         .with_parameters(Some(Arc::clone(&parameters)));
-    let plan = Pipeline::parse(&analyzed, &context)
-        .ok()?
-        .reordered(&|_| false)
-        .ok()?;
-    let specifications = plan.specifications(&analyzed);
+    let (stages, specifications) = plan(&analyzed, &context)?;
     let is_first_of_rest =
         |it: &Option<RawDocumentBuf>| it.as_deref().is_some_and(|it| is_correlated(it.into()));
     let position = specifications.iter().position(is_first_of_rest);
-    let position = position.or((!unanalyzed.is_empty()).then_some(plan.len()))?;
+    let position = position.or((!unanalyzed.is_empty()).then_some(stages.len()))?;
 
-    let (start, rest) = plan.stages.split_at(position);
+    let (start, rest) = stages.split_at(position);
     let is_one_find = |stage: &Arc<Stage>| matches!(**stage, Stage::Match { .. } | Stage::Sort(_));
     let is_filtered_next = rest
         .first()
@@ -122,8 +124,8 @@ fn divide(
     // An index may provide the order of a leading sort, which then reads only as far as it is asked.
     let after_find = start.iter().take_while(|it| is_one_find(it)).count();
     let may_end_early = Consumption::of(&start[after_find..]) == Consumption::Streamed
-        && (!unanalyzed.is_empty() || plan.part(position..plan.len()).has_limit());
-    let read = plan.part(position..plan.len()).wants(wanted.clone());
+        && (!unanalyzed.is_empty() || has_limit(rest));
+    let read = dependencies::of_stages(rest, wanted.clone(), &context);
     let read = read.or_whole(unanalyzed.is_empty());
     let [start, rest] = [&specifications[..position], &specifications[position..]]
         .map(|part| part.iter().flatten().map(|it| RawBsonRef::Document(it)));

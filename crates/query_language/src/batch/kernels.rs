@@ -16,6 +16,8 @@ use super::vector::Vector;
 
 /// Integers up to this magnitude are exact as doubles.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
+/// Flags are counted this many at a time, so that a selective filter skips most of them.
+const FLAGS_PER_CHUNK: usize = 64;
 
 /// The outcomes of a comparison that count as true.
 #[derive(Debug, Clone, Copy)]
@@ -145,13 +147,22 @@ fn combine(operator: Arithmetic, left: &Vector, right: &Vector, rows: usize) -> 
 
 /// The positions at which `flags` has the value `wanted`.
 pub(crate) fn positions(flags: &[bool], wanted: bool) -> Vec<u32> {
-    let (mut found, mut count) = (vec![0; flags.len() + 1], 0);
-    // Writing every position avoids a branch that the CPU could not predict.
-    for (position, flag) in flags.iter().enumerate() {
-        found[count] = position as u32;
-        count += usize::from(*flag == wanted);
+    let count_in = |flags: &[bool]| flags.iter().map(|it| u8::from(*it == wanted)).sum::<u8>();
+    let chunks = || flags.chunks(FLAGS_PER_CHUNK);
+    let total: usize = chunks().map(|it| usize::from(count_in(it))).sum();
+    if total == 0 {
+        return Vec::new();
     }
-    found.truncate(count);
+    let (mut found, mut count) = (vec![0; total + 1], 0);
+    let starts = (0..).step_by(FLAGS_PER_CHUNK);
+    for (start, chunk) in starts.zip(chunks()).filter(|it| count_in(it.1) > 0) {
+        // Writing every position avoids a branch that the CPU could not predict.
+        for (position, flag) in (start..).zip(chunk) {
+            found[count] = position;
+            count += usize::from(*flag == wanted);
+        }
+    }
+    found.truncate(total);
     found
 }
 

@@ -45,6 +45,22 @@ impl Extent {
         Ok(extent)
     }
 
+    /// An extent that has the keys of all of `extents`, with one range for each kind.
+    pub fn enclosing<'e>(extents: impl Iterator<Item = &'e Extent>) -> Self {
+        let mut ranges = Vec::from_iter(extents.flat_map(|it| &it.kinds));
+        ranges.sort_unstable_by(|left, right| compare(&left.0, &right.0));
+        let mut kinds: Vec<(Slice, Slice)> = Vec::new();
+        for (first, last) in ranges {
+            match kinds.last_mut() {
+                Some((_, end)) if kind(end) == kind(first) || compare(first, end).is_le() => {
+                    *end = last.max(end).clone();
+                }
+                _ => kinds.push((first.clone(), last.clone())),
+            }
+        }
+        Self { kinds }
+    }
+
     /// Adds a key. Keys must be added in ascending order.
     pub fn push(&mut self, key: &Slice) {
         let is_full = self.kinds.len() >= KINDS_MAX;
@@ -134,6 +150,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn an_enclosing_extent_has_the_keys_of_each(
+            tables in prop::collection::vec(prop::collection::btree_set(any_key(), 0..200), 0..5),
+        ) {
+            let extents = tables.iter().map(|it| of(&Vec::from_iter(it.iter().map(|key| &key[..]))));
+            let all = Extent::enclosing(Vec::from_iter(extents).iter());
+            prop_assert!(tables.iter().flatten().all(|key| all.may_contain(key)));
+        }
+
         #[test]
         fn no_key_that_was_added_is_ruled_out(
             keys in prop::collection::btree_set(prop::collection::vec(0u8..4, 0..8), 0..400),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::engine::Version;
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
+use crate::lsm::extent::Extent;
 use crate::lsm::external_sort;
 use crate::lsm::list::{Run, TableList, Tier};
 use crate::lsm::memtable;
@@ -18,6 +19,8 @@ use crate::lsm::table::{Allowance, Summary, Table, TableCursor, TableId};
 pub(crate) struct Tables {
     /// The runs, newest first.
     pub runs: Arc<[Run]>,
+    /// Encloses the extents of the runs, so that one search excludes them all for a new key.
+    extent: Arc<Extent>,
     /// The deleted prefixes in the manifest.
     pub deleted: Arc<DeletedPrefixes>,
     /// A generation number, incremented by each change of the table list.
@@ -38,8 +41,10 @@ impl Tables {
             list.tables()
                 .fold(0, |sum: u64, table| sum.saturating_add(of(&table.summary)))
         };
+        let extents = list.runs.iter().filter_map(|it| it.extent.as_deref());
         Self {
             runs: list.runs[..].into(),
+            extent: Arc::new(Extent::enclosing(extents)),
             deleted: Arc::clone(&list.deleted),
             number: self.number + 1,
             tables: list.tables().count(),
@@ -76,7 +81,9 @@ impl Tables {
 
     /// The tables whose ranges contain the key, newest first, with the numbers of their runs.
     fn candidates(&self, key: &[u8]) -> impl Iterator<Item = (usize, &Table)> {
+        let is_enclosed = self.extent.may_contain(key);
         let runs = self.runs.iter().enumerate();
+        let runs = runs.filter(move |(_, run)| is_enclosed || run.extent.is_none());
         runs.filter_map(|(number, run)| Some((number, run.table_for(key)?)))
     }
 }

@@ -30,6 +30,7 @@ use crate::lsm::compaction::picker::{CompactionOptions, Picker};
 use crate::lsm::dead_ranges::DeadRanges;
 use crate::lsm::deletion::Deletions;
 use crate::lsm::list::{Lists, TableList};
+use crate::lsm::live_copies::LiveCopies;
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
@@ -52,6 +53,7 @@ pub(crate) mod garbage;
 mod invariants;
 pub(crate) mod key_limit;
 pub(crate) mod list;
+pub(crate) mod live_copies;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
 pub(crate) mod memtable;
@@ -91,6 +93,7 @@ pub(crate) struct Shared {
     pub store: Arc<TableStore>,
     pub lists: Lists,
     pub dead_ranges: DeadRanges,
+    pub live_copies: LiveCopies,
     /// See [`EngineStats::entries_skipped`].
     pub entries_skipped: AtomicU64,
     pub views: Views,
@@ -250,6 +253,7 @@ impl LsmEngine {
             expects_sorted: AtomicBool::new(false),
             lists: Lists::new(list),
             dead_ranges: DeadRanges::default(),
+            live_copies: LiveCopies::default(),
             entries_skipped: AtomicU64::new(0),
             views: Views::new(tables, durable, memtables.fresh()),
             prefetched: PrefetchCache::default(),

@@ -65,7 +65,7 @@ pub(crate) struct Memtable {
 pub(crate) struct Position(u32);
 
 /// A point in the memtable's write history.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark {
     node: u32,
     overwrite: u32,
@@ -233,6 +233,24 @@ impl Memtable {
             node: self.last_node.load(Acquire),
             overwrite: self.last_overwrite.load(Acquire),
         }
+    }
+
+    /// The latest point in the write history before which no version is above `as_of`.
+    pub fn mark_at(&self, as_of: Version) -> Mark {
+        let now = self.mark();
+        let overwritten_at = |number| self.overwrite_at(number).map_or(0, |it| it.entry.version);
+        Mark {
+            node: last_with(now.node, |it| self.node(it).original.version <= as_of),
+            overwrite: last_with(now.overwrite, |it| overwritten_at(it) <= as_of),
+        }
+    }
+
+    /// The keys that were written after `from` and up to `to`, with repetitions.
+    pub fn keys_between(&self, from: Mark, to: Mark) -> impl Iterator<Item = &[u8]> {
+        let overwrites = from.overwrite + 1..=to.overwrite;
+        let overwritten = overwrites.filter_map(|it| Some(self.overwrite_at(it)?.node));
+        let nodes = (from.node + 1..=to.node).chain(overwritten);
+        nodes.map(|node| self.key(Position(node)))
     }
 
     /// The number of entries written after a mark.
@@ -451,6 +469,20 @@ impl WriterState {
         let number = found.unwrap_or(self.fingers.len() - 1);
         &mut self.fingers[number].1
     }
+}
+
+/// The last number up to `high` that passes `test`, which holds for 0 and up to some number.
+fn last_with(mut high: u32, test: impl Fn(u32) -> bool) -> u32 {
+    let mut low = if test(high) { high } else { 0 };
+    while low < high {
+        let middle = high - (high - low) / 2;
+        if test(middle) {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    low
 }
 
 fn position(node: u32) -> Option<Position> {

@@ -2,8 +2,11 @@
 //!
 //! Each end has its own merge iterator, created at first use. While consecutive keys come from the
 //! same source (a memtable or a run), each row costs only one key comparison. Ranges of consecutive
-//! tombstones are recorded in [`crate::lsm::dead_ranges`], and later scans jump over them. A scan
+//! tombstones are recorded in [`crate::lsm::dead_ranges`], and later scans jump over them. Where
+//! dead and live entries alternate, they read [`crate::lsm::live_copies`] instead. A scan
 //! pins its view, and so its memtables and files, until it is dropped.
+
+mod copying;
 
 use std::io;
 use std::ops::Bound;
@@ -19,6 +22,7 @@ use crate::lsm::source::{ScanContext, Source};
 use crate::lsm::view::View;
 use crate::lsm::{MARKER_KEY, Shared, key_limit, maintenance};
 use crate::{Slice, StorageFault};
+use copying::Copying;
 
 /// Caching a range of tombstones blocks the writer while the entries written since the scan began
 /// are checked. The range is not cached if those entries exceed this limit plus the number of its
@@ -184,8 +188,11 @@ impl DoubleEndedIterator for MergeScan {
 
 impl Drop for MergeScan {
     fn drop(&mut self) {
-        let ends = self.front.iter().chain(&self.back);
-        let skipped: u64 = ends.map(|merge| merge.context.skipped).sum();
+        let mut skipped = 0;
+        for merge in self.front.iter_mut().chain(&mut self.back) {
+            merge.end_collecting(&self.origin, false);
+            skipped += merge.context.skipped;
+        }
         if skipped > 0 {
             let total = &self.origin.shared.entries_skipped;
             total.fetch_add(skipped, Relaxed);
@@ -201,6 +208,7 @@ struct Merge {
     sources: Vec<(usize, Box<Source>)>,
     /// How many sources at the front of `sources` are on the current key.
     on_key: usize,
+    copying: Copying,
 }
 
 impl Merge {
@@ -218,15 +226,21 @@ impl Merge {
         };
         let view = &origin.view;
         let mut merge = Self {
-            sources: Source::all(view, &context)
-                .map(Into::into)
-                .enumerate()
-                .collect(),
+            sources: Vec::new(),
             context,
             on_key: 0,
+            copying: Copying::default(),
         };
-        merge.sort();
+        merge.open_sources(view);
         merge
+    }
+
+    /// Positions all sources of the view at the start of the range.
+    fn open_sources(&mut self, view: &View) {
+        let sources = Source::all(view, &self.context);
+        self.sources = sources.map(Into::into).enumerate().collect();
+        self.on_key = 0;
+        self.sort();
     }
 
     #[inline]
@@ -240,7 +254,7 @@ impl Merge {
         let ((_, first), others) = self
             .sources
             .split_first_mut()
-            .filter(|_| self.on_key == 1)?;
+            .filter(|_| self.on_key == 1 && !self.copying.is_due(self.context.skipped))?;
         let next = others.first().map(|(_, source)| &source.key[..]);
         first.next_in_block(next, &mut self.context, is_wanted)
     }
@@ -248,6 +262,9 @@ impl Merge {
     /// Like [`Merge::next_live`], but skips the keys under deleted prefixes.
     #[inline]
     fn next_visible(&mut self, origin: &Origin) -> io::Result<Option<Slice>> {
+        if self.copying.is_due(self.context.skipped) && !origin.may_meet_deleted_prefix {
+            return self.next_with_copies(origin);
+        }
         loop {
             let value = self.next_live(origin)?;
             if !origin.may_meet_deleted_prefix || value.is_none() {
@@ -388,7 +405,7 @@ impl Merge {
     /// Moves the start of the range (in scan order) forward to `bound`, and repositions the sources
     /// that are before it.
     fn narrow(&mut self, view: &View, bound: Slice) -> io::Result<()> {
-        let context = &mut self.context;
+        let context = &self.context;
         let advances = match context.direction {
             Direction::Forward => bound > context.range.low,
             Direction::Backward => context.range.ends_after(&bound),
@@ -397,10 +414,8 @@ impl Merge {
         if !advances {
             return Err(corrupt("an SSTable whose keys are out of order"));
         }
-        match context.direction {
-            Direction::Forward => context.range.low = bound.clone(),
-            Direction::Backward => context.range.high = Some(bound.clone()),
-        }
+        self.start_at(bound.clone());
+        let context = &self.context;
         self.sources.retain_mut(|(_, source)| {
             if (source.key[..] >= bound[..]) == (context.direction == Direction::Forward) {
                 return true;
@@ -411,6 +426,14 @@ impl Merge {
         self.on_key = 0;
         self.sort();
         Ok(())
+    }
+
+    /// Sets the start of the range, in scan order.
+    fn start_at(&mut self, bound: Slice) {
+        match self.context.direction {
+            Direction::Forward => self.context.range.low = bound,
+            Direction::Backward => self.context.range.high = Some(bound),
+        }
     }
 
     fn sort(&mut self) {

@@ -83,7 +83,7 @@ impl Source {
         }
     }
 
-    fn of_batch(batch: &Arc<SortedBatch>, context: &ScanContext) -> Option<Self> {
+    pub fn of_batch(batch: &Arc<SortedBatch>, context: &ScanContext) -> Option<Self> {
         let KeyRange { low, high } = &context.range;
         let at = match context.direction {
             Direction::Forward => batch.rank(low),

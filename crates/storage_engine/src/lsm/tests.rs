@@ -15,6 +15,7 @@ mod crashes;
 mod deltas;
 mod external_sort;
 mod files;
+mod live_copies;
 mod merging;
 mod pruning;
 mod rollback;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
-use document::{DocumentError, raw};
+use document::DocumentError;
 use query_language::Context;
 use query_language::aggregation::{
     BorrowedDocuments, Collections, CountShape, DocumentStream, EqualityIndex, Followers,
-    JoinQuery, LeadingFind, LendDocuments, Pipeline, per_document_stages, ranked_source,
+    JoinQuery, LendDocuments, Pipeline, has_stage, ranked_source,
 };
 use query_language::projection::TopLevelFields;
 use query_language::search::{SearchRequest, SearchResults};
@@ -18,9 +18,10 @@ use state_machine::{Namespace, ReadableState};
 use crate::count::count_matches;
 use crate::cursor::{FindCursor, SharedRows};
 use crate::error::QueryError;
-use crate::find::{ParsedFind, with_default_collation, with_text_index_rules};
+use crate::find::{PlanCacheUse, with_default_collation, with_text_index_rules};
 use crate::interrupt::Interrupt;
-use crate::pipeline_input::{Demand, PipelineInput};
+use crate::pipeline_input::PipelineInput;
+use crate::pipeline_plan::{Input, ParsedPipeline, PipelinePlan};
 use crate::pipeline_rows::{InputFailure, PipelineRows, to_stage_error};
 use crate::plan::Access;
 use crate::planner::{near_search, probe};
@@ -28,7 +29,6 @@ use crate::read_source::ReadSource;
 use crate::request::AggregateRequest;
 use crate::row::Row;
 use crate::scan::parallel::Preparation;
-use crate::scan::row_transform::RowOptions;
 use crate::{blocking_input, join, search};
 
 /// The cost of fetching a document through an index, relative to that of scanning it.
@@ -41,50 +41,39 @@ pub fn aggregate(
 ) -> Result<FindCursor, QueryError> {
     let input_failure = InputFailure::default();
     let request = with_collections(state, expand_view(state, request)?, &input_failure);
-    let per_document = per_document_stages(&request.pipeline);
-    let ParsedPipeline {
-        mut find,
-        count,
-        mut demand,
+    let interrupt = request.interrupt.clone();
+    let own = state.catalog().collection(&request.namespace);
+    let PipelinePlan {
+        input,
         rest,
-    } = ParsedPipeline::parse(request)?;
-    find.stored_fields = demand.stored_fields.take();
-    let interrupt = find.interrupt.clone();
-    if rest.makes_documents() {
-        if let Some(collection) = state.catalog().collection(&find.namespace) {
-            interrupt.reads_from(Some(ReadSource::new(collection, std::iter::empty())));
+        needed,
+    } = ParsedPipeline::parse(request)?.plan(state, PlanCacheUse::Allowed)?;
+    let cursor = |stream| {
+        let rows = PipelineRows::new(stream, interrupt.clone(), Arc::clone(&input_failure));
+        Ok(FindCursor::of_pipeline(rows))
+    };
+    let input = match input {
+        Input::None => {
+            if let Some(collection) = own {
+                interrupt.reads_from(Some(ReadSource::new(collection, std::iter::empty())));
+            }
+            return cursor(rest.run(Box::new(std::iter::empty())));
         }
-        let stream = rest.run(Box::new(std::iter::empty()));
-        let rows = PipelineRows::new(stream, interrupt, input_failure);
-        return Ok(FindCursor::of_pipeline(rows));
-    }
-    if let Some(shape) = count {
-        find.sort = None;
-        let (count, _) = count_matches(find.plan(state)?.announced_for_count(), state)?;
-        let counted = (count > 0).then(|| counted(&shape, count));
-        let stream = rest.run(Box::new(counted.into_iter().map(Ok)));
-        let rows = PipelineRows::new(stream, interrupt, input_failure);
-        return Ok(FindCursor::of_pipeline(rows));
-    }
-    let needed = find.needed.as_ref().and_then(TopLevelFields::new);
-    let is_point_read = find.hint.is_none() && find.filter.exact_id().is_some();
-    let split = (!is_point_read)
-        .then(|| rest.split_per_document(per_document))
-        .flatten();
-    let planned = find.plan_with(state, true, split.as_ref())?;
-    if rest.is_empty() {
-        return Ok(FindCursor::of_find(planned.announced().rows(state)));
-    }
-    let shortcut = demand.shortcut(&planned, state)?;
-    let input = match shortcut {
-        Some(shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
-        None => {
+        Input::Count(planned, shape) => {
+            let (count, _) = count_matches(planned.announced_for_count(), state)?;
+            let counted = (count > 0).then(|| counted(&shape, count));
+            return cursor(rest.run(Box::new(counted.into_iter().map(Ok))));
+        }
+        Input::Shortcut(planned, shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
+        Input::Blocking(planned, split) => {
+            let rows = SharedRows::new(planned.announced().rows(state));
+            let operation = (interrupt.clone(), Arc::clone(&input_failure));
+            return cursor(blocking_input::run(rows, *split, needed, operation));
+        }
+        Input::Rows(planned) => {
             let mut rows = planned.announced().rows(state);
-            if let Some(split) = split {
-                let operation = (interrupt.clone(), Arc::clone(&input_failure));
-                let stream = blocking_input::run(SharedRows::new(rows), split, needed, operation);
-                let rows = PipelineRows::new(stream, interrupt, input_failure);
-                return Ok(FindCursor::of_pipeline(rows));
+            if rest.is_empty() {
+                return Ok(FindCursor::of_find(rows));
             }
             rows.prepare_with(|| {
                 needed
@@ -103,9 +92,7 @@ pub fn aggregate(
         lent: None,
         input_failure: Arc::clone(&input_failure),
     };
-    let stream = rest.run_borrowed(BorrowedDocuments::new(Box::new(lending), needed));
-    let rows = PipelineRows::new(stream, interrupt, input_failure);
-    Ok(FindCursor::of_pipeline(rows))
+    cursor(rest.run_borrowed(BorrowedDocuments::new(Box::new(lending), needed)))
 }
 
 /// Runs a pipeline over rows that are not stored in a collection. The pipeline's stages cannot read
@@ -151,78 +138,6 @@ pub fn check_pipeline(
     let request = with_collections(state, request, &InputFailure::default());
     Pipeline::parse(&request.pipeline, &request.context)?;
     Ok(())
-}
-
-/// A pipeline split into its leading find and the remaining stages.
-pub(crate) struct ParsedPipeline {
-    pub find: ParsedFind,
-    pub count: Option<CountShape>,
-    pub demand: Demand,
-    pub rest: Pipeline,
-}
-
-impl ParsedPipeline {
-    pub fn parse(request: AggregateRequest) -> Result<ParsedPipeline, QueryError> {
-        let collation = request.context.collation().cloned();
-        let (leading, rest) =
-            Pipeline::parse(&request.pipeline, &request.context)?.split_leading()?;
-        let LeadingFind {
-            filter,
-            filter_document,
-            sort,
-            skip,
-            limit,
-            count,
-            needed,
-            needed_paths,
-            ignores_order,
-            consumption,
-            stored_fields,
-            group_ends,
-            column_demand,
-            sample,
-        } = leading;
-        // A count needs no fields. Declaring that lets the planner cost an index scan without
-        // document fetches.
-        let needed = count.as_ref().map_or(needed, |_| Some(BTreeSet::new()));
-        let find = ParsedFind {
-            namespace: request.namespace,
-            filter,
-            filter_document,
-            sort,
-            skip,
-            limit,
-            projection: None,
-            projection_document: RawDocumentBuf::new(),
-            hint: request.hint,
-            min: None,
-            max: None,
-            shape: RowOptions::default(),
-            is_in_batches: false,
-            is_of_write: false,
-            collation,
-            needed,
-            needed_paths,
-            ignores_order,
-            consumption,
-            stored_fields: None,
-            takes_columns: column_demand.is_some(),
-            group_ends,
-            resources: request.context.resources().clone(),
-            interrupt: request.interrupt,
-        };
-        let demand = Demand {
-            stored_fields,
-            column_demand,
-            sample,
-        };
-        Ok(ParsedPipeline {
-            find,
-            count,
-            demand,
-            rest,
-        })
-    }
 }
 
 /// Rewrites a request on a view to read the underlying collection, with the view's stages
@@ -281,11 +196,6 @@ pub(crate) fn with_collections(
         .with_collections(Arc::new(collections))
         .with_stop(move || interrupt.reason().is_some());
     request
-}
-
-fn has_stage(pipeline: &RawArray, name: &str) -> bool {
-    let mut stages = raw::members(pipeline).filter_map(|stage| stage.as_document());
-    stages.any(|stage| raw::field(stage, name).is_some())
 }
 
 /// The result document of a count.

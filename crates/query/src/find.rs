@@ -45,6 +45,7 @@ const SERIAL_ROWS_MAX: u64 = 1_000;
 pub(crate) struct ParsedFind {
     pub namespace: Namespace,
     pub filter: Filter,
+    /// The filter as requested, for its shape and for `explain`.
     pub filter_document: RawDocumentBuf,
     pub sort: Option<SortSpec>,
     pub skip: u64,
@@ -77,6 +78,13 @@ pub(crate) struct ParsedFind {
     /// Memory and disk that a sort may use.
     pub resources: QueryResources,
     pub interrupt: Interrupt,
+}
+
+/// Whether the planner may read and update the plan cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PlanCacheUse {
+    Allowed,
+    Bypassed,
 }
 
 /// A find with its plan; `collection` is `None` if the collection does not exist.
@@ -174,19 +182,19 @@ impl ParsedFind {
     }
 
     pub fn plan(self, state: &dyn ReadableState) -> Result<PlannedFind, QueryError> {
-        self.plan_with(state, true, None)
+        self.plan_with(state, PlanCacheUse::Allowed, None)
     }
 
     /// Plans without using the plan cache.
     pub fn plan_afresh(self, state: &dyn ReadableState) -> Result<PlannedFind, QueryError> {
-        self.plan_with(state, false, None)
+        self.plan_with(state, PlanCacheUse::Bypassed, None)
     }
 
-    /// `remembers` allows the use of the plan cache. `consumer` has the stages that read the rows.
+    /// `consumer` has the stages that read the rows.
     pub fn plan_with(
         mut self,
         state: &dyn ReadableState,
-        remembers: bool,
+        cache: PlanCacheUse,
         consumer: Option<&PerDocumentSplit>,
     ) -> Result<PlannedFind, QueryError> {
         let Some(collection) = state.catalog().collection(&self.namespace) else {
@@ -201,7 +209,6 @@ impl ParsedFind {
             |filter: &Filter| Program::feeding(Some(filter), &consumer?.leading, &consumer?.rest);
         let wanted = Requirements {
             filter: &self.filter,
-            filter_document: &self.filter_document,
             sort: self.sort.as_ref(),
             needed: self.paths_of_rows(),
             ignores_order: self.ignores_order,
@@ -224,7 +231,7 @@ impl ParsedFind {
                 min: self.min.as_deref(),
                 max: self.max.as_deref(),
             }),
-            cached_by: remembers.then(|| self.shape()),
+            cached_by: (cache == PlanCacheUse::Allowed).then(|| self.shape()),
         };
         let plan = match collection.time_series() {
             Some(series) => {

@@ -1,8 +1,6 @@
 //! Chooses how the input of a pipeline is read: as the rows of its leading find, or by an access
 //! that returns only the documents that the first remaining stage needs.
 
-use std::collections::BTreeSet;
-
 use query_language::aggregation::{ColumnDemand, LeadingSample};
 use state_machine::ReadableState;
 
@@ -18,8 +16,6 @@ use crate::sample_scan::SampleRows;
 /// The input requirements of the first stage after the leading find, if that stage needs less than
 /// all rows in full.
 pub(crate) struct Demand {
-    /// See [`crate::find::ParsedFind::stored_fields`].
-    pub stored_fields: Option<BTreeSet<String>>,
     pub column_demand: Option<ColumnDemand>,
     pub sample: Option<LeadingSample>,
 }

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use bson::RawArray;
-use document::{DocumentError, raw};
+use bson::{RawArray, RawDocument};
+use document::DocumentError;
 use query_language::aggregation::ranked_source;
 use query_language::search::{SearchKind, SearchRequest, SearchResults};
 use state_machine::{Namespace, ReadableState};
@@ -32,21 +32,13 @@ pub(crate) fn run(
     Ok(SearchResults { rows, meta })
 }
 
-/// Validates the search that `pipeline` begins with, if any, without running it.
-pub(crate) fn check_first_stage(
-    pipeline: &RawArray,
+/// Validates a search without running it.
+pub(crate) fn check(
+    kind: SearchKind,
+    specification: &RawDocument,
     interrupt: &Interrupt,
 ) -> Result<(), DocumentError> {
-    let first = raw::members(pipeline)
-        .next()
-        .and_then(|it| it.as_document());
-    if let Some(stage) = first.and_then(|it| raw::elements(it).next())
-        && let Some(kind) = SearchKind::of_stage(stage.name)
-        && let Some(specification) = stage.value().as_document()
-    {
-        provider(interrupt, kind)?.check(kind, specification)?;
-    }
-    Ok(())
+    provider(interrupt, kind)?.check(kind, specification)
 }
 
 fn provider(

@@ -35,6 +35,9 @@ pub(crate) trait ReadPaths {
     fn add_dotted(&mut self, path: &str) {
         self.add_read(&mut path.split('.'));
     }
+
+    /// Notes that a [parameter](crate::context::Parameters) is read.
+    fn add_parameter(&mut self) {}
 }
 
 /// Collects only the top-level fields.

@@ -68,7 +68,7 @@ fn show_document(document: &Document) -> String {
     format!("{{{}}}", fields.join(", "))
 }
 
-fn show_raw(document: &RawDocumentBuf) -> String {
+fn show_raw(document: &bson::RawDocument) -> String {
     show_document(&Document::try_from(document).expect("a well-formed document"))
 }
 
@@ -213,7 +213,7 @@ fn split(argument: &str) -> Result<String, DocumentError> {
     });
     Ok(format!(
         "filter {} sort {sort:?} skip {} limit {:?} count {count:?} rest {}",
-        show_raw(&leading.filter_document),
+        show_raw(leading.filter.document()),
         leading.skip,
         leading.limit,
         if rest.is_empty() { "empty" } else { "some" }

@@ -93,11 +93,3 @@ pub(crate) fn whole(value: RawBsonRef<'_>) -> Option<i64> {
 pub(crate) fn count(value: RawBsonRef<'_>) -> u64 {
     whole(value).map_or(0, i64::unsigned_abs)
 }
-
-/// The operators of a condition; `None` if it is a value to compare with.
-pub(crate) fn operators(value: RawBsonRef<'_>) -> Option<&RawDocument> {
-    let first = document::raw::elements(value.as_document()?).next()?.name;
-    value
-        .as_document()
-        .filter(|_| first.starts_with('$') && !matches!(first, "$ref" | "$id" | "$db"))
-}

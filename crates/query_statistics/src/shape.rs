@@ -4,9 +4,10 @@
 use bson::spec::ElementType;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
+use query_language::filter::syntax::Tests;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::query::{Query, operators, whole};
+use crate::query::{Query, whole};
 
 /// The rest of a larger shape is omitted, so that a large query costs no more than a small one.
 const BYTES_MAX: usize = 4 << 10;
@@ -124,7 +125,7 @@ impl Walk {
         use Role::*;
         match (role, value) {
             (Literal, _) => self.literal(name, value),
-            (Condition, _) if operators(value).is_none() => self.literal(name, value),
+            (Condition, _) if Tests(value).operators().is_none() => self.literal(name, value),
             (Name | Join, String(text)) => self.text(name, text),
             (Expression | Projection, String(text)) if text.starts_with('$') => {
                 self.text(name, text)

@@ -1,16 +1,17 @@
 //! `explain` for a pipeline: its leading find as the stage `$cursor`, and then the other stages.
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
-use query_language::aggregation::{Stopwatch, per_document_stages, ranked_source};
-use query_language::projection::TopLevelFields;
+use query_language::aggregation::Stopwatch;
 use state_machine::ReadableState;
 
 use super::execution::LaterStages;
 use super::search::SearchRecorder;
 use super::stages::{ParentStage, to_document};
 use super::{explain_planned, projection, shortcut};
-use crate::aggregate::{ParsedPipeline, counted, expand_view, with_collections};
+use crate::aggregate::{counted, expand_view, with_collections};
 use crate::error::QueryError;
+use crate::find::PlanCacheUse;
+use crate::pipeline_plan::{Input, ParsedPipeline, PipelinePlan};
 use crate::pipeline_rows::InputFailure;
 use crate::request::{AggregateRequest, Verbosity};
 
@@ -24,46 +25,44 @@ pub(super) fn explain(
 ) -> Result<Document, QueryError> {
     let mut request = expand_view(state, request)?;
     let recorder = SearchRecorder::install(&mut request);
-    let (written, input_failure) = (request.pipeline.clone(), InputFailure::default());
-    let ParsedPipeline {
-        find,
-        count,
-        demand,
+    let (interrupt, input_failure) = (request.interrupt.clone(), InputFailure::default());
+    let parsed = ParsedPipeline::parse(with_collections(state, request, &input_failure))?;
+    let PipelinePlan {
+        input,
         rest,
-    } = ParsedPipeline::parse(with_collections(state, request, &input_failure))?;
-    let mut behind = rest.shown(&written);
+        needed,
+    } = parsed.plan(state, PlanCacheUse::Bypassed)?;
+    let mut behind = rest.shown();
     behind.extend(writing);
     let mut later = LaterStages {
         stages: &rest,
-        written: &written,
-        needed: find.needed.as_ref().and_then(TopLevelFields::new),
+        is_split: matches!(input, Input::Blocking(..)),
+        needed,
         stopwatch,
-        interrupt: find.interrupt.clone(),
+        interrupt,
         input_failure,
         outcome: None,
     };
-    if ranked_source(&written).is_some() {
-        crate::search::check_first_stage(&written, &find.interrupt)?;
-        if verbosity >= Verbosity::ExecutionStats {
-            later.run(Box::new(std::iter::empty()))?;
-        }
-        if let Some(statistics) = recorder.as_ref().and_then(|it| it.statistics()) {
-            behind[0].append(bson::cstr!("explain"), statistics);
-        }
-        return explain_stages(None, &behind, &later);
-    }
-    let (above, projected) = match (&count, &behind[..]) {
-        (Some(_), _) => (ParentStage::Count, None),
-        (None, [last]) => (ParentStage::Nothing, projection::of_stage(last)?),
-        (None, _) => (ParentStage::Nothing, None),
+    let projected = match (&input, &behind[..]) {
+        (Input::Count(..), _) => None,
+        (_, [last]) => projection::of_stage(last)?,
+        _ => None,
     };
     let is_one_query = behind.is_empty() || projected.is_some();
-    let split = rest.split_per_document(per_document_stages(&written));
-    let planned = find.plan_with(state, false, split.as_ref().filter(|_| count.is_none()))?;
     let reader = Some(&mut later).filter(|_| !is_one_query);
-    let mut cursor = match demand.shortcut(&planned, state)? {
-        Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity, reader)?,
-        None => explain_planned(state, planned, above, verbosity, reader)?,
+    let mut count = None;
+    let mut cursor = match input {
+        Input::None => return explain_generated(behind, later, recorder.as_deref(), verbosity),
+        Input::Count(planned, shape) => {
+            count = Some(shape);
+            explain_planned(state, planned, ParentStage::Count, verbosity, None)?
+        }
+        Input::Shortcut(planned, shortcut) => {
+            shortcut::explain(state, planned, shortcut, verbosity, reader)?
+        }
+        Input::Blocking(planned, _) | Input::Rows(planned) => {
+            explain_planned(state, planned, ParentStage::Nothing, verbosity, reader)?
+        }
     };
     if let Some(fields) = &projected {
         projection::add(&mut cursor, fields);
@@ -79,6 +78,25 @@ pub(super) fn explain(
         later.run(Box::new(row.into_iter()))?;
     }
     explain_stages(Some(cursor), &behind, &later)
+}
+
+/// A pipeline whose first stage takes no input, and so has no `$cursor`.
+fn explain_generated(
+    mut stages: Vec<RawDocumentBuf>,
+    mut later: LaterStages<'_>,
+    recorder: Option<&SearchRecorder>,
+    verbosity: Verbosity,
+) -> Result<Document, QueryError> {
+    if let Some((kind, specification)) = later.stages.search() {
+        crate::search::check(kind, specification, &later.interrupt)?;
+    }
+    if verbosity >= Verbosity::ExecutionStats {
+        later.run(Box::new(std::iter::empty()))?;
+    }
+    if let Some(statistics) = recorder.and_then(SearchRecorder::statistics) {
+        stages[0].append(bson::cstr!("explain"), statistics);
+    }
+    explain_stages(None, &stages, &later)
 }
 
 /// The result of a count that has been executed, unless it is 0.

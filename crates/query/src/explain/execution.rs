@@ -2,12 +2,9 @@
 
 use std::sync::Arc;
 
-use bson::RawArray;
 use document::{DocumentError, ErrorKind};
 use parking_lot::Mutex;
-use query_language::aggregation::{
-    DocumentStream, Meter, Pipeline, StageStatistics, Stopwatch, per_document_stages,
-};
+use query_language::aggregation::{DocumentStream, Meter, Pipeline, StageStatistics, Stopwatch};
 use query_language::projection::TopLevelFields;
 use state_machine::CommandError;
 
@@ -21,8 +18,8 @@ use crate::row::Row;
 /// The stages after a pipeline's leading find.
 pub(super) struct LaterStages<'a> {
     pub stages: &'a Pipeline,
-    /// The array that they were parsed from.
-    pub written: &'a RawArray,
+    /// Whether they run as [`Input::Blocking`](crate::pipeline_plan::Input::Blocking).
+    pub is_split: bool,
     /// The fields that they read.
     pub needed: Option<TopLevelFields>,
     pub stopwatch: Stopwatch,
@@ -44,7 +41,7 @@ impl LaterStages<'_> {
     pub fn run_on(&mut self, rows: FindRows) -> Result<(SharedRows, u64), QueryError> {
         let (stages, meter) = self.stages.metered(Arc::clone(&self.stopwatch));
         let rows = SharedRows::new(rows);
-        let Some(split) = stages.split_per_document(per_document_stages(self.written)) else {
+        let Some(split) = stages.split_per_document().filter(|_| self.is_split) else {
             return drain(rows, |it| it.next_input(), Some(self));
         };
         let operation = (self.interrupt.clone(), Arc::clone(&self.input_failure));
@@ -62,7 +59,7 @@ impl LaterStages<'_> {
     fn finish(&mut self, mut output: DocumentStream, meter: &Meter) -> Result<(), QueryError> {
         let error = output.find_map(Result::err);
         drop(output);
-        let statistics = self.stages.statistics(meter, self.written);
+        let statistics = self.stages.statistics(meter);
         let is_interrupted = error
             .as_ref()
             .is_some_and(|it| it.kind == ErrorKind::Interrupted);

@@ -9,6 +9,7 @@
 //!    ends within them wins (`probe`). The plan cache can shorten this step (`cached_choice`).
 //! 3. The remaining indexes, unions and exclusion scans (as for `$ne`) compete in `trial_runs`.
 
+use query_language::filter::Filter;
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
@@ -70,7 +71,7 @@ pub(super) fn best_plan(
     if rivals.is_empty() && others.is_empty() {
         if wanted.interrupt.requires_indexes()
             && unions.wide.is_empty()
-            && !has_indexed_condition(collection, conjunction, wanted.filter_document)
+            && !has_indexed_condition(collection, conjunction, wanted.filter)
         {
             super::check_scan_is_allowed(collection, wanted)?;
         }
@@ -121,7 +122,7 @@ pub(super) fn best_plan(
 fn has_indexed_condition(
     collection: &CollectionEntry,
     conjunction: &Conjunction<'_>,
-    filter: &bson::RawDocument,
+    filter: &Filter,
 ) -> bool {
     let is_indexed = |path: &str| {
         collection.ready_indexes().any(|index| {
@@ -131,25 +132,7 @@ fn has_indexed_condition(
                 && index.fields.first().is_some_and(|it| it.0.as_str() == path)
         })
     };
-    conjunction.bounds.iter().any(|it| is_indexed(&it.path)) || tests_any(filter, &is_indexed)
-}
-
-/// Whether every branch of the filter has a condition on one of these paths, or matches nothing.
-fn tests_any(filter: &bson::RawDocument, is_wanted: &dyn Fn(&str) -> bool) -> bool {
-    document::raw::elements(filter).any(|condition| {
-        let clauses = condition
-            .value()
-            .as_array()
-            .into_iter()
-            .flat_map(document::raw::members);
-        let mut tested =
-            clauses.map(|it| it.as_document().is_some_and(|it| tests_any(it, is_wanted)));
-        match condition.name {
-            "$and" | "$nor" => tested.any(|it| it),
-            "$or" => tested.all(|it| it),
-            name => name == "$alwaysFalse" || is_wanted(name),
-        }
-    })
+    conjunction.bounds.iter().any(|it| is_indexed(&it.path)) || filter.tests_any(&is_indexed)
 }
 
 fn is_unbeatable(candidate: &Candidate, wanted: &Requirements<'_>) -> bool {

@@ -4,10 +4,11 @@
 //! two shapes or splitting one can cost time but never changes a result: a shape only selects the
 //! plan to try first and identifies a query in diagnostics.
 
-use bson::{RawArray, RawBsonRef, RawDocument};
+use bson::{RawBsonRef, RawDocument};
 use document::Collation;
 use document::key_encoding::Direction;
 use md5::{Digest, Md5};
+use query_language::filter::syntax::{self, Clause, Tests};
 use query_language::sort::SortSpec;
 
 /// The parts of a query that determine its shape.
@@ -58,9 +59,23 @@ pub(crate) fn hash(bytes: &[u8]) -> String {
     format!("{:08X}", u32::from_be_bytes([a, b, c, d]))
 }
 
+/// The recursion is bounded: parsing limits the nesting depth of requests.
 fn conjunction(filter: &RawDocument) -> String {
     let mut conditions = Vec::new();
-    add_conjuncts(filter, &mut conditions);
+    for clause in syntax::conjuncts(filter) {
+        match clause {
+            Clause::Comment(_) => {}
+            Clause::Logical(connective, branches) => {
+                let branches = branches.iter().map(conjunction).collect();
+                conditions.push(format!("{}{}", connective.name(), joined(branches)));
+            }
+            Clause::Field(path, tests) => add_tests(&format!("{path:?}"), tests, &mut conditions),
+            Clause::Expression(_) | Clause::Operator(..) => {
+                let (name, argument) = clause.element();
+                conditions.push(format!("{name} {}", outline(argument)));
+            }
+        }
+    }
     joined(conditions)
 }
 
@@ -69,73 +84,30 @@ fn joined(mut conditions: Vec<String>) -> String {
     format!("({})", conditions.join(";"))
 }
 
-/// The recursion is bounded: parsing limits the nesting depth of requests.
-fn add_conjuncts(filter: &RawDocument, conditions: &mut Vec<String>) {
-    for (name, value) in filter.iter().map_while(Result::ok) {
-        match (name.as_str(), value) {
-            ("$comment", _) => {}
-            ("$and", RawBsonRef::Array(clauses)) => {
-                for clause in documents(clauses) {
-                    add_conjuncts(clause, conditions);
-                }
+fn add_tests(path: &str, tests: Tests<'_>, conditions: &mut Vec<String>) {
+    let nested = |operand| {
+        let mut inner = Vec::new();
+        add_tests("", Tests(operand), &mut inner);
+        joined(inner)
+    };
+    for (operator, operand) in tests.iter() {
+        conditions.push(match (operator, operand) {
+            // These are not conditions of their own.
+            ("$options" | "$comment", _) => continue,
+            ("$elemMatch", RawBsonRef::Document(fields))
+                if Tests(operand).operators().is_none() =>
+            {
+                format!("{path} {operator}{}", conjunction(fields))
             }
-            (name @ ("$or" | "$nor"), RawBsonRef::Array(clauses)) => {
-                let clauses = documents(clauses).map(conjunction).collect();
-                conditions.push(format!("{name}{}", joined(clauses)));
+            ("$not" | "$elemMatch", _) => format!("{path} {operator}{}", nested(operand)),
+            // `$exists: false` needs its own shape, because a sparse index can serve only
+            // `$exists: true`.
+            ("$exists", RawBsonRef::Boolean(false) | RawBsonRef::Int32(0)) => {
+                format!("{path} $not$exists")
             }
-            (name, value) if name.starts_with('$') => {
-                conditions.push(format!("{name} {}", outline(value)));
-            }
-            (path, value) => add_conditions(&format!("{path:?}"), value, conditions),
-        }
+            _ => format!("{path} {operator}"),
+        });
     }
-}
-
-fn add_conditions(path: &str, value: RawBsonRef<'_>, conditions: &mut Vec<String>) {
-    match value {
-        RawBsonRef::Document(operators) if has_operators(operators) => {
-            for (name, operand) in operators.iter().map_while(Result::ok) {
-                match (name.as_str(), operand) {
-                    // These are not conditions of their own.
-                    ("$options" | "$comment", _) => {}
-                    ("$not", operand) => {
-                        let mut inner = Vec::new();
-                        add_conditions("", operand, &mut inner);
-                        conditions.push(format!("{path} $not{}", joined(inner)));
-                    }
-                    ("$elemMatch", RawBsonRef::Document(inner)) => {
-                        let inner = match has_operators(inner) {
-                            true => {
-                                let mut tests = Vec::new();
-                                add_conditions("", RawBsonRef::Document(inner), &mut tests);
-                                joined(tests)
-                            }
-                            false => conjunction(inner),
-                        };
-                        conditions.push(format!("{path} $elemMatch{inner}"));
-                    }
-                    // `$exists: false` needs its own shape, because a sparse index can serve only
-                    // `$exists: true`.
-                    ("$exists", RawBsonRef::Boolean(false) | RawBsonRef::Int32(0)) => {
-                        conditions.push(format!("{path} $not$exists"));
-                    }
-                    (name, _) => conditions.push(format!("{path} {name}")),
-                }
-            }
-        }
-        RawBsonRef::RegularExpression(_) => conditions.push(format!("{path} $regex")),
-        _ => conditions.push(format!("{path} $eq")),
-    }
-}
-
-fn has_operators(document: &RawDocument) -> bool {
-    let first = document.iter().next();
-    first.is_some_and(|first| first.is_ok_and(|(name, _)| name.as_str().starts_with('$')))
-}
-
-fn documents(array: &RawArray) -> impl Iterator<Item = &RawDocument> {
-    let members = array.into_iter().map_while(Result::ok);
-    members.filter_map(|member| member.as_document())
 }
 
 /// An expression without its constants.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bson::{RawBsonRef, RawDocument};
-use document::{Collation, raw};
+use document::Collation;
 use query_language::aggregation::{Consumption, GroupEnds, Program};
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
@@ -23,7 +22,6 @@ pub(crate) type CompileProgram<'a> = &'a dyn Fn(&Filter) -> Option<Program>;
 #[derive(Clone)]
 pub(crate) struct Requirements<'a> {
     pub filter: &'a Filter,
-    pub filter_document: &'a RawDocument,
     pub sort: Option<&'a SortSpec>,
     /// The dotted paths that are needed; `None` for all.
     pub needed: Option<BTreeSet<String>>,
@@ -61,7 +59,7 @@ impl Requirements<'_> {
     /// Whether the filter can fail on some document, as by a division by zero. A scan must not
     /// replace an index then, because the index may be what keeps such documents from the filter.
     pub fn filter_may_fail(&self) -> bool {
-        may_fail(self.filter_document.into(), false)
+        self.filter.may_fail()
     }
 
     /// Whether only the number of rows is needed.
@@ -95,18 +93,4 @@ pub(super) fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirectio
         covering: None,
         rejected: Vec::new(),
     }
-}
-
-/// Whether a part of a filter has an expression other than comparisons and logical operators. The
-/// filter's parser limits the depth of the recursion.
-fn may_fail(part: RawBsonRef<'_>, is_expression: bool) -> bool {
-    let mut elements = raw::as_container(part).into_iter().flat_map(raw::elements);
-    elements.any(|element| match element.name {
-        "$expr" => may_fail(element.value(), true),
-        "$literal" => false,
-        "$and" | "$or" | "$not" | "$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte" => {
-            may_fail(element.value(), is_expression)
-        }
-        name => is_expression && name.starts_with('$') || may_fail(element.value(), is_expression),
-    })
 }

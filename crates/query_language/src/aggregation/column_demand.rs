@@ -4,11 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use bson::RawBsonRef;
-use document::path::split_first;
-use document::raw;
-
 use crate::accumulators::Column;
+use crate::expression::Expression;
 
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
@@ -47,74 +44,66 @@ impl ColumnDemand {
         })
     }
 
-    /// Analyzes the unparsed `_id` of a `$group`; `None` if it does not allow columnar input. The
-    /// recursion is bounded because the expression parser has already checked the nesting.
-    pub(super) fn of_key(key: RawBsonRef<'_>) -> Option<ColumnDemand> {
+    /// Analyzes the `_id` of a `$group`; `None` if it does not allow columnar input.
+    pub(super) fn of_key(key: &Expression) -> Option<ColumnDemand> {
         let mut demand = ColumnDemand::default();
         demand.add(key).map(|()| demand)
     }
 
-    fn add(&mut self, expression: RawBsonRef<'_>) -> Option<()> {
-        if let Some(path) = expression.as_str().and_then(|it| it.strip_prefix('$')) {
-            self.constants.insert(split_first(path).0.to_owned());
-            return (!path.starts_with('$')).then_some(());
+    fn add(&mut self, part: &Expression) -> Option<()> {
+        if part.is_constant() {
+            Some(())
+        } else if let Some(names) = part.as_path() {
+            self.constants.insert(names[0].clone());
+            Some(())
+        } else if let Some(fields) = part.as_object() {
+            fields.iter().try_for_each(|(_, value)| self.add(value))
+        } else if let Some(items) = part.as_array() {
+            items.iter().try_for_each(|it| self.add(it))
+        } else {
+            let (name, operands) = part.as_operator()?;
+            let (date, options) = operands.split_first()?;
+            let (field, length) = (date.as_path()?.join("."), period_ms(name, options)?);
+            let (known, common) = self.period.get_or_insert((field.clone(), length));
+            *common = greatest_common_divisor(*common, length);
+            (*known == field && length > 0).then_some(())
         }
-        for element in raw::as_container(expression)
-            .into_iter()
-            .flat_map(raw::elements)
-        {
-            match element.name {
-                "$literal" => {}
-                name if name.starts_with('$') => self.add_date_operator(name, element.value())?,
-                _ => self.add(element.value())?,
-            }
-        }
-        Some(())
     }
+}
 
-    fn add_date_operator(&mut self, name: &str, operand: RawBsonRef<'_>) -> Option<()> {
-        let option = |name| raw::field(operand.as_document()?, name);
-        let is_literal = |it: RawBsonRef<'_>| {
-            raw::as_container(it).is_none() && !it.as_str().is_some_and(|it| it.starts_with('$'))
-        };
-        // Reject non-literal options, and `timezone`, which would move the period boundaries.
-        let mut options = operand.as_document().into_iter().flat_map(raw::elements);
-        if !options.all(|it| it.name == "date" || it.name != "timezone" && is_literal(it.value())) {
-            return None;
-        }
-        let length = match name {
-            "$year" | "$month" | "$week" | "$dayOfMonth" | "$dayOfWeek" | "$dayOfYear" => DAY_MS,
-            "$isoWeekYear" | "$isoWeek" | "$isoDayOfWeek" => DAY_MS,
-            "$hour" => HOUR_MS,
-            "$minute" => MINUTE_MS,
-            "$dateTrunc" => {
-                let bin = option("binSize")
-                    .and_then(|it| it.as_i32())
-                    .map_or(1, i64::from);
-                match option("unit")?.as_str()? {
-                    "millisecond" => return None,
-                    "second" => bin * SECOND_MS,
-                    "minute" => bin * MINUTE_MS,
-                    "hour" => bin * HOUR_MS,
-                    _ => DAY_MS,
-                }
-            }
-            "$dateToString" => match option("format")?.as_str()? {
-                format if format.contains("%L") || format.contains("%S") => return None,
-                format if format.contains("%M") => MINUTE_MS,
-                format if format.contains("%H") => HOUR_MS,
-                _ => DAY_MS,
-            },
-            _ => return None,
-        };
-        let field = option("date")
-            .unwrap_or(operand)
-            .as_str()?
-            .strip_prefix('$')?;
-        let (known, common) = self.period.get_or_insert((field.to_owned(), length));
-        *common = greatest_common_divisor(*common, length);
-        (known == field && length > 0).then_some(())
+/// The length of periods within which the date operator `name` is constant. `options` are its
+/// operands after the date. A time zone would move the boundaries of the periods.
+fn period_ms(name: &str, options: &[Expression]) -> Option<i64> {
+    fn text(option: &Expression) -> Option<&str> {
+        option.as_constant()?.as_str()
     }
+    let is_fixed = |it: &Expression| it.is_absent() || it.as_constant().is_some();
+    options.iter().all(is_fixed).then_some(())?;
+    Some(match (name, options) {
+        ("$dateTrunc", [unit, bin, zone, _]) if zone.is_absent() => {
+            let bin = bin.as_constant().and_then(|it| it.as_i32());
+            let bin = bin.map_or(1, i64::from);
+            match text(unit)? {
+                "millisecond" => return None,
+                "second" => bin * SECOND_MS,
+                "minute" => bin * MINUTE_MS,
+                "hour" => bin * HOUR_MS,
+                _ => DAY_MS,
+            }
+        }
+        ("$dateToString", [format, zone, _]) if zone.is_absent() => match text(format)? {
+            format if format.contains("%L") || format.contains("%S") => return None,
+            format if format.contains("%M") => MINUTE_MS,
+            format if format.contains("%H") => HOUR_MS,
+            _ => DAY_MS,
+        },
+        _ if !options.iter().all(Expression::is_absent) => return None,
+        ("$year" | "$month" | "$week" | "$dayOfMonth" | "$dayOfWeek" | "$dayOfYear", _) => DAY_MS,
+        ("$isoWeekYear" | "$isoWeek" | "$isoDayOfWeek", _) => DAY_MS,
+        ("$hour", _) => HOUR_MS,
+        ("$minute", _) => MINUTE_MS,
+        _ => return None,
+    })
 }
 
 fn greatest_common_divisor(left: i64, right: i64) -> i64 {

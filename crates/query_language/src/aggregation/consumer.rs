@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use bson::raw::RawDocument;
-
+use crate::filter::WrittenFilter;
 use crate::wanted::Wanted;
 
 /// What becomes of a stage's output.
@@ -13,7 +12,7 @@ pub(super) enum Consumer<'a> {
     /// Only this part of each row is read.
     Reader(&'a Wanted),
     /// Only the documents of another collection that pass this filter contribute to the result.
-    ForeignFilter(&'a RawDocument),
+    ForeignFilter(&'a WrittenFilter),
     /// A `$group` reads only these top-level fields, except in the first row that `$unwind` makes
     /// of each document. They include the fields that `$unwind` writes.
     Group(&'a BTreeSet<String>),

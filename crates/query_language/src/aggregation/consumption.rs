@@ -1,8 +1,7 @@
 //! How the stages of a pipeline pull their input, which the planner weighs against a blocking sort.
 
-use std::sync::Arc;
-
 use super::stage::Stage;
+use super::step::Step;
 
 /// How the rows of a query are consumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +16,7 @@ pub enum Consumption {
 
 impl Consumption {
     /// How `stages` consume their input, if their output is streamed.
-    pub(super) fn of(stages: &[Arc<Stage>]) -> Consumption {
+    pub(super) fn of(stages: &[Step]) -> Consumption {
         let stages = stages.iter().rev();
         stages.fold(Consumption::Streamed, |later, stage| {
             match (&**stage, later) {
@@ -29,8 +28,8 @@ impl Consumption {
                     Consumption::About(later.saturating_add(*rows))
                 }
                 // Nothing is known about the share of the rows that match.
-                (Stage::Match { .. }, Consumption::About(_)) => Consumption::Streamed,
-                (Stage::Match { .. } | Stage::Skip(_), _) => later,
+                (Stage::Match(_), Consumption::About(_)) => Consumption::Streamed,
+                (Stage::Match(_) | Stage::Skip(_), _) => later,
                 (Stage::Other(stage), _) if stage.streams() => later,
                 (Stage::Other(_) | Stage::Sort(_), _) => Consumption::Whole,
             }
@@ -39,8 +38,8 @@ impl Consumption {
 }
 
 /// Whether a `$limit` precedes the first stage that is known to read all of its input.
-pub(super) fn has_limit(stages: &[Arc<Stage>]) -> bool {
-    let streams = |stage: &&Arc<Stage>| match &***stage {
+pub(super) fn has_limit(stages: &[Step]) -> bool {
+    let streams = |stage: &&Step| match &***stage {
         Stage::Sort(_) => false,
         Stage::Other(stage) => stage.batch_stage().is_none() || stage.is_stateless(),
         _ => true,

@@ -4,25 +4,23 @@
 //! Dropping them changes no result and suppresses no error of an expression: a computed field
 //! counts even if no later stage reads it.
 
-use std::sync::Arc;
-
-use super::needs::{Needs, add_filtered, add_sorted};
+use super::needs::{Needs, add_sorted};
 use super::stage::Stage;
-use crate::context::Context;
+use super::step::Step;
 use crate::wanted::Wanted;
 
 /// What `stages` read of their input, if `later` is wanted of their output.
-pub(super) fn of_stages(stages: &[Arc<Stage>], later: Wanted, context: &Context) -> Wanted {
+pub(super) fn of_stages(stages: &[Step], later: Wanted) -> Wanted {
     let stages = stages.iter().rev();
-    stages.fold(later, |later, stage| of_stage(stage, later, context))
+    stages.fold(later, |later, stage| of_stage(stage, later))
 }
 
 /// Like [`of_stages`], for one stage.
-pub(super) fn of_stage(stage: &Stage, mut later: Wanted, context: &Context) -> Wanted {
+pub(super) fn of_stage(stage: &Stage, mut later: Wanted) -> Wanted {
     let is_known = match stage {
         Stage::Other(stage) => return stage.wants(later),
         _ if later.is_whole() => true,
-        Stage::Match { specification, .. } => add_filtered(specification, context, &mut later),
+        Stage::Match(filter) => filter.add_needs(&mut later),
         Stage::Sort(sort) => add_sorted(sort, &mut later),
         Stage::Skip(_) | Stage::Limit(_) => true,
     };
@@ -30,10 +28,10 @@ pub(super) fn of_stage(stage: &Stage, mut later: Wanted, context: &Context) -> W
 }
 
 /// The dotted paths that an index must hold to provide the input of `stages`.
-pub(super) fn needed_paths(stages: &[Arc<Stage>]) -> Needs {
+pub(super) fn needed_paths(stages: &[Step]) -> Needs {
     let stages = stages.iter().rev();
-    stages.fold(None, |later, stage| match stage.as_ref() {
-        Stage::Match { filter, .. } => {
+    stages.fold(None, |later, stage| match &**stage {
+        Stage::Match(filter) => {
             let mut paths = later?;
             filter.add_paths(&mut paths).then_some(paths)
         }
@@ -49,10 +47,10 @@ pub(super) fn needed_paths(stages: &[Arc<Stage>]) -> Needs {
 
 /// Whether the order of the input of `stages` can affect their output, other than in rounding and in
 /// the choice among equal values.
-pub(super) fn needs_order(stages: &[Arc<Stage>]) -> bool {
+pub(super) fn needs_order(stages: &[Step]) -> bool {
     let stages = stages.iter().rev();
-    stages.fold(true, |later, stage| match stage.as_ref() {
-        Stage::Match { .. } => later,
+    stages.fold(true, |later, stage| match &**stage {
+        Stage::Match(_) => later,
         Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => true,
         Stage::Other(stage) => stage.needs_order(later),
     })

@@ -9,35 +9,18 @@ use std::sync::{Arc, mpsc};
 use bson::raw::RawArray;
 use document::{DocumentError, raw};
 
-use super::Pipeline;
+use super::step::Reach;
+use super::{Pipeline, stages};
 use crate::context::{Collections, Context, DocumentStream};
-
-/// Common stages that name no collection and contain no pipeline, whatever their argument.
-const INPUT_ONLY: &[&str] = &[
-    "$addFields",
-    "$count",
-    "$group",
-    "$limit",
-    "$match",
-    "$project",
-    "$replaceRoot",
-    "$replaceWith",
-    "$sample",
-    "$set",
-    "$skip",
-    "$sort",
-    "$sortByCount",
-    "$unset",
-    "$unwind",
-];
 
 /// Whether the stage names alone show that [`foreign_reads`] would find nothing, which saves a
 /// parse. False for any stage that is not known to qualify.
 pub fn reads_only_input(stages: &RawArray) -> bool {
+    let qualifies = |name| stages::reach_of(name).is_some_and(|it| it <= Reach::Input);
     raw::members(stages).all(|stage| {
         stage
             .as_document()
-            .is_some_and(|stage| raw::elements(stage).all(|field| INPUT_ONLY.contains(&field.name)))
+            .is_some_and(|stage| raw::elements(stage).all(|field| qualifies(field.name)))
     })
 }
 

@@ -1,22 +1,20 @@
 //! Extracts the leading stages that can run as a find, after predicate pushdown.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use super::column_demand::ColumnDemand;
 use super::consumption::Consumption;
 use super::group_ends::GroupEnds;
-use super::hints::Hints;
 use super::leading_sample::LeadingSample;
-use super::needs::{add_filtered, add_sorted};
+use super::needs::add_sorted;
+use super::optimizer::narrowing::Hints;
 use super::pipeline::Pipeline;
-use super::pushdown::{self, PlacedStage, conjunction};
 use super::stage::{CountShape, Stage};
-use crate::context::Context;
-use crate::filter::Filter;
+use super::step::Step;
+use super::{dependencies, optimizer};
+use crate::filter::{PartialFilter, WrittenFilter};
 use crate::projection::TopLevelFields;
 use crate::sort::SortSpec;
 use crate::wanted::Wanted;
@@ -26,9 +24,7 @@ use crate::wanted::Wanted;
 #[derive(Debug)]
 pub struct LeadingFind {
     /// The conjunction of all leading `$match` stages.
-    pub filter: Filter,
-    /// The filter as a document.
-    pub filter_document: RawDocumentBuf,
+    pub filter: WrittenFilter,
     /// The leading `$sort`.
     pub sort: Option<SortSpec>,
     /// The number of documents to skip.
@@ -64,31 +60,36 @@ impl Pipeline {
     pub fn split_leading(&self) -> Result<(LeadingFind, Pipeline), DocumentError> {
         split(self)
     }
+
+    /// The `$match` conditions that can run before all other stages.
+    pub fn partial_filter(&self) -> PartialFilter {
+        let leading = split(self).ok();
+        PartialFilter::of(leading.as_ref().map(|(leading, _)| &*leading.filter))
+    }
 }
 
 /// Takes the leading `$match`, `$sort`, `$skip` and `$limit` stages that one find can replace, and
 /// a count that follows them.
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
     let context = &pipeline.context;
-    let is_worthwhile = |filter: &_| {
-        let needed = super::dependencies::needed_paths(&pipeline.stages);
+    let is_worthwhile = |filter: &WrittenFilter| {
+        let needed = dependencies::needed_paths(&pipeline.stages);
         !context
             .collections()
-            .is_some_and(|it| it.fetches_too_much(filter, needed, context))
+            .is_some_and(|it| it.fetches_too_much(filter.document(), needed, context))
     };
-    let mut placed =
-        pushdown::reorder(&pipeline.stages, &pipeline.written, context, &is_worthwhile)?;
-    let mut filters: Vec<&RawDocumentBuf> = Vec::new();
+    let mut steps = optimizer::rewritten(pipeline.stages.clone(), context, &is_worthwhile);
+    let mut filters: Vec<&WrittenFilter> = Vec::new();
     let mut sort = None;
     let mut skip = 0u64;
     let mut limit = None;
     let mut count = None;
     let mut taken = 0;
-    for (stage, _) in &placed {
+    for step in &steps {
         let sliced = skip > 0 || limit.is_some();
-        match stage.as_ref() {
+        match &**step {
             // Filtering before the sort gives the same rows in the same order.
-            Stage::Match { specification, .. } if !sliced => filters.push(specification),
+            Stage::Match(filter) if !sliced => filters.push(filter),
             Stage::Sort(fields) if !sliced && sort.is_none() => sort = Some(fields.clone()),
             Stage::Skip(rows) => {
                 skip = skip.saturating_add(*rows);
@@ -104,59 +105,56 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         }
         taken += 1;
     }
-    let mut filter_document = conjunction(&filters);
-    if let Some((stage, _)) = placed.get_mut(taken)
-        && let Stage::Other(other) = stage.as_ref()
+    let mut filter = WrittenFilter::all(&filters, context.edition());
+    let mut steps = steps.split_off(taken);
+    if let Some(step) = steps.first_mut()
+        && let Some(other) = step.as_other()
         && let Some((search, rest)) = other.without_search()?
     {
-        filter_document = search;
-        *stage = Arc::new(rest);
+        filter = search;
+        step.replace(rest);
     }
     if sort.is_none()
         && (skip, limit, &count) == (0, None, &None)
-        && let Some(other) = placed.get(taken).and_then(|it| it.0.as_other())
+        && let Some(other) = steps.first().and_then(|it| it.as_other())
         && other.holds_rows()
-        && let Some((order, rest)) =
-            other.without_sort(is_narrowed_by_find(&placed[taken..], context))
+        && let Some((order, rest)) = other.without_sort(is_narrowed_by_find(&steps))
     {
         sort = Some(order);
-        placed[taken].0 = Arc::new(Stage::Other(rest));
+        steps[0].replace(Stage::Other(rest));
     }
-    let (group_ends, column_demand, sample) =
-        match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
-            Some(Stage::Other(next)) if count.is_none() => {
-                (next.group_ends(), next.column_demand(), next.sample())
-            }
-            _ => (None, None, None),
-        };
-    let mut rest = pipeline.clone();
-    (rest.stages, rest.written) = placed.into_iter().skip(taken).unzip();
-    let (hints, wanted) = Hints::plan(&mut rest.stages, Wanted::Whole, context);
-    rest.hints = hints;
+    let (group_ends, column_demand, sample) = match steps.first().and_then(|it| it.as_other()) {
+        Some(next) if count.is_none() => (next.group_ends(), next.column_demand(), next.sample()),
+        _ => (None, None, None),
+    };
+    let (hints, wanted) = Hints::plan(&mut steps, Wanted::Whole);
+    let rest = Pipeline {
+        stages: steps,
+        hints,
+        ..pipeline.clone()
+    };
     // The stages after a count read its result, not the documents.
     let needed = wanted.top_level().filter(|_| count.is_none());
     let later = count
         .as_ref()
         .map_or_else(|| needed.clone(), |_| Some(BTreeSet::new()));
     let stored_fields = later.and_then(|mut fields| {
-        let is_known = sort.iter().all(|it| add_sorted(it, &mut fields))
-            && add_filtered(&filter_document, context, &mut fields);
+        let is_known =
+            sort.iter().all(|it| add_sorted(it, &mut fields)) && filter.add_needs(&mut fields);
         is_known.then_some(fields)
     });
     let is_whole = sort.is_none() && (skip, limit) == (0, None);
     let leading = LeadingFind {
         needed_paths: match count {
             Some(_) => Some(BTreeSet::new()),
-            None => super::dependencies::needed_paths(&rest.stages),
+            None => dependencies::needed_paths(&rest.stages),
         },
-        ignores_order: is_whole
-            && (count.is_some() || !super::dependencies::needs_order(&rest.stages)),
+        ignores_order: is_whole && (count.is_some() || !dependencies::needs_order(&rest.stages)),
         consumption: match count {
             Some(_) => Consumption::Whole,
             None => Consumption::of(&rest.stages),
         },
-        filter: Filter::parse_in(&filter_document, &pipeline.context)?,
-        filter_document,
+        filter,
         sort,
         skip,
         limit,
@@ -171,9 +169,8 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
 }
 
 /// Whether a find, which drops only top-level fields, drops all that `stages` do not read.
-fn is_narrowed_by_find(stages: &[PlacedStage], context: &Context) -> bool {
-    let stages = Vec::from_iter(stages.iter().map(|it| Arc::clone(&it.0)));
-    let wanted = super::dependencies::of_stages(&stages, Wanted::Whole, context);
+fn is_narrowed_by_find(stages: &[Step]) -> bool {
+    let wanted = dependencies::of_stages(stages, Wanted::Whole);
     let fields = wanted.top_level();
     wanted.is_of_whole_fields() && fields.is_none_or(|it| TopLevelFields::new(&it).is_some())
 }

@@ -136,7 +136,8 @@ fn parse_match(
         context = context.without_carried();
     }
     Ok(match parse_plain(&context)? {
-        Stage::Match { filter, .. } if filter.text().is_none() => {
+        Stage::Match(filter) if filter.text().is_none() => {
+            let (filter, _) = filter.into_parts();
             Stage::Other(Box::new(MatchCarried { filter, detaches }))
         }
         stage => stage,
@@ -201,8 +202,8 @@ impl RunStage for Rank {
     }
 }
 
-/// A `$match` on rows that carry metadata. It is exempt from predicate pushdown, which would parse
-/// the filter again in a context without metadata.
+/// A `$match` on rows that carry metadata. It is exempt from predicate pushdown, which could move
+/// it to rows without metadata.
 #[derive(Debug)]
 struct MatchCarried {
     filter: Filter,

@@ -3,25 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use bson::raw::RawArray;
-use document::raw;
-
 use super::pipeline::Pipeline;
 use super::stage::Stage;
-
-/// Stages whose output for a document depends only on that document, and not on other documents or
-/// collections.
-const PER_DOCUMENT: &[&str] = &[
-    "$addFields",
-    "$match",
-    "$project",
-    "$redact",
-    "$replaceRoot",
-    "$replaceWith",
-    "$set",
-    "$unset",
-    "$unwind",
-];
+use super::step::{Reach, Step};
 
 /// A pipeline split before its first blocking stage.
 #[derive(Debug)]
@@ -35,29 +19,22 @@ pub struct PerDocumentSplit {
     pub rest: Pipeline,
 }
 
-/// The number of leading stages that process each document independently.
-pub fn per_document_stages(stages: &RawArray) -> usize {
-    let names =
-        raw::members(stages).map(|stage| Some(raw::elements(stage.as_document()?).next()?.name));
-    names
-        .take_while(|name| name.is_some_and(|name| PER_DOCUMENT.contains(&name)))
-        .count()
-}
-
 impl Pipeline {
     /// Splits the pipeline; `None` unless it begins with per-document stages that are followed by a
-    /// blocking stage, or with a blocking stage that takes batches. `per_document` is the result of
-    /// [`per_document_stages`] for the array that the pipeline was parsed from.
-    pub fn split_per_document(&self, per_document: usize) -> Option<PerDocumentSplit> {
-        let is_listed = |written: &Option<usize>| written.is_some_and(|at| at < per_document);
+    /// blocking stage, or with a blocking stage that takes batches.
+    pub fn split_per_document(&self) -> Option<PerDocumentSplit> {
+        let is_local = |step: &Step| {
+            step.source()
+                .is_some_and(|it| it.kind.reach == Reach::Document)
+        };
         let mut position = 0;
         loop {
             // `step` returns two fused stages as one, so they are never split.
             let (stage, next) = self.step(position)?;
-            match stage.as_ref() {
-                Stage::Match { .. } => {}
+            match &*stage {
+                Stage::Match(_) => {}
                 Stage::Other(it)
-                    if it.is_stateless() && self.written[position..next].iter().all(is_listed) => {}
+                    if it.is_stateless() && self.stages[position..next].iter().all(is_local) => {}
                 Stage::Other(it) if it.sink().is_some() || it.count_shape().is_some() => break,
                 Stage::Sort(_) => break,
                 _ => return None,

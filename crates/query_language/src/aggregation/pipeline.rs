@@ -1,41 +1,37 @@
-//! Parsed pipelines, and how their stages run.
+//! Parses a pipeline into a plan, and runs its steps.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bson::raw::{RawArray, RawBsonRef, RawDocument, cstr};
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, rawdoc};
 use document::{DocumentError, Edition, raw};
 
 use super::borrowed::BorrowedDocuments;
-use super::hints::Hints;
 use super::needs::Needs;
-use super::pushdown::{self, PlacedStage};
+use super::optimizer::narrowing::Hints;
 use super::pushed::{self, PushedPipeline, Run};
 use super::set_aside::OpenRun;
 use super::stack::Pull;
-use super::stage::{Provided, Stage, geo_near_not_first, rows_wanted, stoppable};
+use super::stage::{Provided, Stage, geo_near_not_first, name_of, stoppable};
 use super::statistics::{Meter, StageStatistics, Stopwatch};
-use super::{consumption, dependencies, metadata_propagation, stages};
+use super::step::{STAGES_MAX, Source, Step, rows_wanted};
+use super::{consumption, dependencies, metadata_propagation, optimizer, stages};
 use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
 use crate::metadata::Meta;
 use crate::resources::QueryResources;
+use crate::search::SearchKind;
 use crate::sort::SortSpec;
 use crate::wanted::Wanted;
 
-/// The maximum number of stages, including the preceding stages of enclosing pipelines. Each stage
-/// pulls from its predecessor, so this limits the call depth.
-pub const STAGES_MAX: usize = 1_000;
 /// The nesting levels that stages may add to a document before a depth check is inserted.
 const NESTING_UNMEASURED_MAX: usize = 100;
 
 /// A parsed pipeline. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
-    pub(super) stages: Vec<Arc<Stage>>,
-    /// Each stage's index in the original array; `None` for a moved filter or an internal stage.
-    pub(super) written: Vec<Option<usize>>,
-    /// The context for parsing pushed-down filters. It assumes that rows carry no metadata.
+    pub(super) stages: Vec<Step>,
+    /// The context of the first stage. It assumes that rows carry no metadata.
     pub(super) context: Context,
     /// The metadata that the output has, for a sub-pipeline that exports it to its enclosing stage.
     pub(super) provided: Provided,
@@ -93,10 +89,10 @@ impl Pipeline {
         export: Option<Export>,
     ) -> Result<Pipeline, DocumentError> {
         let last_reader = export.map_or(last_reader, |_| Some(usize::MAX));
-        let mut parsed: Vec<PlacedStage> = Vec::new();
+        let mut parsed: Vec<Step> = Vec::new();
         let mut inner = context.clone().with_near_source(NearSource::None);
         if last_reader.is_none() {
-            parsed.extend(metadata_propagation::end(&mut inner).map(internal));
+            parsed.extend(metadata_propagation::end(&mut inner).map(Step::added));
         }
         let mut levels = 0;
         for (position, stage) in raw::members(stages).enumerate() {
@@ -115,37 +111,31 @@ impl Pipeline {
                 ));
             };
             if Some(position) < last_reader {
-                parsed.extend(metadata_propagation::start_before(stage, &mut inner).map(internal));
+                parsed
+                    .extend(metadata_propagation::start_before(stage, &mut inner).map(Step::added));
             }
-            let parse = |context: &Context| stages::parse(stage, position == 0, context);
-            let stage = if inner.metadata().is_carried {
-                metadata_propagation::parse(stage, &mut inner, parse)?
-            } else {
-                parse(&inner)?
-            };
-            inner = stage.context_after(inner, parsed.is_empty())?;
-            check_position(&stage, &parsed)?;
-            parsed.push((Arc::new(stage), Some(position)));
+            let step = parse_step(stage, position, &parsed, &mut inner)?;
+            inner = step.context_after(inner, parsed.is_empty())?;
+            check_position(&step, &parsed)?;
+            parsed.push(step);
             if Some(position) == last_reader {
-                parsed.extend(metadata_propagation::end(&mut inner).map(internal));
+                parsed.extend(metadata_propagation::end(&mut inner).map(Step::added));
             }
             if levels > NESTING_UNMEASURED_MAX && context.edition() >= Edition::Second {
-                parsed.push(internal(stages::nesting::limit()));
+                parsed.push(Step::added(stages::nesting::limit()));
                 levels = 0;
             }
         }
         if let Some(export) = export {
-            parsed.extend(metadata_propagation::start(&mut inner).map(internal));
+            parsed.extend(metadata_propagation::start(&mut inner).map(Step::added));
             if export == Export::Ranked {
-                parsed.push(internal(metadata_propagation::rank(final_order(
+                parsed.push(Step::added(metadata_propagation::rank(final_order(
                     &parsed, &inner,
                 )?)));
             }
         }
-        let (stages, written) = parsed.into_iter().unzip();
         Ok(Pipeline {
-            stages,
-            written,
+            stages: parsed,
             context: context.clone().without_carried(),
             provided: Provided::by(&inner),
             hints: Hints::default(),
@@ -155,25 +145,15 @@ impl Pipeline {
 
     /// The whole pipeline, optimized as by [`Pipeline::split_leading`]. Only the part `later` of its
     /// output is needed.
-    pub(super) fn optimized(self, later: Wanted) -> Result<Pipeline, DocumentError> {
-        let mut pipeline = self.reordered(&|_| true)?;
-        pipeline.hints = Hints::plan(&mut pipeline.stages, later, &pipeline.context).0;
-        Ok(pipeline)
-    }
-
-    /// The pipeline after [`pushdown::reorder`].
-    pub(super) fn reordered(
-        mut self,
-        is_worthwhile: &dyn Fn(&RawDocument) -> bool,
-    ) -> Result<Pipeline, DocumentError> {
-        let placed = pushdown::reorder(&self.stages, &self.written, &self.context, is_worthwhile)?;
-        (self.stages, self.written) = placed.into_iter().unzip();
-        Ok(self)
+    pub(super) fn optimized(mut self, later: Wanted) -> Pipeline {
+        self.stages = optimizer::rewritten(self.stages, &self.context, &|_| true);
+        self.hints = Hints::plan(&mut self.stages, later).0;
+        self
     }
 
     /// What the stages read of their input, if `later` is wanted of their output.
     pub(super) fn wants(&self, later: Wanted) -> Wanted {
-        dependencies::of_stages(&self.stages, later, &self.context)
+        dependencies::of_stages(&self.stages, later)
     }
 
     /// The top-level fields of the input that the output depends on.
@@ -203,8 +183,8 @@ impl Pipeline {
 
     /// Whether the first stage searches with `$text`.
     pub(crate) fn begins_with_text(&self) -> bool {
-        let first = self.stages.first().map(AsRef::as_ref);
-        matches!(first, Some(Stage::Match { filter, .. }) if filter.text().is_some())
+        let first = self.stages.first().map(|it| &**it);
+        matches!(first, Some(Stage::Match(filter)) if filter.text().is_some())
     }
 
     /// Whether the first stage generates the documents, so no collection is read.
@@ -214,10 +194,14 @@ impl Pipeline {
             .is_some_and(|stage| stage.makes_documents())
     }
 
-    /// The specifications of the stages in execution order, for explain. `written` is the array
-    /// that the pipeline was parsed from.
-    pub fn shown(&self, written: &RawArray) -> Vec<RawDocumentBuf> {
-        self.specifications(written).into_iter().flatten().collect()
+    /// The kind and the specification of the search that the pipeline begins with.
+    pub fn search(&self) -> Option<(SearchKind, &RawDocument)> {
+        self.stages.first()?.as_other()?.search()
+    }
+
+    /// The stages in execution order, for explain.
+    pub fn shown(&self) -> Vec<RawDocumentBuf> {
+        self.stages.iter().filter_map(Step::shown).collect()
     }
 
     /// The same pipeline, which records its statistics in the returned meter.
@@ -234,33 +218,12 @@ impl Pipeline {
     }
 
     /// The statistics of the input and of each [shown](Pipeline::shown) stage.
-    pub fn statistics(&self, meter: &Meter, written: &RawArray) -> Vec<StageStatistics> {
-        let is_shown = self
-            .specifications(written)
-            .into_iter()
-            .map(|it| it.is_some());
+    pub fn statistics(&self, meter: &Meter) -> Vec<StageStatistics> {
+        let is_shown = self.stages.iter().map(|it| it.text().is_some());
         let mut is_shown = std::iter::once(true).chain(is_shown);
         let mut statistics = meter.entries().clone();
         statistics.retain(|_| is_shown.next() == Some(true));
         statistics
-    }
-
-    /// The specification of each stage; `None` for an internal one.
-    pub(super) fn specifications(&self, written: &RawArray) -> Vec<Option<RawDocumentBuf>> {
-        let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
-        let shown = self.stages.iter().zip(&self.written);
-        let shown = shown.map(|(stage, position)| match (stage.as_ref(), position) {
-            (_, Some(position)) => Some(written.get(*position)?.as_document()?.to_owned()),
-            (Stage::Match { specification, .. }, None) => {
-                let mut stage = RawDocumentBuf::new();
-                stage.append(cstr!("$match"), &**specification);
-                Some(stage)
-            }
-            (Stage::Skip(rows), None) => Some(rawdoc! { "$skip": i64::try_from(*rows).ok()? }),
-            (Stage::Limit(rows), None) => Some(rawdoc! { "$limit": i64::try_from(*rows).ok()? }),
-            _ => None,
-        });
-        shown.collect()
     }
 
     /// Runs the stages lazily over `input`. An error ends the stream.
@@ -298,7 +261,7 @@ impl Pipeline {
         let resources = self.context.resources();
         let (all, mut position) = (Arc::new(self.clone()), 0);
         while let Some((stage, next)) = self.step(position) {
-            let (sink, rest) = match stage.as_ref() {
+            let (sink, rest) = match &*stage {
                 Stage::Sort(sort) => {
                     let limit = rows_wanted(&self.stages[next..]);
                     (stages::sorting::sink(sort.clone(), limit, resources), next)
@@ -313,7 +276,7 @@ impl Pipeline {
                     continue;
                 }
                 _ => {
-                    let (one, all) = (Arc::clone(&stage), Arc::clone(&all));
+                    let (one, all) = (stage.clone(), Arc::clone(&all));
                     let run = move |input| {
                         let input = all.hints.narrowed(&all.stages[position], input);
                         stoppable(stages::run(&one, input, None, &all.context), &all.context)
@@ -335,9 +298,9 @@ impl Pipeline {
     fn run_with_aside(&self, position: usize, next: usize) -> Option<Pipeline> {
         self.stages[position].as_other()?;
         let end = position + self.hints.aside(&self.stages[position..])?.0;
-        let is_stateless = |stage: &Arc<Stage>| match &**stage {
+        let is_stateless = |stage: &Step| match &**stage {
             Stage::Other(stage) => stage.is_stateless(),
-            stage => matches!(stage, Stage::Match { .. }),
+            stage => matches!(stage, Stage::Match(_)),
         };
         let is_possible = next <= end && self.stages[position..end].iter().all(is_stateless);
         is_possible.then(|| self.part(position..end))
@@ -350,7 +313,6 @@ impl Pipeline {
         part.meter = part
             .meter
             .map(|(meter, first)| (meter, first + positions.start));
-        part.written = self.written[positions].to_vec();
         part
     }
 
@@ -399,15 +361,15 @@ impl Pipeline {
 
     /// The stage to run at `position`, which may be fused with its successor, and the next
     /// position.
-    pub(super) fn step(&self, position: usize) -> Option<(Arc<Stage>, usize)> {
+    pub(super) fn step(&self, position: usize) -> Option<(Step, usize)> {
         let stage = self.stages.get(position)?;
-        let next = self.stages.get(position + 1).map(AsRef::as_ref);
-        if let (Stage::Other(stage), Some(Stage::Other(next))) = (stage.as_ref(), next)
+        let next = self.stages.get(position + 1).map(|it| &**it);
+        if let (Stage::Other(stage), Some(Stage::Other(next))) = (&**stage, next)
             && let Some(fused) = stage.fused_with(next.as_ref())
         {
-            return Some((Arc::new(Stage::Other(fused)), position + 2));
+            return Some((Step::added(Stage::Other(fused)), position + 2));
         }
-        Some((Arc::clone(stage), position + 1))
+        Some((stage.clone(), position + 1))
     }
 
     /// Whether the output for each document depends on that document alone.
@@ -434,19 +396,46 @@ impl Pipeline {
     }
 }
 
-fn internal(stage: Stage) -> PlacedStage {
-    (Arc::new(stage), None)
+/// Parses the stage at `position`, which follows the steps `before`.
+fn parse_step(
+    text: &RawDocument,
+    position: usize,
+    before: &[Step],
+    context: &mut Context,
+) -> Result<Step, DocumentError> {
+    let mut kind = None;
+    let mut parse = |context: &Context| {
+        let (parsed, uses) = context.with_own_uses(|| stages::parse(text, position == 0, context));
+        let (stage, own_kind) = parsed?;
+        kind = Some((own_kind, uses));
+        Ok(stage)
+    };
+    let is_in_find = |step: &Step| matches!(**step, Stage::Match(_) | Stage::Sort(_));
+    let stage = if context.metadata().is_carried {
+        metadata_propagation::parse(text, context, parse)?
+    } else if matches!(context.scores(), TextScores::Of(_))
+        && name_of(text) == "$match"
+        && before.iter().all(is_in_find)
+    {
+        // This filter becomes part of the search, so it cannot read the score.
+        parse(&context.clone().with_scores(TextScores::None))?
+    } else {
+        parse(context)?
+    };
+    let (kind, uses) = kind.expect("the stage was parsed");
+    let text = text.to_owned();
+    Ok(Step::written(stage, Source { text, kind, uses }))
 }
 
 /// Fails if `stage` must come first in a pipeline, but follows the stages in `before`.
-fn check_position(stage: &Stage, before: &[PlacedStage]) -> Result<(), DocumentError> {
+fn check_position(stage: &Stage, before: &[Step]) -> Result<(), DocumentError> {
     if stage.makes_documents() && !before.is_empty() {
         return Err(DocumentError::location(
             40602,
             "$documents is only valid as the first stage in a pipeline",
         ));
     }
-    if stage.is_geo_near() && !before.iter().all(|(it, _)| it.matches_all()) {
+    if stage.is_geo_near() && !before.iter().all(|it| it.matches_all()) {
         return Err(geo_near_not_first());
     }
     Ok(())
@@ -454,12 +443,9 @@ fn check_position(stage: &Stage, before: &[PlacedStage]) -> Result<(), DocumentE
 
 /// The sort order of a `$rankFusion` input pipeline's output, used to give tied rows the same rank.
 /// `None` if rows cannot tie.
-fn final_order(
-    stages: &[PlacedStage],
-    context: &Context,
-) -> Result<Option<SortSpec>, DocumentError> {
-    for (stage, _) in stages.iter().rev() {
-        match stage.as_ref() {
+fn final_order(stages: &[Step], context: &Context) -> Result<Option<SortSpec>, DocumentError> {
+    for stage in stages.iter().rev() {
+        match &**stage {
             Stage::Sort(sort) => return Ok(Some(sort.clone())),
             Stage::Other(stage) if stage.is_ordered_by_score() => {
                 let by_score = rawdoc! { "score": { "$meta": Meta::Score.name() } };

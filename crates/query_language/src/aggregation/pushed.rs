@@ -5,12 +5,12 @@
 //! the first stateful stage. The remaining stages run when the input has ended.
 
 use std::iter::once;
-use std::sync::Arc;
 
 use bson::raw::RawDocument;
 use document::DocumentError;
 
 use super::stage::{Sink, Stage};
+use super::step::Step;
 use crate::context::DocumentStream;
 use crate::resources::QueryResources;
 use crate::spill::DocumentBuffer;
@@ -30,7 +30,7 @@ pub(super) struct PushedPipeline {
 }
 
 struct Streaming {
-    stage: Arc<Stage>,
+    stage: Step,
     run: Run,
     /// The number of documents that have reached the stage.
     seen: u64,
@@ -44,7 +44,7 @@ pub(super) fn buffer(resources: &QueryResources) -> Box<dyn Sink> {
 
 impl PushedPipeline {
     /// Appends a `$match`, a `$skip`, a `$limit` or a stateless stage.
-    pub fn add_streaming(&mut self, stage: Arc<Stage>, run: Run) {
+    pub fn add_streaming(&mut self, stage: Step, run: Run) {
         self.streaming.push(Streaming {
             stage,
             run,
@@ -101,8 +101,8 @@ fn pass(
         return emit(document);
     };
     first.seen += 1;
-    let passes = match first.stage.as_ref() {
-        Stage::Match { filter, .. } => filter.try_matches(document)?,
+    let passes = match &*first.stage {
+        Stage::Match(filter) => filter.try_matches(document)?,
         Stage::Skip(rows) => first.seen > *rows,
         Stage::Limit(rows) => first.seen <= *rows,
         Stage::Sort(_) => unreachable!("a sort does not stream"),

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use bson::raw::RawDocument;
-use bson::{Bson, RawDocumentBuf};
+use bson::{Bson, RawArrayBuf, RawDocumentBuf};
 use document::path::split_first;
 use document::{DocumentError, raw};
 
@@ -18,7 +18,8 @@ use super::leading_sample::LeadingSample;
 use super::needs::Needs;
 use super::unwinding::Unwinding;
 use crate::context::{Available, Context, DocumentStream, NearSource, TextScores};
-use crate::filter::Filter;
+use crate::filter::WrittenFilter;
+use crate::search::SearchKind;
 use crate::sort::SortSpec;
 use crate::wanted::{ReadPaths, Wanted};
 
@@ -52,10 +53,7 @@ pub(super) enum Inherited {
 /// A parsed stage. Stages that a find can replace have their own variants.
 #[derive(Debug)]
 pub(super) enum Stage {
-    Match {
-        filter: Filter,
-        specification: RawDocumentBuf,
-    },
+    Match(WrittenFilter),
     Sort(SortSpec),
     Skip(u64),
     Limit(u64),
@@ -70,13 +68,13 @@ impl Stage {
         is_first: bool,
     ) -> Result<Context, DocumentError> {
         Ok(match self {
-            Stage::Match { filter, .. } if filter.text().is_some() => {
+            Stage::Match(filter) if filter.text().is_some() => {
                 if !is_first {
                     return Err(text_not_first());
                 }
                 context.scored_by(filter)
             }
-            Stage::Match { .. } | Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => context,
+            Stage::Match(_) | Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => context,
             Stage::Other(stage) => {
                 let context = stage.provides().added_to(context);
                 match stage.near_source() {
@@ -94,7 +92,15 @@ impl Stage {
 
     /// Whether the stage is a `$match` without conditions.
     pub fn matches_all(&self) -> bool {
-        matches!(self, Stage::Match { filter, .. } if filter.is_always_true())
+        matches!(self, Stage::Match(filter) if filter.is_always_true())
+    }
+
+    /// The filter, if the stage is a `$match`.
+    pub fn as_match(&self) -> Option<&WrittenFilter> {
+        match self {
+            Stage::Match(filter) => Some(filter),
+            _ => None,
+        }
     }
 
     /// The stage's implementation, unless it has a variant of its own.
@@ -296,6 +302,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
+    /// The sub-pipeline, if a [`Consumer::ForeignFilter`] was added to it.
+    fn filtered_pipeline(&self) -> Option<RawArrayBuf> {
+        None
+    }
+
     /// Fuses this stage and the next into a single stage that needs less memory, if possible.
     fn fused_with(&self, _next: &dyn RunStage) -> Option<Box<dyn RunStage>> {
         None
@@ -314,13 +325,18 @@ pub(super) trait RunStage: Debug + Send + Sync {
 
     /// Splits the stage into the filter of its proximity search, which only the planner can run,
     /// and the rest of the stage.
-    fn without_search(&self) -> Result<Option<(RawDocumentBuf, Stage)>, DocumentError> {
+    fn without_search(&self) -> Result<Option<(WrittenFilter, Stage)>, DocumentError> {
         Ok(None)
     }
 
     /// Whether the stage takes no input and must come first.
     fn makes_documents(&self) -> bool {
         false
+    }
+
+    /// The kind and the specification of a search stage.
+    fn search(&self) -> Option<(SearchKind, &RawDocument)> {
+        None
     }
 
     /// The metadata that the stage adds.
@@ -406,20 +422,4 @@ pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> I
         }
         items.next()
     }))
-}
-
-/// The maximum number of rows that the following stages pull, if a `$limit` determines it.
-pub(super) fn rows_wanted(following: &[Arc<Stage>]) -> Option<usize> {
-    let mut skipped = 0u64;
-    for stage in following {
-        match stage.as_ref() {
-            Stage::Skip(rows) => skipped = skipped.saturating_add(*rows),
-            Stage::Limit(rows) => {
-                return usize::try_from(skipped.saturating_add(*rows)).ok();
-            }
-            Stage::Other(stage) if stage.gives_one_for_each() => {}
-            _ => return None,
-        }
-    }
-    None
 }

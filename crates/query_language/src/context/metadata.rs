@@ -138,6 +138,7 @@ impl Context {
     /// Where the value of `meta` comes from. Fails with error 40218 if the entry requires an
     /// earlier stage to provide it and no stage does.
     pub(crate) fn meta_source(&self, meta: Meta) -> Result<MetaSource, DocumentError> {
+        self.note_use(|uses| uses.reads_metadata = true);
         let Available {
             score,
             score_details,
@@ -165,6 +166,7 @@ impl Context {
                 "Can't access $$SEARCH_META without a $search stage earlier in the pipeline";
             DocumentError::location(6_347_902, message)
         })?;
+        self.note_use(|uses| uses.reads_metadata = true);
         meta.is_read.store(true, Ordering::Relaxed);
         Ok(meta)
     }

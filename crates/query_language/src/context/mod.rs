@@ -14,6 +14,7 @@ mod metadata;
 mod near_source;
 mod parameters;
 mod stop;
+mod uses;
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ pub(crate) use metadata::{Available, Export, MetaSource, RowMetadata, SearchMeta
 pub(crate) use near_source::NearSource;
 pub(crate) use parameters::Parameters;
 pub(crate) use stop::StopSignal;
+pub(crate) use uses::Uses;
 
 /// The prefix that marks a constant whose value is missing, in the document that
 /// [`Context::constants`] returns.
@@ -47,6 +49,7 @@ pub struct Context {
     constants: Constants,
     /// They hide constants of the same names.
     parameters: Option<Arc<Parameters>>,
+    recorder: Option<Arc<uses::Recorder>>,
     /// The text index that `$text` searches.
     text: Option<Arc<TextRules>>,
     scores: TextScores,

@@ -59,6 +59,7 @@ impl Context {
     /// The proximity search that `{$meta: name}` refers to; `None` if the search will fail before
     /// it returns a document.
     pub(crate) fn near_for(&self, name: &str) -> Result<Option<Arc<Near>>, DocumentError> {
+        self.note_use(|uses| uses.reads_metadata = true);
         match &self.near_source {
             NearSource::Of(near) => Ok(Some(Arc::clone(near))),
             NearSource::Unavailable => Ok(None),

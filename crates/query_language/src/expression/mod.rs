@@ -41,7 +41,7 @@ pub(crate) use operators::{
 };
 pub(crate) use scope::Scope;
 pub use tree::Expression;
-pub(crate) use tree::follow;
+pub(crate) use tree::{ParameterRead, follow};
 pub use value::{Evaluation, Value};
 
 impl Expression {

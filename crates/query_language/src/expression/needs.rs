@@ -45,6 +45,34 @@ impl Expression {
         }
     }
 
+    /// Whether the value may depend on a [parameter](crate::context::Parameters).
+    pub(crate) fn may_read_parameters(&self) -> bool {
+        struct Found(bool);
+        impl ReadPaths for Found {
+            fn add_read(&mut self, _: &mut dyn Iterator<Item = &str>) {}
+
+            fn add_parameter(&mut self) {
+                self.0 = true;
+            }
+        }
+        let mut found = Found(false);
+        !self.add_needs(&mut found) || found.0
+    }
+
+    /// Whether there is an operator other than comparisons and logical ones, which never fail.
+    pub(crate) fn may_fail(&self) -> bool {
+        match &self.node {
+            Node::Object(members) => members.iter().any(|(_, value)| value.may_fail()),
+            Node::Array(operands)
+            | Node::Operator {
+                name: "$and" | "$or" | "$not" | "$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte",
+                operands,
+                ..
+            } => operands.iter().any(Expression::may_fail),
+            other => matches!(other, Node::Operator { .. } | Node::Prepared(_)),
+        }
+    }
+
     /// Adds to `input` what it takes to compute the part `result` of the value, and to fail where
     /// computing all of it would.
     pub(crate) fn add_wanted(&self, result: &Wanted, input: &mut Wanted) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use document::DocumentError;
 
 use super::environment::Environment;
-use super::tree::{Compute, follow};
+use super::tree::{Compute, ParameterRead, follow};
 use super::value::{Computation, Value};
 use crate::context::Parameters;
 use crate::wanted::ReadPaths;
@@ -13,8 +13,7 @@ use crate::wanted::ReadPaths;
 #[derive(Debug)]
 pub(super) struct ParameterPath {
     pub parameters: Arc<Parameters>,
-    pub position: usize,
-    pub names: Vec<String>,
+    pub read: ParameterRead,
 }
 
 impl Compute for ParameterPath {
@@ -22,12 +21,17 @@ impl Compute for ParameterPath {
         let values = self.parameters.values();
         // A parser that evaluates its argument fails here, and so gets constants instead.
         let unbound = || DocumentError::bad_value("a parameter has no value yet");
-        let value = values.get(self.position).ok_or_else(unbound)?.as_ref();
-        let found = value.and_then(|it| follow(it.as_raw_bson_ref(), &self.names));
+        let value = values.get(self.read.position).ok_or_else(unbound)?.as_ref();
+        let found = value.and_then(|it| follow(it.as_raw_bson_ref(), &self.read.names));
         Ok(found.map(Value::into_owned))
     }
 
-    fn add_needs(&self, _: &mut dyn ReadPaths) -> bool {
+    fn add_needs(&self, reads: &mut dyn ReadPaths) -> bool {
+        reads.add_parameter();
         true
+    }
+
+    fn as_parameter(&self) -> Option<&ParameterRead> {
+        Some(&self.read)
     }
 }

@@ -11,7 +11,7 @@ use super::invariant;
 use super::parameter::ParameterPath;
 use super::scope::Scope;
 use super::search_meta::SearchMetaPath;
-use super::tree::{Expression, Node, follow};
+use super::tree::{Expression, Node, ParameterRead, follow};
 use super::value::Value;
 use super::without_metadata::WithoutMetadata;
 use crate::field_path::{check_name, check_path_in};
@@ -179,13 +179,15 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         return Ok(Node::Variable { above, names });
     }
     let context = scope.context();
+    context.note_use(|uses| {
+        uses.variables.insert(name.to_owned());
+    });
     if let Some(parameters) = context.parameters()
         && let Some(position) = parameters.names.iter().rposition(|it| it == name)
     {
         return Ok(Node::Prepared(Arc::new(ParameterPath {
             parameters: Arc::clone(parameters),
-            position,
-            names,
+            read: ParameterRead { position, names },
         })));
     }
     let missing = || match context.edition() {

@@ -77,6 +77,14 @@ pub(super) enum Node {
     Prepared(Arc<dyn Compute>),
 }
 
+/// A path in the value of a [parameter](crate::context::Parameters).
+#[derive(Debug, Clone)]
+pub(crate) struct ParameterRead {
+    /// The position of the parameter among all.
+    pub position: usize,
+    pub names: Vec<String>,
+}
+
 impl Expression {
     /// A constant.
     pub(crate) fn constant(value: RawBsonRef<'_>) -> Expression {
@@ -142,6 +150,22 @@ impl Expression {
         }
     }
 
+    /// The items, if this is an array expression that is not constant.
+    pub(crate) fn as_array(&self) -> Option<&[Expression]> {
+        match &self.node {
+            Node::Array(items) => Some(items),
+            _ => None,
+        }
+    }
+
+    /// Set if the expression is a parameter, or a path in one.
+    pub(crate) fn as_parameter(&self) -> Option<&ParameterRead> {
+        match &self.node {
+            Node::Prepared(prepared) => prepared.as_parameter(),
+            _ => None,
+        }
+    }
+
     /// The operator and its operands.
     pub(crate) fn as_operator(&self) -> Option<(&'static str, &[Expression])> {
         match &self.node {
@@ -156,7 +180,7 @@ impl Expression {
     }
 
     /// Whether this is an argument that was not given.
-    pub(super) fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         matches!(self.node, Node::NotGiven)
     }
 
@@ -456,6 +480,11 @@ pub(super) trait Compute: fmt::Debug + Send + Sync {
     fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {
         let _ = fields;
         false
+    }
+
+    /// As [`Expression::as_parameter`].
+    fn as_parameter(&self) -> Option<&ParameterRead> {
+        None
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::collation::{Collation, collated};
@@ -16,10 +17,10 @@ use super::node::{Node, Predicate};
 const INDEXED_BRANCHES_MIN: usize = 16;
 
 /// Conditions of which at least one must hold.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Branches {
     all: Vec<Node>,
-    by_value: Option<ByValue>,
+    by_value: Option<Arc<ByValue>>,
 }
 
 /// Maps the values at one path to the branches that they can satisfy.
@@ -37,7 +38,7 @@ impl From<Vec<Node>> for Branches {
     fn from(all: Vec<Node>) -> Self {
         let is_many = all.len() >= INDEXED_BRANCHES_MIN && !all.iter().any(can_fail);
         Branches {
-            by_value: is_many.then(|| ByValue::new(&all)).flatten(),
+            by_value: is_many.then(|| ByValue::new(&all).map(Arc::new)).flatten(),
             all,
         }
     }

@@ -1,5 +1,7 @@
 //! `$all` with many values, evaluated in a single traversal of the document.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path};
 use document::value_order::ValueOrder;
@@ -37,12 +39,20 @@ impl EqualitySet {
         };
         keys.sort_unstable();
         keys.dedup();
-        Node::EqualitySet(Box::new(EqualitySet {
+        Node::EqualitySet(Arc::new(EqualitySet {
             path: path.clone(),
             order,
             keys,
             tests,
         }))
+    }
+
+    /// The same set with `tests`, which are its own on another path.
+    pub fn with_tests(&self, tests: Vec<Node>) -> Node {
+        match tests.first() {
+            Some(Node::Test(path, _)) => EqualitySet::of(&path.clone(), self.order.clone(), tests),
+            _ => Node::all(tests),
+        }
     }
 
     pub fn matches(&self, document: &RawDocument) -> bool {

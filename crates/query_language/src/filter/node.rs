@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use bson::spec::ElementType;
+use document::number::Numeric;
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, order, work};
 use geometry::{Region, Relation};
@@ -112,30 +113,49 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
         None
     }
 
+    /// The same predicate for `path`, if it depends on the path that it was parsed for.
+    fn for_path(&self, _path: &Path) -> Option<Arc<dyn Predicate>> {
+        None
+    }
+
+    /// Whether only a value that compares with the operands in some way satisfies the predicate,
+    /// and all operands are `allowed`.
+    fn requires_value(&self, _allowed: Operands) -> bool {
+        false
+    }
+
     /// The condition on a member, if this is `$elemMatch`.
     fn member_condition(&self) -> Option<MemberCondition<'_>> {
         None
     }
 }
 
+/// Kinds of operands. Null, documents and arrays are in neither: they can match a missing value, or
+/// one that a stage has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operands {
+    Scalars,
+    ScalarsAndPatterns,
+}
+
 /// The condition inside `$elemMatch`.
 pub struct MemberCondition<'a>(pub(super) &'a Node, pub(super) ValueForm);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Node {
     And(Vec<Node>),
     /// Many equalities on one path, tested together.
-    EqualitySet(Box<EqualitySet>),
+    EqualitySet(Arc<EqualitySet>),
     Or(Branches),
     Not(Box<Node>),
-    Test(Path, Box<dyn Predicate>),
+    Test(Path, Arc<dyn Predicate>),
     Always(bool),
     /// `$expr`.
-    Expression(Box<Expression>),
+    Expression(Arc<Expression>),
     /// `$text`.
-    Text(Box<TextCondition>),
+    Text(Arc<TextCondition>),
     /// A document-level condition such as `$jsonSchema` or `$near`.
-    Custom(Box<dyn Condition>),
+    Custom(Arc<dyn Condition>),
 }
 
 /// A condition on a whole document that the other node types cannot express.
@@ -292,6 +312,16 @@ impl Node {
 pub(super) fn may_test(value: RawBsonRef<'_>) -> bool {
     let bytes = work::value_bytes(value);
     work::charge(bytes).is_ok() && interruption::count_bytes(bytes).is_ok()
+}
+
+/// Whether `value` is one of [`Operands::Scalars`].
+pub(super) fn is_scalar(value: RawBsonRef<'_>) -> bool {
+    use RawBsonRef as V;
+    Numeric::of(value).is_some()
+        || matches!(
+            value,
+            V::String(_) | V::ObjectId(_) | V::DateTime(_) | V::Boolean(_) | V::Binary(_)
+        )
 }
 
 /// Sorts and deduplicates in BSON order.

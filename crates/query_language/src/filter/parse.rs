@@ -14,7 +14,8 @@ use crate::context::Context;
 use crate::interruption;
 use crate::near;
 
-/// Parses a document of field conditions and top-level operators.
+/// Parses a document of field conditions and top-level operators, into one node for each element.
+/// `written` relies on that.
 pub(super) fn document(query: &RawDocument, place: Place<'_>) -> Result<Node, DocumentError> {
     let mut conjuncts = Vec::new();
     for element in query.iter() {

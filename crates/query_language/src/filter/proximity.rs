@@ -34,7 +34,7 @@ pub(super) fn parse(
         return Ok(None);
     };
     let near = Near::parse(path, operators, place.context.edition())?;
-    Ok(near.map(|near| Node::Custom(Box::new(Arc::new(near)))))
+    Ok(near.map(|near| Node::Custom(Arc::new(Arc::new(near)))))
 }
 
 /// Finds the `$near` of a filter. Fails if there are several, or if it is below `$or` or `$nor`.

@@ -25,6 +25,13 @@ pub(super) fn check(root: &Node) -> Result<bool, DocumentError> {
     Ok(!found.is_empty())
 }
 
+/// Whether `root` has a `$text`.
+pub(super) fn occurs_in(root: &Node) -> bool {
+    let mut found = Vec::new();
+    collect(root, false, &mut found);
+    !found.is_empty()
+}
+
 fn collect<'n>(node: &'n Node, negated: bool, found: &mut Vec<(&'n TextCondition, bool)>) {
     match node {
         Node::Text(condition) => found.push((condition, negated)),

@@ -1,11 +1,11 @@
 //! Filters inside updates, and their restrictions.
 
-use bson::raw::{RawBsonRef, RawDocument};
-use document::raw::{self, elements};
+use bson::raw::RawDocument;
 use document::{DocumentError, Edition, ErrorKind};
 
 use crate::context::{Comparison, Context};
 use crate::filter::Filter;
+use crate::filter::syntax::{Clause, any_clause};
 
 /// The comparison rules for conditions on array elements and other comparisons in an update. They
 /// carry no time and no variables, and in `Edition::First` no collation.
@@ -53,13 +53,6 @@ pub fn check_upsert_filter(filter: &RawDocument) -> Result<(), DocumentError> {
     }
 }
 
-/// Whether the filter contains `$expr`. The nesting limit of requests bounds the recursion.
 fn holds_expression(filter: &RawDocument) -> bool {
-    elements(filter).any(|condition| match (condition.name, condition.value()) {
-        ("$expr", _) => true,
-        ("$and" | "$or" | "$nor", RawBsonRef::Array(clauses)) => raw::members(clauses)
-            .filter_map(RawBsonRef::as_document)
-            .any(holds_expression),
-        _ => false,
-    })
+    any_clause(filter, &|it| matches!(it, Clause::Expression(_)))
 }

@@ -4,9 +4,10 @@
 //! That the sample can be indexed proves too little: its arrays may be in different documents, or
 //! a field may not be in use yet. So a path counts as an array unless all evidence is against it.
 
-use bson::{RawBsonRef, RawDocumentBuf};
+use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::path::split_first;
 use document::raw;
+use query_language::filter::syntax::{Clause, Tests, any_clause};
 use state_machine::CollectionEntry;
 use state_machine::catalog::path_prefixes;
 
@@ -56,10 +57,7 @@ impl ArrayEvidence<'_> {
             .indexes
             .iter()
             .any(|it| it.knows_array_paths() && it.may_be_array(path));
-        let is_queried = self
-            .filters
-            .iter()
-            .any(|it| expects_array(RawBsonRef::Document(it), Some(path)));
+        let is_queried = self.filters.iter().any(|it| expects_array(it, path));
         let sampled = self
             .documents
             .iter()
@@ -84,20 +82,28 @@ fn observe(value: RawBsonRef<'_>, path: Option<&str>) -> Option<Observed> {
     }
 }
 
-/// Whether a filter looks for an array at `path`. Without a path, `filter` is a field's condition.
-fn expects_array(filter: RawBsonRef<'_>, path: Option<&str>) -> bool {
-    let Some(filter) = filter.as_document() else {
-        return path.is_none() && filter.as_array().is_some();
-    };
-    raw::elements(filter).any(|element| match (element.name, element.value(), path) {
-        ("$all" | "$elemMatch" | "$size", _, None) => true,
-        ("$and" | "$or" | "$nor" | "$in" | "$nin" | "$all", RawBsonRef::Array(all), _) => {
-            raw::members(all).any(|it| expects_array(it, path))
+/// Whether a filter looks for an array at `path`.
+fn expects_array(filter: &RawDocument, path: &str) -> bool {
+    any_clause(filter, &|clause| match clause {
+        Clause::Field(name, tests) if path_prefixes(path).any(|it| it == name) => {
+            tests_expect_array(tests, path.get(name.len() + 1..))
         }
-        ("$elemMatch" | "$eq" | "$ne" | "$not", value, _) => expects_array(value, path),
-        (name, value, Some(path)) if path_prefixes(path).any(|it| it == name) => {
-            expects_array(value, path.get(name.len() + 1..))
+        _ => false,
+    })
+}
+
+/// The same for the tests of a field. `below` is the rest of the path, if there is any.
+fn tests_expect_array(tests: Tests<'_>, below: Option<&str>) -> bool {
+    let has_array = |value| observe(value, below) == Some(Observed::Array);
+    tests.iter().any(|test| match (test, below) {
+        (("$all" | "$elemMatch" | "$size", _), None) => true,
+        (("$elemMatch", RawBsonRef::Document(member)), Some(path)) => expects_array(member, path),
+        (("$all", RawBsonRef::Array(all)), _) => {
+            raw::members(all).any(|it| tests_expect_array(Tests(it), below))
         }
+        (("$in" | "$nin", RawBsonRef::Array(all)), _) => raw::members(all).any(has_array),
+        (("$not", negated), _) => tests_expect_array(Tests(negated), below),
+        (("$eq" | "$ne", value), _) => has_array(value),
         _ => false,
     })
 }

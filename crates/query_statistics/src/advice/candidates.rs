@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 
 use bson::{RawBsonRef, RawDocument};
 use document::raw;
+use query_language::filter::syntax::{self, Clause, Connective, Tests};
 
 use super::probe::{Consumer, Probe, call, field_path};
-use crate::query::{operators, whole};
+use crate::query::whole;
 
 const FIELDS_MAX: usize = 6;
 const BRANCHES_MAX: usize = 4;
@@ -35,7 +36,7 @@ impl Conditions {
         let mut conditions = Conditions::default();
         filters
             .iter()
-            .for_each(|it| conditions.filter("", RawBsonRef::Document(it.as_ref())));
+            .for_each(|it| conditions.filter("", it.as_ref()));
         conditions
     }
 
@@ -44,41 +45,27 @@ impl Conditions {
         self.all.iter().any(|it| it.1 == path)
     }
 
-    fn filter(&mut self, prefix: &str, filter: RawBsonRef<'_>) {
-        for element in filter.as_document().into_iter().flat_map(raw::elements) {
-            let members = element
-                .value()
-                .as_array()
-                .into_iter()
-                .flat_map(raw::members);
-            match element.name {
-                "$and" => members.for_each(|it| self.filter(prefix, it)),
-                "$or" => self.branches(members, |branch, it| branch.filter(prefix, it)),
-                "$expr" => self.expression(element.value()),
-                name if name.starts_with('$') => {}
-                name => self.condition(&[prefix, name].concat(), element.value()),
+    fn filter(&mut self, prefix: &str, filter: &RawDocument) {
+        for clause in syntax::conjuncts(filter) {
+            match clause {
+                Clause::Logical(Connective::Or, branches) => {
+                    self.branches(branches.iter(), |branch, it| branch.filter(prefix, it));
+                }
+                Clause::Expression(expression) => self.expression(expression),
+                Clause::Field(path, tests) => self.condition(&[prefix, path].concat(), tests),
+                _ => {}
             }
         }
     }
 
-    fn condition(&mut self, path: &str, value: RawBsonRef<'_>) {
-        let Some(operators) = operators(value) else {
-            return self.add(
-                if value.as_regex().is_some() {
-                    Test::Range
-                } else {
-                    Test::Equal
-                },
-                path,
-            );
-        };
-        for element in raw::elements(operators) {
-            if element.name == "$elemMatch" {
-                self.filter(&[path, "."].concat(), element.value());
-                if crate::query::operators(element.value()).is_some() {
-                    self.condition(path, element.value());
+    fn condition(&mut self, path: &str, tests: Tests<'_>) {
+        for (operator, operand) in tests.iter() {
+            if let ("$elemMatch", RawBsonRef::Document(member)) = (operator, operand) {
+                self.filter(&[path, "."].concat(), member);
+                if Tests(operand).operators().is_some() {
+                    self.condition(path, Tests(operand));
                 }
-            } else if let Some(test) = Test::of(element.name) {
+            } else if let Some(test) = Test::of(operator) {
                 self.add(test, path);
             }
         }
@@ -98,11 +85,7 @@ impl Conditions {
         }
     }
 
-    fn branches<'v>(
-        &mut self,
-        members: impl Iterator<Item = RawBsonRef<'v>>,
-        read: impl Fn(&mut Conditions, RawBsonRef<'v>),
-    ) {
+    fn branches<T>(&mut self, members: impl Iterator<Item = T>, read: impl Fn(&mut Conditions, T)) {
         let mut distinct = Vec::new();
         for member in members {
             let mut branch = Conditions::default();

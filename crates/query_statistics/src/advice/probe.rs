@@ -2,6 +2,7 @@
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
 use document::raw::{self, DocumentWriter};
+use query_language::filter::syntax::{self, Clause};
 use state_machine::{Namespace, catalog::Catalog};
 
 use crate::query::{Query, count};
@@ -131,13 +132,10 @@ impl Probe<'_> {
     }
 
     fn take_filter(&mut self, filter: &RawDocument, is_join: bool) {
-        for element in raw::elements(filter) {
-            match (element.name, element.value()) {
-                ("$and", RawBsonRef::Array(all)) => raw::members(all)
-                    .filter_map(|it| it.as_document())
-                    .for_each(|it| self.take_filter(it, is_join)),
-                ("$expr", value) if is_join => self.take_correlated(value),
-                (name, value) => self.filters.push(single(name, value)),
+        for clause in syntax::conjuncts(filter) {
+            match clause {
+                Clause::Expression(expression) if is_join => self.take_correlated(expression),
+                other => self.filters.push(other.to_filter()),
             }
         }
     }
@@ -184,9 +182,5 @@ pub(super) fn single(name: &str, value: RawBsonRef<'_>) -> RawDocumentBuf {
 }
 
 pub(super) fn all_of(filters: &[RawDocumentBuf]) -> RawDocumentBuf {
-    match filters {
-        [] => RawDocumentBuf::new(),
-        [only] => only.clone(),
-        _ => rawdoc! { "$and": RawArrayBuf::from_iter(filters.iter().cloned()) },
-    }
+    syntax::conjunction(&Vec::from_iter(filters.iter().map(|it| &**it)))
 }

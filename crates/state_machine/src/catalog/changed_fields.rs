@@ -57,7 +57,7 @@ impl ChangedField {
         let is_read = |path: &str| overlap(path, &self.path);
         let partial = index.partial.as_ref();
         if index.fields.iter().any(|(path, _)| is_read(path.as_str()))
-            || partial.is_some_and(|partial| any_condition(partial.document(), &is_read))
+            || partial.is_some_and(|partial| partial.reads_any(&is_read))
         {
             return true;
         }
@@ -72,16 +72,6 @@ impl ChangedField {
             IndexKind::WildcardPath { .. } | IndexKind::WildcardPrefix { .. } => true,
         }
     }
-}
-
-/// Whether a partial filter has a condition on a path that passes `test`.
-fn any_condition(conditions: &RawDocument, test: &impl Fn(&str) -> bool) -> bool {
-    raw::elements(conditions).any(|element| match (element.name, element.value()) {
-        ("$and" | "$or", RawBsonRef::Array(clauses)) => raw::members(clauses)
-            .filter_map(RawBsonRef::as_document)
-            .any(|clause| any_condition(clause, test)),
-        (path, _) => test(path),
-    })
 }
 
 /// Pairs the elements of both documents in order, and adds those that differ or have no partner to

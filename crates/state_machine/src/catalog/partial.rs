@@ -12,6 +12,7 @@ use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError, Edition, order};
 use query_language::Context;
+use query_language::filter::syntax::{Clause, Tests, any_clause};
 use query_language::filter::{Disjunct, Filter, PathBounds};
 use query_language::interruption::uninterrupted;
 use query_language::resources::outside_operation;
@@ -98,6 +99,14 @@ impl PartialFilter {
         self.is_geospatial
     }
 
+    /// Whether the filter has a condition on a path that passes `test`.
+    pub(super) fn reads_any(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        any_clause(
+            &self.document,
+            &|it| matches!(it, Clause::Field(path, _) if test(path)),
+        )
+    }
+
     /// Whether the index holds `document`.
     pub fn holds(&self, document: &RawDocument) -> bool {
         uninterrupted(|| self.filter.matches(document))
@@ -124,14 +133,10 @@ fn frozen_filter(
     outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)))
 }
 
-/// Whether a partial filter has a geospatial condition. The nesting limit of requests bounds the
-/// recursion.
+/// Whether a partial filter has a geospatial condition.
 pub(super) fn is_geospatial(conditions: &RawDocument) -> bool {
-    raw::elements(conditions).any(|element| match (element.name, element.value()) {
-        ("$and" | "$or", RawBsonRef::Array(clauses)) => raw::members(clauses)
-            .filter_map(RawBsonRef::as_document)
-            .any(is_geospatial),
-        (_, RawBsonRef::Document(operators)) => {
+    any_clause(conditions, &|clause| match clause {
+        Clause::Field(_, Tests(RawBsonRef::Document(operators))) => {
             raw::elements(operators).any(|operator| GEOSPATIAL.contains(&operator.name))
         }
         _ => false,
@@ -197,7 +202,7 @@ fn check_operators(
 }
 
 /// Whether the condition on a field begins with an operator. Any other document is a literal.
-pub(super) fn has_operators(condition: &RawDocument) -> bool {
+fn has_operators(condition: &RawDocument) -> bool {
     let first = raw::elements(condition).next();
     first.is_some_and(|it| it.name.starts_with('$'))
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::key_encoding::id_key;
 use document::raw::{self, DocumentWriter};
+use query_language::filter::syntax::{self, Clause};
 
 use super::{Catalog, Namespace, partial};
 
@@ -60,24 +61,20 @@ fn with_filter_if_equivalent(spec: &RawDocument, stored: &RawDocument) -> RawDoc
 /// The conditions that a validated filter requires. Its nesting limit bounds the recursion.
 fn conditions(filter: &RawDocument) -> BTreeSet<Condition<'_>> {
     let mut required = BTreeSet::new();
-    for element in raw::elements(filter) {
-        match (element.name, element.value()) {
-            (name @ ("$and" | "$or"), RawBsonRef::Array(clauses)) => {
-                let clauses = raw::members(clauses).filter_map(RawBsonRef::as_document);
-                let clauses = clauses.map(conditions);
-                if name == "$and" {
-                    required.extend(clauses.flatten());
-                } else {
-                    required.insert(Condition::AnyOf(clauses.collect()));
-                }
+    for clause in syntax::conjuncts(filter) {
+        match clause {
+            Clause::Logical(_, branches) => {
+                required.insert(Condition::AnyOf(branches.iter().map(conditions).collect()));
             }
-            (path, RawBsonRef::Document(operators)) if partial::has_operators(operators) => {
-                let operators = raw::elements(operators);
-                required.extend(operators.map(|it| test(path, it.name, it.value())));
+            Clause::Field(path, tests) => {
+                required.extend(
+                    tests
+                        .iter()
+                        .map(|(name, operand)| test(path, name, operand)),
+                );
             }
-            (path, value) => {
-                required.insert(test(path, "$eq", value));
-            }
+            // Validation rejects these.
+            Clause::Expression(_) | Clause::Comment(_) | Clause::Operator(..) => {}
         }
     }
     required

@@ -213,7 +213,7 @@ impl Compiler {
 
     fn stage(&mut self, stage: &Stage) -> Option<()> {
         let stage = match stage {
-            Stage::Match { filter, .. } => return self.matching(filter),
+            Stage::Match(filter) => return self.matching(filter),
             Stage::Other(stage) => stage.batch_stage()?,
             Stage::Sort(_) | Stage::Skip(_) | Stage::Limit(_) => return None,
         };

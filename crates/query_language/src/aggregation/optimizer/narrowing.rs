@@ -1,17 +1,18 @@
 //! Decides where the rows of a pipeline get smaller: fields that no later stage reads are dropped
 //! before a stage that multiplies or holds rows, and those that only pass through some stages are
-//! [set aside](super::set_aside).
+//! [set aside](crate::aggregation::set_aside).
 //!
 //! A hint names the stages that it is for, and lapses if they are replaced. It changes no result.
 
 use std::sync::Arc;
 
-use super::consumer::Consumer;
-use super::dependencies;
-use super::needs::{add_filtered, add_sorted};
-use super::set_aside::Aside;
-use super::stage::{Stage, map, rows_wanted};
-use crate::context::{Context, DocumentStream};
+use crate::aggregation::consumer::Consumer;
+use crate::aggregation::dependencies;
+use crate::aggregation::needs::add_sorted;
+use crate::aggregation::set_aside::Aside;
+use crate::aggregation::stage::{Stage, map};
+use crate::aggregation::step::{Step, rows_wanted};
+use crate::context::DocumentStream;
 use crate::wanted::Wanted;
 
 /// A smaller row is copied faster than it is narrowed.
@@ -31,9 +32,9 @@ const BEST_ROWS_MAX: usize = 1_000;
 
 /// The hints of one pipeline.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Hints {
-    narrowings: Vec<(Arc<Stage>, Arc<Narrowing>)>,
-    asides: Vec<(Vec<Arc<Stage>>, Arc<Aside>)>,
+pub(in crate::aggregation) struct Hints {
+    narrowings: Vec<(Step, Arc<Narrowing>)>,
+    asides: Vec<(Vec<Step>, Arc<Aside>)>,
 }
 
 #[derive(Debug)]
@@ -45,45 +46,41 @@ struct Narrowing {
 impl Hints {
     /// Tells each stage what is wanted of its output, given that `later` is wanted of the last one's.
     /// Returns the hints, and what is wanted of the input.
-    pub fn plan(
-        stages: &mut [Arc<Stage>],
-        mut later: Wanted,
-        context: &Context,
-    ) -> (Hints, Wanted) {
+    pub fn plan(stages: &mut [Step], mut later: Wanted) -> (Hints, Wanted) {
         let mut hints = Hints::default();
         for at in (0..stages.len()).rev() {
             if !later.is_whole()
                 && let Some(stage) = stages[at].as_other()
                 && let Some(informed) = stage.with_consumer(Consumer::Reader(&later))
             {
-                stages[at] = Arc::new(informed);
+                stages[at].replace(informed);
             }
-            later = dependencies::of_stage(&stages[at], later, context);
+            later = dependencies::of_stage(&stages[at], later);
             if hints.narrowings.len() < HINTS_MAX
                 && let Some(narrowing) = Narrowing::before(&stages[at..], &later)
             {
                 hints
                     .narrowings
-                    .push((Arc::clone(&stages[at]), Arc::new(narrowing)));
+                    .push((stages[at].clone(), Arc::new(narrowing)));
             }
         }
         let mut start = 0;
         while start < stages.len() && hints.asides.len() < HINTS_MAX {
-            start += hints.plan_run(&stages[start..], context).max(1);
+            start += hints.plan_run(&stages[start..]).max(1);
         }
         (hints, later)
     }
 
     /// Plans the run of streaming stages with which `stages` begin, and returns its length.
-    fn plan_run(&mut self, stages: &[Arc<Stage>], context: &Context) -> usize {
+    fn plan_run(&mut self, stages: &[Step]) -> usize {
         if stages.len() < 2 || stages[0].as_other().is_none() {
             return 0;
         }
         let touched = stages.iter().take(RUN_STAGES_MAX);
-        let mut touched = Vec::from_iter(touched.map_while(|it| touched_by(it, context)));
+        let mut touched = Vec::from_iter(touched.map_while(|it| touched_by(it)));
         // A later stage may read the large fields, which the discarded members need not carry.
         let filters_members =
-            |at: &usize| is_unwind(&stages[at - 1]) && matches!(*stages[*at], Stage::Match { .. });
+            |at: &usize| is_unwind(&stages[at - 1]) && matches!(*stages[*at], Stage::Match(_));
         if let Some(at) = (1..touched.len()).find(filters_members) {
             let is_read_later = |paths: &Wanted| {
                 paths.top_level().is_none_or(|names| {
@@ -99,7 +96,7 @@ impl Hints {
         let (run, after) = stages.split_at(touched.len());
         let mut all = Wanted::shape();
         let best = after.split_first().and_then(|(next, rest)| {
-            let Stage::Sort(sort) = next.as_ref() else {
+            let Stage::Sort(sort) = &**next else {
                 return None;
             };
             let limit = rows_wanted(rest).filter(|it| *it <= BEST_ROWS_MAX)?;
@@ -132,12 +129,12 @@ impl Hints {
     }
 
     /// Whether a hint applies before `stages`.
-    pub fn has_any(&self, stages: &[Arc<Stage>]) -> bool {
+    pub fn has_any(&self, stages: &[Step]) -> bool {
         self.narrowing(&stages[0]).is_some() || self.aside(stages).is_some()
     }
 
     /// The input of `stage`, without the parts that nothing reads if dropping them pays.
-    pub fn narrowed(&self, stage: &Arc<Stage>, input: DocumentStream) -> DocumentStream {
+    pub fn narrowed(&self, stage: &Step, input: DocumentStream) -> DocumentStream {
         let Some(narrowing) = self.narrowing(stage).cloned() else {
             return input;
         };
@@ -151,15 +148,21 @@ impl Hints {
         })
     }
 
-    fn narrowing(&self, stage: &Arc<Stage>) -> Option<&Arc<Narrowing>> {
-        let found = self.narrowings.iter().find(|it| Arc::ptr_eq(&it.0, stage));
+    /// What `stage` gets of a large row, if it is narrowed.
+    #[cfg(test)]
+    pub fn wanted_by(&self, stage: &Step) -> Option<&Wanted> {
+        self.narrowing(stage).map(|it| &it.wanted)
+    }
+
+    fn narrowing(&self, stage: &Step) -> Option<&Arc<Narrowing>> {
+        let found = self.narrowings.iter().find(|it| it.0.is(stage));
         found.map(|(_, narrowing)| narrowing)
     }
 
     /// The length of the run with which `stages` begin, and what to set aside for it.
-    pub fn aside(&self, stages: &[Arc<Stage>]) -> Option<(usize, &Arc<Aside>)> {
-        let begins = |run: &[Arc<Stage>]| {
-            run.len() <= stages.len() && run.iter().zip(stages).all(|(a, b)| Arc::ptr_eq(a, b))
+    pub fn aside(&self, stages: &[Step]) -> Option<(usize, &Arc<Aside>)> {
+        let begins = |run: &[Step]| {
+            run.len() <= stages.len() && run.iter().zip(stages).all(|(a, b)| a.is(b))
         };
         let found = self.asides.iter().find(|(run, _)| begins(run));
         found.map(|(run, aside)| (run.len(), aside))
@@ -167,9 +170,9 @@ impl Hints {
 }
 
 impl Narrowing {
-    fn before(stages: &[Arc<Stage>], wanted: &Wanted) -> Option<Narrowing> {
+    fn before(stages: &[Step], wanted: &Wanted) -> Option<Narrowing> {
         let other = stages[0].as_other().filter(|_| !wanted.is_whole());
-        let (unwinding, bytes_min) = match (stages[0].as_ref(), other) {
+        let (unwinding, bytes_min) = match (&*stages[0], other) {
             (Stage::Sort(_), _) => (None, NARROWED_BYTES_MIN),
             (_, Some(_)) if is_unwound_join(stages) => (None, NARROWED_FOR_JOIN_BYTES_MIN),
             (_, Some(stage)) if stage.unwinding().is_some() || stage.holds_rows() => {
@@ -187,10 +190,10 @@ impl Narrowing {
 }
 
 /// The paths that a stage reads or writes, if it can be part of a run.
-fn touched_by(stage: &Stage, context: &Context) -> Option<Wanted> {
+fn touched_by(stage: &Stage) -> Option<Wanted> {
     let mut paths = Wanted::shape();
     let is_known = match stage {
-        Stage::Match { specification, .. } => add_filtered(specification, context, &mut paths),
+        Stage::Match(filter) => filter.add_needs(&mut paths),
         Stage::Skip(_) | Stage::Limit(_) => true,
         Stage::Sort(_) => false,
         Stage::Other(stage) => stage.add_touched(&mut paths),
@@ -199,13 +202,13 @@ fn touched_by(stage: &Stage, context: &Context) -> Option<Wanted> {
 }
 
 /// The size from which fields are set aside for the stages `run`; `None` if that would not pay.
-fn aside_bytes_min(run: &[Arc<Stage>], is_new_row: bool, is_sorted_next: bool) -> Option<usize> {
+fn aside_bytes_min(run: &[Step], is_new_row: bool, is_sorted_next: bool) -> Option<usize> {
     let multiplies = is_unwind(&run[0]) || is_unwound_join(run);
     let copies = run.iter().filter(|it| it.as_other().is_some()).count();
     let joins = (0..run.len())
         .filter(|at| is_unwound_join(&run[*at..]))
         .count();
-    let discards = |it: &Arc<Stage>| matches!(**it, Stage::Match { .. } | Stage::Skip(_));
+    let discards = |it: &Step| matches!(**it, Stage::Match(_) | Stage::Skip(_));
     match copies - joins {
         3.. if multiplies || is_new_row => Some(ASIDE_BYTES_MIN),
         2 if multiplies => Some(ASIDE_FOR_FILTER_BYTES_MIN),
@@ -221,7 +224,7 @@ fn is_unwind(stage: &Stage) -> bool {
 }
 
 /// Whether `stages` begin with a join and the `$unwind` of its matches.
-fn is_unwound_join(stages: &[Arc<Stage>]) -> bool {
+fn is_unwound_join(stages: &[Step]) -> bool {
     let [first, second, ..] = stages else {
         return false;
     };

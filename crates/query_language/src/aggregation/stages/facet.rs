@@ -52,7 +52,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         if pipeline.begins_with_text() {
             return Err(text_not_first());
         }
-        facets.push((facet.name.to_owned(), pipeline.optimized(Wanted::Whole)?));
+        facets.push((facet.name.to_owned(), pipeline.optimized(Wanted::Whole)));
     }
     let resources = context.resources().clone();
     Ok(Stage::Other(Box::new(Facet { facets, resources })))

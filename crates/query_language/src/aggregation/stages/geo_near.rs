@@ -14,12 +14,12 @@ use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
 
 use crate::aggregation::nested_field::with_field;
-use crate::aggregation::pushdown::conjunction;
 use crate::aggregation::stage::{RunStage, Stage, geo_near_not_first, map};
 use crate::context::{Context, DocumentStream, NearSource};
 use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
-use crate::filter::Filter;
+use crate::filter::WrittenFilter;
+use crate::filter::syntax::conjunction;
 use crate::near::Near;
 
 const OPTIONS: &[&str] = &[
@@ -54,7 +54,7 @@ const OUTPUT_DEPTH: (usize, i32) = (199, 5_984_700);
 struct GeoNear {
     /// The filter and its `$near` condition. An error is deferred until the pipeline runs, because
     /// `$lookup` first parses its sub-pipeline without the values of its variables.
-    search: Result<(RawDocumentBuf, Arc<Near>), DocumentError>,
+    search: Result<(WrittenFilter, Arc<Near>), DocumentError>,
     output: Output,
 }
 
@@ -116,10 +116,12 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         if !query.is_empty() {
             filter = conjunction(&[&filter, &query]);
         }
-        let near = Filter::parse_in(&filter, context)?.near().cloned();
+        let filter = WrittenFilter::parse(filter, context)?;
+        let near = filter.near().cloned();
         Ok((filter, near.expect("the filter was built around $near")))
     };
     let search = search();
+    context.note_use(|uses| uses.is_incomplete |= search.is_err() && !query.is_empty());
     Ok(Stage::Other(Box::new(GeoNear { search, output })))
 }
 
@@ -265,7 +267,7 @@ impl RunStage for GeoNear {
         })
     }
 
-    fn without_search(&self) -> Result<Option<(RawDocumentBuf, Stage)>, DocumentError> {
+    fn without_search(&self) -> Result<Option<(WrittenFilter, Stage)>, DocumentError> {
         let (filter, near) = self.search.clone()?;
         let output = self.output.clone();
         let rest = Stage::Other(Box::new(AddDistance { near, output }));

@@ -32,6 +32,11 @@ pub(super) trait Matcher: Debug + Send + Sync {
     fn with_consumer(&self, _consumer: Consumer<'_>) -> Option<Arc<dyn Matcher>> {
         None
     }
+
+    /// As [`RunStage::filtered_pipeline`].
+    fn filtered_pipeline(&self) -> Option<RawArrayBuf> {
+        None
+    }
 }
 
 /// A stage that stores the matches at `target`.
@@ -79,6 +84,10 @@ impl RunStage for Join {
         }?;
         let target = self.target.clone();
         Some(Stage::Other(Box::new(Join { matcher, target })))
+    }
+
+    fn filtered_pipeline(&self) -> Option<RawArrayBuf> {
+        self.matcher.filtered_pipeline()
     }
 
     fn origin(&self, path: &str) -> Option<String> {

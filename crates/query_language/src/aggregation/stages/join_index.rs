@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bson::RawArrayBuf;
-use bson::raw::{RawArray, RawBsonRef, RawDocument};
+use bson::raw::RawBsonRef;
 use document::path::Path;
 use document::{DocumentError, raw};
 
@@ -16,6 +16,7 @@ use super::join_arguments::Arguments;
 use super::other_collections::ForeignCollection;
 use crate::context::{Context, DocumentStream, EqualityIndex, JoinQuery};
 use crate::expression::{Value, follow};
+use crate::filter::{Filter, ParameterTest};
 
 /// The index of one join stage on one field of the foreign collection.
 #[derive(Debug)]
@@ -85,33 +86,30 @@ fn has_operator(value: &RawBsonRef<'_>) -> bool {
     first.is_some_and(|field| field.name.starts_with('$'))
 }
 
-/// A join condition in a leading `$match` of a sub-pipeline: `{$expr: {$eq: ["$field",
-/// "$$variable"]}}` or the same with `$in`, possibly inside `$and`.
-#[derive(Debug)]
-pub(super) struct Correlation {
-    pub field: String,
-    /// The position of the variable in `let`, and the path within its value.
-    variable: usize,
-    path: Vec<String>,
-    is_list: bool,
-}
+/// A join condition in a leading `$match` of a sub-pipeline.
+#[derive(Debug, Clone)]
+pub(super) struct Correlation(ParameterTest);
 
 impl Correlation {
-    /// Finds the first join condition in `pipeline` that uses one of `variables`.
-    pub fn find(pipeline: &RawArray, variables: &[&str]) -> Option<Correlation> {
-        let stages = raw::members(pipeline);
-        let mut filters =
-            stages.map_while(|stage| raw::field(stage.as_document()?, "$match")?.as_document());
-        filters.find_map(|filter| Correlation::in_conjunction(filter, false, variables))
+    /// The first join condition of `filter`, whose parameters are the variables of `let`.
+    pub fn find(filter: &Filter) -> Option<Correlation> {
+        let mut tests = filter.parameter_tests().into_iter();
+        let has_no_position = |it: &ParameterTest| !Path::parse(&it.field).has_positions();
+        tests.find(has_no_position).map(Correlation)
+    }
+
+    /// The field of the foreign collection.
+    pub fn field(&self) -> &str {
+        &self.0.field
     }
 
     /// Values such that every document that satisfies the condition also matches
     /// `{field: {$in: values}}`. `None` if a value is an array, null or missing, because
     /// expressions and filters compare those differently.
     pub fn values<'v>(&self, arguments: &'v Arguments) -> Option<Vec<Value<'v>>> {
-        let variable = arguments.variables().nth(self.variable)??;
-        let operand = follow(variable, &self.path)?;
-        let values = match (&operand, self.is_list) {
+        let variable = arguments.variables().nth(self.0.parameter.position)??;
+        let operand = follow(variable, &self.0.parameter.names)?;
+        let values = match (&operand, self.0.is_list) {
             (_, false) => vec![operand],
             (Value::Borrowed(list), true) => raw::members(list.as_array()?)
                 .map(Value::Borrowed)
@@ -128,42 +126,5 @@ impl Correlation {
             )
         };
         (!values.iter().any(differs)).then_some(values)
-    }
-
-    fn in_conjunction(
-        conditions: &RawDocument,
-        is_expression: bool,
-        variables: &[&str],
-    ) -> Option<Correlation> {
-        raw::elements(conditions).find_map(|it| match (it.name, it.value()) {
-            ("$and", RawBsonRef::Array(clauses)) => raw::members(clauses).find_map(|clause| {
-                Correlation::in_conjunction(clause.as_document()?, is_expression, variables)
-            }),
-            ("$expr", RawBsonRef::Document(expression)) if !is_expression => {
-                Correlation::in_conjunction(expression, true, variables)
-            }
-            (name @ ("$eq" | "$in"), RawBsonRef::Array(operands)) if is_expression => {
-                let mut operands = raw::members(operands).map(|operand| operand.as_str());
-                let (left, right) = (operands.next()??, operands.next()??);
-                let is_list = name == "$in";
-                let swapped = || Correlation::of(right, left, false, variables);
-                Correlation::of(left, right, is_list, variables)
-                    .or_else(|| swapped().filter(|_| !is_list))
-            }
-            _ => None,
-        })
-    }
-
-    fn of(path: &str, operand: &str, is_list: bool, variables: &[&str]) -> Option<Correlation> {
-        let field = path.strip_prefix('$').filter(|it| !it.starts_with('$'))?;
-        let mut names = operand.strip_prefix("$$")?.split('.');
-        let name = names.next()?;
-        let variable = variables.iter().rposition(|it| *it == name)?;
-        (!Path::parse(field).has_positions()).then(|| Correlation {
-            field: field.to_owned(),
-            variable,
-            path: names.map(str::to_owned).collect(),
-            is_list,
-        })
     }
 }

@@ -1,9 +1,9 @@
-//! `$lookup` and `$unionWith`: documents of other collections.
+//! `$lookup`: joins the documents of another collection.
 
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
-use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display};
@@ -12,42 +12,24 @@ use super::join::{self, Matcher};
 use super::join_arguments::Arguments;
 use super::join_cache::{self, Cached, JoinCache};
 use super::join_index::{Correlation, JoinIndex};
-use super::mentions::mentions_variable;
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
 use super::prepared_pipeline::{PreparedPipeline, Run};
-use super::uncorrelated_start::{Plan, UncorrelatedStart};
+use super::sub_pipeline::SubPipeline;
+use super::uncorrelated_start::UncorrelatedStart;
 use super::{nesting, placement, skip_limit};
 use crate::aggregation::consumer::Consumer;
-use crate::aggregation::pipeline::{Pipeline, STAGES_MAX};
-use crate::aggregation::stage::{Inherited, Provided, RunStage, Stage, map, name_of};
-use crate::context::{Context, DocumentStream, Export, check_variable_name};
+use crate::aggregation::optimizer;
+use crate::aggregation::optimizer::hoisting::{Division, Parameterized};
+use crate::aggregation::pipeline::Pipeline;
+use crate::aggregation::stage::{Stage, map};
+use crate::aggregation::step::Step;
+use crate::context::{Context, DocumentStream, Parameters, check_variable_name};
 use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
 use crate::filter::Filter;
 use crate::resources::MEMORY_BYTES_MAX;
 use crate::wanted::{ReadPaths, Wanted};
-
-/// Rejects `$out` and `$merge` in a sub-pipeline.
-fn check_no_write_stages(
-    stages: &[RawBsonRef<'_>],
-    stage: &str,
-    code: i32,
-) -> Result<(), DocumentError> {
-    for inner in stages {
-        let name = match inner {
-            RawBsonRef::Document(inner) => raw::elements(inner).next().map(|field| field.name),
-            _ => None,
-        };
-        if let Some(name @ ("$out" | "$merge")) = name {
-            return Err(DocumentError::location(
-                code,
-                format!("{name} is not allowed within a {stage}'s sub-pipeline"),
-            ));
-        }
-    }
-    Ok(())
-}
 
 /// A `$lookup` as it was written, and what the later stages make of its matches.
 #[derive(Debug, Clone)]
@@ -57,18 +39,18 @@ struct Definition {
     /// The options `localField` and `foreignField`.
     fields: Option<(Path, String)>,
     variables: Vec<(String, Expression)>,
-    pipeline: RawArrayBuf,
+    pipeline: SubPipeline,
+    /// The join condition found in `pipeline`, if `fields` is `None`.
+    correlation: Option<Correlation>,
     /// The part of each match that is read.
     wanted: Arc<Wanted>,
-    /// A `$match` that rejects matches later, and that a planned query should include.
-    restriction: Option<RawDocumentBuf>,
+    /// `pipeline` with a filter that rejects matches later, and that a planned query should include.
+    restricted: Option<SubPipeline>,
 }
 
 #[derive(Debug)]
 struct Lookup {
     definition: Definition,
-    /// The join condition found in `pipeline`; used only if `fields` is `None`.
-    correlation: Option<Correlation>,
     /// The index on the foreign field of `fields` or `correlation`.
     index: Option<JoinIndex>,
     cache: JoinCache,
@@ -85,10 +67,7 @@ const NARROWED_BYTES_MIN: usize = 96;
 /// `$unwind`.
 const RECORDED_BYTES_MAX: usize = 1 << 20;
 
-pub(super) fn parse_lookup(
-    argument: RawBsonRef<'_>,
-    context: &Context,
-) -> Result<Stage, DocumentError> {
+pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let failed = |message: &str| Err(DocumentError::failed_to_parse(message));
     let RawBsonRef::Document(_) = argument else {
         return Err(DocumentError::failed_to_parse(format!(
@@ -154,32 +133,65 @@ pub(super) fn parse_lookup(
         variables.push((variable.name.to_owned(), value));
     }
     let stages = stages.unwrap_or_default();
-    check_no_write_stages(&stages, "$lookup", 51047)?;
-    let pipeline = raw::array_of(stages);
-    // The sub-pipeline gets the parameters of an enclosing one as variables of its own, so that they
-    // are part of the key of its cache.
-    for name in context.parameters().iter().flat_map(|it| &it.names) {
-        if variables.iter().all(|(known, _)| known != name)
-            && mentions_variable(RawBsonRef::Array(&pipeline), &[name])
-        {
-            let value = Expression::parse(RawBsonRef::String(&format!("$${name}")), context)?;
-            variables.push((name.clone(), value));
-        }
-    }
+    placement::check_no_write_stages(&stages, "$lookup", 51047)?;
+    let text = raw::array_of(stages);
+    let steps = check_pipeline(&text, &variables, context)?;
+    let pipeline = SubPipeline::new(text, &steps);
+    capture_variables(&pipeline, &mut variables, context)?;
     let context = context.clone().with_parameters(None);
-    let names = variables.iter().map(|(name, _)| name.as_str());
-    // Report errors in the sub-pipeline at parse time, not on the first document.
-    Pipeline::parse(&pipeline, &context.clone().with_placeholders(names))?;
-    let definition = Definition {
+    let mut definition = Definition {
         from: ForeignCollection::declare(&context, "$lookup", from)?,
         context,
         fields,
         variables,
         pipeline,
+        correlation: None,
         wanted: Arc::new(Wanted::Whole),
-        restriction: None,
+        restricted: None,
     };
+    if definition.is_analyzable() {
+        definition.correlation = correlation(&steps, &definition.names(), &definition.context);
+    }
     Ok(join::stage(Lookup::new(definition), target_path))
+}
+
+/// Parses the sub-pipeline without the values of its variables, to learn what each stage uses, and to
+/// report its errors before the first document.
+fn check_pipeline(
+    text: &RawArray,
+    variables: &[(String, Expression)],
+    context: &Context,
+) -> Result<Vec<Step>, DocumentError> {
+    let enclosing = context.parameters().into_iter().flat_map(|it| &it.names);
+    let names = enclosing.chain(variables.iter().map(|(name, _)| name));
+    let checking = context.clone().with_parameters(None).recording_uses();
+    let checking = checking.with_placeholders(names.map(String::as_str));
+    Ok(Pipeline::parse(text, &checking)?.stages)
+}
+
+/// Handles the variables that `pipeline` takes from outside the `$lookup`. A parameter of an enclosing
+/// pipeline becomes one of `variables`, so that it is part of the key of the cache.
+fn capture_variables(
+    pipeline: &SubPipeline,
+    variables: &mut Vec<(String, Expression)>,
+    context: &Context,
+) -> Result<(), DocumentError> {
+    let mut uses = pipeline.uses();
+    for (name, _) in &*variables {
+        uses.variables.remove(name);
+    }
+    for name in context.parameters().iter().flat_map(|it| &it.names) {
+        if uses.has_any(&[name]) && variables.iter().all(|(known, _)| known != name) {
+            let value = Expression::parse(RawBsonRef::String(&format!("$${name}")), context)?;
+            variables.push((name.clone(), value));
+        }
+    }
+    // The sub-pipeline has its own metadata, and decides for itself whether it needs constants.
+    context.note_use(|outer| {
+        outer.variables.append(&mut uses.variables);
+        outer.is_incomplete |= uses.is_incomplete;
+    });
+    Ok(())
 }
 
 impl Matcher for Lookup {
@@ -222,11 +234,16 @@ impl Matcher for Lookup {
         match consumer {
             Consumer::Reader(wanted) => definition.wanted = Arc::new(wanted.clone()),
             Consumer::ForeignFilter(filter) if self.gains_from(filter) => {
-                definition.restriction = Some(rawdoc! { "$match": filter.to_owned() });
+                definition.restricted =
+                    Some(definition.pipeline.filtered(filter, &definition.context)?);
             }
             _ => return None,
         }
         Some(Arc::new(Lookup::new(definition)))
+    }
+
+    fn filtered_pipeline(&self) -> Option<RawArrayBuf> {
+        Some(self.definition.restricted.as_ref()?.text().to_owned())
     }
 }
 
@@ -253,32 +270,33 @@ impl Definition {
         context.with_optional_variables(names.zip(arguments.owned_variables()).collect())
     }
 
-    /// The pipeline to run on the foreign collection for an input document with these local values.
-    fn stages(&self, local: &[RawBsonRef<'_>]) -> RawArrayBuf {
-        let mut written = raw::members(&self.pipeline).peekable();
-        let mut stages = RawArrayBuf::new();
-        if let Some(source) = written.next_if(is_source_stage) {
-            // A source stage replaces the collection scan, so it must precede the join's `$match`.
-            stages.push(source);
+    /// Whether the join can be found in the sub-pipeline. If `let` binds `CURRENT`, field paths read
+    /// that variable.
+    fn is_analyzable(&self) -> bool {
+        self.fields.is_none() && !self.names().contains(&"CURRENT") && !self.context.binds_current()
+    }
+
+    /// `pipeline` for an input document with these local values.
+    fn stages(&self, pipeline: &SubPipeline, local: &[RawBsonRef<'_>]) -> RawArrayBuf {
+        match &self.fields {
+            Some((_, foreign)) => pipeline.starting_with(&match_stage(foreign, local)),
+            None => pipeline.text().to_owned(),
         }
-        if let Some((_, foreign)) = &self.fields {
-            stages.push(match_stage(foreign, local));
-        }
-        for stage in written {
-            stages.push(stage);
-        }
-        stages
+    }
+
+    /// The sub-pipeline for a planned query.
+    fn planned(&self) -> &SubPipeline {
+        self.restricted.as_ref().unwrap_or(&self.pipeline)
     }
 
     /// Finds the matches with a query that is parsed and planned for them alone.
     fn query(&self, arguments: &Arguments) -> Result<DocumentStream, DocumentError> {
-        let (stages, context) = (self.stages(&arguments.local()), self.context_of(arguments));
-        let stages = followed_by(stages, self.restriction.as_deref(), &context);
-        self.from.aggregate(&stages, &context)
+        let stages = self.stages(self.planned(), &arguments.local());
+        self.from.aggregate(&stages, &self.context_of(arguments))
     }
 
     fn parse(&self, stages: &RawArray, context: &Context) -> Result<Run, DocumentError> {
-        let pipeline = Pipeline::parse(stages, context)?.optimized(Wanted::clone(&self.wanted))?;
+        let pipeline = Pipeline::parse(stages, context)?.optimized(Wanted::clone(&self.wanted));
         Ok(Box::new(move |rows| {
             nesting::bound_output(pipeline.run(rows))
         }))
@@ -287,43 +305,30 @@ impl Definition {
 
 impl Lookup {
     fn new(definition: Definition) -> Lookup {
-        let Definition {
-            context,
-            fields,
-            pipeline,
-            ..
-        } = &definition;
-        let names = definition.names();
-        // If `let` binds `CURRENT`, field paths read that variable.
-        let is_analyzable =
-            fields.is_none() && !names.contains(&"CURRENT") && !context.binds_current();
-        let correlation = Correlation::find(pipeline, &names).filter(|_| is_analyzable);
-        let index = match (fields, &correlation) {
-            (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),
-            (None, Some(correlation)) => Some(JoinIndex::new(&correlation.field, false)),
+        let index = match (&definition.fields, &definition.correlation) {
+            (Some((_, foreign)), _) => {
+                Some(JoinIndex::new(foreign, definition.pipeline.is_empty()))
+            }
+            (None, Some(correlation)) => Some(JoinIndex::new(correlation.field(), false)),
             (None, None) => None,
         };
+        let may_have_start =
+            definition.is_analyzable() && index.is_none() && !definition.variables.is_empty();
         Lookup {
-            start: (is_analyzable && correlation.is_none() && !names.is_empty())
-                .then(UncorrelatedStart::default),
-            correlation,
+            start: may_have_start.then(UncorrelatedStart::default),
             index,
-            cache: JoinCache::new(context.resources()),
+            cache: JoinCache::new(definition.context.resources()),
             prepared: PreparedPipeline::default(),
             definition,
         }
     }
 
     /// Whether the queries of the join should include a filter on its matches.
-    fn gains_from(&self, filter: &RawDocument) -> bool {
+    fn gains_from(&self, filter: &Filter) -> bool {
         let Definition { from, context, .. } = &self.definition;
-        let Some(index) = &self.index else {
-            return true;
-        };
-        Filter::parse_in(filter, context).is_ok_and(|filter| {
-            let bounds = filter.bounds(context.collation());
-            bounds
-                .paths
+        self.index.as_ref().is_none_or(|index| {
+            let paths = filter.bounds(context.collation()).paths;
+            paths
                 .iter()
                 .any(|it| from.narrows_join(index.field(), &it.path))
         })
@@ -355,16 +360,19 @@ impl Lookup {
             pipeline,
             ..
         } = definition;
-        let restricted = || {
-            let stages = followed_by(pipeline.clone(), definition.restriction.as_deref(), context);
-            (
-                stages,
-                definition.variables.iter().map(|it| it.0.clone()).collect(),
-            )
-        };
         if let Some(start) = &self.start
-            && let Some((rows, rest)) =
-                start.rows(restricted, (plan, &definition.wanted), from, context)
+            && let Some((rows, rest)) = start.rows(
+                || {
+                    divide(
+                        definition.planned(),
+                        &definition.names(),
+                        &definition.wanted,
+                        context,
+                    )
+                },
+                from,
+                context,
+            )
         {
             let run = definition.parse(rest, &definition.context_of(arguments))?;
             return Ok(run(rows));
@@ -373,14 +381,14 @@ impl Lookup {
             return definition.query(arguments);
         };
         let count = candidates.size_hint().1.unwrap_or(usize::MAX);
-        if definition.restriction.is_some() && count >= RESTRICTED_CANDIDATES_MIN {
+        if definition.restricted.is_some() && count >= RESTRICTED_CANDIDATES_MIN {
             return definition.query(arguments);
         }
         if pipeline.is_empty() {
             return Ok(candidates);
         }
-        let parse = |context: &Context| definition.parse(pipeline, context);
-        let written = (&**pipeline, &definition.names()[..]);
+        let parse = |context: &Context| definition.parse(pipeline.text(), context);
+        let written = (pipeline, &definition.names()[..]);
         let matches = match self
             .prepared
             .begin(written, (arguments, count), context, parse)
@@ -398,12 +406,12 @@ impl Lookup {
         };
         let query = || {
             (
-                definition.stages(&arguments.local()),
+                definition.stages(&definition.pipeline, &arguments.local()),
                 definition.context_of(arguments),
             )
         };
         let find = |values: &[RawBsonRef<'_>]| index.matches(&definition.from, values, query);
-        let Some(correlation) = &self.correlation else {
+        let Some(correlation) = &definition.correlation else {
             return find(&arguments.local());
         };
         let values = correlation.values(arguments);
@@ -424,7 +432,7 @@ impl Lookup {
             let mut next = matches.next();
             if let Some(arguments) = arguments.take_if(|_| matches!(next, Some(Err(_)))) {
                 let definition = &self.definition;
-                let stages = definition.stages(&arguments.local());
+                let stages = definition.stages(&definition.pipeline, &arguments.local());
                 matches = match definition
                     .from
                     .aggregate(&stages, &definition.context_of(&arguments))
@@ -502,31 +510,43 @@ impl Lookup {
     }
 }
 
-/// Adds no filter that only a look at the indexes could justify.
-fn plan(stages: &RawArray, context: &Context) -> Option<Plan> {
-    let pipeline = Pipeline::parse(stages, context).ok()?;
-    let pipeline = pipeline.reordered(&|_| false).ok()?;
-    let specifications = pipeline.specifications(stages);
-    Some((pipeline.stages, specifications))
+/// The first join condition in the leading filters of `steps`, whose variables are `names`.
+fn correlation(steps: &[Step], names: &[&str], context: &Context) -> Option<Correlation> {
+    let filters = steps.iter().map_while(|it| it.as_match().zip(it.source()));
+    let mut correlated = filters.filter(|(_, source)| source.uses.has_any(names));
+    correlated.find_map(|(filter, _)| {
+        // The variables were null in `filter`.
+        let context = with_parameters(context, names);
+        Correlation::find(&Filter::parse_in(filter.document(), &context).ok()?)
+    })
 }
 
-/// `stages` and then `last`, unless that would exceed the limit on the length of a pipeline.
-fn followed_by(
-    mut stages: RawArrayBuf,
-    last: Option<&RawDocument>,
+/// See [`Parameterized::divide`].
+fn divide(
+    pipeline: &SubPipeline,
+    variables: &[&str],
+    wanted: &Wanted,
     context: &Context,
-) -> RawArrayBuf {
-    // A view may add stages of its own.
-    let has_room = || context.stages_around() + raw::members(&stages).count() < STAGES_MAX / 2;
-    if let Some(last) = last.filter(|_| has_room()) {
-        stages.push(last);
-    }
-    stages
+) -> Option<Division> {
+    let (parsable, unparsed) = pipeline.split_parsable(variables);
+    let context = with_parameters(context, variables);
+    let parsed = Pipeline::parse(&parsable, &context).ok()?;
+    // No filter is added that only a look at the indexes could justify.
+    let steps = optimizer::rewritten(parsed.stages, &parsed.context, &|_| false);
+    let plan = Parameterized {
+        steps,
+        unparsed,
+        variables,
+        context,
+    };
+    plan.divide(wanted)
 }
 
-fn is_source_stage(stage: &RawBsonRef<'_>) -> bool {
-    let name = stage.as_document().map(name_of);
-    name.is_some_and(|name| name == "$documents" || placement::is_ranked_source(name))
+/// The context in which the variables `names` are parameters, for a plan that is only analyzed.
+fn with_parameters(context: &Context, names: &[&str]) -> Context {
+    let parameters = Parameters::new(names.iter().map(|&it| it.to_owned()).collect());
+    let context = context.clone().recording_uses();
+    context.with_parameters(Some(Arc::new(parameters)))
 }
 
 /// `{$match: {field: {$in: values}}}`.
@@ -536,90 +556,4 @@ fn match_stage(field: &str, values: &[RawBsonRef<'_>]) -> RawDocumentBuf {
     write_any_of(&mut out, field, values);
     out.end(stage);
     out.finish()
-}
-
-#[derive(Debug, Clone)]
-struct UnionWith {
-    from: ForeignCollection,
-    context: Context,
-    pipeline: RawArrayBuf,
-    provided: Provided,
-}
-
-pub(super) fn parse_union_with(
-    argument: RawBsonRef<'_>,
-    context: &Context,
-) -> Result<Stage, DocumentError> {
-    let (collection, pipeline) = match argument {
-        RawBsonRef::String(name) => (Some(name.to_owned()), RawArrayBuf::new()),
-        _ => {
-            let mut options = Options::of("$unionWith", argument, 9)?;
-            let collection = options.text("coll")?.map(str::to_owned);
-            let pipeline = options.array("pipeline")?;
-            options.finish(40415)?;
-            if collection.is_none() && pipeline.is_none() {
-                return Err(DocumentError::failed_to_parse(
-                    "$unionWith stage without explicit collection must have a pipeline with $documents as first stage",
-                ));
-            }
-            let stages = pipeline.unwrap_or_default();
-            check_no_write_stages(&stages, "$unionWith", 31441)?;
-            (collection, raw::array_of(stages))
-        }
-    };
-    if let (None, Some(source)) = (&collection, placement::ranked_source(&pipeline)) {
-        let message =
-            format!("$unionWith requires 'coll' for a pipeline that begins with {source}");
-        return Err(DocumentError::failed_to_parse(message));
-    }
-    let mut context = context.clone();
-    if context.metadata().is_carried {
-        context = context.exporting(Export::Plain);
-    }
-    let provided = Pipeline::parse(&pipeline, &context)?.provided;
-    Ok(Stage::Other(Box::new(UnionWith {
-        from: ForeignCollection::declare(&context, "$unionWith", collection)?,
-        context,
-        pipeline,
-        provided,
-    })))
-}
-
-impl RunStage for UnionWith {
-    fn run(&self, input: DocumentStream) -> DocumentStream {
-        let (from, context) = (self.from.clone(), self.context.clone());
-        let pipeline = self.pipeline.clone();
-        // The other collection is opened when the input has ended.
-        let more = std::iter::once_with(move || {
-            let rows = from.aggregate(&pipeline, &context);
-            rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
-        });
-        Box::new(input.chain(more.flatten()))
-    }
-
-    fn wants(&self, later: Wanted) -> Wanted {
-        later
-    }
-
-    fn inherited_conditions(&self) -> Inherited {
-        Inherited::OnPaths
-    }
-
-    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
-        let Consumer::ForeignFilter(filter) = consumer else {
-            return None;
-        };
-        let stage = rawdoc! { "$match": filter.to_owned() };
-        let mut union = self.clone();
-        union.pipeline = followed_by(union.pipeline, Some(&stage), &self.context);
-        Some(Stage::Other(Box::new(union)))
-    }
-
-    fn provides(&self) -> Provided {
-        // As in MongoDB, `textScore` requires a `$text` in the outer pipeline.
-        Provided {
-            text_score: false,
-            ..self.provided
-        }
-    }
 }

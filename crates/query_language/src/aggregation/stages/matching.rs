@@ -5,7 +5,7 @@ use document::DocumentError;
 
 use crate::aggregation::stage::Stage;
 use crate::context::{Context, DocumentStream};
-use crate::filter::Filter;
+use crate::filter::{Filter, WrittenFilter};
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let RawBsonRef::Document(query) = argument else {
@@ -14,12 +14,9 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             "the match filter must be an expression in an object",
         ));
     };
-    let filter = Filter::parse_in(query, context)?;
+    let filter = WrittenFilter::parse(query.to_owned(), context)?;
     filter.check_no_near()?;
-    Ok(Stage::Match {
-        filter,
-        specification: query.to_owned(),
-    })
+    Ok(Stage::Match(filter))
 }
 
 pub(super) fn run(filter: Filter, input: DocumentStream) -> DocumentStream {

@@ -44,6 +44,12 @@ pub fn ranked_source(stages: &RawArray) -> Option<&str> {
     Some(name_of(first)).filter(|name| is_ranked_source(name))
 }
 
+/// Whether a stage is called `name`.
+pub fn has_stage(stages: &RawArray, name: &str) -> bool {
+    let mut stages = raw::members(stages).filter_map(RawBsonRef::as_document);
+    stages.any(|stage| raw::field(stage, name).is_some())
+}
+
 /// Fails if `name` is a search stage, a fusion or `$score`, and not allowed here.
 pub(super) fn check_scoring(
     name: &str,
@@ -115,6 +121,22 @@ pub fn needs_database(name: &str) -> DocumentError {
         },
         format!("{name} must be run against the database with {{aggregate: 1}}, not a collection"),
     )
+}
+
+/// Rejects `$out` and `$merge` in the sub-pipeline of `stage`.
+pub(super) fn check_no_write_stages(
+    stages: &[RawBsonRef<'_>],
+    stage: &str,
+    code: i32,
+) -> Result<(), DocumentError> {
+    let mut names = stages.iter().filter_map(|it| it.as_document()).map(name_of);
+    match names.find(|name| matches!(*name, "$out" | "$merge")) {
+        Some(name) => Err(DocumentError::location(
+            code,
+            format!("{name} is not allowed within a {stage}'s sub-pipeline"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Checks a top-level stage of a `$facet` pipeline.

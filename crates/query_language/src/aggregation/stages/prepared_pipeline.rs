@@ -6,38 +6,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bson::raw::{RawArray, RawBsonRef};
-use document::{DocumentError, raw};
+use bson::raw::RawBsonRef;
+use document::DocumentError;
 
 use super::join_arguments::Arguments;
-use super::mentions::{mentions, mentions_variable};
-use crate::aggregation::stage::name_of;
+use super::sub_pipeline::SubPipeline;
 use crate::context::{Context, DocumentStream, Parameters};
 use crate::expression::bytes_of;
 
-/// The stages that do not keep the context to parse more later, or that bind the parameters then.
-pub(super) const STAGES_WITH_PARAMETERS: [&str; 9] = [
-    "$addFields",
-    "$group",
-    "$lookup",
-    "$match",
-    "$project",
-    "$redact",
-    "$replaceRoot",
-    "$replaceWith",
-    "$set",
-];
-/// Operators whose choice among equal values, or whose speed, depends on which operands are constant.
-const OPERATORS_WITHOUT_PARAMETERS: [&str; 8] = [
-    "$max",
-    "$min",
-    "$reduce",
-    "$regexFind",
-    "$regexFindAll",
-    "$regexMatch",
-    "$setIntersection",
-    "$setUnion",
-];
 /// A parameter is copied whenever it is read, and an array is searched without a set.
 const VALUE_BYTES_MAX: usize = 1 << 10;
 const ARRAY_BYTES_MAX: usize = 128;
@@ -65,7 +41,7 @@ impl PreparedPipeline {
     /// the pipeline with constants.
     pub fn begin(
         &self,
-        (stages, names): (&RawArray, &[&str]),
+        (stages, names): (&SubPipeline, &[&str]),
         (arguments, candidates): (&Arguments, usize),
         context: &Context,
         parse: impl FnOnce(&Context) -> Result<Run, DocumentError>,
@@ -86,7 +62,9 @@ impl PreparedPipeline {
                 .clone()
                 .with_parameters(Some(Arc::clone(&parameters)));
             // If the error does not stem from the parameters, the caller meets it again.
-            let run = takes_parameters(stages, names).then(|| parse(&context).ok())??;
+            let run = stages
+                .takes_parameters(names)
+                .then(|| parse(&context).ok())??;
             let is_running = AtomicBool::new(false);
             Some(Arc::new(Parsed {
                 run,
@@ -126,21 +104,4 @@ impl std::fmt::Debug for PreparedPipeline {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str("PreparedPipeline")
     }
-}
-
-fn takes_parameters(stages: &RawArray, names: &[&str]) -> bool {
-    let mut correlated = raw::members(stages).filter(|it| mentions_variable(*it, names));
-    // A variable named `CURRENT` changes the meaning of every field path.
-    !names.contains(&"CURRENT")
-        && correlated.all(|stage| {
-            let name = stage.as_document().map_or("", name_of);
-            // A nested `$lookup` decides for its own sub-pipeline.
-            let own = match raw::field(stage.as_document().expect("it was parsed"), "$lookup") {
-                Some(RawBsonRef::Document(options)) => raw::field(options, "let"),
-                _ => Some(stage),
-            };
-            let needs_constants = |text: &str| OPERATORS_WITHOUT_PARAMETERS.contains(&text);
-            STAGES_WITH_PARAMETERS.contains(&name)
-                && !own.is_some_and(|it| mentions(it, &needs_constants))
-        })
 }

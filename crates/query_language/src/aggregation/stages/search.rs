@@ -83,11 +83,15 @@ impl RunStage for Search {
     }
 
     fn run_for(&self, _: DocumentStream, rows_wanted: Option<usize>) -> DocumentStream {
-        blocking(self.clone(), move |stage| stage.search(rows_wanted))
+        blocking(self.clone(), move |stage| stage.results(rows_wanted))
     }
 
     fn makes_documents(&self) -> bool {
         true
+    }
+
+    fn search(&self) -> Option<(SearchKind, &RawDocument)> {
+        Some((self.kind, &self.specification))
     }
 
     fn provides(&self) -> Provided {
@@ -109,7 +113,7 @@ impl RunStage for Search {
 }
 
 impl Search {
-    fn search(self, rows_wanted: Option<usize>) -> Result<DocumentStream, DocumentError> {
+    fn results(self, rows_wanted: Option<usize>) -> Result<DocumentStream, DocumentError> {
         let (kind, is_carried) = (self.kind, self.is_carried);
         let variable = self.meta.filter(|it| it.is_read());
         let SearchResults { rows, meta } = self.collections.search(&SearchRequest {

@@ -58,6 +58,18 @@ pub(crate) use date::arithmetic::{TimeUnit, later_in_utc};
 use registry::Entry;
 pub(crate) use registry::{is_operator, operator_names};
 
+/// See [`Uses::needs_constants`](crate::context::Uses::needs_constants).
+const NEEDING_CONSTANTS: [&str; 8] = [
+    "$max",
+    "$min",
+    "$reduce",
+    "$regexFind",
+    "$regexFindAll",
+    "$regexMatch",
+    "$setIntersection",
+    "$setUnion",
+];
+
 /// Parses `{name: argument}`.
 pub(super) fn parse(
     name: &str,
@@ -74,6 +86,8 @@ pub(super) fn parse(
             format!("Unrecognized expression '{name}'"),
         ));
     };
+    let context = scope.context();
+    context.note_use(|uses| uses.needs_constants |= NEEDING_CONSTANTS.contains(&name));
     let (mut operands, evaluate) = match entry {
         Entry::Exactly(wanted, evaluate) => {
             let operands = list(argument, scope)?;

@@ -1,5 +1,7 @@
 //! The array operators `$all`, `$size` and `$elemMatch`.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBsonRef, RawDocument};
 use document::error::DocumentError;
 use document::path::LeafArrays;
@@ -35,7 +37,7 @@ pub(super) fn parse_size(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     if size < 0 {
         return Err(refused("Expected a non-negative number"));
     }
-    Ok(Node::Test(operand.path.clone(), Box::new(Size(size))))
+    Ok(Node::Test(operand.path.clone(), Arc::new(Size(size))))
 }
 
 pub(super) fn parse_elem_match(operand: &Operand<'_>) -> Result<Node, DocumentError> {
@@ -46,7 +48,7 @@ pub(super) fn parse_elem_match(operand: &Operand<'_>) -> Result<Node, DocumentEr
         parse::value_condition(operand.value, operand.collation, operand.edition)?;
     Ok(Node::Test(
         operand.path.clone(),
-        Box::new(ElemMatch { condition, form }),
+        Arc::new(ElemMatch { condition, form }),
     ))
 }
 

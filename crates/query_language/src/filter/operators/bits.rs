@@ -2,6 +2,7 @@
 //! two's complement, and binary data.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bson::raw::{RawBinaryRef, RawBsonRef};
 use document::error::DocumentError;
@@ -55,7 +56,7 @@ fn parse(operand: &Operand<'_>, set: bool, all: bool) -> Result<Node, DocumentEr
     };
     Ok(Node::Test(
         operand.path.clone(),
-        Box::new(Bits {
+        Arc::new(Bits {
             positions,
             set,
             all,

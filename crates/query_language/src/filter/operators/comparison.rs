@@ -5,6 +5,7 @@
 //! NaN and is neither below nor above anything.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::collation::{Collation, holds_strings};
@@ -13,7 +14,7 @@ use document::order::{self, Number, type_class};
 use document::path::Path;
 
 use crate::batch::Accepted;
-use crate::filter::node::{Node, Predicate};
+use crate::filter::node::{Node, Operands, Predicate, is_scalar};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
@@ -101,7 +102,7 @@ fn compare_with(
         }
         _ => Ok(Node::Test(
             path.clone(),
-            Box::new(Comparison {
+            Arc::new(Comparison {
                 operator,
                 operand: value.into(),
                 collated: collation
@@ -234,6 +235,10 @@ impl Predicate for Comparison {
             greater: self.operator.includes_greater(),
         };
         self.collated.is_none().then_some((accepted, &self.operand))
+    }
+
+    fn requires_value(&self, _: Operands) -> bool {
+        is_scalar(self.operand.as_raw_bson_ref())
     }
 
     fn equality(&self) -> Option<RawBsonRef<'_>> {

@@ -1,5 +1,7 @@
 //! `$exists`.
 
+use std::sync::Arc;
+
 use bson::raw::RawBsonRef;
 use document::error::DocumentError;
 use document::order::Number;
@@ -12,7 +14,7 @@ use crate::filter::rank::Rank;
 struct Exists;
 
 pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
-    let exists = Node::Test(operand.path.clone(), Box::new(Exists));
+    let exists = Node::Test(operand.path.clone(), Arc::new(Exists));
     Ok(if is_true(operand.value) {
         exists
     } else {

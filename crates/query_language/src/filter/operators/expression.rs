@@ -1,5 +1,7 @@
 //! `$expr`: an aggregation expression over the whole document.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBson, RawBsonRef};
 use bson::rawdoc;
 use document::Edition;
@@ -29,7 +31,7 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     if collation.is_none() || place.context.edition() != Edition::First {
         implied(&expression, collation, &mut conjuncts);
     }
-    conjuncts.push(Node::Expression(Box::new(expression)));
+    conjuncts.push(Node::Expression(Arc::new(expression)));
     Ok(Node::all(conjuncts))
 }
 
@@ -52,7 +54,7 @@ pub(super) fn parse_sample_rate(
 
 /// An equality that `$expr` implies, as opposed to one written in the query.
 #[derive(Debug)]
-struct ImpliedEquality(Box<dyn Predicate>);
+struct ImpliedEquality(Arc<dyn Predicate>);
 
 /// Adds what `{$eq: ["$path", constant]}` implies, so that an index can be used. Skips arrays,
 /// null, undefined and regular expressions, for which filters have different semantics.
@@ -85,7 +87,7 @@ fn implied(expression: &Expression, collation: Option<&Collation>, conjuncts: &m
             if let Ok(Node::Test(path, test)) =
                 comparison::equality(&path, constant.as_raw_bson_ref(), collation)
             {
-                conjuncts.push(Node::Test(path, Box::new(ImpliedEquality(test))));
+                conjuncts.push(Node::Test(path, Arc::new(ImpliedEquality(test))));
             }
         }
         _ => {}

@@ -70,7 +70,7 @@ fn parse(operand: &Operand<'_>, relation: Relation) -> Result<Node, DocumentErro
     };
     Ok(Node::Test(
         operand.path.clone(),
-        Box::new(GeoTest(condition)),
+        Arc::new(GeoTest(condition)),
     ))
 }
 
@@ -87,6 +87,13 @@ impl Predicate for GeoTest {
             .is_some_and(|geometry| {
                 interruptibly(|| condition.region.matches(condition.relation, &geometry))
             })
+    }
+
+    fn for_path(&self, path: &document::path::Path) -> Option<Arc<dyn Predicate>> {
+        Some(Arc::new(GeoTest(GeoCondition {
+            path: path.as_str().to_owned(),
+            ..self.0.clone()
+        })))
     }
 
     fn geo_condition(&self) -> Option<&GeoCondition> {

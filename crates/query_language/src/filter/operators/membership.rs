@@ -1,12 +1,14 @@
 //! `$in` and `$nin`. Listed values are found by binary search; regular expressions are tried in
 //! turn.
 
+use std::sync::Arc;
+
 use bson::raw::{RawBson, RawBsonRef};
 use document::collation::{CollatedValue, Collation, collated, holds_strings};
 use document::error::DocumentError;
 use document::order;
 
-use crate::filter::node::{Node, Predicate, sort_distinct};
+use crate::filter::node::{Node, Operands, Predicate, is_scalar, sort_distinct};
 use crate::filter::place::{Operand, is_operator_document};
 use crate::filter::rank::Rank;
 use crate::intervals::{self, IndexBounds};
@@ -66,7 +68,7 @@ pub(super) fn parse_in(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     let is_only = values.len() == 1 && patterns.is_empty();
     Ok(Node::Test(
         operand.path.clone(),
-        Box::new(In {
+        Arc::new(In {
             string_bytes_max: values
                 .iter()
                 .filter_map(RawBson::as_str)
@@ -129,6 +131,11 @@ impl Predicate for In {
             intervals.append(&mut bounds.intervals);
         }
         Some(intervals::union(intervals, exact))
+    }
+
+    fn requires_value(&self, allowed: Operands) -> bool {
+        (self.patterns.is_empty() || allowed == Operands::ScalarsAndPatterns)
+            && self.values.iter().all(|it| is_scalar(it.as_raw_bson_ref()))
     }
 
     fn only_value(&self) -> Option<RawBsonRef<'_>> {

@@ -1,5 +1,7 @@
 //! `$mod`: operands and values are truncated to integers; the remainder has the dividend's sign.
 
+use std::sync::Arc;
+
 use bson::raw::RawBsonRef;
 use bson::spec::ElementType;
 use document::error::DocumentError;
@@ -35,7 +37,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     }
     Ok(Node::Test(
         operand.path.clone(),
-        Box::new(Modulo { divisor, remainder }),
+        Arc::new(Modulo { divisor, remainder }),
     ))
 }
 

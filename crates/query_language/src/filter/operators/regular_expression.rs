@@ -1,11 +1,13 @@
 //! `$regex` with `$options`, and regular expressions as values.
 
+use std::sync::Arc;
+
 use bson::raw::RawBsonRef;
 use document::Edition;
 use document::error::DocumentError;
 use document::path::{self, Path};
 
-use crate::filter::node::{Node, Predicate};
+use crate::filter::node::{Node, Operands, Predicate};
 use crate::filter::path_bounds::KeyPattern;
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
@@ -25,7 +27,7 @@ pub(crate) fn regular_expression(
         return Err(DocumentError::bad_value("not a regex"));
     };
     let pattern = Pattern::compile(regex.pattern.as_str(), regex.options.as_str(), edition)?;
-    Ok(Node::Test(path.clone(), Box::new(Matches(pattern))))
+    Ok(Node::Test(path.clone(), Arc::new(Matches(pattern))))
 }
 
 pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
@@ -46,7 +48,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
         Some(_) => return Err(DocumentError::bad_value("$options has to be a string")),
     };
     let pattern = Pattern::compile(pattern, options, operand.edition)?;
-    Ok(Node::Test(operand.path.clone(), Box::new(Matches(pattern))))
+    Ok(Node::Test(operand.path.clone(), Arc::new(Matches(pattern))))
 }
 
 /// `$options` is not a condition itself; `$regex` reads it.
@@ -68,6 +70,10 @@ impl Predicate for Matches {
 
     fn index_bounds(&self) -> Option<IndexBounds> {
         Some(self.0.index_bounds())
+    }
+
+    fn requires_value(&self, allowed: Operands) -> bool {
+        allowed == Operands::ScalarsAndPatterns
     }
 
     fn key_pattern(&self) -> Option<KeyPattern> {

@@ -24,7 +24,7 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
         check_search_cost(stemming_cost)?;
     }
     let search = rules.map(|rules| Arc::new(TextSearch::new(&expression, rules)));
-    Ok(Node::Text(Box::new(TextCondition {
+    Ok(Node::Text(Arc::new(TextCondition {
         search,
         stemming_cost,
     })))

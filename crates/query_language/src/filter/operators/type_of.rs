@@ -1,5 +1,7 @@
 //! `$type`: a type number, a type name, or an array of them.
 
+use std::sync::Arc;
+
 use bson::raw::RawBsonRef;
 use bson::spec::ElementType;
 use document::error::DocumentError;
@@ -29,7 +31,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
         }
         value => add_element_types(value, &mut types)?,
     }
-    Ok(Node::Test(operand.path.clone(), Box::new(TypeOf(types))))
+    Ok(Node::Test(operand.path.clone(), Arc::new(TypeOf(types))))
 }
 
 impl Predicate for TypeOf {

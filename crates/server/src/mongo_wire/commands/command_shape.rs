@@ -6,6 +6,7 @@
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use node::hex;
+use query_language::filter::syntax::{self, Clause};
 use sha2::{Digest, Sha256};
 
 /// The digest in hexadecimal; `None` for a command that has no query shape.
@@ -85,53 +86,44 @@ impl Shape {
     }
 
     fn filter(&mut self, filter: &RawDocument) {
-        for (name, value) in fields(filter) {
-            match (name, value) {
-                ("$comment", _) => {}
-                ("$and", RawBsonRef::Array(clauses)) => {
-                    documents(clauses).for_each(|clause| self.filter(clause));
-                }
-                ("$or" | "$nor", RawBsonRef::Array(clauses)) => {
-                    self.token(name);
-                    for clause in documents(clauses) {
-                        self.argument("filter", RawBsonRef::Document(clause));
+        for clause in syntax::conjuncts(filter) {
+            match clause {
+                Clause::Comment(_) => {}
+                Clause::Logical(connective, branches) => {
+                    self.token(connective.name());
+                    for branch in branches.iter() {
+                        self.argument("filter", RawBsonRef::Document(branch));
                     }
                     self.token(")");
                 }
-                ("$not" | "$elemMatch", RawBsonRef::Document(_)) => {
-                    self.token(name);
-                    self.argument("filter", value);
+                Clause::Expression(expression) => {
+                    self.token(clause.element().0);
+                    self.expression(expression);
                 }
-                ("$exists" | "$type" | "$jsonSchema", _) => {
-                    self.token(name);
-                    self.verbatim(value);
-                }
-                ("$expr", _) => {
-                    self.token(name);
-                    self.expression(value);
-                }
-                // Each element of `$all` is a separate condition, so their number is part of the
-                // shape.
-                ("$all", RawBsonRef::Array(all)) => all.into_iter().for_each(|_| self.token(name)),
-                _ if name.starts_with('$') => self.token(name),
-                _ => {
-                    self.token(name);
-                    self.condition(value);
+                Clause::Operator(name, argument) => self.operator(name, argument),
+                Clause::Field(path, tests) => {
+                    self.token(path);
+                    for (name, operand) in tests.iter() {
+                        self.operator(name, operand);
+                    }
                 }
             }
         }
     }
 
-    fn condition(&mut self, value: RawBsonRef<'_>) {
-        let is_operator = |(name, _): (&str, _)| name.starts_with('$');
-        match value {
-            RawBsonRef::Document(operators)
-                if fields(operators).next().is_some_and(is_operator) =>
-            {
-                self.filter(operators);
+    fn operator(&mut self, name: &str, operand: RawBsonRef<'_>) {
+        match (name, operand) {
+            ("$not" | "$elemMatch", RawBsonRef::Document(_)) => {
+                self.token(name);
+                self.argument("filter", operand);
             }
-            RawBsonRef::RegularExpression(_) => self.token("$regex"),
-            _ => self.token("$eq"),
+            ("$exists" | "$type" | "$jsonSchema", _) => {
+                self.token(name);
+                self.verbatim(operand);
+            }
+            // Each element of `$all` is a separate condition, so their number is part of the shape.
+            ("$all", RawBsonRef::Array(all)) => all.into_iter().for_each(|_| self.token(name)),
+            _ => self.token(name),
         }
     }
 

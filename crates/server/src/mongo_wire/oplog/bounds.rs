@@ -3,6 +3,7 @@
 
 use bson::Timestamp;
 use bson::raw::{RawBsonRef, RawDocument};
+use query_language::filter::syntax::{self, Clause};
 
 /// A range of `ts` values. Both ends are inclusive; `None` is unbounded.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -14,28 +15,14 @@ pub(super) struct TimeBounds {
 impl TimeBounds {
     pub(super) fn of(filter: &RawDocument) -> TimeBounds {
         let mut bounds = TimeBounds::default();
-        bounds.narrow(filter);
-        bounds
-    }
-
-    fn narrow(&mut self, filter: &RawDocument) {
-        for (name, value) in filter.iter().flatten() {
-            match (name.as_str(), value) {
-                ("ts", RawBsonRef::Document(conditions)) => {
-                    for (operator, operand) in conditions.iter().flatten() {
-                        self.compare(operator.as_str(), operand);
-                    }
+        for clause in syntax::conjuncts(filter) {
+            if let Clause::Field("ts", tests) = clause {
+                for (operator, operand) in tests.iter() {
+                    bounds.compare(operator, operand);
                 }
-                ("ts", value) => self.compare("$eq", value),
-                ("$and", RawBsonRef::Array(parts)) => {
-                    let parts = parts.into_iter().flatten();
-                    parts
-                        .filter_map(RawBsonRef::as_document)
-                        .for_each(|part| self.narrow(part));
-                }
-                _ => {}
             }
         }
+        bounds
     }
 
     fn compare(&mut self, operator: &str, operand: RawBsonRef<'_>) {

@@ -1,5 +1,8 @@
-//! Tests which conditions are pushed down, and how they are rewritten. `rewrite_model` in the tests
-//! of `query` checks that the results stay the same.
+//! Tests which conditions reach the find. `golden` shows the effect of each pass, and `equivalence`
+//! checks that it keeps the results. `rewrite_model` in the tests of `query` does so with indexes.
+
+mod equivalence;
+mod golden;
 
 use bson::raw::{RawArrayBuf, RawDocumentBuf};
 use bson::{Document, doc};
@@ -122,9 +125,9 @@ fn conditions_move_before_stages_they_do_not_depend_on() {
     ];
     for (stages, filter, behind) in cases {
         let (leading, rest) = parse(&stages).split_leading().expect("valid");
-        assert_eq!(leading.filter_document, raw(&filter), "{stages:?}");
+        assert_eq!(leading.filter.document(), &*raw(&filter), "{stages:?}");
         let behind: Vec<RawDocumentBuf> = behind.iter().map(raw).collect();
-        assert_eq!(rest.shown(&array(&stages)), behind, "{stages:?}");
+        assert_eq!(rest.shown(), behind, "{stages:?}");
     }
 }
 
@@ -179,7 +182,7 @@ fn conditions_are_not_pushed_down_if_the_result_could_change() {
     ] {
         let (leading, rest) = parse(&stages).split_leading().expect("valid");
         assert!(leading.filter.is_always_true(), "{stages:?}");
-        let shown = rest.shown(&array(&stages));
+        let shown = rest.shown();
         assert_eq!(shown.last(), Some(&raw(&stages[1])), "{stages:?}");
     }
 }

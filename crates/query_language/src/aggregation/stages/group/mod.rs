@@ -107,8 +107,8 @@ impl Group {
                     check_id(field.value())?;
                 }
                 let expression = Expression::parse(field.value(), context)?;
+                demand = ColumnDemand::of_key(&expression);
                 id = Some(Input::new(expression, &mut names));
-                demand = ColumnDemand::of_key(field.value());
                 continue;
             }
             let accumulator = AccumulatedField::parse(field.name, field.value(), &scope)?;

@@ -7,6 +7,7 @@ mod equality;
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::spec::ElementType;
@@ -118,7 +119,7 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
         edition: place.context.edition(),
         is_strict: place.context.is_strict(),
     };
-    Ok(Node::Custom(Box::new(Schema::parse(schema, place)?)))
+    Ok(Node::Custom(Arc::new(Schema::parse(schema, place)?)))
 }
 
 fn mismatch<T>(keyword: &str, expected: &str) -> Result<T, DocumentError> {

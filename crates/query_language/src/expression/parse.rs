@@ -43,7 +43,7 @@ fn parse_node(specification: RawBsonRef<'_>, scope: &Scope<'_>) -> Result<Node, 
         RawBsonRef::Document(document) => parse_object(document, scope)?,
         RawBsonRef::Array(array) => {
             let items = members(array).map(|item| Expression::parse_in(item, scope));
-            folded(items.collect::<Result<_, _>>()?)
+            folded(items.collect::<Result<_, _>>()?, scope.context().edition())
         }
         literal => Node::Constant(raw::owned(literal)),
     })
@@ -62,13 +62,31 @@ pub(super) fn list(
     }
 }
 
-/// Constant-folds an array of constants.
-fn folded(items: Vec<Expression>) -> Node {
-    let fixed: Option<Vec<_>> = items.iter().map(Expression::as_fixed_value).collect();
-    match fixed {
-        Some(values) => Node::Folded(RawBson::Array(raw::array_of(values))),
-        None => Node::Array(items),
+/// Constant-folds an array of constants. The frozen editions build one with documents each time,
+/// because they charge for that.
+fn folded(items: Vec<Expression>, edition: Edition) -> Node {
+    let is_fixed = |item: &Expression| {
+        item.as_fixed_value().is_some() || edition > Edition::LAST_FROZEN && item.is_literal()
+    };
+    if !items.iter().all(is_fixed) {
+        return Node::Array(items);
     }
+    let values = Vec::from_iter(items.iter().map(literal_value));
+    Node::Folded(RawBson::Array(raw::array_of(
+        values.iter().map(Value::as_ref),
+    )))
+}
+
+/// The value of a literal. Its arrays are folded already.
+fn literal_value(literal: &Expression) -> Value<'_> {
+    let Some(fields) = literal.as_object() else {
+        return Value::Borrowed(literal.as_fixed_value().expect("it is a literal"));
+    };
+    let mut out = raw::DocumentWriter::with_capacity(64);
+    for (name, value) in fields {
+        out.append(name, literal_value(value).as_ref());
+    }
+    Value::Owned(RawBson::Document(out.finish()))
 }
 
 impl Expression {

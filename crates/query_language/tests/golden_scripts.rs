@@ -76,7 +76,11 @@ fn show_all(documents: &[RawDocumentBuf]) -> String {
     if documents.is_empty() {
         return "nothing".to_owned();
     }
-    documents.iter().map(show_raw).collect::<Vec<_>>().join(" ")
+    documents
+        .iter()
+        .map(|it| show_raw(it))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// A context with a fixed time and random seed.

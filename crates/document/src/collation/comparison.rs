@@ -114,7 +114,7 @@ mod tests {
         ];
         let parsed = specifications
             .iter()
-            .map(|it| Collation::parse(it).unwrap());
+            .map(|it| Collation::parse(it).expect("a valid collation"));
         parsed.flatten().collect()
     }
 

@@ -9,6 +9,7 @@ mod join_model;
 mod partial_rows;
 mod rewrite_model;
 mod sampling;
+mod saved_join_work;
 mod saved_work;
 mod stage_statistics;
 

@@ -10,7 +10,8 @@
 //! - [`explain()`] reports both in MongoDB's format.
 //!
 //! Layers, lowest first: `error`, `interrupt`, `request`, `plan`, `scan`, `planner` and `cursor`,
-//! `find`, the inputs and plans of pipelines, `aggregate`, `find_entry`, then `explain` and `write_search`.
+//! `find`, the inputs and plans of pipelines, `aggregate`, `find_entry`, then `explain` and
+//! `write_search`.
 //!
 //! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
 //! document. Where they are exact, the index keys alone decide what matches, and are also used to

@@ -1,5 +1,5 @@
-//! The physical plan of a pipeline: how its input is read, and the stages that run on it. `aggregate`
-//! executes this plan, and `explain` describes it.
+//! The physical plan of a pipeline: how its input is read, and the stages that run on it.
+//! `aggregate` executes this plan, and `explain` describes it.
 
 use std::collections::BTreeSet;
 

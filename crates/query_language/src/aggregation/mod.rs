@@ -1,8 +1,8 @@
 //! Aggregation pipelines as lazy iterators: each stage pulls documents from the preceding stage.
 //!
-//! A pipeline is parsed into a logical plan (`step`), which `optimizer` rewrites and `leading` splits
-//! into a find and the rest. Stages are registered in `stages`, and the accumulators of `$group` in
-//! `accumulators`. A stage that does not stream spills to disk above
+//! A pipeline is parsed into a logical plan (`step`), which `optimizer` rewrites and `leading`
+//! splits into a find and the rest. Stages are registered in `stages`, and the accumulators of
+//! `$group` in `accumulators`. A stage that does not stream spills to disk above
 //! [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX), or fails if the context provides no
 //! spill space. Nothing depends on a clock, on unseeded randomness or on hash order.
 

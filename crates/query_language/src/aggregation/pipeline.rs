@@ -15,9 +15,9 @@ use super::set_aside::OpenRun;
 use super::stack::Pull;
 use super::stage::{Provided, Stage, geo_near_not_first, name_of, stoppable};
 use super::statistics::{Meter, StageStatistics, Stopwatch};
-use super::step::{STAGES_MAX, Source, Step, rows_wanted};
+use super::step::{Kind, STAGES_MAX, Source, Step, rows_wanted};
 use super::{consumption, dependencies, metadata_propagation, optimizer, stages};
-use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores};
+use crate::context::{Context, DocumentStream, Export, NearSource, RowMetadata, TextScores, Uses};
 use crate::metadata::Meta;
 use crate::resources::QueryResources;
 use crate::search::SearchKind;
@@ -95,7 +95,8 @@ impl Pipeline {
             parsed.extend(metadata_propagation::end(&mut inner).map(Step::added));
         }
         let mut levels = 0;
-        for (position, stage) in raw::members(stages).enumerate() {
+        let text = Arc::new(stages.to_owned());
+        for (position, stage) in raw::members(&text).enumerate() {
             let around = context.stages_around() + position + 1;
             if around > STAGES_MAX {
                 return Err(DocumentError::location(
@@ -114,7 +115,8 @@ impl Pipeline {
                 parsed
                     .extend(metadata_propagation::start_before(stage, &mut inner).map(Step::added));
             }
-            let step = parse_step(stage, position, &parsed, &mut inner)?;
+            let (parsed_stage, kind, uses) = parse_stage(stage, position, &parsed, &mut inner)?;
+            let step = Step::written(parsed_stage, Source::new(&text, stage, kind, uses));
             inner = step.context_after(inner, parsed.is_empty())?;
             check_position(&step, &parsed)?;
             parsed.push(step);
@@ -397,12 +399,12 @@ impl Pipeline {
 }
 
 /// Parses the stage at `position`, which follows the steps `before`.
-fn parse_step(
+fn parse_stage(
     text: &RawDocument,
     position: usize,
     before: &[Step],
     context: &mut Context,
-) -> Result<Step, DocumentError> {
+) -> Result<(Stage, Kind, Uses), DocumentError> {
     let mut kind = None;
     let mut parse = |context: &Context| {
         let (parsed, uses) = context.with_own_uses(|| stages::parse(text, position == 0, context));
@@ -423,8 +425,7 @@ fn parse_step(
         parse(context)?
     };
     let (kind, uses) = kind.expect("the stage was parsed");
-    let text = text.to_owned();
-    Ok(Step::written(stage, Source { text, kind, uses }))
+    Ok((stage, kind, uses))
 }
 
 /// Fails if `stage` must come first in a pipeline, but follows the stages in `before`.

@@ -1,11 +1,11 @@
-//! The nodes of a logical plan. A plan is a sequence of steps, each of which reads the rows of the one
-//! before it.
+//! The nodes of a logical plan. A plan is a sequence of steps, each of which reads the rows of the
+//! one before it.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use bson::raw::RawBsonRef;
-use bson::{RawDocumentBuf, rawdoc};
+use bson::raw::{RawBsonRef, RawDocument};
+use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 use document::raw;
 
 use super::stage::Stage;
@@ -26,21 +26,22 @@ pub(super) struct Step {
 /// A stage as the client wrote it.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// For `explain`, and to parse a part of a sub-pipeline with the values of its variables.
-    pub text: RawDocumentBuf,
+    /// The text of its whole pipeline, which all stages share, and its own bytes there.
+    pub pipeline: Arc<RawArrayBuf>,
+    bytes: Range<usize>,
     pub kind: Kind,
     /// Empty unless the context of the parse records them.
     pub uses: Uses,
 }
 
-/// What holds for every stage of one name.
+/// The static properties of a stage type.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Kind {
     pub reach: Reach,
     pub variables: Variables,
 }
 
-/// What the output of a stage can depend on.
+/// The data on which the output of a stage can depend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reach {
     /// The output for each document depends on that document alone.
@@ -63,14 +64,21 @@ pub(super) enum Variables {
 }
 
 impl Source {
-    /// A `$match` that only tests paths.
-    pub fn of_filter(text: RawDocumentBuf) -> Source {
-        let kind = Kind {
-            reach: Reach::Document,
-            variables: Variables::AsParameters,
-        };
-        let uses = Uses::default();
-        Source { text, kind, uses }
+    /// `text` must be a member of `pipeline`, and not a copy of one.
+    pub fn new(pipeline: &Arc<RawArrayBuf>, text: &RawDocument, kind: Kind, uses: Uses) -> Source {
+        let start = text.as_bytes().as_ptr().addr() - pipeline.as_bytes().as_ptr().addr();
+        Source {
+            pipeline: Arc::clone(pipeline),
+            bytes: start..start + text.as_bytes().len(),
+            kind,
+            uses,
+        }
+    }
+
+    /// For `explain`, and to parse a part of a sub-pipeline with the values of its variables.
+    pub fn text(&self) -> &RawDocument {
+        let bytes = &self.pipeline.as_bytes()[self.bytes.clone()];
+        RawDocument::from_bytes(bytes).expect("it was parsed from these bytes")
     }
 }
 
@@ -106,7 +114,7 @@ impl Step {
     /// The stage in the query language; `None` for an internal one.
     pub fn text(&self) -> Option<RawDocumentBuf> {
         match (&*self.stage, &self.source) {
-            (_, Some(source)) => Some(source.text.clone()),
+            (_, Some(source)) => Some(source.text().to_owned()),
             (Stage::Match(filter), None) => {
                 Some(rawdoc! { "$match": filter.document().to_owned() })
             }

@@ -1,4 +1,4 @@
-//! Records what the expressions of a stage take from outside their row, while the stage is parsed.
+//! Records the inputs of a stage other than its rows, while the stage is parsed.
 //! Only the analysis of a `$lookup`'s sub-pipeline turns this on.
 
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::Context;
 
-/// What some stages use, including their sub-pipelines.
+/// The variables, operators and metadata that some stages use, including their sub-pipelines.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Uses {
     /// The variables of the context. Those that an expression binds itself are not listed.
@@ -40,7 +40,7 @@ impl Uses {
 
 impl Recorder {
     fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.0.lock().expect("a panic ends the parse")
+        self.0.lock().expect("a panic aborts the parse")
     }
 }
 
@@ -64,7 +64,7 @@ impl Context {
         recorder.is_some_and(|it| it.uses().reads_metadata)
     }
 
-    /// The result of `parse` and what it has noted, which stays in the record too.
+    /// The result of `parse` and the uses that it has noted, which stay in the record too.
     pub(crate) fn with_own_uses<T>(&self, parse: impl FnOnce() -> T) -> (T, Uses) {
         let Some(recorder) = &self.recorder else {
             return (parse(), Uses::default());

@@ -1,4 +1,4 @@
-//! What a parsed filter reads and whether it can fail, for the optimizer and the planner. The parser
+//! Static analysis of a parsed filter, for the optimizer and the planner. The parser
 //! limits the depth of every recursion here.
 
 use std::collections::BTreeSet;

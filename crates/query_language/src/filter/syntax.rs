@@ -43,7 +43,7 @@ pub enum Connective {
 #[derive(Debug, Clone, Copy)]
 pub struct Filters<'a>(&'a RawArray);
 
-/// What follows a path: a document of operators, a regular expression, or a value to be equal to.
+/// The condition on a path: a document of operators, a regular expression, or a value.
 #[derive(Debug, Clone, Copy)]
 pub struct Tests<'a>(pub RawBsonRef<'a>);
 

@@ -1,6 +1,6 @@
 //! Filters that the optimizer can split, rename and combine without parsing them again.
 //!
-//! Every decision is made on the parsed tree. The text only follows along, for `explain`, for query
+//! Every decision is made on the parsed tree. The text is kept up to date for `explain`, for query
 //! shapes, and for the parser of another collection's query.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ struct Parts {
     dependence: Dependence,
 }
 
-/// What a condition depends on.
+/// The inputs of a condition.
 #[derive(Debug, Clone)]
 pub(crate) enum Dependence {
     /// The values at these paths. The condition cannot fail, and can be renamed.
@@ -114,7 +114,7 @@ impl WrittenFilter {
         Filter::parse_in(&self.text, context).is_ok()
     }
 
-    /// What the filter as a whole depends on.
+    /// The inputs of the filter as a whole.
     pub(crate) fn dependence(&self) -> Dependence {
         Dependence::of(&self.filter.root)
     }
@@ -149,8 +149,8 @@ impl Conjunct {
         &self.0.dependence
     }
 
-    /// The same condition on the `new_name` of each path; `None` unless it only tests paths, and all
-    /// of them have one.
+    /// The same condition on the `new_name` of each path; `None` unless it only tests paths, and
+    /// all of them have one.
     pub fn renamed(&self, new_name: &dyn Fn(&str) -> Option<String>) -> Option<Conjunct> {
         let Dependence::Paths(paths) = self.dependence() else {
             return None;

@@ -1,17 +1,18 @@
 //! Caches the live entries of key ranges in which scans mostly step over dead ones.
 //!
 //! Compaction cannot remove old versions and tombstones within the readable window, so an often
-//! updated collection and its indexes consist mostly of those. [`dead_ranges`](super::dead_ranges)
-//! helps only where the tombstones are contiguous. A scan that meets many dead entries for each live
-//! one therefore copies the live ones, and later scans read that copy instead.
+//! updated collection and its indexes consist mostly of those. The cache of
+//! [dead ranges](super::dead_ranges) helps only where the tombstones are contiguous. A scan that
+//! skips many dead entries for each live one therefore copies the live ones, and later scans read
+//! that copy instead.
 //!
-//! Invariant: a copy has the entries of its range as of its version, and every later change is in the
-//! memtable that was active then, after the copy's mark. So a scan brings a copy up to date from that
-//! memtable alone, and a copy lapses when the memtable is sealed or gets a sorted batch.
+//! Invariant: a copy has the entries of its range as of its version, and every later change is in
+//! the memtable that was active then, after the copy's mark. So a scan updates a copy from that
+//! memtable alone, and a copy is invalidated when the memtable is sealed or gets a sorted batch.
 //!
-//! A scan looks for a copy only after it has skipped some entries, and uses one only after it has
-//! skipped about as many as updating the copy costs. So a copy at most doubles the cost of any scan.
-//! The entries are in the block cache, which may evict them at any time.
+//! A scan uses a copy only after it has skipped entries at about the cost of updating the copy, so
+//! a short scan never does much more work than without it. The entries are in the block cache,
+//! which may evict them at any time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,21 +26,26 @@ use crate::lsm::sorted_batch::SortedBatch;
 use crate::lsm::view::View;
 use crate::{DerivedCache, Slice, SortedEntries};
 
-/// A scan that has skipped fewer entries neither looks for a copy nor leaves one.
+/// A scan that has skipped fewer entries neither looks for a copy nor caches one.
 pub(crate) const SKIPPED_MIN: u64 = 128;
 const COPIES_MAX: usize = 64;
-/// A larger range gets several copies.
+/// A larger range gets several copies. Inserts may grow a copy to twice this size.
 const COPY_BYTES_MAX: usize = 1 << 20;
+/// The copies that one scan reads or caches take at most the cache's capacity divided by this, and
+/// a quarter of the list. Otherwise a long scan would evict them before its next run.
+const CACHE_DIVISOR: u64 = 16;
+const SCAN_BYTES_MAX: usize = COPIES_MAX / 4 * COPY_BYTES_MAX;
+const VALUE_BYTES_MAX: usize = 64 << 10;
 /// The memory of an entry while it is collected, beyond its key and value.
 const ENTRY_BYTES: usize = 64;
-/// An entry is worth copying if it spares this many skips, and one more for each
+/// An entry is worth copying if it saves this many skips, and one more for each
 /// [`BYTES_PER_SKIP`].
 const SKIPS_PER_ENTRY: u64 = 4;
 const BYTES_PER_SKIP: usize = 256;
 /// The entries that are copied before it is known whether that is worthwhile.
-const TRIAL_ENTRIES: usize = 16;
-/// Updating a copy costs one skip for this many of its entries.
-const REWRITTEN_PER_SKIP: u64 = 4;
+const SAMPLE_ENTRIES: usize = 16;
+/// Rewriting an entry costs this many times less than collecting it.
+const REWRITES_PER_COPY: u64 = 8;
 
 /// The copies of one engine.
 #[derive(Default)]
@@ -60,13 +66,17 @@ pub(crate) struct LiveCopy {
     pub range: KeyRange,
     /// Identifies the copy through its updates.
     number: u64,
+    /// Selects the key in the cache, so that a new copy replaces the entries of an unlisted one.
+    slot: u64,
     epoch: Epoch,
     as_of: Version,
-    entries: usize,
+    /// The cost of applying any change, in skips.
+    rewrite_cost: u64,
 }
 
 /// The entries of a copy as of a version, in the block cache.
 struct Contents {
+    number: u64,
     as_of: Version,
     /// The point in the memtable's history up to which `batch` has all writes.
     mark: Mark,
@@ -88,18 +98,21 @@ pub(crate) struct Collector {
     /// In the order of the scan.
     entries: Vec<(Slice, Slice)>,
     bytes: usize,
+    bytes_max: usize,
     /// The skips that a copy must save to be worthwhile.
     cost: u64,
     skipped_before: u64,
 }
 
-/// What a scan reads, and in which direction.
+/// The view, version and direction of a scan.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     pub view: &'a View,
     pub cache: &'a dyn DerivedCache,
     pub direction: Direction,
     pub as_of: Version,
+    /// The active memtable's history when the scan began.
+    pub began_at: Mark,
 }
 
 impl LiveCopies {
@@ -124,19 +137,17 @@ impl LiveCopies {
 
         let active = &reader.view.active;
         let written = active.entries_since(active.mark_at(copy.as_of)) as u64;
-        let rewritten = copy.entries as u64 * written.min(1);
-        Some((copy, written + rewritten / REWRITTEN_PER_SKIP))
+        let cost = written + copy.rewrite_cost * written.min(1);
+        Some((copy, cost))
     }
 
-    /// The entries of `copy` as of the reader's version; `None` if they were evicted, or another scan
-    /// has updated them beyond that version.
+    /// The entries of `copy` as of the reader's version; `None` if they were evicted, or another
+    /// scan has updated them beyond that version.
     pub fn read(&self, copy: &LiveCopy, reader: Reader<'_>) -> Option<Arc<SortedBatch>> {
         let cached = reader.cache.find(copy.cache_key());
-        let Some(contents) = cached.and_then(|it| it.downcast::<Contents>().ok()) else {
-            self.list
-                .lock()
-                .copies
-                .retain(|it| it.number != copy.number);
+        let cached = cached.and_then(|it| it.downcast::<Contents>().ok());
+        let Some(contents) = cached.filter(|it| it.number == copy.number) else {
+            self.remove(copy);
             return None;
         };
         if contents.as_of > reader.as_of {
@@ -154,17 +165,20 @@ impl LiveCopies {
             })
             .collect();
         let batch = if changes.is_empty() {
-            Arc::clone(&contents.batch)
+            Some(Arc::clone(&contents.batch))
         } else {
-            batch_of(changed(&contents.batch, changes))
+            batch_of(&changed(&contents.batch, changes))
         };
-        if contents.as_of < reader.as_of || contents.mark != mark {
-            self.keep(copy.clone(), mark, &batch, reader);
+        match &batch {
+            // Inserts have made the range too large, so the scan divides it again.
+            None => self.remove(copy),
+            Some(_) if contents.as_of == reader.as_of && contents.mark == mark => {}
+            Some(batch) => self.keep(copy, mark, batch, reader),
         }
-        Some(batch)
+        batch
     }
 
-    /// Makes a copy of what `collector` has, if that saves enough of the `skipped` entries of its
+    /// Caches the entries of `collector`, if that saves enough of the `skipped` entries of its
     /// scan. `rest` is the scan's range if the scan has reached its end.
     pub fn add(
         &self,
@@ -173,64 +187,89 @@ impl LiveCopies {
         rest: Option<&KeyRange>,
         reader: Reader<'_>,
     ) {
-        if skipped - collector.skipped_before < collector.cost.max(SKIPPED_MIN) {
-            return;
-        }
-        let Collector {
-            after, mut entries, ..
-        } = collector;
-        let Some((last, _)) = entries.last() else {
+        let saves_enough = skipped - collector.skipped_before >= collector.cost.max(SKIPPED_MIN);
+        let Some((last, _)) = collector.entries.last().filter(|_| saves_enough) else {
             return;
         };
+        let entries = collector.entries.iter();
+        let mut entries = Vec::from_iter(entries.map(|(key, value)| (&key[..], &value[..])));
         let range = match reader.direction {
             Direction::Forward => KeyRange {
-                low: successor(&after),
+                low: successor(&collector.after),
                 high: rest.map_or_else(|| Some(successor(last)), |it| it.high.clone()),
             },
-            Direction::Backward => KeyRange {
-                low: rest.map_or(last, |it| &it.low).clone(),
-                high: Some(after),
-            },
+            Direction::Backward => {
+                entries.reverse();
+                KeyRange {
+                    low: rest.map_or(last, |it| &it.low).clone(),
+                    high: Some(collector.after.clone()),
+                }
+            }
         };
-        if reader.direction == Direction::Backward {
-            entries.reverse();
+        if let Some(batch) = batch_of(&entries) {
+            let copy = self.list.lock().add(range, reader);
+            self.keep(&copy, collector.mark, &batch, reader);
         }
-        let entries = entries.iter().map(|(key, value)| (&key[..], &value[..]));
-        let batch = batch_of(entries.collect());
-
-        let epoch = Epoch::of(reader.view);
-        let mut list = self.list.lock();
-        list.next_number += 1;
-        let copy = LiveCopy {
-            range,
-            number: list.next_number,
-            epoch,
-            as_of: reader.as_of,
-            entries: batch.len(),
-        };
-        list.copies.retain(|it| it.epoch >= epoch);
-        if list.copies.len() == COPIES_MAX {
-            list.copies.remove(0);
-        }
-        list.copies.push(copy.clone());
-        drop(list);
-        self.keep(copy, collector.mark, &batch, reader);
     }
 
-    fn keep(&self, copy: LiveCopy, mark: Mark, batch: &Arc<SortedBatch>, reader: Reader<'_>) {
-        let (as_of, bytes) = (reader.as_of, batch.size() as usize);
+    fn keep(&self, copy: &LiveCopy, mark: Mark, batch: &Arc<SortedBatch>, reader: Reader<'_>) {
+        let (number, as_of, bytes) = (copy.number, reader.as_of, batch.size() as usize);
         let mut list = self.list.lock();
-        // Inserts have made the range too large, so the next scan divides it.
-        if bytes > 2 * COPY_BYTES_MAX {
-            return list.copies.retain(|it| it.number != copy.number);
-        }
-        if let Some(listed) = list.copies.iter_mut().find(|it| it.number == copy.number) {
-            (listed.as_of, listed.entries) = (as_of, batch.len());
-        }
+        // Otherwise its slot may belong to another copy by now.
+        let Some(listed) = list.copies.iter_mut().find(|it| it.number == number) else {
+            return;
+        };
+        listed.as_of = as_of;
+        listed.rewrite_cost = cost_of(batch.len(), bytes) / REWRITES_PER_COPY;
         drop(list);
-        let batch = Arc::clone(batch);
-        let contents = Arc::new(Contents { as_of, mark, batch });
-        reader.cache.keep(copy.cache_key(), contents, bytes);
+        let contents = Contents {
+            number,
+            as_of,
+            mark,
+            batch: Arc::clone(batch),
+        };
+        let cache = reader.cache;
+        cache.keep(copy.cache_key(), Arc::new(contents), bytes);
+    }
+
+    fn remove(&self, copy: &LiveCopy) {
+        let copies = &mut self.list.lock().copies;
+        copies.retain(|it| it.number != copy.number);
+    }
+}
+
+impl List {
+    /// Lists a new copy in place of those that are invalid or lie within it.
+    fn add(&mut self, range: KeyRange, reader: Reader<'_>) -> LiveCopy {
+        let epoch = Epoch::of(reader.view);
+        let is_within = |it: &KeyRange| {
+            let ends_within = |end: &Slice| it.high.as_ref().is_some_and(|it| it <= end);
+            range.low <= it.low && range.high.as_ref().is_none_or(ends_within)
+        };
+        self.copies
+            .retain(|it| it.epoch > epoch || it.epoch == epoch && !is_within(&it.range));
+        if self.copies.len() == COPIES_MAX {
+            self.copies.remove(0);
+        }
+        let is_free = |slot: &u64| self.copies.iter().all(|it| it.slot != *slot);
+        self.next_number += 1;
+        let copy = LiveCopy {
+            range,
+            number: self.next_number,
+            slot: (0..COPIES_MAX as u64).find(is_free).expect("one was freed"),
+            epoch,
+            as_of: reader.as_of,
+            rewrite_cost: 0,
+        };
+        self.copies.push(copy.clone());
+        copy
+    }
+}
+
+impl Reader<'_> {
+    /// The bytes of copies that one scan may read or cache.
+    pub fn bytes_max(self) -> usize {
+        SCAN_BYTES_MAX.min((self.cache.capacity_bytes() / CACHE_DIVISOR) as usize)
     }
 }
 
@@ -252,9 +291,9 @@ impl LiveCopy {
         }
     }
 
-    /// No two copies share a key, because the factor is odd. Another reader's value has another type.
+    /// A value of another user of the cache has another type, so a collision is only a miss.
     fn cache_key(&self) -> u64 {
-        self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        (self.slot + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 }
 
@@ -268,63 +307,91 @@ impl Epoch {
 }
 
 impl Collector {
-    /// Starts after `key`, when the scan has `skipped` entries. `None` if the reader's version is too
-    /// old for the invariant.
-    pub fn after(key: &[u8], skipped: u64, reader: Reader<'_>) -> Option<Collector> {
+    /// Starts after `key`, when the scan has `skipped` entries, and collects at most about
+    /// `bytes_max`. `None` if the reader's version is too old for the invariant.
+    pub fn after(
+        key: &[u8],
+        skipped: u64,
+        bytes_max: usize,
+        reader: Reader<'_>,
+    ) -> Option<Collector> {
         let view = reader.view;
         let batches = view.active_batches.iter().map(|it| it.version);
         let sealed = view.sealed.iter().map(|it| it.version);
         let mut versions = batches.chain(sealed).chain(view.durable);
         versions.all(|it| it <= reader.as_of).then(|| Collector {
             after: key.into(),
-            mark: view.active.mark_at(reader.as_of),
+            // The scan may miss a write at its own version that came after it began.
+            mark: view.active.mark_at(reader.as_of).earlier(reader.began_at),
             entries: Vec::new(),
             bytes: 0,
+            bytes_max: bytes_max.min(COPY_BYTES_MAX),
             cost: 0,
             skipped_before: skipped,
         })
     }
 
-    /// Adds the next live entry. The value is copied, so that its block is not kept.
-    pub fn push(&mut self, key: &[u8], value: &[u8]) {
-        let bytes = key.len() + value.len();
-        self.bytes += bytes + ENTRY_BYTES;
-        self.cost += SKIPS_PER_ENTRY + (bytes / BYTES_PER_SKIP) as u64;
-        self.entries.push((key.into(), value.into()));
+    /// Adds the next live entry, at which the scan has `skipped` entries. Returns false if a copy
+    /// would not be worthwhile. The value is copied, so that its block is not kept.
+    pub fn push(&mut self, key: &[u8], value: &[u8], skipped: u64) -> bool {
+        self.cost += cost_of(1, key.len() + value.len());
+        let is_sample = self.entries.len() < SAMPLE_ENTRIES && self.cost < SKIPPED_MIN;
+        let is_worthwhile = value.len() <= VALUE_BYTES_MAX
+            && (is_sample || skipped - self.skipped_before >= self.cost);
+        if is_worthwhile {
+            self.bytes += key.len() + value.len() + ENTRY_BYTES;
+            self.entries.push((key.into(), value.into()));
+        }
+        is_worthwhile
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub fn is_full(&self) -> bool {
-        self.bytes >= COPY_BYTES_MAX
+        self.bytes >= self.bytes_max
     }
 
-    /// Whether the scan, which has now `skipped` entries, meets too few dead ones.
-    pub fn is_futile(&self, skipped: u64) -> bool {
-        let is_on_trial = self.entries.len() < TRIAL_ENTRIES && self.cost < SKIPPED_MIN;
-        !is_on_trial && skipped - self.skipped_before < self.cost
+    /// Whether `copy`, which has the scan's current key, also has all that were collected.
+    pub fn is_within(&self, copy: &LiveCopy, direction: Direction) -> bool {
+        copy.continues(&self.after, direction)
     }
 }
 
-/// Version 0 is visible to every reader.
-fn batch_of(entries: SortedEntries) -> Arc<SortedBatch> {
-    Arc::new(SortedBatch {
-        version: 0,
-        entries,
+/// The cost of copying entries, in skips.
+fn cost_of(entries: usize, bytes: usize) -> u64 {
+    SKIPS_PER_ENTRY * entries as u64 + (bytes / BYTES_PER_SKIP) as u64
+}
+
+/// `None` if the entries are too large for a copy.
+fn batch_of(sorted: &[(&[u8], &[u8])]) -> Option<Arc<SortedBatch>> {
+    let bytes = sorted.iter().map(|it| it.0.len() + it.1.len()).sum();
+    (bytes <= 2 * COPY_BYTES_MAX).then(|| {
+        let mut entries = SortedEntries::default();
+        entries.reserve(sorted.len(), bytes);
+        for (key, value) in sorted {
+            entries.push(key, value);
+        }
+        // Version 0 is visible to every reader.
+        let version = 0;
+        Arc::new(SortedBatch { version, entries })
     })
 }
 
 /// `entries` after `changes`, in which `None` is a deletion.
-fn changed(entries: &SortedEntries, changes: BTreeMap<&[u8], Option<&[u8]>>) -> SortedEntries {
-    let (mut result, mut old) = (SortedEntries::default(), entries.iter().peekable());
+fn changed<'e>(
+    entries: &'e SortedEntries,
+    changes: BTreeMap<&'e [u8], Option<&'e [u8]>>,
+) -> Vec<(&'e [u8], &'e [u8])> {
+    let mut result = Vec::with_capacity(entries.len() + changes.len());
+    let mut old = entries.iter().peekable();
     for (key, value) in changes {
-        while let Some((earlier, kept)) = old.next_if(|it| compare(it.0, key).is_le()) {
-            if earlier != key {
-                result.push(earlier, kept);
-            }
+        while let Some(entry) = old.next_if(|it| compare(it.0, key).is_le()) {
+            result.extend((entry.0 != key).then_some(entry));
         }
-        if let Some(value) = value {
-            result.push(key, value);
-        }
+        result.extend(value.map(|value| (key, value)));
     }
-    old.for_each(|(key, value)| result.push(key, value));
+    result.extend(old);
     result
 }

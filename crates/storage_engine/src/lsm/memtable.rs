@@ -442,6 +442,16 @@ impl Memtable {
     }
 }
 
+impl Mark {
+    /// The latest point that is after neither.
+    pub fn earlier(self, other: Mark) -> Mark {
+        Mark {
+            node: self.node.min(other.node),
+            overwrite: self.overwrite.min(other.overwrite),
+        }
+    }
+}
+
 impl Node {
     fn new(key: &[u8], original: Versioned, tower: u32, next_in_bucket: u32) -> Self {
         Self {

@@ -1,5 +1,5 @@
-//! Tells each `$unwind` what a `$group` after it needs, and each stage that reads another collection
-//! which of its documents the next filters accept. Those later stages stay in place.
+//! Passes the fields that a `$group` needs to the `$unwind` before it, and the next filters to a
+//! stage that reads another collection. Those later stages stay in place.
 
 use std::collections::BTreeSet;
 

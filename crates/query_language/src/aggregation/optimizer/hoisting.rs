@@ -1,6 +1,6 @@
-//! Finds the start of a `$lookup`'s sub-pipeline that uses no variable of `let`, and so need run only
-//! once. The plan is optimized first, so a condition that can reach an index does so, and leaves no
-//! start.
+//! Finds the start of a `$lookup`'s sub-pipeline that uses no variable of `let`, and so need run
+//! only once. The plan is optimized first, so a condition that can reach an index does so, and
+//! leaves no start.
 
 use std::sync::Arc;
 
@@ -12,10 +12,11 @@ use crate::aggregation::dependencies;
 use crate::aggregation::stage::Stage;
 use crate::aggregation::step::{Source, Step};
 use crate::context::Context;
+use crate::filter::Dependence;
 use crate::wanted::Wanted;
 
 /// A sub-pipeline that was parsed with its variables as parameters, and with their uses recorded.
-pub(in crate::aggregation) struct Parameterized<'a> {
+pub struct Parameterized<'a> {
     pub steps: Vec<Step>,
     /// The further stages, of which the first cannot be parsed without the values of the variables.
     pub unparsed: &'a [Arc<Source>],
@@ -24,7 +25,7 @@ pub(in crate::aggregation) struct Parameterized<'a> {
 }
 
 /// The two parts of a sub-pipeline.
-pub(in crate::aggregation) struct Division {
+pub struct Division {
     pub start: RawArrayBuf,
     pub rest: RawArrayBuf,
     /// The part of the start's rows that the rest reads.
@@ -62,7 +63,7 @@ impl Parameterized<'_> {
             read: dependencies::of_stages(rest, wanted.clone()).or_whole(is_whole),
         };
         for source in self.unparsed {
-            division.rest.push(&*source.text);
+            division.rest.push(source.text());
         }
         let mut filters = rest.iter().filter_map(|it| it.as_match());
         filters
@@ -80,18 +81,19 @@ impl Parameterized<'_> {
     /// The cached rows have no metadata.
     fn reads_metadata(&self, rest: &[Step]) -> bool {
         let mut sources = rest.iter().filter_map(Step::source).chain(self.unparsed);
-        // A filter that the optimizer has built does not say what it uses, but `$meta` is not a path.
+        // A filter that the optimizer has built has no recorded uses, and its text may have a
+        // `$meta` that its tree has folded away.
         let is_opaque = |step: &Step| {
             let filter = step.as_match().filter(|_| step.source().is_none());
-            filter.is_some_and(|it| !it.add_needs(&mut Wanted::shape()))
+            filter.is_some_and(|it| !matches!(it.dependence(), Dependence::Paths(_)))
         };
         sources.any(|it| it.uses.reads_metadata)
             || self.context.has_read_metadata() && rest.iter().any(is_opaque)
     }
 }
 
-/// Whether `rest` groups rows that it could take from column vectors or from the ends of index runs,
-/// which beats cached documents. That is not so if it compares a field that `start` computes.
+/// Whether `rest` groups rows that it could take from column vectors or from the ends of index
+/// runs, which beats cached documents. That is not so if it compares a field that `start` computes.
 fn has_faster_input(start: &[Step], rest: &[Step]) -> bool {
     fn batch_stage(stage: &Stage) -> Option<BatchStage<'_>> {
         stage.as_other()?.batch_stage()

@@ -1,8 +1,9 @@
 //! The passes over a logical plan. They know a stage only by what it declares
 //! ([`RunStage`](super::stage::RunStage)), and a filter only by its parsed tree.
 //!
-//! Each pass is valid on its own, and keeps the rows of a plan that does not fail, in their order up
-//! to that of groups. As in MongoDB, a stage no longer fails on a document that a pass keeps from it.
+//! Each pass is valid on its own, and keeps the rows of a plan that does not fail, in their order
+//! up to that of groups. As in MongoDB, a stage no longer fails on a document that a pass keeps
+//! from it.
 //!
 //! Two further steps need more than the plan. `leading` hands the first stages to the planner of
 //! the collection, and [`hoisting`] divides a sub-pipeline by the variables that it reads.
@@ -31,7 +32,7 @@ pub(super) enum Pass {
     Slices,
     /// Combines neighbours of the same kind.
     Coalescence,
-    /// Tells each stage what the next ones keep of its output.
+    /// Lets a stage omit the rows and fields that the next ones discard.
     Consumers,
 }
 

@@ -32,7 +32,7 @@ const BEST_ROWS_MAX: usize = 1_000;
 
 /// The hints of one pipeline.
 #[derive(Debug, Clone, Default)]
-pub(in crate::aggregation) struct Hints {
+pub struct Hints {
     narrowings: Vec<(Step, Arc<Narrowing>)>,
     asides: Vec<(Vec<Step>, Arc<Aside>)>,
 }

@@ -44,7 +44,8 @@ struct Definition {
     correlation: Option<Correlation>,
     /// The part of each match that is read.
     wanted: Arc<Wanted>,
-    /// `pipeline` with a filter that rejects matches later, and that a planned query should include.
+    /// `pipeline` with a filter that rejects matches later, and that a planned query should
+    /// include.
     restricted: Option<SubPipeline>,
 }
 
@@ -134,9 +135,8 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     }
     let stages = stages.unwrap_or_default();
     placement::check_no_write_stages(&stages, "$lookup", 51047)?;
-    let text = raw::array_of(stages);
-    let steps = check_pipeline(&text, &variables, context)?;
-    let pipeline = SubPipeline::new(text, &steps);
+    let steps = check_pipeline(&raw::array_of(stages), &variables, context)?;
+    let pipeline = SubPipeline::new(&steps);
     capture_variables(&pipeline, &mut variables, context)?;
     let context = context.clone().with_parameters(None);
     let mut definition = Definition {
@@ -155,8 +155,8 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     Ok(join::stage(Lookup::new(definition), target_path))
 }
 
-/// Parses the sub-pipeline without the values of its variables, to learn what each stage uses, and to
-/// report its errors before the first document.
+/// Parses the sub-pipeline without the values of its variables, to learn what each stage uses, and
+/// to report its errors before the first document.
 fn check_pipeline(
     text: &RawArray,
     variables: &[(String, Expression)],
@@ -169,8 +169,8 @@ fn check_pipeline(
     Ok(Pipeline::parse(text, &checking)?.stages)
 }
 
-/// Handles the variables that `pipeline` takes from outside the `$lookup`. A parameter of an enclosing
-/// pipeline becomes one of `variables`, so that it is part of the key of the cache.
+/// Handles the variables that `pipeline` takes from outside the `$lookup`. A parameter of an
+/// enclosing pipeline becomes one of `variables`, so that it is part of the key of the cache.
 fn capture_variables(
     pipeline: &SubPipeline,
     variables: &mut Vec<(String, Expression)>,
@@ -270,8 +270,8 @@ impl Definition {
         context.with_optional_variables(names.zip(arguments.owned_variables()).collect())
     }
 
-    /// Whether the join can be found in the sub-pipeline. If `let` binds `CURRENT`, field paths read
-    /// that variable.
+    /// Whether the join can be found in the sub-pipeline. If `let` binds `CURRENT`, field paths
+    /// read that variable.
     fn is_analyzable(&self) -> bool {
         self.fields.is_none() && !self.names().contains(&"CURRENT") && !self.context.binds_current()
     }

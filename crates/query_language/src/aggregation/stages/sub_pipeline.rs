@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bson::raw::RawArray;
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use document::raw;
 
-use crate::aggregation::step::{Reach, STAGES_MAX, Source, Step, Variables};
+use crate::aggregation::step::{Kind, Reach, STAGES_MAX, Source, Step, Variables};
 use crate::context::{Context, Uses};
 use crate::filter::WrittenFilter;
 
@@ -18,14 +19,18 @@ const FILTERED_STAGES_MAX: usize = STAGES_MAX / 2;
 
 #[derive(Debug, Clone)]
 pub(super) struct SubPipeline {
-    text: RawArrayBuf,
+    text: Arc<RawArrayBuf>,
     sources: Vec<Arc<Source>>,
 }
 
 impl SubPipeline {
-    /// `steps` were parsed from `text`, and are not optimized.
-    pub fn new(text: RawArrayBuf, steps: &[Step]) -> SubPipeline {
-        let sources = steps.iter().filter_map(Step::source).cloned().collect();
+    /// `steps` must be as they were parsed.
+    pub fn new(steps: &[Step]) -> SubPipeline {
+        let sources = Vec::from_iter(steps.iter().filter_map(Step::source).cloned());
+        let text = sources
+            .first()
+            .map(|it| Arc::clone(&it.pipeline))
+            .unwrap_or_default();
         SubPipeline { text, sources }
     }
 
@@ -37,7 +42,7 @@ impl SubPipeline {
         self.sources.is_empty()
     }
 
-    /// What all stages use.
+    /// The uses of all stages.
     pub fn uses(&self) -> Uses {
         let mut all = Uses::default();
         self.sources.iter().for_each(|it| all.unite(&it.uses));
@@ -60,26 +65,33 @@ impl SubPipeline {
         };
         let count = self.sources.iter().take_while(is_parsable).count();
         let (parsable, others) = self.sources.split_at(count);
-        (parsable.iter().map(|it| &*it.text).collect(), others)
+        (parsable.iter().map(|it| it.text()).collect(), others)
     }
 
-    /// The text with the stage `first` as early as possible: a source stage replaces the scan of the
-    /// collection, so it stays in front.
+    /// The text with the stage `first` as early as possible: a source stage replaces the scan of
+    /// the collection, so it stays in front.
     pub fn starting_with(&self, first: &RawDocumentBuf) -> RawArrayBuf {
         let is_source = |it: &&Arc<Source>| it.kind.reach == Reach::Source;
         let (source, rest) =
             (self.sources).split_at(self.sources.iter().take(1).filter(is_source).count());
-        let texts = |sources| <[Arc<Source>]>::iter(sources).map(|it| &*it.text);
+        let texts = |sources| <[Arc<Source>]>::iter(sources).map(|it| it.text());
         texts(source).chain([&**first]).chain(texts(rest)).collect()
     }
 
     /// This pipeline and then `filter`; `None` if that could exceed the limit on its length.
     pub fn filtered(&self, filter: &WrittenFilter, context: &Context) -> Option<SubPipeline> {
         (context.stages_around() + self.sources.len() + 1 < FILTERED_STAGES_MAX).then_some(())?;
-        let text = rawdoc! { "$match": filter.document().to_owned() };
-        let mut filtered = self.clone();
-        filtered.text.push(&*text);
-        filtered.sources.push(Arc::new(Source::of_filter(text)));
-        Some(filtered)
+        let mut text = RawArrayBuf::clone(&self.text);
+        text.push(rawdoc! { "$match": filter.document().to_owned() });
+        let text = Arc::new(text);
+        let last = raw::members(&text).last()?.as_document()?;
+        let kind = Kind {
+            reach: Reach::Document,
+            variables: Variables::AsParameters,
+        };
+        // The filter only tests paths.
+        let source = Arc::new(Source::new(&text, last, kind, Uses::default()));
+        let sources = self.sources.iter().cloned().chain([source]).collect();
+        Some(SubPipeline { text, sources })
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn parse(
     Ok(Stage::Other(Box::new(UnionWith {
         from: ForeignCollection::declare(&context, "$unionWith", collection)?,
         context,
-        pipeline: SubPipeline::new(pipeline, &steps),
+        pipeline: SubPipeline::new(&steps),
         is_filtered: false,
         provided,
     })))

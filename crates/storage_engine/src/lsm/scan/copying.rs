@@ -1,4 +1,4 @@
-//! Decides when a scan leaves a [live copy](crate::lsm::live_copies), and when it reads one.
+//! Decides when a scan caches a [live copy](crate::lsm::live_copies), and when it reads one.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use crate::lsm::live_copies::{Collector, Reader, SKIPPED_MIN};
 use crate::lsm::order::{Direction, KeyRange, successor};
 use crate::lsm::source::Source;
 
-/// One end of a scan, as far as copies are concerned.
+/// The state of one end of a scan with respect to live copies.
 pub(super) struct Copying {
     /// The number of skipped entries from which each step needs [`Merge::next_with_copies`].
     due_at: u64,
@@ -16,6 +16,8 @@ pub(super) struct Copying {
     lookup_at: u64,
     /// The number when it last left a copy. Only later skips count towards the cost of the next.
     skipped_before: u64,
+    /// The size of the copies that it has read or cached.
+    bytes: usize,
     state: State,
 }
 
@@ -28,16 +30,17 @@ enum State {
 
 impl Default for Copying {
     fn default() -> Copying {
-        Copying::after(0)
+        Copying::after(0, 0)
     }
 }
 
 impl Copying {
-    fn after(skipped: u64) -> Copying {
+    fn after(skipped: u64, bytes: usize) -> Copying {
         Copying {
             due_at: skipped + SKIPPED_MIN,
             lookup_at: skipped + SKIPPED_MIN,
             skipped_before: skipped,
+            bytes,
             state: State::Merging,
         }
     }
@@ -64,8 +67,7 @@ impl Merge {
         let skipped = self.context.skipped;
         match (&mut self.copying.state, &value) {
             (State::Collecting(collector), Some(value)) => {
-                collector.push(&self.sources[0].1.key, value);
-                if collector.is_futile(skipped) {
+                if !collector.push(&self.sources[0].1.key, value, skipped) {
                     self.copying.enter(State::Merging);
                 } else if collector.is_full() {
                     self.end_collecting(origin, false);
@@ -81,11 +83,12 @@ impl Merge {
         Ok(value)
     }
 
-    /// Leaves a copy of what was collected, if anything was.
+    /// Caches the collected entries, if there are any.
     pub(super) fn end_collecting(&mut self, origin: &Origin, is_at_end: bool) {
         if matches!(self.copying.state, State::Collecting(_))
             && let State::Collecting(collector) = self.copying.enter(State::Merging)
         {
+            self.copying.bytes += collector.bytes();
             let rest = is_at_end.then_some(&self.context.range);
             let copies = &origin.shared.live_copies;
             copies.add(*collector, self.context.skipped, rest, self.reader(origin));
@@ -97,10 +100,15 @@ impl Merge {
         let (skipped, before) = (self.context.skipped, self.copying.skipped_before);
         self.copying.lookup_at = skipped + (skipped - before).max(SKIPPED_MIN);
         match copies.find(self.key(), reader) {
-            // The scan collects meanwhile, because it may end before the copy pays.
+            // The scan collects meanwhile, because it may end before it reaches that cost.
             Some((_, cost)) if skipped - before < cost => self.copying.lookup_at = before + cost,
             Some((copy, _)) if let Some(entries) = copies.read(&copy, reader) => {
-                self.end_collecting(origin, false);
+                if let State::Collecting(collector) = &self.copying.state
+                    && !collector.is_within(&copy, reader.direction)
+                {
+                    self.end_collecting(origin, false);
+                }
+                self.copying.bytes += entries.size() as usize;
                 self.start_at(match reader.direction {
                     Direction::Forward => successor(self.key()),
                     Direction::Backward => self.key().into(),
@@ -114,14 +122,18 @@ impl Merge {
             _ => {}
         }
         if matches!(self.copying.state, State::Merging) {
-            let collector = Collector::after(self.key(), skipped, reader).map(Box::new);
+            let bytes_left = reader.bytes_max().checked_sub(self.copying.bytes + 1);
+            let collector =
+                bytes_left.and_then(|it| Collector::after(self.key(), skipped, it, reader));
+            let collector = collector.map(Box::new);
             self.copying
                 .enter(collector.map_or(State::Merging, State::Collecting));
         }
     }
 
     fn continue_after_copy(&mut self, origin: &Origin) -> io::Result<Option<Slice>> {
-        let left = std::mem::replace(&mut self.copying, Copying::after(self.context.skipped));
+        let merging = Copying::after(self.context.skipped, self.copying.bytes);
+        let left = std::mem::replace(&mut self.copying, merging);
         let State::Reading(copied) = left.state else {
             unreachable!("the caller has checked the state");
         };
@@ -144,6 +156,7 @@ impl Merge {
             cache: &origin.shared.store.cache,
             direction: self.context.direction,
             as_of: self.context.as_of,
+            began_at: origin.mark,
         }
     }
 }

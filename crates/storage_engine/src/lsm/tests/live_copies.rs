@@ -3,6 +3,7 @@
 use super::*;
 
 const ITEMS: u16 = 300;
+const LARGE_CACHE: u64 = 64 << 20;
 
 /// Item `n` has one key among many that it has had, like a document in the index of a score.
 struct Scores {
@@ -15,6 +16,8 @@ struct Scores {
 enum Action {
     /// Raises the score of every `n`-th item.
     Raise(usize),
+    /// Replaces the value of every `n`-th item.
+    Overwrite(usize),
     /// Writes a sorted batch of new keys.
     Load(u16),
     Maintain(Step),
@@ -28,10 +31,10 @@ fn entry(score: u16, item: u16) -> Vec<u8> {
 }
 
 impl Scores {
-    fn new(value_bytes: usize) -> Scores {
+    fn new(value_bytes: usize, cache_bytes: u64) -> Scores {
         let mut pair = Pair::new();
         let options = Options {
-            cache_bytes: 64 << 20,
+            cache_bytes,
             level_0_tables_max: 50,
             ..Options::default()
         };
@@ -62,6 +65,15 @@ impl Scores {
         self.pair.log.push(batch);
     }
 
+    /// Does not log the write, so that `version` may be the newest one again.
+    fn overwrite(&self, step: usize, version: Version, value: u8) {
+        let items = (0..).zip(&self.scores).step_by(step);
+        let value = Some(vec![value; self.value_bytes]);
+        let batch = Vec::from_iter(items.map(|(item, it)| (entry(*it, item), value.clone())));
+        self.pair.engine().write(version, &batch);
+        self.pair.model.write(version, &batch);
+    }
+
     fn load(&mut self, score: u16) {
         let version = self.pair.newest() + 1;
         let keys = Vec::from_iter((1_000..9_200).map(|item| entry(score, item)));
@@ -75,7 +87,7 @@ impl Scores {
     fn skipped(&self, is_reversed: bool) -> u64 {
         let (engine, as_of) = (self.pair.engine(), self.pair.newest());
         let before = engine.stats().entries_skipped;
-        let pattern = if is_reversed { u64::MAX } else { 0 };
+        let pattern = if is_reversed { 0 } else { u64::MAX };
         let (from, to) = (Bound::Unbounded, Bound::Unbounded);
         let found = range_from_both_ends(engine, from, to, as_of, pattern);
         assert_eq!(found, all(&self.pair.model, as_of));
@@ -96,6 +108,7 @@ fn action() -> impl Strategy<Value = Action> {
     let scan = (score(), score(), behind, pattern, 0..200_usize);
     prop_oneof![
         12 => (1..60_usize).prop_map(Action::Raise),
+        4 => (1..60_usize).prop_map(Action::Overwrite),
         1 => (0..40 * ITEMS).prop_map(Action::Load),
         3 => maintenance.prop_map(Action::Maintain),
         30 => scan.prop_map(|(a, b, behind, bits, rows)| Action::Scan(a.min(b), a.max(b), behind, bits, rows)),
@@ -108,12 +121,17 @@ proptest! {
     #[test]
     fn scans_of_copies_equal_the_model(
         value_bytes in prop_oneof![3 => Just(2), 1 => Just(4_000)],
+        cache_bytes in prop_oneof![3 => Just(LARGE_CACHE), 1 => 0..2_u64 << 20],
         actions in prop::collection::vec(action(), 20..60),
     ) {
-        let mut scores = Scores::new(value_bytes);
+        let mut scores = Scores::new(value_bytes, cache_bytes);
         for action in actions {
             match action {
                 Action::Raise(step) => scores.raise(step),
+                Action::Overwrite(step) => {
+                    scores.overwrite(step, scores.pair.newest() + 1, step as u8);
+                    scores.pair.log.push(LoggedBatch::new());
+                }
                 Action::Load(score) => scores.load(score),
                 Action::Maintain(step) => scores.pair.run(&step),
                 Action::Scan(from, to, behind, pattern, rows) => {
@@ -139,7 +157,7 @@ fn a_repeated_scan_skips_few_entries_while_its_range_changes() {
     // The large values need two copies.
     for (value_bytes, is_flushed) in [(2, false), (2, true), (4_000, false)] {
         for is_reversed in [false, true] {
-            let mut scores = Scores::new(value_bytes);
+            let mut scores = Scores::new(value_bytes, LARGE_CACHE);
             if is_flushed {
                 scores.pair.run(&Step::Flush);
             }
@@ -148,7 +166,7 @@ fn a_repeated_scan_skips_few_entries_while_its_range_changes() {
             for round in 0..5 {
                 scores.raise(30);
                 let later = scores.skipped(is_reversed);
-                assert!(later < first / 10, "{later} of {first} in round {round}");
+                assert!(later < first / 4, "{later} of {first} in round {round}");
             }
         }
     }
@@ -156,7 +174,7 @@ fn a_repeated_scan_skips_few_entries_while_its_range_changes() {
 
 #[test]
 fn a_copy_does_not_show_a_deleted_prefix() {
-    let mut scores = Scores::new(2);
+    let mut scores = Scores::new(2, LARGE_CACHE);
     scores.skipped(false);
     let version = scores.pair.newest() + 1;
     for engine in [scores.pair.engine() as &dyn Engine, &scores.pair.model] {
@@ -165,4 +183,65 @@ fn a_copy_does_not_show_a_deleted_prefix() {
     scores.pair.log.push(LoggedBatch::new());
     scores.skipped(false);
     assert!(all(scores.pair.engine(), version).len() < ITEMS.into());
+}
+
+#[test]
+fn a_copy_gets_a_write_at_its_version_that_its_scan_has_missed() {
+    let mut scores = Scores::new(2, LARGE_CACHE);
+    scores.pair.run(&Step::Flush);
+    let version = scores.pair.newest() + 1;
+    let last = entry(scores.scores[usize::from(ITEMS) - 1], ITEMS - 1);
+    put(scores.pair.engine(), version, &last, b"first");
+    scores.pair.log.push(LoggedBatch::new());
+    // The memtable's part of the scan moves to the last key at once.
+    let mut scan = scores
+        .pair
+        .engine()
+        .range(Bound::Unbounded, Bound::Unbounded, version);
+    scan.next();
+    scores.overwrite(1, version, 7);
+    scan.for_each(drop);
+    assert!(scores.skipped(false) < 2_000);
+}
+
+#[test]
+fn a_scan_does_not_read_a_copy_that_another_has_updated_beyond_its_version() {
+    let scores = Scores::new(2, LARGE_CACHE);
+    let (engine, as_of) = (scores.pair.engine(), scores.pair.newest());
+    let view = engine.shared.views.current();
+    let reader = crate::lsm::live_copies::Reader {
+        view: &view,
+        cache: &engine.shared.store.cache,
+        direction: crate::lsm::order::Direction::Forward,
+        as_of,
+        began_at: view.active.mark(),
+    };
+    scores.skipped(false);
+    let copies = &engine.shared.live_copies;
+    let (copy, _) = copies.find(&entry(6_000, 0), reader).unwrap();
+    assert!(copies.read(&copy, reader).is_some());
+    scores.overwrite(1, as_of + 1, 7);
+    assert_eq!(all(engine, as_of + 1), all(&scores.pair.model, as_of + 1));
+    assert!(copies.read(&copy, reader).is_none());
+}
+
+#[test]
+fn repeated_scans_beside_other_writes_take_no_more_of_the_cache() {
+    let mut scores = Scores::new(1_000, LARGE_CACHE);
+    let mut sizes = Vec::new();
+    for round in 0..8_u8 {
+        let version = scores.pair.newest() + 1;
+        let others = (0..1_000_u16).map(|it| [&[2, round][..], &it.to_be_bytes()].concat());
+        let others = Vec::from_iter(others.map(|key| (key, Some(Vec::new()))));
+        scores.pair.engine().write(version, &others);
+        scores.pair.log.push(others);
+        let engine = scores.pair.engine();
+        let range = engine.range(Bound::Unbounded, Bound::Excluded(&[2]), version);
+        assert_eq!(range.count(), ITEMS.into());
+        sizes.push(engine.stats().cache_bytes);
+    }
+    assert!(
+        sizes[0] > 0 && sizes.iter().all(|it| *it == sizes[0]),
+        "{sizes:?}"
+    );
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 use crate::wanted::Wanted;
 
 /// What becomes of a stage's output.

@@ -37,7 +37,7 @@ mod unwinding;
 
 pub use crate::accumulators::Column;
 pub use crate::context::{Collections, DocumentStream, EqualityIndex, JoinQuery};
-pub use crate::filter::PartialFilter;
+pub use crate::filter::partial::PartialFilter;
 pub use batch::{Program, TopRows};
 pub use batch_stage::Output;
 pub use borrowed::{BorrowedDocuments, LendDocuments, Lent};

@@ -18,7 +18,7 @@ use super::leading_sample::LeadingSample;
 use super::needs::Needs;
 use super::unwinding::Unwinding;
 use crate::context::{Available, Context, DocumentStream, NearSource, TextScores};
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 use crate::search::SearchKind;
 use crate::sort::SortSpec;
 use crate::wanted::{ReadPaths, Wanted};

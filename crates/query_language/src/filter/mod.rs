@@ -15,11 +15,11 @@ mod implication;
 mod node;
 mod operators;
 mod parse;
-mod partial;
+pub(crate) mod partial;
 mod path_bounds;
 mod place;
 mod position;
-mod properties;
+pub(crate) mod properties;
 mod proximity;
 mod rank;
 pub mod syntax;
@@ -29,7 +29,7 @@ mod text;
 mod text_condition;
 mod validation_details;
 mod vectors;
-mod written;
+pub mod written;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,16 +50,12 @@ pub(crate) use node::Operands;
 pub use node::{GeoCondition, Predicate};
 use node::{Node, ValueForm, as_document};
 pub(crate) use operators::{clause_names, operator_names};
-pub use partial::PartialFilter;
 pub use path_bounds::{KeyPattern, Modulo, OnArrays, PathBounds};
 use place::Place;
-pub(crate) use properties::ParameterTest;
 pub use rank::Rank;
 pub use syntax::may_read_any;
 pub use text_condition::{TextCondition, no_text_index};
 pub use validation_details::validation_details;
-pub use written::WrittenFilter;
-pub(crate) use written::{Conjunct, Dependence};
 
 /// A parsed query. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use document::Edition;
 
 use crate::aggregation::stage::Stage;
 use crate::aggregation::step::Step;
-use crate::filter::{Dependence, WrittenFilter};
+use crate::filter::written::{Dependence, WrittenFilter};
 
 /// The leading filters stay apart, because a find takes them.
 pub(super) fn coalesce(steps: &mut Vec<Step>, edition: Edition) {

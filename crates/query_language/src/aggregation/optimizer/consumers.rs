@@ -10,7 +10,7 @@ use crate::aggregation::stage::{Inherited, RunStage, Stage};
 use crate::aggregation::step::Step;
 use crate::aggregation::unwinding::Unwinding;
 use crate::context::Context;
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 use crate::wanted::Wanted;
 
 pub(super) fn inform(steps: &mut [Step], context: &Context) {

@@ -7,7 +7,7 @@ use super::placement::{Placed, earliest};
 use crate::aggregation::stage::Stage;
 use crate::aggregation::step::Step;
 use crate::context::Context;
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 
 pub(super) fn push_down(
     steps: &mut Vec<Step>,

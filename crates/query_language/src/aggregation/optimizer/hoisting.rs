@@ -12,7 +12,7 @@ use crate::aggregation::dependencies;
 use crate::aggregation::stage::Stage;
 use crate::aggregation::step::{Source, Step};
 use crate::context::Context;
-use crate::filter::Dependence;
+use crate::filter::written::Dependence;
 use crate::wanted::Wanted;
 
 /// A sub-pipeline that was parsed with its variables as parameters, and with their uses recorded.

@@ -7,7 +7,8 @@ use super::placement::{Placed, earliest};
 use crate::aggregation::stage::{Inherited, Stage};
 use crate::aggregation::step::Step;
 use crate::context::Context;
-use crate::filter::{Conjunct, Dependence, Operands, WrittenFilter};
+use crate::filter::Operands;
+use crate::filter::written::{Conjunct, Dependence, WrittenFilter};
 
 /// If `condition` follows `steps` and restricts the key of a `$group`, a condition that holds for
 /// every document of the matching groups.

@@ -21,7 +21,7 @@ mod tests;
 
 use super::step::Step;
 use crate::context::Context;
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 
 /// A pass that rewrites the steps. [`narrowing`] follows them, and only adds hints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::aggregation::step::Step;
-use crate::filter::{Conjunct, Dependence};
+use crate::filter::written::{Conjunct, Dependence};
 
 /// A condition, and the position of the step before which it belongs.
 pub(super) type Placed = (usize, Conjunct);

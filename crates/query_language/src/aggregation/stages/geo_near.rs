@@ -18,8 +18,8 @@ use crate::aggregation::stage::{RunStage, Stage, geo_near_not_first, map};
 use crate::context::{Context, DocumentStream, NearSource};
 use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
-use crate::filter::WrittenFilter;
 use crate::filter::syntax::conjunction;
+use crate::filter::written::WrittenFilter;
 use crate::near::Near;
 
 const OPTIONS: &[&str] = &[

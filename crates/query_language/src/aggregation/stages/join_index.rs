@@ -16,7 +16,8 @@ use super::join_arguments::Arguments;
 use super::other_collections::ForeignCollection;
 use crate::context::{Context, DocumentStream, EqualityIndex, JoinQuery};
 use crate::expression::{Value, follow};
-use crate::filter::{Filter, ParameterTest};
+use crate::filter::Filter;
+use crate::filter::properties::ParameterTest;
 
 /// The index of one join stage on one field of the foreign collection.
 #[derive(Debug)]

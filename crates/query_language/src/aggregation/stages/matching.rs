@@ -5,7 +5,8 @@ use document::DocumentError;
 
 use crate::aggregation::stage::Stage;
 use crate::context::{Context, DocumentStream};
-use crate::filter::{Filter, WrittenFilter};
+use crate::filter::Filter;
+use crate::filter::written::WrittenFilter;
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let RawBsonRef::Document(query) = argument else {

@@ -11,7 +11,7 @@ use document::raw;
 
 use crate::aggregation::step::{Kind, Reach, STAGES_MAX, Source, Step, Variables};
 use crate::context::{Context, Uses};
-use crate::filter::WrittenFilter;
+use crate::filter::written::WrittenFilter;
 
 /// A filter is appended only to a pipeline of fewer stages, including those around it. That leaves
 /// room for the stages of a view.

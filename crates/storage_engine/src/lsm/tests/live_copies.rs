@@ -237,7 +237,7 @@ fn repeated_scans_beside_other_writes_take_no_more_of_the_cache() {
         scores.pair.log.push(others);
         let engine = scores.pair.engine();
         let range = engine.range(Bound::Unbounded, Bound::Excluded(&[2]), version);
-        assert_eq!(range.count(), ITEMS.into());
+        assert_eq!(range.count(), usize::from(ITEMS));
         sizes.push(engine.stats().cache_bytes);
     }
     assert!(

@@ -73,6 +73,11 @@ impl SortedEntries {
         &self.bytes[self.keys[at].1 as usize..end]
     }
 
+    /// The total length of the keys and values.
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// The bytes of memory in use.
     pub(crate) fn size(&self) -> u64 {
         (self.bytes.len() + size_of_val(&self.keys[..])) as u64

@@ -24,6 +24,7 @@ pub(super) fn explain(
     stopwatch: Stopwatch,
 ) -> Result<Document, QueryError> {
     let mut request = expand_view(state, request)?;
+    request.context = request.context.for_analysis();
     let recorder = SearchRecorder::install(&mut request);
     let (interrupt, input_failure) = (request.interrupt.clone(), InputFailure::default());
     let parsed = ParsedPipeline::parse(with_collections(state, request, &input_failure))?;

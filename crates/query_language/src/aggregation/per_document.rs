@@ -23,10 +23,7 @@ impl Pipeline {
     /// Splits the pipeline; `None` unless it begins with per-document stages that are followed by a
     /// blocking stage, or with a blocking stage that takes batches.
     pub fn split_per_document(&self) -> Option<PerDocumentSplit> {
-        let is_local = |step: &Step| {
-            step.source()
-                .is_some_and(|it| it.kind.reach == Reach::Document)
-        };
+        let is_local = |step: &Step| step.reach == Some(Reach::Document);
         let mut position = 0;
         loop {
             // `step` returns two fused stages as one, so they are never split.

@@ -95,8 +95,11 @@ impl Pipeline {
             parsed.extend(metadata_propagation::end(&mut inner).map(Step::added));
         }
         let mut levels = 0;
-        let text = Arc::new(stages.to_owned());
-        for (position, stage) in raw::members(&text).enumerate() {
+        let text = context
+            .is_for_analysis()
+            .then(|| Arc::new(stages.to_owned()));
+        let stages = text.as_deref().map_or(stages, |it| it);
+        for (position, stage) in raw::members(stages).enumerate() {
             let around = context.stages_around() + position + 1;
             if around > STAGES_MAX {
                 return Err(DocumentError::location(
@@ -116,7 +119,8 @@ impl Pipeline {
                     .extend(metadata_propagation::start_before(stage, &mut inner).map(Step::added));
             }
             let (parsed_stage, kind, uses) = parse_stage(stage, position, &parsed, &mut inner)?;
-            let step = Step::written(parsed_stage, Source::new(&text, stage, kind, uses));
+            let source = text.as_ref().map(|it| Source::new(it, stage, kind, uses));
+            let step = Step::written(parsed_stage, kind.reach, source);
             inner = step.context_after(inner, parsed.is_empty())?;
             check_position(&step, &parsed)?;
             parsed.push(step);
@@ -201,8 +205,9 @@ impl Pipeline {
         self.stages.first()?.as_other()?.search()
     }
 
-    /// The stages in execution order, for explain.
+    /// The stages in execution order, of a pipeline parsed [for analysis](Context::for_analysis).
     pub fn shown(&self) -> Vec<RawDocumentBuf> {
+        debug_assert!(self.context.is_for_analysis(), "the stages have no text");
         self.stages.iter().filter_map(Step::shown).collect()
     }
 

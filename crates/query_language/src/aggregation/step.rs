@@ -20,6 +20,8 @@ pub const STAGES_MAX: usize = 1_000;
 pub(super) struct Step {
     stage: Arc<Stage>,
     /// `None` for a stage that the parser or the optimizer has added.
+    pub reach: Option<Reach>,
+    /// Also `None` unless the plan is [for analysis](crate::Context::for_analysis).
     source: Option<Arc<Source>>,
 }
 
@@ -30,7 +32,6 @@ pub(super) struct Source {
     pub pipeline: Arc<RawArrayBuf>,
     bytes: Range<usize>,
     pub kind: Kind,
-    /// Empty unless the context of the parse records them.
     pub uses: Uses,
 }
 
@@ -83,16 +84,18 @@ impl Source {
 }
 
 impl Step {
-    pub fn written(stage: Stage, source: Source) -> Step {
+    pub fn written(stage: Stage, reach: Reach, source: Option<Source>) -> Step {
         Step {
             stage: Arc::new(stage),
-            source: Some(Arc::new(source)),
+            reach: Some(reach),
+            source: source.map(Arc::new),
         }
     }
 
     pub fn added(stage: Stage) -> Step {
         Step {
             stage: Arc::new(stage),
+            reach: None,
             source: None,
         }
     }

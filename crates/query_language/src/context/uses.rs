@@ -1,5 +1,5 @@
 //! Records the inputs of a stage other than its rows, while the stage is parsed.
-//! Only the analysis of a `$lookup`'s sub-pipeline turns this on.
+//! Only `explain` and the analysis of sub-pipelines turn this on.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -45,6 +45,18 @@ impl Recorder {
 }
 
 impl Context {
+    /// Makes a pipeline keep the text and the uses of its stages, as `explain` requires. Otherwise
+    /// it does not, because each level of nested joins would hold another copy of the text.
+    pub fn for_analysis(mut self) -> Context {
+        self.recorder.get_or_insert_default();
+        self
+    }
+
+    /// See [`Context::for_analysis`].
+    pub(crate) fn is_for_analysis(&self) -> bool {
+        self.recorder.is_some()
+    }
+
     /// Starts a new record, which the enclosing one does not see.
     pub(crate) fn recording_uses(mut self) -> Context {
         self.recorder = Some(Arc::default());

@@ -31,7 +31,7 @@ pub(crate) const SKIPPED_MIN: u64 = 128;
 const COPIES_MAX: usize = 64;
 /// A larger range gets several copies. Inserts may grow a copy to twice this size.
 const COPY_BYTES_MAX: usize = 1 << 20;
-/// The copies that one scan reads or caches take at most the cache's capacity divided by this, and
+/// A scan caches no more copies once it has read or cached the cache's capacity divided by this, or
 /// a quarter of the list. Otherwise a long scan would evict them before its next run.
 const CACHE_DIVISOR: u64 = 16;
 const SCAN_BYTES_MAX: usize = COPIES_MAX / 4 * COPY_BYTES_MAX;
@@ -267,7 +267,7 @@ impl List {
 }
 
 impl Reader<'_> {
-    /// The bytes of copies that one scan may read or cache.
+    /// The bytes of copies, read or cached, after which a scan caches no more.
     pub fn bytes_max(self) -> usize {
         SCAN_BYTES_MAX.min((self.cache.capacity_bytes() / CACHE_DIVISOR) as usize)
     }
@@ -357,6 +357,11 @@ impl Collector {
     pub fn is_within(&self, copy: &LiveCopy, direction: Direction) -> bool {
         copy.continues(&self.after, direction)
     }
+}
+
+/// The size of a copy, as [`Collector::bytes`] counts it.
+pub(crate) fn collected_bytes(copy: &SortedEntries) -> usize {
+    copy.content_bytes() + copy.len() * ENTRY_BYTES
 }
 
 /// The cost of copying entries, in skips.

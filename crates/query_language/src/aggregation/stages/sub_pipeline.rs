@@ -24,7 +24,7 @@ pub(super) struct SubPipeline {
 }
 
 impl SubPipeline {
-    /// `steps` must be as they were parsed.
+    /// `steps` must have been parsed [for analysis](Context::for_analysis), and not be optimized.
     pub fn new(steps: &[Step]) -> SubPipeline {
         let sources = Vec::from_iter(steps.iter().filter_map(Step::source).cloned());
         let text = sources

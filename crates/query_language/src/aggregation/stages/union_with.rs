@@ -58,7 +58,7 @@ pub(super) fn parse(
     if context.metadata().is_carried {
         context = context.exporting(Export::Plain);
     }
-    let (steps, provided) = parse_pipeline(&pipeline, &context)?;
+    let (steps, provided) = parse_pipeline(&pipeline, &context.clone().for_analysis())?;
     Ok(Stage::Other(Box::new(UnionWith {
         from: ForeignCollection::declare(&context, "$unionWith", collection)?,
         context,

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{Merge, Origin};
 use crate::Slice;
-use crate::lsm::live_copies::{Collector, Reader, SKIPPED_MIN};
+use crate::lsm::live_copies::{Collector, Reader, SKIPPED_MIN, collected_bytes};
 use crate::lsm::order::{Direction, KeyRange, successor};
 use crate::lsm::source::Source;
 
@@ -108,7 +108,7 @@ impl Merge {
                 {
                     self.end_collecting(origin, false);
                 }
-                self.copying.bytes += entries.size() as usize;
+                self.copying.bytes += collected_bytes(&entries);
                 self.start_at(match reader.direction {
                     Direction::Forward => successor(self.key()),
                     Direction::Backward => self.key().into(),

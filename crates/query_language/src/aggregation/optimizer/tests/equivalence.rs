@@ -190,7 +190,7 @@ proptest! {
     #[test]
     fn each_pass_keeps_the_rows(stages in pipeline(), rows in rows()) {
         let rows = Rows::new(&rows);
-        let parsed = Pipeline::parse(&array(&stages), &rows.context()).expect("valid");
+        let parsed = Pipeline::parse(&array(&stages), &rows.context().for_analysis()).expect("valid");
         let Ok(expected) = rows.run(&parsed) else {
             return Ok(());
         };

@@ -55,7 +55,10 @@ fn check(name: &str, result: impl Fn(Pipeline, &Rows) -> Vec<String>) {
             let stages = Bson::try_from(json).expect("Extended JSON");
             let stages = RawBson::try_from(stages).expect("BSON");
             let rows = Rows::new(&[1, 2, 3].map(|n| doc! { "_id": n, "a": n }));
-            let plan = Pipeline::parse(stages.as_array().expect("an array"), &rows.context());
+            let plan = Pipeline::parse(
+                stages.as_array().expect("an array"),
+                &rows.context().for_analysis(),
+            );
             let lines = result(plan.expect("a valid pipeline"), &rows);
             replayed.extend(lines.iter().map(|it| format!("    {it}\n")));
         }

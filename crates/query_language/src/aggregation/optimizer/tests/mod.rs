@@ -19,7 +19,7 @@ fn array(stages: &[Document]) -> RawArrayBuf {
 }
 
 fn parse(stages: &[Document]) -> Pipeline {
-    Pipeline::parse(&array(stages), &Context::at(0, 1)).expect("valid")
+    Pipeline::parse(&array(stages), &Context::at(0, 1).for_analysis()).expect("valid")
 }
 
 #[test]

@@ -91,13 +91,13 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         .text_or("foreignField", 9)?
         .filter(|path| !path.is_empty());
     let bound = options.document_or("let", 9)?;
-    let stages = options.array("pipeline")?;
+    let stages = options.raw_array("pipeline")?;
     options.finish(9)?;
     let Some(target_path) = target_path else {
         return failed("must specify 'as' field for a $lookup");
     };
     check_path(target_path)?;
-    let begins_with_documents = stages.as_ref().and_then(|stages| stages.first()).is_some_and(|s| {
+    let begins_with_documents = stages.and_then(|stages| raw::members(stages).next()).is_some_and(|s| {
         matches!(s, RawBsonRef::Document(stage) if raw::elements(stage).next().is_some_and(|f| f.name == "$documents"))
     });
     if from.is_some() && begins_with_documents && context.is_strict() {
@@ -133,9 +133,10 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         let value = Expression::parse(variable.value(), context)?;
         variables.push((variable.name.to_owned(), value));
     }
-    let stages = stages.unwrap_or_default();
-    placement::check_no_write_stages(&stages, "$lookup", 51047)?;
-    let steps = check_pipeline(&raw::array_of(stages), &variables, context)?;
+    let no_stages = RawArrayBuf::new();
+    let stages = stages.unwrap_or(&no_stages);
+    placement::check_no_write_stages(stages, "$lookup", 51047)?;
+    let steps = check_pipeline(stages, &variables, context)?;
     let pipeline = SubPipeline::new(&steps);
     capture_variables(&pipeline, &mut variables, context)?;
     let context = context.clone().with_parameters(None);

@@ -1,6 +1,6 @@
 //! Parses the options object of a stage. Fields are consumed one by one; any left over are unknown.
 
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::number::Numeric;
 use document::{DocumentError, display, raw};
 
@@ -125,9 +125,13 @@ impl<'a> Options<'a> {
     }
 
     pub fn array(&mut self, name: &str) -> Result<Option<Vec<RawBsonRef<'a>>>, DocumentError> {
+        Ok(self.raw_array(name)?.map(|it| raw::members(it).collect()))
+    }
+
+    pub fn raw_array(&mut self, name: &str) -> Result<Option<&'a RawArray>, DocumentError> {
         match self.take(name) {
             None => Ok(None),
-            Some(RawBsonRef::Array(array)) => Ok(Some(raw::members(array).collect())),
+            Some(RawBsonRef::Array(array)) => Ok(Some(array)),
             Some(other) => Err(self.wrong_type(name, other, "array")),
         }
     }

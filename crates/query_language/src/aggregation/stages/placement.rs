@@ -125,11 +125,13 @@ pub fn needs_database(name: &str) -> DocumentError {
 
 /// Rejects `$out` and `$merge` in the sub-pipeline of `stage`.
 pub(super) fn check_no_write_stages(
-    stages: &[RawBsonRef<'_>],
+    stages: &RawArray,
     stage: &str,
     code: i32,
 ) -> Result<(), DocumentError> {
-    let mut names = stages.iter().filter_map(|it| it.as_document()).map(name_of);
+    let mut names = raw::members(stages)
+        .filter_map(|it| it.as_document())
+        .map(name_of);
     match names.find(|name| matches!(*name, "$out" | "$merge")) {
         Some(name) => Err(DocumentError::location(
             code,

@@ -2,7 +2,7 @@
 
 use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBsonRef};
-use document::{DocumentError, raw};
+use document::DocumentError;
 
 use super::options::Options;
 use super::other_collections::ForeignCollection;
@@ -32,24 +32,25 @@ pub(super) fn parse(
     context: &Context,
     parse_pipeline: ParsePipeline,
 ) -> Result<Stage, DocumentError> {
+    let no_stages = RawArrayBuf::new();
     let (collection, pipeline) = match argument {
-        RawBsonRef::String(name) => (Some(name.to_owned()), RawArrayBuf::new()),
+        RawBsonRef::String(name) => (Some(name.to_owned()), &*no_stages),
         _ => {
             let mut options = Options::of("$unionWith", argument, 9)?;
             let collection = options.text("coll")?.map(str::to_owned);
-            let pipeline = options.array("pipeline")?;
+            let pipeline = options.raw_array("pipeline")?;
             options.finish(40415)?;
             if collection.is_none() && pipeline.is_none() {
                 return Err(DocumentError::failed_to_parse(
                     "$unionWith stage without explicit collection must have a pipeline with $documents as first stage",
                 ));
             }
-            let stages = pipeline.unwrap_or_default();
-            check_no_write_stages(&stages, "$unionWith", 31441)?;
-            (collection, raw::array_of(stages))
+            let stages = pipeline.unwrap_or(&no_stages);
+            check_no_write_stages(stages, "$unionWith", 31441)?;
+            (collection, stages)
         }
     };
-    if let (None, Some(source)) = (&collection, placement::ranked_source(&pipeline)) {
+    if let (None, Some(source)) = (&collection, placement::ranked_source(pipeline)) {
         let message =
             format!("$unionWith requires 'coll' for a pipeline that begins with {source}");
         return Err(DocumentError::failed_to_parse(message));
@@ -58,7 +59,7 @@ pub(super) fn parse(
     if context.metadata().is_carried {
         context = context.exporting(Export::Plain);
     }
-    let (steps, provided) = parse_pipeline(&pipeline, &context.clone().for_analysis())?;
+    let (steps, provided) = parse_pipeline(pipeline, &context.clone().for_analysis())?;
     Ok(Stage::Other(Box::new(UnionWith {
         from: ForeignCollection::declare(&context, "$unionWith", collection)?,
         context,
@@ -71,10 +72,10 @@ pub(super) fn parse(
 impl RunStage for UnionWith {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let (from, context) = (self.from.clone(), self.context.clone());
-        let pipeline = self.pipeline.text().to_owned();
+        let pipeline = self.pipeline.clone();
         // The other collection is opened when the input has ended.
         let more = std::iter::once_with(move || {
-            let rows = from.aggregate(&pipeline, &context);
+            let rows = from.aggregate(pipeline.text(), &context);
             rows.unwrap_or_else(|error| Box::new(std::iter::once(Err(error))))
         });
         Box::new(input.chain(more.flatten()))

@@ -6,11 +6,11 @@ use std::ops::Bound;
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument};
 use document::collation::collated;
-use document::key_encoding::{self, Direction};
+use document::key_encoding::{self, Direction, ValueType};
 use document::path::{LeafArrays, Path};
 use document::{Collation, DocumentError, raw};
 use query_language::Context;
-use state_machine::catalog::IndexEntry;
+use state_machine::catalog::{IndexEntry, StoredTypes};
 use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
@@ -172,6 +172,54 @@ fn position_of(index: &IndexEntry, path: &Path) -> Option<usize> {
     index.fields.iter().position(|(field, _)| field == path)
 }
 
+/// Which values of a path the entries of an index can restore.
+#[derive(Clone, Copy)]
+enum Decoding {
+    Nothing,
+    /// The entries store the type of the only value, or no types at all.
+    OnlyValue,
+    /// The path may hold arrays, so the stored type tells at most whether there is a symbol.
+    Members {
+        knows_symbols: bool,
+    },
+}
+
+impl Decoding {
+    fn of(index: &IndexEntry, path: &Path) -> Decoding {
+        // A wildcard index does not distinguish a symbol from a string.
+        if !index.kind.is_ordered() || index.collation.is_some() {
+            Decoding::Nothing
+        } else if !index.may_hold_arrays(path.as_str()) {
+            Decoding::OnlyValue
+        } else if index.per_series.is_some() {
+            Decoding::Nothing
+        } else {
+            let knows_symbols = index.types == StoredTypes::ValuesAndArrays;
+            Decoding::Members { knows_symbols }
+        }
+    }
+
+    /// Like [`key_encoding::decode`].
+    fn decode<'a>(
+        self,
+        key: &'a [u8],
+        direction: Direction,
+        value_type: Option<ValueType>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Option<Option<RawBsonRef<'a>>> {
+        match self {
+            Decoding::Nothing => None,
+            Decoding::OnlyValue => key_encoding::decode(key, direction, value_type, buffer),
+            Decoding::Members { knows_symbols } => {
+                let may_be_symbol = !knows_symbols || value_type == Some(ValueType::Opaque);
+                key_encoding::decode(key, direction, None, buffer).filter(|value| {
+                    !(may_be_symbol && matches!(value, Some(RawBsonRef::String(_))))
+                })
+            }
+        }
+    }
+}
+
 /// Duplicate entries that the scan steps over before it seeks past their value.
 const STEPS_BEFORE_SEEK: u32 = 16;
 
@@ -245,10 +293,7 @@ impl SkippingScan<'_> {
         let position = position_of(&scan.index, path).expect("the index was chosen for the path");
         let direction = scan.index.fields[position].1;
         let end = to.map_or(Bound::Unbounded, Bound::Excluded);
-        // A wildcard index does not distinguish a symbol from a string.
-        let has_plain_values = scan.index.kind.is_ordered()
-            && !scan.index.may_hold_arrays(path.as_str())
-            && scan.index.collation.is_none();
+        let decoding = Decoding::of(&scan.index, path);
         let (mut passed_over, mut buffer) = (0, Vec::new());
         for entry in self.state.range(Bound::Included(from), end) {
             let (key, value) = entry?;
@@ -281,9 +326,8 @@ impl SkippingScan<'_> {
                 continue;
             };
             let value_type = scan.index.type_in(&parts, position);
-            let decoded = field.filter(|_| has_plain_values).and_then(|(field, _)| {
-                key_encoding::decode(field, direction, value_type, &mut buffer)
-            });
+            let decoded = field
+                .and_then(|(field, _)| decoding.decode(field, direction, value_type, &mut buffer));
             if let Some(value) = decoded {
                 values.add_if_present(value)?;
                 continue;

@@ -113,7 +113,7 @@ proptest! {
         signs in prop::collection::vec(select(vec![1, -1]), PATHS.len()),
         paths in Just(PATHS.to_vec()).prop_shuffle(),
         options in select(vec![doc! {}, doc! { "unique": true }, doc! { "collation": case_insensitive() }]),
-        feature_level in select(vec![9, 10, 10, 10]),
+        feature_level in select(vec![9, 10, 11, 11]),
         queries in prop::collection::vec((filter(), subsequence(&PATHS[..], 1..4)), 6),
         is_clustered: bool,
     ) {

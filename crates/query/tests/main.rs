@@ -5,6 +5,7 @@ mod array_plans;
 mod batch_model;
 mod bulk_model;
 mod claims;
+mod covered_ids;
 mod covered_model;
 mod covered_paths;
 mod cursors;

@@ -4,7 +4,7 @@
 //! receives what it cannot read. A released level never changes; anything new gets the next one.
 
 /// The highest feature level that this release supports.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 /// The lowest level that `--hold-feature-level` accepts: that of release 43f6688.
 pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
 
@@ -65,3 +65,6 @@ pub const FEATURE_LEVEL_TABLE_DELTAS: u32 = 10;
 pub const FEATURE_LEVEL_ANALYZERS: u32 = 10;
 /// Views and validators may use the syntax of MongoDB 8.1 to 8.3.
 pub const FEATURE_LEVEL_RECENT_SYNTAX: u32 = 10;
+
+/// Command format 9: a new `_id_` index records types, and new indexes record symbols in arrays.
+pub const FEATURE_LEVEL_ARRAY_TYPES: u32 = 11;

@@ -305,6 +305,13 @@ pub fn document_key_from_id_part(collection_id: u32, id: &[u8]) -> Vec<u8> {
     key
 }
 
+/// The key of the document that a value in the map from `_id` to record id points to.
+#[inline]
+pub(crate) fn document_key_from_id_map(collection_id: u32, value: &[u8]) -> Vec<u8> {
+    // A malformed value points to no document, which index validation reports.
+    document_key_from_id_part(collection_id, unique_entry_id(value).unwrap_or(value))
+}
+
 /// The first 16 bytes as a big-endian number, padded with zeros. If these numbers differ for two
 /// byte strings, they compare as the strings do.
 pub(crate) fn head(bytes: &[u8]) -> u128 {

@@ -1,4 +1,4 @@
-//! The index formats of feature level 10, and the older indexes beside them.
+//! The index formats of feature levels 10 and 11, and the older indexes beside them.
 
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
@@ -6,7 +6,8 @@ use proptest::sample::select;
 use state_machine::internals::encode_collection;
 use state_machine::{Command, IndexChange, Reply, keyspace};
 
-use super::host::{Host, create_index, id, insert, places, update};
+use super::host::{Host, create_index, delete, id, insert, places, update};
+use super::transactions::{begin, change, written};
 
 fn apply_at(host: &mut Host, feature_level: u32, command: &Command) -> Reply {
     let encoded = command.encode_for(feature_level).expect("readable");
@@ -86,7 +87,75 @@ fn only_indexes_from_level_10_have_types_and_their_bytes_are_as_documented() {
         let snapshot = reopened.snapshot();
         let collection = snapshot.collection(&places()).expect("it exists");
         assert_eq!(encode_collection(collection)[0], record_version);
-        assert_eq!(snapshot.catalog().has_entry_types(), record_version == 10);
+        let level = snapshot.catalog().level_of_entry_types();
+        assert_eq!(level, (record_version == 10).then_some(10));
+    }
+}
+
+#[test]
+fn only_indexes_from_level_11_record_symbols_in_arrays() {
+    let symbol = || Bson::Symbol("s".into());
+    let (mut old, mut new) = (with_two_indexes(10), with_two_indexes(11));
+    for (fields, types) in [
+        (doc! { "a": ["s", 1.0, null] }, &[][..]),
+        (doc! { "a": [symbol(), 1.0, null] }, &[3]),
+        (
+            doc! { "a": "s", "b": [{ "c": 1 }, { "c": [symbol()] }] },
+            &[0, 3],
+        ),
+        (
+            doc! { "a": "s", "b": [{ "c": 1, "d": symbol() }, { "c": ["s"] }] },
+            &[],
+        ),
+    ] {
+        for (host, types) in [(&mut old, &[][..]), (&mut new, types)] {
+            replace(host, 0, fields.clone());
+            host.check();
+            for (_, value) in entries(host, "plain") {
+                assert_eq!(value, [&[0, 8], types].concat(), "{fields}");
+            }
+        }
+    }
+    new.rotate();
+    let reopened = Host::on(new.engine.clone());
+    reopened.check();
+    let snapshot = reopened.snapshot();
+    let collection = snapshot.collection(&places()).expect("it exists");
+    assert_eq!(encode_collection(collection)[0], 12);
+    assert_eq!(snapshot.catalog().level_of_entry_types(), Some(11));
+}
+
+#[test]
+fn only_an_id_index_from_level_11_has_types() {
+    const RECORD_ID_BYTES: usize = 8;
+    for feature_level in [10, 11] {
+        let mut host = with_two_indexes(feature_level);
+        let mut txn_number = 0;
+        for (new_id, types) in [
+            (bson!(0_i64), &[0xff, 1, 1][..]),
+            (bson!(0.0), &[0xff, 1, 2]),
+            (bson!(0), &[]),
+            (bson!(-0.0), &[0xff, 1, 3]),
+        ] {
+            // An update keeps the stored `_id`, so only a delete and an insert change its type.
+            let mut transaction = begin(&host);
+            let removal = delete(doc! { "_id": 0 }, vec![]);
+            change(
+                &mut transaction,
+                places(),
+                vec![removal, insert(doc! { "_id": new_id, "a": 1 })],
+            );
+            txn_number += 1;
+            let commit = Command::CommitTransaction(written(&transaction, txn_number));
+            assert_eq!(host.apply(&commit), Reply::Committed);
+            host.check();
+            let value = entries(&host, "_id_").remove(0).1;
+            let types = if feature_level == 11 { types } else { &[] };
+            assert_eq!(value[..value.len() - RECORD_ID_BYTES], *types);
+        }
+        host.one(insert(doc! { "_id": 7_i64, "a": 2 }));
+        replace(&mut host, 7, doc! { "a": 3 });
+        host.check();
     }
 }
 
@@ -157,6 +226,7 @@ fn fields() -> impl Strategy<Value = Document> {
         8 => select(values.clone()),
         4 => select(values).prop_map(|it| bson!({ "c": it })),
         1 => Just(bson!([1, 2.0])),
+        1 => select(vec![bson!([1, "s"]), bson!([1, Bson::Symbol("s".into())])]),
     ];
     prop::collection::btree_map(select(vec!["a", "b"]), value, 0..3).prop_map(|it| {
         it.into_iter()
@@ -173,13 +243,14 @@ proptest! {
         steps in prop::collection::vec((0..3, fields(), 0..8), 0..24),
         options in select(vec![doc! {}, doc! { "unique": true }, doc! { "prepareUnique": true }]),
         has_statements: bool,
+        feature_level in 10..=11_u32,
     ) {
         let mut host = if has_statements { Host::new().clustered().with_statements() } else { Host::new() };
         for (number, mut fields) in (0..).zip(initial) {
             fields.insert("_id", number);
             host.one(insert(fields));
         }
-        apply_at(&mut host, 10, &create_index(doc! { "a": 1, "b.c": -1 }, "a", options));
+        apply_at(&mut host, feature_level, &create_index(doc! { "a": 1, "b.c": -1 }, "a", options));
         let modify = |prepare_unique, unique| Command::ModifyCollection {
             namespace: places(),
             changes: Default::default(),

@@ -250,7 +250,7 @@ fn the_shortcut_for_single_keys_gives_the_same_keys_and_types() {
             .expect("it exists")
             .indexes[1]
             .clone();
-        assert!(first.has_types);
+        assert!(first.has_types());
         let step = Command::IndexBuildChunk {
             index_id: first.id,
             limit: 2_000,

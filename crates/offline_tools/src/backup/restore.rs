@@ -249,8 +249,6 @@ impl<D: Disk> Work<'_, D> {
             || machine.reader().catalog().needs_feature_level_9();
         let inferred = if machine.reader().catalog().has_supplemented_collation() {
             Some(state_machine::FEATURE_LEVEL_COLLATIONS)
-        } else if machine.reader().catalog().has_entry_types() {
-            Some(state_machine::FEATURE_LEVEL_ENTRY_TYPES)
         } else if engine.stats().has_deltas {
             Some(node::FEATURE_LEVEL_TABLE_DELTAS)
         } else if has_level_9_formats {
@@ -261,7 +259,9 @@ impl<D: Disk> Work<'_, D> {
         let recorded = head
             .feature_level
             .filter(|level| *level >= FEATURE_LEVEL_FLOOR);
-        let feature_floor = recorded.max(inferred);
+        let feature_floor = recorded
+            .max(inferred)
+            .max(machine.reader().catalog().level_of_entry_types());
         drop(machine);
         drop(engine);
         engine_dirs::installed(self.disk, &root, position.index)?;

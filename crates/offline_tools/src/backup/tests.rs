@@ -224,7 +224,7 @@ fn a_restored_directory_needs_the_recorded_feature_level() {
 
 #[test]
 fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
-    for level in [8, 9, 10] {
+    for level in 8..=11 {
         let mut machine = machine_at_level(8, 2);
         let Command::Write(WriteCommand { namespace, .. }) = insert(0) else {
             unreachable!("an insert is a write");
@@ -239,7 +239,7 @@ fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
         restore_into(&data_dir, &backup(&machine), None).expect("restored");
         let identity = Identity::read(&OsDisk, &data_dir).expect("readable");
         let identity = identity.expect("present");
-        for opened_at in [8, 9, 10] {
+        for opened_at in 8..=11 {
             let is_opened = identity.check_floor(&data_dir, opened_at).is_ok();
             assert_eq!(is_opened, level <= opened_at);
         }

@@ -67,7 +67,7 @@ impl Covering {
         // Without types, most rows would have to be fetched, and a filter could mistake a symbol
         // for a string.
         let needs_types = filter.is_some() || index.collation.is_some();
-        if index.is_id() || !index.kind.is_ordered() || needs_types && !index.has_types {
+        if index.is_id() || !index.kind.is_ordered() || needs_types && !index.has_types() {
             return None;
         }
         if !outermost(needed).all(is_there) {
@@ -184,7 +184,7 @@ fn has_values_at(scan: &IndexScan, path: &str) -> bool {
     fields.any(|((field, _), intervals)| {
         field.as_str() == path
             && !index.may_hold_arrays(path)
-            && (index.has_types || !path.contains('.'))
+            && (index.has_types() || !path.contains('.'))
             && (index.collation.is_none() || bounds::exclude_strings(intervals))
     })
 }

@@ -254,7 +254,7 @@ impl Candidate {
 
     /// Whether a union may build rows from the entries of this scan.
     pub fn may_cover_branch(&self, layout: Layout) -> bool {
-        self.covers_filter && self.scan.index.has_types && layout != Layout::TimeSeries
+        self.covers_filter && self.scan.index.has_types() && layout != Layout::TimeSeries
     }
 
     pub fn into_plan(mut self, wanted: &Requirements<'_>) -> Plan {

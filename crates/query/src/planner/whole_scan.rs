@@ -168,7 +168,7 @@ fn covering_scan(
     }
     let best = indexes
         .into_iter()
-        .filter(|it| it.has_types && !it.multikey && (!needs_runs || has_runs(it)))
+        .filter(|it| it.has_types() && !it.multikey && (!needs_runs || has_runs(it)))
         .map(|it| {
             Candidate::new(collection, it, conjunction, None).covering(collection.layout, wanted)
         })

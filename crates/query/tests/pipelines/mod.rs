@@ -64,11 +64,18 @@ pub(crate) fn measure_in(
     state: &dyn query::ReadableState,
     mut request: AggregateRequest,
 ) -> (Vec<Document>, Work) {
+    examined_by(|interrupt| {
+        request.interrupt = interrupt;
+        rows(query::aggregate(state, request)).unwrap()
+    })
+}
+
+/// The result of `read`, and the work that it reported to the handle that it got.
+pub(crate) fn examined_by<T>(read: impl FnOnce(Interrupt) -> T) -> (T, Work) {
     let meter = Arc::new(Meter::default());
-    request.interrupt = Interrupt::of(Arc::clone(&meter));
-    let rows = rows(query::aggregate(state, request)).unwrap();
+    let result = read(Interrupt::of(Arc::clone(&meter)));
     let work = meter.0.lock().unwrap().clone();
-    (rows, work)
+    (result, work)
 }
 
 fn create(database: &mut Database, name: &str, options: &Document) {

@@ -11,12 +11,12 @@ use super::{Stop, search_indexes, series_entries, uniqueness};
 use crate::catalog::time_series::SeriesIndex;
 use crate::catalog::{
     Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexKind, IndexRequest, IndexState, Layout,
-    Namespace, Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
-    validate_namespace_in,
+    Namespace, Rules, Shadow, StoredTypes, describe, new_collection, option_versions,
+    parse_index_spec, validate_namespace_in,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
-use crate::feature_level::FEATURE_LEVEL_MOVES;
+use crate::feature_level::{FEATURE_LEVEL_ARRAY_TYPES, FEATURE_LEVEL_MOVES};
 use crate::keyspace::{self, DroppedSpace};
 use crate::limits::INDEXES_PER_COLLECTION_MAX;
 use crate::namespace::INTERNAL_DATABASES;
@@ -71,6 +71,9 @@ fn put_new(
                 collection.indexes[0].id
             };
             collection.layout = Layout::RecordId { id_map };
+            if !is_collated && overlay.format_level >= FEATURE_LEVEL_ARRAY_TYPES {
+                Arc::make_mut(&mut collection.indexes[0]).types = StoredTypes::ValuesAndArrays;
+            }
         }
     }
     let collection = overlay.put_collection(collection);
@@ -487,7 +490,9 @@ fn add_index(
     };
     let is_per_series = request.per_series == Some(true);
     let mut index = request.into_entry(id, state);
-    index.has_types = overlay.new_indexes_have_types() && index.kind.is_ordered();
+    if index.kind.is_ordered() {
+        index.types = StoredTypes::at_level(overlay.format_level);
+    }
     index.records_ambiguous_names =
         overlay.new_indexes_have_types() && matches!(index.kind, IndexKind::Wildcard(_));
     if is_per_series {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
+use document::key_encoding::ValueType;
 use document::path::{Path, each_index_tuple};
 use document::{DocumentError, Edition, key_encoding};
 
@@ -101,7 +102,7 @@ pub(super) fn insert_at(
     };
     change_entries(overlay, collection, &key, None, Some(raw))?;
     if let Some(id_map_key) = id_map_key {
-        let entry = (id_map_key, Some(keyspace::id_part(&key).to_vec()));
+        let entry = (id_map_key, Some(id_map_value(collection, &key, id)));
         write_edits(overlay, [entry]);
     }
     overlay.budget.charge_documents(document.len());
@@ -111,6 +112,18 @@ pub(super) fn insert_at(
     overlay.changes.written(collection, &key, write);
     overlay.put(key, document);
     Ok(())
+}
+
+/// The value of the entry that maps `id` to the document at `key`.
+fn id_map_value(collection: &CollectionEntry, key: &[u8], id: RawBsonRef<'_>) -> Vec<u8> {
+    let value_type = ValueType::of(id);
+    let is_stored = collection.has_id_types() && value_type != ValueType::Usual;
+    let types: &[u8] = if is_stored {
+        &[value_type.to_byte()]
+    } else {
+        &[]
+    };
+    keyspace::index_entry_value(true, keyspace::id_part(key), types)
 }
 
 /// Replaces `old` with `new`, which must have the same `_id`.
@@ -123,7 +136,10 @@ pub(super) fn replace(
     form: UpdateForm,
 ) -> Result<(), Stop> {
     let raw = RawDocument::from_bytes(&new).map_err(DocumentError::from)?;
-    if id_key(collection, id_of(raw)?, overlay.edition)? != IdKey::of(id_of(old)?) {
+    let new_id = id_of(raw)?;
+    let id = id_key(collection, new_id, overlay.edition)?;
+    let old_id = id_of(old)?;
+    if id != IdKey::of(old_id) {
         return Err(DocumentError::new(
             document::ErrorKind::ImmutableField,
             "Performing an update on the path '_id' would modify the immutable field '_id'",
@@ -132,6 +148,11 @@ pub(super) fn replace(
     }
     check_size(raw)?;
     change_entries(overlay, collection, key, Some(old), Some(raw))?;
+    // An equal `_id` of another type, such as `1.0` for `1`, keeps its key.
+    if collection.has_id_types() && ValueType::of(new_id) != ValueType::of(old_id) {
+        let value = id_map_value(collection, key, new_id);
+        write_edits(overlay, [(collection.lookup_key(&id), Some(value))]);
+    }
     overlay
         .budget
         .charge_documents(old.as_bytes().len() + new.len());
@@ -370,7 +391,7 @@ fn retyped_entries(
         .filter(|it| old_keys.binary_search(it).is_ok())
         .peekable();
     let is_retyped = |old| index.entry_types(old) != new_types;
-    if !(index.has_types && kept.peek().is_some() && old.is_some_and(is_retyped)) {
+    if !(index.has_types() && kept.peek().is_some() && old.is_some_and(is_retyped)) {
         return Vec::new();
     }
     kept.map(|fields| keyspace::index_entry_key(index.id, index.unique, fields, id))

@@ -34,7 +34,7 @@ impl SingleKey {
                 return None;
             }
             let value_type = ValueType::of(value);
-            if index.has_types && value_type != ValueType::Usual {
+            if index.has_types() && value_type != ValueType::Usual {
                 self.types.resize(position, ValueType::Usual.to_byte());
                 self.types.push(value_type.to_byte());
             }

@@ -92,7 +92,7 @@ impl CollectionEntry {
         Ok(match self.layout {
             Layout::Clustered | Layout::TimeSeries => Some(key),
             Layout::RecordId { .. } => {
-                read(&key)?.map(|record| keyspace::document_key_from_id_part(self.id, &record))
+                read(&key)?.map(|entry| keyspace::document_key_from_id_map(self.id, &entry))
             }
         })
     }
@@ -136,6 +136,12 @@ impl CollectionEntry {
             Layout::Clustered | Layout::TimeSeries => None,
             Layout::RecordId { id_map } => Some(id_map),
         }
+    }
+
+    /// Whether the map from `_id` to record id stores types. It is then the `_id_` index itself.
+    #[inline]
+    pub(crate) fn has_id_types(&self) -> bool {
+        self.id_map().is_some() && self.indexes[0].has_types()
     }
 
     /// The distinct index ids under which the collection stores entries, including those of shadows

@@ -64,6 +64,7 @@ pub use attachment::Attachment;
 pub use capped::{Cap, CappedWindow};
 pub use counters::CollectionCounts;
 pub use default_layout::DefaultLayout;
+pub use entry_types::StoredTypes;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
 pub use layout::{IdKey, Layout, StoredDocument};
@@ -127,8 +128,8 @@ pub struct IndexEntry {
     pub partial: Option<PartialFilter>,
     /// The collation for strings; `None` compares bytes.
     pub collation: Option<Collation>,
-    /// Whether its entries store the types of their values; see `entry_types.rs`.
-    pub has_types: bool,
+    /// The types that its entries store beside their keys.
+    pub types: StoredTypes,
     /// Set if the entries point to the series of a time series, and not to its measurements.
     pub per_series: Option<time_series::SeriesIndex>,
     /// Set for a wildcard index that was created at feature level 10; see `ambiguous_names.rs`.

@@ -13,7 +13,7 @@ use super::time_series::SeriesIndex;
 use super::{
     ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
     IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,
-    ShadowState, collation, expiry, kind, option_versions, text,
+    ShadowState, StoredTypes, collation, expiry, kind, option_versions, text,
 };
 use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
@@ -48,6 +48,8 @@ const VERSION_OF_COLLATIONS: u8 = 9;
 const VERSION_OF_ENTRY_TYPES: u8 = 10;
 /// Used for a time series with an index that has entries per series.
 const VERSION_OF_SERIES_INDEXES: u8 = 11;
+/// Used for a collection with an index that has [`StoredTypes::ValuesAndArrays`].
+const VERSION_OF_ARRAY_TYPES: u8 = 12;
 
 /// Introduces an index's optional `Shadow`, which is encoded before the index state.
 const SHADOW_TAG: u8 = 2;
@@ -63,6 +65,8 @@ const ENTRY_TYPES_TAG: u8 = 6;
 const AMBIGUOUS_NAMES_TAG: u8 = 7;
 /// Introduces an index's optional `SeriesIndex`, which is encoded after those marks.
 const SERIES_INDEX_TAG: u8 = 8;
+/// Replaces `ENTRY_TYPES_TAG` for an index that has [`StoredTypes::ValuesAndArrays`].
+const ARRAY_TYPES_TAG: u8 = 9;
 
 /// The fault for corrupt data in the local engine.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -185,10 +189,13 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose readers maintain `index` correctly.
 fn version_for(index: &IndexEntry) -> u8 {
+    if index.types == StoredTypes::ValuesAndArrays {
+        return VERSION_OF_ARRAY_TYPES;
+    }
     if index.per_series.is_some() {
         return VERSION_OF_SERIES_INDEXES;
     }
-    if index.has_types || index.records_ambiguous_names {
+    if index.has_types() || index.records_ambiguous_names {
         return VERSION_OF_ENTRY_TYPES;
     }
     if index.build.is_some()
@@ -262,8 +269,10 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     output.bool(index.sparse);
     output.bool(index.hidden);
     output.bool(index.multikey);
-    if index.has_types {
-        output.u8(ENTRY_TYPES_TAG);
+    match index.types {
+        StoredTypes::None => {}
+        StoredTypes::Values => output.u8(ENTRY_TYPES_TAG),
+        StoredTypes::ValuesAndArrays => output.u8(ARRAY_TYPES_TAG),
     }
     if index.records_ambiguous_names {
         output.u8(AMBIGUOUS_NAMES_TAG);
@@ -306,7 +315,7 @@ pub fn decode_collection(
 ) -> Result<CollectionEntry, DecodeError> {
     let mut input = Input::new(bytes);
     let version = input.u8("version")?;
-    if !(VERSION..=VERSION_OF_SERIES_INDEXES).contains(&version) {
+    if !(VERSION..=VERSION_OF_ARRAY_TYPES).contains(&version) {
         return Err(DecodeError::Version(version));
     }
     let namespace: Namespace = input.namespace()?;
@@ -374,7 +383,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         sparse: input.bool("sparse")?,
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
-        has_types: decode_mark(input, ENTRY_TYPES_TAG)?,
+        types: decode_stored_types(input)?,
         records_ambiguous_names: decode_mark(input, AMBIGUOUS_NAMES_TAG)?,
         per_series: decode_series_index(input)?,
         array_paths: decode_array_paths(input)?,
@@ -394,6 +403,16 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
                 });
             }
         },
+    })
+}
+
+fn decode_stored_types(input: &mut Input<'_>) -> Result<StoredTypes, DecodeError> {
+    Ok(if decode_mark(input, ENTRY_TYPES_TAG)? {
+        StoredTypes::Values
+    } else if decode_mark(input, ARRAY_TYPES_TAG)? {
+        StoredTypes::ValuesAndArrays
+    } else {
+        StoredTypes::None
     })
 }
 

@@ -224,7 +224,7 @@ impl IndexEntry {
         IndexEntry {
             id: shadow_id,
             unique: !index.unique,
-            has_types: false,
+            types: super::StoredTypes::None,
             spec: with_flag(&index.spec, cstr!("unique"), !index.unique),
             ..index
         }

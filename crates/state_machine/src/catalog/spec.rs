@@ -455,7 +455,7 @@ impl IndexRequest {
             state,
             build: None,
             documents_indexed: 0,
-            has_types: false,
+            types: super::StoredTypes::None,
             per_series: None,
             records_ambiguous_names: false,
             multikey: false,

@@ -16,9 +16,9 @@ use super::timing::{Timing, VERSION_OF_TIMING};
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
 use crate::feature_level::{
-    FEATURE_LEVEL_COLLECTION_OPTIONS, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_INDEX_KINDS,
-    FEATURE_LEVEL_SECOND_EDITION, FEATURE_LEVEL_THIRD_EDITION, FEATURE_LEVEL_TIMING,
-    FEATURE_LEVEL_TRANSACTIONS,
+    FEATURE_LEVEL_ARRAY_TYPES, FEATURE_LEVEL_COLLECTION_OPTIONS, FEATURE_LEVEL_IDENTITIES,
+    FEATURE_LEVEL_INDEX_KINDS, FEATURE_LEVEL_SECOND_EDITION, FEATURE_LEVEL_THIRD_EDITION,
+    FEATURE_LEVEL_TIMING, FEATURE_LEVEL_TRANSACTIONS,
 };
 
 /// One version of the encoding that [`Command::encode`] produces.
@@ -33,6 +33,7 @@ pub(super) struct Format {
 pub(super) const VERSION_OF_IDENTITIES: u8 = 7;
 pub(super) const VERSION_OF_COMPARISONS: u8 = 8;
 const VERSION_OF_MOVES: u8 = 8;
+const VERSION_OF_ARRAY_TYPES: u8 = 9;
 
 /// All formats, oldest first.
 pub(super) const FORMATS: &[Format] = &[
@@ -83,6 +84,12 @@ pub(super) const FORMATS: &[Format] = &[
     Format {
         version: VERSION_OF_TIMING,
         feature_level: FEATURE_LEVEL_TIMING,
+        edition: Edition::Fourth,
+    },
+    // The same encoding. Indexes that the command creates have `StoredTypes::ValuesAndArrays`.
+    Format {
+        version: VERSION_OF_ARRAY_TYPES,
+        feature_level: FEATURE_LEVEL_ARRAY_TYPES,
         edition: Edition::Fourth,
     },
 ];
@@ -175,14 +182,30 @@ impl Command {
 
     /// The format version in which this command is encoded for a cluster at `feature_level`.
     pub(super) fn version_for(&self, feature_level: u32) -> u8 {
-        // These also fit the previous format: results without the log indexes of their reads, and
-        // indexes without types.
+        // These also fit earlier formats: results without the log indexes of their reads, and
+        // indexes with fewer types.
+        if feature_level >= FEATURE_LEVEL_ARRAY_TYPES
+            && (self.may_create_collection() || self.creates_indexes())
+        {
+            return VERSION_OF_ARRAY_TYPES;
+        }
         if (matches!(self, Command::Results(_)) || self.creates_indexes())
             && feature_level >= format(VERSION_OF_COMPARISONS).feature_level
         {
             return VERSION_OF_COMPARISONS;
         }
         self.version_in(Command::edition_for(feature_level))
+    }
+
+    fn may_create_collection(&self) -> bool {
+        match self {
+            Command::Results(_) | Command::CreateCollection { .. } => true,
+            Command::CommitTransaction(commit) => commit
+                .collections
+                .iter()
+                .any(|it| matches!(it.collection, KnownCollection::Created { .. })),
+            _ => false,
+        }
     }
 
     fn creates_indexes(&self) -> bool {

@@ -626,6 +626,7 @@ fn the_format_table_is_stable() {
         (6, 7, Edition::Third),
         (7, 9, Edition::Fourth),
         (8, 10, Edition::Fourth),
+        (9, 11, Edition::Fourth),
     ];
     assert_eq!(table[..known.len()], known);
     assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 7);

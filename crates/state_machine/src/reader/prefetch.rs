@@ -35,7 +35,7 @@ impl PrefetchKey {
         if let Some(collection_id) = self.record_of
             && let Some(record) = engine.get(&self.key, u64::MAX)?
         {
-            engine.look_ahead(&keyspace::document_key_from_id_part(collection_id, &record))?;
+            engine.look_ahead(&keyspace::document_key_from_id_map(collection_id, &record))?;
         }
         Ok(())
     }

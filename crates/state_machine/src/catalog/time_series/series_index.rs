@@ -62,7 +62,7 @@ impl SeriesIndex {
     ) -> Option<SeriesIndex> {
         let has_time = index.fields.last()?.0.as_str() == series.time_field;
         let meta = &index.fields[..index.fields.len() - usize::from(has_time)];
-        let fits = index.has_types
+        let fits = index.has_types()
             && !(index.sparse || index.partial.is_some() || meta.is_empty())
             && meta.iter().all(|it| series.is_meta_path(it.0.as_str()));
         fits.then(|| SeriesIndex {

@@ -117,7 +117,7 @@ impl ColumnPlan {
         };
         // Without a usable column block, keep a full collection scan, which can run in parallel.
         let is_whole = matches!(planned.plan.access, Access::Collection(_));
-        let first = plan.scan.first_block(state)?;
+        let first = plan.scan.by_headers().first_block(state)?;
         let fits = first.map_or(!is_whole, |block| plan.decode(&block, &[]).is_some());
         Ok(fits.then_some(plan))
     }

@@ -43,6 +43,10 @@ pub trait ForwardScan: Send {
 
 /// Splits key ranges into column blocks and ranges of rows; see [`Engine::column_scan`].
 pub trait ColumnScan: Send {
+    /// Also returns blocks of unflushed measurements. The first scan of those has to encode them,
+    /// which pays only for a reader that skips rows or takes whole columns.
+    fn include_memtable(&mut self);
+
     /// Returns the first piece of the non-empty range from `from` to `to` (exclusive). `from` must
     /// not decrease between calls, and must be past any column block already returned.
     fn piece_at(&mut self, from: &[u8], to: &[u8]) -> Result<Piece, StorageFault>;

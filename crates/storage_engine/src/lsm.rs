@@ -56,6 +56,7 @@ pub(crate) mod list;
 pub(crate) mod live_copies;
 pub(crate) mod maintenance;
 pub(crate) mod manifest;
+mod memory_blocks;
 pub(crate) mod memtable;
 mod options;
 pub(crate) mod order;

@@ -10,7 +10,7 @@ use document::key_encoding::{self, Direction};
 use document::path::{Path, index_keys_in};
 use query_language::filter::{Interval, OnArrays, PathBounds};
 use state_machine::catalog::time_series::{MeasurementKey, SERIES_BYTES_MAX, TimeSeries};
-use state_machine::{ColumnBlock, Piece, ReadableState, keyspace};
+use state_machine::{ColumnBlock, ColumnScan, Piece, ReadableState, keyspace};
 
 use super::Plan;
 use super::block_filter::BlockFilter;
@@ -184,13 +184,22 @@ impl SeriesScan {
         }
     }
 
+    /// The engine's iterator over column blocks and rows, if it has one.
+    pub fn pieces(&self, state: &dyn ReadableState) -> Option<Box<dyn ColumnScan>> {
+        let mut pieces = state.column_scan()?;
+        if self.offers_columns || self.values.has_numeric_condition() {
+            pieces.include_memtable();
+        }
+        Some(pieces)
+    }
+
     /// Looks for a column block near the start of the scan. If there is none, a collection scan may
     /// be faster, because it can run in parallel.
     pub fn first_block(
         &self,
         state: &dyn ReadableState,
     ) -> Result<Option<ColumnBlock>, QueryError> {
-        let (Some(mut pieces), Some((from, to))) = (state.column_scan(), self.spans.first()) else {
+        let (Some(mut pieces), Some((from, to))) = (self.pieces(state), self.spans.first()) else {
             return Ok(None);
         };
         let mut from = from.clone();

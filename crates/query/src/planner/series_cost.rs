@@ -68,7 +68,8 @@ pub(super) fn is_scan_cheaper(
         return Ok(false);
     }
     let fetches = wanted.fetches_for(plan);
-    let fetches_from_blocks = fetches && scan.first_block(state)?.is_some();
+    // Without conditions on values, the probe finds only the blocks of SSTables.
+    let fetches_from_blocks = fetches && scan.without_value_bounds().first_block(state)?.is_some();
     let factor = if fetches_from_blocks {
         BLOCK_FETCH_FACTOR
     } else {

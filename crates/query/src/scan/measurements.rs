@@ -154,7 +154,7 @@ impl Measurements {
         (rows, ranges_max): (u64, u64),
     ) -> Result<Vec<Vec<u8>>, QueryError> {
         let (mut ends, mut position, mut count) = (Vec::new(), from.to_vec(), 0);
-        let Some(mut pieces) = state.column_scan() else {
+        let Some(mut pieces) = self.plan.pieces(state) else {
             return Ok(ends);
         };
         for _ in 0..LISTED_PIECES_MAX {
@@ -392,7 +392,7 @@ impl Measurements {
         to: &[u8],
     ) -> Result<bool, QueryError> {
         if self.pieces.is_none() {
-            self.pieces = state.column_scan();
+            self.pieces = self.plan.pieces(state);
         }
         // The spans of a lookup end within or before a block, which is offered only if the request
         // includes all of it. A range read would expand that block, even to find nothing.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use crate::engine::{ColumnBlock, ColumnScan, Piece, Version};
 use crate::lsm::list::Run;
+use crate::lsm::memory_blocks::BlockReader;
 use crate::lsm::order::{Direction, KeyRange, successor};
 use crate::lsm::table::{Allowance, TableCursor};
 use crate::lsm::view::View;
@@ -27,6 +28,8 @@ pub(crate) struct RunHeads {
     heads: Vec<Option<Head>>,
     /// How many blocks beyond the first the next `Piece::RowsUntil` may cover.
     further_blocks: usize,
+    /// `None` unless the scan includes the blocks of the active memtable.
+    memory_blocks: Option<BlockReader>,
 }
 
 /// The next column block or key of one run.
@@ -53,6 +56,7 @@ impl RunHeads {
             view,
             as_of,
             further_blocks: 0,
+            memory_blocks: None,
         }
     }
 
@@ -76,15 +80,34 @@ impl RunHeads {
                 .enumerate()
                 .filter_map(|(run, it)| Some((run, it.as_ref()?)))
         };
-        let Some((first_run, first)) = heads().min_by_key(|(_, head)| &head.key) else {
+        let first = heads().min_by_key(|(_, head)| &head.key);
+        if first.is_none() && self.memory_blocks.is_none() {
+            return Ok(Piece::RowsUntil(to.to_vec()));
+        }
+
+        let sealed = (1..view.memtable_count()).map(|number| view.memtable(number));
+        let batches = (0..view.memtable_count()).flat_map(|number| view.batches(number));
+        let elsewhere = sealed
+            .filter_map(|it| Some(it.key(it.seek(from)?)))
+            .chain(batches.filter_map(|it| it.key(it.rank(from))))
+            .min();
+        let active = view.memtable(0);
+        let start = active.seek(from);
+        if let Some((blocks, start)) = self.memory_blocks.as_mut().zip(start) {
+            let in_runs = first.map(|(_, head)| &head.key[..]);
+            let end = in_runs.into_iter().chain(elsewhere).fold(to, Ord::min);
+            if active.key(start) < end {
+                return Ok(blocks.piece(active, start, end));
+            }
+        }
+        let Some((first_run, first)) = first else {
             return Ok(Piece::RowsUntil(to.to_vec()));
         };
 
-        let memtables = (0..view.memtable_count()).map(|number| view.memtable(number));
-        let batches = (0..view.memtable_count()).flat_map(|number| view.batches(number));
-        let in_memory = memtables
-            .filter_map(|it| Some(it.key(it.seek(from)?)))
-            .chain(batches.filter_map(|it| it.key(it.rank(from))))
+        let in_memory = start
+            .map(|at| active.key(at))
+            .into_iter()
+            .chain(elsewhere)
             .min();
         let others = heads().filter(|(run, _)| *run != first_run);
         let end = others
@@ -121,6 +144,11 @@ impl RunHeads {
 }
 
 impl ColumnScan for RunHeads {
+    fn include_memtable(&mut self) {
+        let bytes_max = self.shared.options.memtable_bytes;
+        self.memory_blocks = Some(BlockReader::new(self.as_of, bytes_max));
+    }
+
     fn piece_at(&mut self, from: &[u8], to: &[u8]) -> Result<Piece, StorageFault> {
         let piece = self.piece(from, to);
         piece.map_err(|error| maintenance::report(&self.shared, "scan", error))

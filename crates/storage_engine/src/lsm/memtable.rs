@@ -19,6 +19,7 @@ use crate::Slice;
 use crate::engine::Version;
 use crate::lsm::arena::Arena;
 use crate::lsm::extent::kind;
+use crate::lsm::memory_blocks::MemoryBlocks;
 use crate::lsm::order::{Direction, Versioned, compare};
 
 /// The fixed size charged per entry, in addition to its key and value.
@@ -58,10 +59,11 @@ pub(crate) struct Memtable {
     last_overwrite: AtomicU32,
     bytes: AtomicU64,
     writer: Mutex<WriterState>,
+    blocks: MemoryBlocks,
 }
 
 /// The position of a key in a memtable.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position(u32);
 
 /// A point in the memtable's write history.
@@ -115,6 +117,7 @@ impl Memtable {
             last_overwrite: AtomicU32::new(ORIGINAL),
             bytes: AtomicU64::new(0),
             writer: Mutex::default(),
+            blocks: MemoryBlocks::default(),
         };
         let nothing = Versioned {
             version: 0,
@@ -133,6 +136,15 @@ impl Memtable {
     /// Bytes written, with a fixed overhead per entry.
     pub fn size(&self) -> u64 {
         self.bytes.load(Relaxed)
+    }
+
+    /// Adds memory that is freed with the memtable to its size.
+    pub fn charge(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Relaxed);
+    }
+
+    pub(super) fn blocks(&self) -> &MemoryBlocks {
+        &self.blocks
     }
 
     pub fn keys(&self) -> u64 {

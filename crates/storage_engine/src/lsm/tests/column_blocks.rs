@@ -26,6 +26,7 @@ fn measurement(series: u8, time: i64, value: u64) -> (Vec<u8>, Option<Vec<u8>>) 
 fn stepped(table_bytes: u64) -> Arc<LsmEngine> {
     let options = Options {
         table_bytes,
+        memtable_bytes: 1 << 20,
         // With a small cache, a series of lookups soon falls back to decoding single rows.
         cache_bytes: 64 << 10,
         ..small_options()
@@ -41,6 +42,7 @@ fn stepped(table_bytes: u64) -> Arc<LsmEngine> {
 fn by_pieces(engine: &LsmEngine, mut from: Vec<u8>, to: &[u8], as_of: Version) -> (Pairs, usize) {
     let (mut pieces, mut found, mut in_columns) =
         (engine.column_scan(as_of).unwrap(), Vec::new(), 0);
+    pieces.include_memtable();
     while *from < *to {
         let next = match pieces.piece_at(&from, to).unwrap() {
             Piece::RowsUntil(end) => {
@@ -71,7 +73,7 @@ fn by_pieces(engine: &LsmEngine, mut from: Vec<u8>, to: &[u8], as_of: Version) -
 #[ignore = "slow; .ci/run runs it"]
 fn appends_late_arrivals_overwrites_and_deletes_read_as_in_memory() {
     let mut in_columns = 0;
-    for seed in 0..12_u64 {
+    for seed in 0..24_u64 {
         let mut counter = seed << 32;
         let mut below = |limit: u64| {
             counter += 1;
@@ -87,7 +89,7 @@ fn appends_late_arrivals_overwrites_and_deletes_read_as_in_memory() {
                 batch.extend([measurement(series, time, below(1_000))]);
             }
             now += count + 1;
-            for _ in 0..below(seed + 1) / 2 {
+            for _ in 0..below(seed % 12 + 1) / 2 {
                 let (key, value) =
                     measurement(below(3) as u8, below(2 * now as u64) as i64, version);
                 batch.insert(key, value.filter(|_| below(2) == 0));
@@ -96,7 +98,8 @@ fn appends_late_arrivals_overwrites_and_deletes_read_as_in_memory() {
             model.write(version, &batch);
             engine.write(version, &batch);
             engine.set_oldest_reader(version.saturating_sub(9));
-            if below(3) > 0 {
+            // The later seeds mostly read the blocks of the memtable.
+            if seed < 12 && below(3) > 0 || below(15) == 0 {
                 engine.flush_all().unwrap();
             }
             // Unfinished compactions leave truncated tables.
@@ -146,4 +149,42 @@ fn a_regular_series_takes_under_two_bytes_for_each_measurement() {
         engine.stats()
     );
     assert_eq!(by_pieces(&engine, key(0, 0), b"kind2", 1).1, 20_000);
+}
+
+#[test]
+fn unflushed_measurements_are_encoded_once_and_again_after_a_late_arrival() {
+    let engine = stepped(1 << 20);
+    let write = |version, series: std::ops::Range<u8>, times: &[i64]| {
+        let rows = series.flat_map(|it| {
+            times
+                .iter()
+                .map(move |time| measurement(it, *time, version))
+        });
+        engine.write(version, &Vec::from_iter(rows));
+    };
+    // The rows, those among them in blocks, and whether the scan encoded any.
+    let scan = |as_of| {
+        let before = engine.memtable_bytes();
+        let (found, in_columns) = by_pieces(&engine, key(0, 0), b"kind2", as_of);
+        (found.len(), in_columns, engine.memtable_bytes() > before)
+    };
+    write(1, 0..3, &Vec::from_iter((0..200).map(|it| 2 * it)));
+    assert_eq!(scan(1), (600, 600, true));
+    assert_eq!(scan(1), (600, 600, false));
+    write(2, 0..3, &[400]);
+    assert_eq!(scan(2), (603, 600, false));
+    write(3, 1..2, &[7]);
+    assert_eq!(scan(3), (604, 602, true));
+    assert_eq!(scan(2), (603, 400, false), "one block is too new");
+    engine.write(4, &[(key(0, 10), None)]);
+    assert_eq!(scan(4), (603, 597, true));
+}
+
+#[test]
+fn a_full_memtable_gets_no_blocks() {
+    let engine = stepped(1 << 20);
+    let rows = (0..12_000).map(|time| measurement(0, time, 1));
+    engine.write(1, &Vec::from_iter(rows));
+    assert!(engine.wants_rotation());
+    assert_eq!(by_pieces(&engine, key(0, 0), b"kind2", 1).1, 0);
 }

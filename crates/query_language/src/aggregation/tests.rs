@@ -1,7 +1,7 @@
 //! Tests pipelines against reference implementations with plain loops, and checks their laziness
 //! and limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -367,9 +367,18 @@ proptest! {
 
 #[test]
 fn redact_counts_loop_iterations_for_each_document_separately() {
-    let looped = doc! { "$map": { "input": "$tags", "in": "$$this" } };
-    let stage = doc! { "$redact": { "$cond": [looped, "$$KEEP", "$$PRUNE"] } };
-    let documents = vec![doc! { "tags": [1, 2, 3] }; 5];
-    assert_eq!(run(&[stage], &documents), documents);
-    assert_eq!(crate::expression::budget::rounds(), 3);
+    // A repeatable `$rand` depends on the document and on the count of iterations, so equal
+    // documents have the same fate only if each count starts at zero.
+    let drawn = doc! { "$last": { "$map": { "input": "$tags", "in": { "$rand": {} } } } };
+    let stage = doc! { "$redact": { "$cond": [{ "$lt": [drawn, 0.5] }, "$$KEEP", "$$PRUNE"] } };
+    let stages = RawArrayBuf::from_iter([raw(&stage)]);
+    let documents = vec![doc! { "tags": [1, 2, 3] }; 64];
+    let kept = |seed| {
+        let context = Context::none().with_repeatable_random(seed);
+        let pipeline = Pipeline::parse(&stages, &context).expect("valid");
+        let rows: Result<Vec<_>, _> = pipeline.run(input(&documents)).collect();
+        rows.expect("no stage fails").len()
+    };
+    let counts: BTreeSet<usize> = (0..32).map(kept).collect();
+    assert_eq!(counts, BTreeSet::from([0, documents.len()]));
 }

@@ -16,30 +16,26 @@ pub(crate) const ROUNDS_MAX: u64 = 1 << 24;
 /// The maximum size of an intermediate value; stored and returned values have a lower limit.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
-thread_local! {
-    static ROUNDS: Cell<u64> = const { Cell::new(0) };
-}
+/// The iterations of all loops of one evaluation.
+#[derive(Debug, Default)]
+pub(crate) struct Rounds(Cell<u64>);
 
-/// Resets the iteration count for a new evaluation.
-pub(crate) fn begin() {
-    ROUNDS.set(0);
-}
-
-/// The iterations of this evaluation so far.
-pub(crate) fn rounds() -> u64 {
-    ROUNDS.get()
-}
-
-/// Counts one loop iteration.
-pub(crate) fn round() -> Result<(), DocumentError> {
-    let rounds = ROUNDS.get() + 1;
-    ROUNDS.set(rounds);
-    if rounds > ROUNDS_MAX && (work::is_metered() || !interruption::is_for_client()) {
-        return Err(DocumentError::bad_value(format!(
-            "an expression exceeds {ROUNDS_MAX} iterations of $map, $filter and $reduce for one document"
-        )));
+impl Rounds {
+    pub fn so_far(&self) -> u64 {
+        self.0.get()
     }
-    interruption::count(1)
+
+    /// Counts one loop iteration.
+    pub fn count_one(&self) -> Result<(), DocumentError> {
+        let rounds = self.0.get() + 1;
+        self.0.set(rounds);
+        if rounds > ROUNDS_MAX && (work::is_metered() || !interruption::is_for_client()) {
+            return Err(DocumentError::bad_value(format!(
+                "an expression exceeds {ROUNDS_MAX} iterations of $map, $filter and $reduce for one document"
+            )));
+        }
+        interruption::count(1)
+    }
 }
 
 /// Rejects a value that exceeds the size limit.
@@ -192,9 +188,9 @@ mod tests {
                 false
             }
         }
-        super::ROUNDS.set(super::ROUNDS_MAX);
-        assert!(interruption::during(Arc::new(Patient), super::round).is_ok());
-        assert!(super::round().is_err());
+        let rounds = super::Rounds(super::ROUNDS_MAX.into());
+        assert!(interruption::during(Arc::new(Patient), || rounds.count_one()).is_ok());
+        assert!(rounds.count_one().is_err());
     }
 
     #[test]

@@ -1,15 +1,23 @@
-//! The runtime environment of an expression: documents and bound variables.
+//! The runtime environment of an expression: documents, bound variables and the count of iterations.
 
 use bson::raw::{RawBsonRef, RawDocument};
 
+use super::budget::Rounds;
 use super::indexed_array::OffsetTables;
 use super::value::Value;
 
-/// The document and the variables bound around an expression.
+/// The state that all parts of one evaluation share.
+#[derive(Debug)]
+pub(crate) struct EvaluationState<'a> {
+    root: &'a RawDocument,
+    rounds: Rounds,
+}
+
+/// The document and the variables bound around an expression. A result may borrow from those (`'a`),
+/// and so outlive the evaluation (`'e`).
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Environment<'a> {
-    /// The value of `$$ROOT`.
-    pub root: &'a RawDocument,
+pub(crate) struct Environment<'a, 'e> {
+    state: &'e EvaluationState<'a>,
     /// `$$CURRENT`, where plain field paths start.
     pub current: RawBsonRef<'a>,
     innermost: Option<&'a Frame<'a>>,
@@ -25,15 +33,35 @@ pub(crate) struct Frame<'a> {
     tables: OffsetTables,
 }
 
-impl<'a> Environment<'a> {
-    /// An environment for `document` without bound variables.
-    pub fn of(document: &'a RawDocument) -> Environment<'a> {
+impl<'a> EvaluationState<'a> {
+    /// Begins an evaluation on the document `root`.
+    pub fn new(root: &'a RawDocument) -> EvaluationState<'a> {
+        EvaluationState {
+            root,
+            rounds: Rounds::default(),
+        }
+    }
+
+    /// The environment without bound variables.
+    pub fn environment(&self) -> Environment<'a, '_> {
         Environment {
-            root: document,
-            current: RawBsonRef::Document(document),
+            state: self,
+            current: RawBsonRef::Document(self.root),
             innermost: None,
             tables: None,
         }
+    }
+}
+
+impl<'a, 'e> Environment<'a, 'e> {
+    /// The value of `$$ROOT`.
+    pub fn root(self) -> &'a RawDocument {
+        self.state.root
+    }
+
+    /// The iterations of all loops of this evaluation.
+    pub fn rounds(self) -> &'e Rounds {
+        &self.state.rounds
     }
 
     /// Creates the frame that binds one more variable to `value`.
@@ -46,9 +74,9 @@ impl<'a> Environment<'a> {
     }
 
     /// The environment in which `frame` is the innermost variable.
-    pub fn inside<'b>(self, frame: &'b Frame<'b>) -> Environment<'b>
+    pub fn inside<'b>(self, frame: &'b Frame<'b>) -> Environment<'b, 'b>
     where
-        'a: 'b,
+        'e: 'b,
     {
         Environment {
             innermost: Some(frame),
@@ -57,7 +85,7 @@ impl<'a> Environment<'a> {
     }
 
     /// The environment of a loop, which uses `tables` unless it is nested in another.
-    pub fn in_loop(self, tables: &'a OffsetTables) -> Environment<'a> {
+    pub fn in_loop(self, tables: &'a OffsetTables) -> Environment<'a, 'e> {
         Environment {
             tables: self.tables.or(Some(tables)),
             ..self
@@ -65,7 +93,7 @@ impl<'a> Environment<'a> {
     }
 
     /// The environment of a part of a loop's body that runs only once.
-    pub fn outside_loops(self) -> Environment<'a> {
+    pub fn outside_loops(self) -> Environment<'a, 'e> {
         Environment {
             tables: None,
             ..self
@@ -73,7 +101,7 @@ impl<'a> Environment<'a> {
     }
 
     /// The environment in which plain field paths begin at `current`.
-    pub fn at(self, current: RawBsonRef<'a>) -> Environment<'a> {
+    pub fn at(self, current: RawBsonRef<'a>) -> Environment<'a, 'e> {
         Environment { current, ..self }
     }
 

@@ -29,7 +29,7 @@ pub(super) fn remembered(node: Node, edition: Edition) -> Node {
     )
 }
 
-fn evaluate<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn evaluate<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let part = &operands[0];
     let Some(tables) = environment.tables(None) else {
         return part.evaluate_in(environment);

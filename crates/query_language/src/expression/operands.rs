@@ -26,7 +26,7 @@ pub(crate) struct Operands<'a> {
     expressions: &'a [Expression],
     comparer: &'a Comparer,
     edition: Edition,
-    environment: Environment<'a>,
+    environment: Environment<'a, 'a>,
 }
 
 /// The distinct members of an array.
@@ -63,7 +63,7 @@ impl<'a> Operands<'a> {
         expressions: &'a [Expression],
         comparer: &'a Comparer,
         edition: Edition,
-        environment: Environment<'a>,
+        environment: Environment<'a, 'a>,
     ) -> Operands<'a> {
         Operands {
             name,
@@ -86,7 +86,7 @@ impl<'a> Operands<'a> {
         let start = array.as_bytes().as_ptr();
         let of_loop = self.environment.tables(None).filter(|tables| {
             self.environment
-                .root
+                .root()
                 .as_bytes()
                 .as_ptr_range()
                 .contains(&start)

@@ -17,7 +17,7 @@ pub(super) struct ParameterPath {
 }
 
 impl Compute for ParameterPath {
-    fn compute(&self, _: Environment<'_>) -> Computation {
+    fn compute(&self, _: Environment<'_, '_>) -> Computation {
         let values = self.parameters.values();
         // A parser that evaluates its argument fails here, and so gets constants instead.
         let unbound = || DocumentError::bad_value("a parameter has no value yet");

@@ -19,7 +19,7 @@ pub(super) struct SearchMetaPath {
 // This reads no field, but `add_needs` must keep its default of false. Otherwise the expression
 // would be treated as a constant and evaluated before the search has run.
 impl Compute for SearchMetaPath {
-    fn compute(&self, _: Environment<'_>) -> Computation {
+    fn compute(&self, _: Environment<'_, '_>) -> Computation {
         let meta = self.meta.value.get();
         let value = meta.and_then(|meta| follow(RawBsonRef::Document(meta), &self.names));
         Ok(value.map(Value::into_owned))

@@ -9,7 +9,7 @@ use document::{DocumentError, Edition, work};
 
 use super::budget;
 use super::comparer::Comparer;
-use super::environment::Environment;
+use super::environment::{Environment, EvaluationState};
 use super::operands::Operands;
 use super::value::{Computation, Evaluation, Value, is_nullish};
 use crate::interruption;
@@ -195,9 +195,9 @@ impl Expression {
         root: &'a RawDocument,
         current: &'a RawDocument,
     ) -> Evaluation<'a> {
-        budget::begin();
+        let state = EvaluationState::new(root);
         let held = work::held();
-        let value = self.evaluate_in(Environment::of(root).at(RawBsonRef::Document(current)));
+        let value = self.evaluate_in(state.environment().at(RawBsonRef::Document(current)));
         work::release_to(held)?;
         value
     }
@@ -209,7 +209,7 @@ impl Expression {
     }
 
     /// Evaluates in `environment`, and charges the [`work`] meter for reading the whole result.
-    pub(super) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
+    pub(super) fn evaluate_in<'a>(&'a self, environment: Environment<'a, '_>) -> Evaluation<'a> {
         if !work::is_metered() {
             return self.evaluate_node(environment);
         }
@@ -225,7 +225,10 @@ impl Expression {
     /// Like [`Self::evaluate_in`], but for a borrowed array or document the caller must charge for
     /// the part that it reads. A computed result counts toward the memory limit until the enclosing
     /// expression has produced its result.
-    pub(super) fn evaluate_shallow<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
+    pub(super) fn evaluate_shallow<'a>(
+        &'a self,
+        environment: Environment<'a, '_>,
+    ) -> Evaluation<'a> {
         let held = work::held();
         let value = self.evaluate_node(environment)?;
         work::release_to(held)?;
@@ -239,14 +242,14 @@ impl Expression {
         Ok(value)
     }
 
-    fn evaluate_node<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
+    fn evaluate_node<'a>(&'a self, environment: Environment<'a, '_>) -> Evaluation<'a> {
         match &self.node {
             Node::Constant(value) | Node::Folded(value) => {
                 Ok(Some(Value::Borrowed(value.as_raw_bson_ref())))
             }
             Node::Missing | Node::NotGiven => Ok(None),
             Node::Path(names) => Ok(search(environment.current, names)),
-            Node::RootPath(names) => Ok(search(RawBsonRef::Document(environment.root), names)),
+            Node::RootPath(names) => Ok(search(RawBsonRef::Document(environment.root()), names)),
             Node::Variable { above, names } => {
                 let value = environment.variable(*above);
                 Ok(value.and_then(|value| search(value, names)))
@@ -361,7 +364,10 @@ fn fold(folded: &OnceLock<RawBson>, result: &RawBson) {
     }
 }
 
-fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) -> Evaluation<'a> {
+fn object<'a>(
+    fields: &'a [(String, Expression)],
+    environment: Environment<'a, '_>,
+) -> Evaluation<'a> {
     let mut out = DocumentWriter::with_capacity(64);
     let (held, mut memory) = (work::held(), TransientMemory::default());
     for (name, expression) in fields {
@@ -376,7 +382,7 @@ fn object<'a>(fields: &'a [(String, Expression)], environment: Environment<'a>) 
     Ok(Some(Value::Owned(RawBson::Document(out.finish()))))
 }
 
-fn array<'a>(items: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn array<'a>(items: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let mut values = bson::RawArrayBuf::new();
     let (held, mut memory) = (work::held(), TransientMemory::default());
     for item in items {
@@ -453,7 +459,7 @@ pub(super) enum Evaluate {
     /// evaluates through [`Operands::deferred`].
     Deferring(usize, fn(&Operands<'_>) -> Computation),
     /// The operator evaluates its operands on demand.
-    Lazily(for<'a> fn(&'a [Expression], Environment<'a>) -> Evaluation<'a>),
+    Lazily(for<'a> fn(&'a [Expression], Environment<'a, '_>) -> Evaluation<'a>),
 }
 
 impl Evaluate {
@@ -474,7 +480,7 @@ impl Evaluate {
 
 /// An operator with its own precomputed state.
 pub(super) trait Compute: fmt::Debug + Send + Sync {
-    fn compute(&self, environment: Environment<'_>) -> Computation;
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation;
 
     /// As [`Expression::add_needs`].
     fn add_needs(&self, fields: &mut dyn ReadPaths) -> bool {

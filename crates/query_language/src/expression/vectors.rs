@@ -13,7 +13,7 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use bson::spec::ElementType;
 use document::raw::DocumentWriter;
 
-use super::environment::Environment;
+use super::environment::EvaluationState;
 use super::operands::Operands;
 use super::tree::{Evaluate, Expression, Node};
 use super::value::{Value, is_nullish};
@@ -187,7 +187,8 @@ impl Expression {
         {
             return Ok(Arc::new(result));
         }
-        let environment = Environment::of(empty_document());
+        let state = EvaluationState::new(empty_document());
+        let environment = state.environment();
         let mut values = Vec::with_capacity(operands.len());
         inputs.frame.map_rows(&varying, rows.len(), |row, out| {
             // Operands can share one vector, so the result may be many times larger than they are.

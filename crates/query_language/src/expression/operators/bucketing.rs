@@ -43,7 +43,7 @@ impl Expression {
 }
 
 impl Compute for Bucketing {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let value = self.value.evaluate_in(environment)?;
         // Treat a missing value as undefined, which sorts before null.
         let value = value.as_ref().map_or(RawBsonRef::Undefined, Value::as_ref);

@@ -50,7 +50,7 @@ pub(super) fn parse_cond(
     .into())
 }
 
-fn cond<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn cond<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let [condition, then, otherwise] = operands else {
         unreachable!("the parser gives three operands");
     };
@@ -64,7 +64,7 @@ fn cond<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluat
 
 pub(super) fn if_null<'a>(
     operands: &'a [Expression],
-    environment: Environment<'a>,
+    environment: Environment<'a, '_>,
 ) -> Evaluation<'a> {
     let (replacement, tried) = operands
         .split_last()
@@ -166,7 +166,7 @@ fn parse_branch(
     }
 }
 
-fn switch<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn switch<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let mut branches = operands.chunks_exact(2);
     for branch in branches.by_ref() {
         let case = branch[0].evaluate_in(environment)?;

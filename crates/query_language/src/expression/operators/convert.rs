@@ -221,7 +221,7 @@ fn parse_subtype(value: RawBsonRef<'_>) -> Result<BinarySubtype, DocumentError> 
 
 fn convert<'a>(
     operands: &'a [Expression],
-    environment: Environment<'a>,
+    environment: Environment<'a, '_>,
     edition: Edition,
     catches_missing_format: bool,
 ) -> Evaluation<'a> {
@@ -276,7 +276,7 @@ fn convert<'a>(
 /// Evaluates and parses an optional parameter; `None` if it is null.
 fn option<T>(
     parameter: &Expression,
-    environment: Environment<'_>,
+    environment: Environment<'_, '_>,
     parse: fn(RawBsonRef<'_>) -> Result<T, DocumentError>,
 ) -> Result<Option<T>, DocumentError> {
     if parameter.is_absent() {

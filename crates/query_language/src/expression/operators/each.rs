@@ -112,7 +112,7 @@ pub(super) fn parse_map(
 }
 
 impl Compute for Map {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let input = self.input.evaluate_shallow(environment)?;
         let refusal = (16883, "input to $map must be an array not ");
         let Some(array) = members_of(&input, refusal)? else {
@@ -126,7 +126,7 @@ impl Compute for Map {
         for (member, position) in raw::metered_members(array).zip(0..) {
             let before = mapped.as_bytes().len();
             work::release_to(held + before)?;
-            budget::round()?;
+            environment.rounds().count_one()?;
             let environment = with_index(self.has_index, position, &mut index, environment);
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let value = self.body.evaluate_in(environment.inside(&frame))?;
@@ -173,7 +173,7 @@ pub(super) fn parse_filter(
 }
 
 impl Filter {
-    fn limit(&self, environment: Environment<'_>) -> Result<usize, DocumentError> {
+    fn limit(&self, environment: Environment<'_, '_>) -> Result<usize, DocumentError> {
         let Some(limit) = &self.limit else {
             return Ok(usize::MAX);
         };
@@ -203,7 +203,7 @@ impl Filter {
 }
 
 impl Compute for Filter {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let input = self.input.evaluate_shallow(environment)?;
         let refusal = (28651, "input to $filter must be an array not ");
         let Some(array) = members_of(&input, refusal)? else {
@@ -221,7 +221,7 @@ impl Compute for Filter {
                 break;
             }
             work::release_to(held + kept.as_bytes().len())?;
-            budget::round()?;
+            environment.rounds().count_one()?;
             let environment = with_index(self.has_index, position, &mut index, environment);
             let frame = environment.bind(Some(Value::Borrowed(member)));
             let holds = self.condition.evaluate_in(environment.inside(&frame))?;

@@ -49,7 +49,7 @@ fn parse(
 
 fn is_true<'a>(
     expression: &'a Expression,
-    environment: Environment<'a>,
+    environment: Environment<'a, '_>,
 ) -> Result<bool, DocumentError> {
     let value = expression.evaluate_in(environment)?;
     Ok(value.is_some_and(|value| value.is_true()))
@@ -59,7 +59,7 @@ fn boolean<'a>(value: bool) -> Evaluation<'a> {
     Ok(Some(Value::Owned(RawBson::Boolean(value))))
 }
 
-fn and<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn and<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     for operand in operands {
         if !is_true(operand, environment)? {
             return boolean(false);
@@ -68,7 +68,7 @@ fn and<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluati
     boolean(true)
 }
 
-fn or<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn or<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     for operand in operands {
         if is_true(operand, environment)? {
             return boolean(true);
@@ -77,6 +77,9 @@ fn or<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluatio
     boolean(false)
 }
 
-pub(super) fn not<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+pub(super) fn not<'a>(
+    operands: &'a [Expression],
+    environment: Environment<'a, '_>,
+) -> Evaluation<'a> {
     boolean(!is_true(&operands[0], environment)?)
 }

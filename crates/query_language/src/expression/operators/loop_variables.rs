@@ -41,8 +41,8 @@ pub(super) fn with_index<'outer: 'a, 'a>(
     has_index: bool,
     position: i32,
     slot: &'a mut Option<Frame<'outer>>,
-    environment: Environment<'outer>,
-) -> Environment<'a> {
+    environment: Environment<'outer, 'a>,
+) -> Environment<'a, 'a> {
     if !has_index {
         return environment;
     }

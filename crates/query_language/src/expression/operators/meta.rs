@@ -61,8 +61,8 @@ pub(super) fn parse(
 }
 
 impl Compute for Proximity {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
-        Ok(self.near.nearest(environment.root).map(|nearest| {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
+        Ok(self.near.nearest(environment.root()).map(|nearest| {
             if self.is_point {
                 nearest.location.into()
             } else {
@@ -73,7 +73,7 @@ impl Compute for Proximity {
 }
 
 impl Compute for MetaSource {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
-        self.value(environment.root)
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
+        self.value(environment.root())
     }
 }

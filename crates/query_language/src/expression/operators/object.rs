@@ -75,7 +75,7 @@ pub(super) fn parse_get(
     .into())
 }
 
-fn get<'a>(operands: &'a [Expression], environment: Environment<'a>) -> Evaluation<'a> {
+fn get<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let field = operands[0].evaluate_in(environment)?;
     let Some(RawBsonRef::String(name)) = field.as_ref().map(Value::as_ref) else {
         return fail(

@@ -9,7 +9,7 @@ use document::{DocumentError, Edition};
 
 use super::named::{NamedParameters, Wording};
 use crate::expression::budget;
-use crate::expression::environment::Environment;
+use crate::expression::environment::{Environment, EvaluationState};
 use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
 use crate::expression::tree::{Compute, Expression, Node};
@@ -93,14 +93,15 @@ fn parse(
     let constant = |expression: &Expression| expression.as_constant().is_some();
     if constant(&search.regex) && search.options.as_ref().is_none_or(constant) {
         let nothing = RawDocumentBuf::new();
-        search.compiled = Some(search.pattern(Environment::of(&nothing))?);
+        let state = EvaluationState::new(&nothing);
+        search.compiled = Some(search.pattern(state.environment())?);
     }
     Ok(Node::Prepared(Arc::new(search)).into())
 }
 
 impl Search {
     /// The compiled pattern; `None` if it is null.
-    fn pattern(&self, environment: Environment<'_>) -> Result<Option<Pattern>, DocumentError> {
+    fn pattern(&self, environment: Environment<'_, '_>) -> Result<Option<Pattern>, DocumentError> {
         let name = self.name;
         let regex = self.regex.evaluate_in(environment)?;
         let options = match &self.options {
@@ -161,7 +162,7 @@ pub(super) fn compile(
 }
 
 impl Compute for Search {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let input = self.input.evaluate_in(environment)?;
         let text = match input.as_ref().map(Value::as_ref) {
             Some(RawBsonRef::String(text) | RawBsonRef::Symbol(text)) => Some(text),

@@ -73,7 +73,7 @@ pub(super) fn with_computed_pattern(operands: &Operands<'_>) -> Option<Computati
 }
 
 impl Compute for Precompiled {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let values = self.operands.iter().map(|it| it.evaluate_in(environment));
         let values = values.collect::<Result<Vec<_>, _>>()?;
         let operands = Operands::new(

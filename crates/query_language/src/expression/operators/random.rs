@@ -11,7 +11,6 @@ use document::{DocumentError, ErrorKind, raw};
 use sha2::{Digest, Sha256};
 
 use crate::context::RandomSequence;
-use crate::expression::budget;
 use crate::expression::environment::Environment;
 use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
@@ -97,28 +96,28 @@ impl Random {
         }
     }
 
-    fn bits(&self, environment: Environment<'_>) -> Result<u64, DocumentError> {
+    fn bits(&self, environment: Environment<'_, '_>) -> Result<u64, DocumentError> {
         let seed = match self {
             Random::Sequence(draws) => return Ok(draws.next()),
             Random::Repeatable(seed) => *seed,
         };
-        let document = environment.root.as_bytes();
+        let document = environment.root().as_bytes();
         interruption::count(document.len() / 64)?;
         let mut hasher = DefaultHasher::new();
-        (seed, budget::rounds(), document).hash(&mut hasher);
+        (seed, environment.rounds().so_far(), document).hash(&mut hasher);
         Ok(hasher.finish())
     }
 }
 
 impl Compute for Random {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let fraction = RandomSequence::fraction(self.bits(environment)?);
         Ok(Some(RawBson::Double(fraction)))
     }
 }
 
 impl Compute for Identifier {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         // As in MongoDB, the ObjectIds of one query ascend.
         let (bits, position) = match &self.random {
             Random::Sequence(draws) if !self.is_uuid => draws.next_position(),

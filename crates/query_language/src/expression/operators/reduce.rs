@@ -81,7 +81,7 @@ pub(super) fn parse(
 }
 
 impl Compute for Reduce {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let input = self.input.evaluate_shallow(environment)?;
         let refusal = (40080, "$reduce requires that 'input' be an array, found: ");
         let Some(array) = each::members_of(&input, refusal)? else {
@@ -94,7 +94,7 @@ impl Compute for Reduce {
         let environment = environment.in_loop(&tables);
         let mut index = None;
         for (member, position) in raw::metered_members(array).zip(0..) {
-            budget::round()?;
+            environment.rounds().count_one()?;
             work::charge_steps(1)?;
             work::release_to(held + reduced.bytes())?;
             let environment = with_index(self.has_index, position, &mut index, environment);
@@ -188,7 +188,7 @@ impl ReducedValue {
     fn next(
         self,
         body: &Expression,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         if is_value(body) {
             return Ok(self);
@@ -261,7 +261,7 @@ impl ReducedValue {
     fn evaluated(
         &self,
         body: &Expression,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         let next = self.with(body, environment, |value| value.map(Value::into_owned))?;
         Ok(ReducedValue::new(next))
@@ -271,7 +271,7 @@ impl ReducedValue {
     fn with<T>(
         &self,
         expression: &Expression,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
         take: impl FnOnce(Option<Value<'_>>) -> T,
     ) -> Result<T, DocumentError> {
         let value = self.value.as_ref().map(RawBson::as_raw_bson_ref);
@@ -285,7 +285,7 @@ impl ReducedValue {
         &self,
         more: &[Expression],
         stops_at_null: bool,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<Vec<Option<Value<'static>>>, DocumentError> {
         let mut bytes = self.bytes();
         budget::check_bytes(bytes)?;
@@ -315,7 +315,7 @@ impl ReducedValue {
         more: &[Expression],
         stops_at_null: bool,
         order: &ValueOrder,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         let added = self.operands(more, stops_at_null, environment)?;
         let mut depth = self.depth;
@@ -350,7 +350,7 @@ impl ReducedValue {
     fn merged(
         self,
         more: &[Expression],
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         let added = self.operands(more, false, environment)?;
         let mut depth = self.depth;
@@ -377,7 +377,7 @@ impl ReducedValue {
     fn append_in_place(
         self,
         more: &[Expression],
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         let added = self.operands(more, true, environment)?;
         let Some(RawBson::String(mut text)) = self.value else {
@@ -402,7 +402,7 @@ impl ReducedValue {
         self,
         more: &[Expression],
         stops_at_null: bool,
-        environment: Environment<'_>,
+        environment: Environment<'_, '_>,
     ) -> Result<ReducedValue, DocumentError> {
         let added = self.operands(more, stops_at_null, environment)?;
         let Some(RawBson::Array(before)) = self.value else {

@@ -88,7 +88,7 @@ fn parse_fields(fields: &RawDocument) -> Result<Vec<(String, Direction)>, Docume
 }
 
 impl Compute for SortArray {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let input = self.input.evaluate_in(environment)?;
         if is_nullish(&input) {
             return null();

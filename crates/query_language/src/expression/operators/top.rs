@@ -63,7 +63,7 @@ pub(super) fn parse(
 }
 
 impl Compute for End {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let n = self
             .n
             .as_ref()

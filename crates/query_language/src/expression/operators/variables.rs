@@ -64,7 +64,7 @@ fn parse_inside(
 }
 
 impl Compute for Let {
-    fn compute(&self, environment: Environment<'_>) -> Computation {
+    fn compute(&self, environment: Environment<'_, '_>) -> Computation {
         let mut memory = TransientMemory::default();
         let mut values = Vec::with_capacity(self.values.len());
         for expression in &self.values {
@@ -83,7 +83,7 @@ impl Compute for Let {
 
 fn bind(
     values: &[Option<Value<'_>>],
-    environment: Environment<'_>,
+    environment: Environment<'_, '_>,
     body: &Expression,
 ) -> Computation {
     match values.split_first() {

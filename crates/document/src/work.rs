@@ -14,6 +14,10 @@
 //! The charges decide which log entries fail, so a charge that a frozen edition can reach must
 //! never change. Charges depend on BSON sizes only, never on caches or `size_of`. Code that only
 //! the current edition reaches needs no charges.
+//!
+//! The meter is this crate's only thread-local value in a release build. Charges arise in the path
+//! lookups, predicates and operators that all editions share, so a parameter would burden every
+//! caller for the sake of the few that are metered.
 
 use std::cell::Cell;
 

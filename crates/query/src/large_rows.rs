@@ -1,6 +1,10 @@
 //! Admission control for large documents: the caller of a query can install a `Gate` that blocks
 //! the query before it copies one. On a thread without a gate, such as the apply thread, nothing
 //! blocks.
+//!
+//! The gate is this crate's only thread-local value. It belongs to one batch, whereas a query's
+//! [`Interrupt`](crate::Interrupt) lasts for all batches of its cursor. It must also cover whatever
+//! else that batch reads, with any `Interrupt` or none, such as a row that was spooled to a file.
 
 use std::cell::RefCell;
 use std::rc::Rc;

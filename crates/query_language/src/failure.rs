@@ -3,38 +3,34 @@
 //! Predicates return only a boolean, even when a search exceeds its limit or the operation is
 //! interrupted. They record the error here, and the enclosing [`checked`] discards their answer.
 
-use std::cell::Cell;
-
 use document::DocumentError;
 
-thread_local! {
-    static FAILURE: Cell<Option<DocumentError>> = const { Cell::new(None) };
-    /// Whether `FAILURE` is set. This flag is cheaper to read, because it has no destructor.
-    static HAS_FAILURE: Cell<bool> = const { Cell::new(false) };
-}
+use crate::thread_scope::{self, Failure};
 
 /// Runs `evaluate`, and fails if anything in it called [`give_up`].
 #[inline]
 pub(crate) fn checked<T>(
     evaluate: impl FnOnce() -> Result<T, DocumentError>,
 ) -> Result<T, DocumentError> {
-    let outer = HAS_FAILURE.get().then(|| replace(None)).flatten();
+    let outer = replace(Failure::None);
     let outcome = evaluate();
-    if outer.is_none() && !HAS_FAILURE.get() {
-        return outcome;
+    match replace(outer) {
+        Failure::Recorded(error) => Err(*error),
+        Failure::Unchecked | Failure::None => outcome,
     }
-    replace(outer).map_or(outcome, Err)
-}
-
-#[cold]
-fn replace(failure: Option<DocumentError>) -> Option<DocumentError> {
-    HAS_FAILURE.set(failure.is_some());
-    FAILURE.replace(failure)
 }
 
 /// Records `error`, which the enclosing [`checked`] will return.
+#[cold]
 pub(crate) fn give_up(error: DocumentError) {
-    replace(Some(error));
+    if !matches!(replace(Failure::Unchecked), Failure::Unchecked) {
+        replace(Failure::Recorded(Box::new(error)));
+    }
+}
+
+#[inline]
+fn replace(failure: Failure) -> Failure {
+    thread_scope::with(|scope| scope.failure.replace(failure))
 }
 
 #[cfg(test)]

@@ -8,19 +8,12 @@
 //! Code that cannot return the error may stop with any answer: the interruption also fails the
 //! enclosing `try_matches`, `validates` or update.
 
-use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use document::{DocumentError, ErrorKind};
 
-use crate::failure;
-
-/// The client operation on whose behalf work is done.
-pub trait Requester: Send + Sync {
-    /// Whether the work should stop. Polled about once a millisecond; any result computed after it
-    /// returns true must be discarded.
-    fn has_given_up(&self) -> bool;
-}
+pub use crate::thread_scope::Requester;
+use crate::{failure, thread_scope};
 
 /// Steps between two polls. A step is roughly the cost of reading a small value.
 const STEPS_PER_POLL: u32 = 1 << 14;
@@ -28,43 +21,39 @@ const STEPS_PER_POLL: u32 = 1 << 14;
 /// read only part of a value.
 const BYTES_PER_STEP: usize = 256;
 
-thread_local! {
-    static REQUESTER: RefCell<Option<Arc<dyn Requester>>> = const { RefCell::new(None) };
-    static STEPS: Cell<u32> = const { Cell::new(0) };
-}
-
 /// Restores the previous requester on drop, including during a panic.
 struct Restore(Option<Arc<dyn Requester>>);
 
 impl Drop for Restore {
     fn drop(&mut self) {
-        REQUESTER.set(self.0.take());
+        replace_requester(self.0.take());
     }
 }
 
 /// Runs `work` on this thread, interruptible by `requester`.
 pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
     // A poll that is due was caused by earlier work on this thread, so reset the counter.
-    if STEPS.get() >= STEPS_PER_POLL {
-        STEPS.set(0);
+    if counted_steps() >= STEPS_PER_POLL {
+        set_counted_steps(0);
     }
-    let _restore = Restore(REQUESTER.replace(Some(requester)));
+    let _restore = Restore(replace_requester(Some(requester)));
     work()
 }
 
 /// Runs `work` without a requester, as when a log entry is applied, so that its result does not
 /// depend on the client.
 pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
-    let _restore = Restore(REQUESTER.take());
+    let _restore = Restore(replace_requester(None));
     work()
 }
 
 /// Counts completed or upcoming steps; fails once the operation is interrupted.
 #[inline]
 pub fn count(steps: usize) -> Result<(), DocumentError> {
-    let counted = u32::try_from(steps).map_or(u32::MAX, |steps| STEPS.get().saturating_add(steps));
+    let counted =
+        u32::try_from(steps).map_or(u32::MAX, |steps| counted_steps().saturating_add(steps));
     if counted < STEPS_PER_POLL {
-        STEPS.set(counted);
+        set_counted_steps(counted);
         return Ok(());
     }
     poll_requester()
@@ -85,26 +74,42 @@ pub(crate) fn note_bytes(bytes: usize) {
 /// Whether the work is done for a client: reading, planning or answering a command. Checks that
 /// depend on this reject input before it reaches the log, so they may differ between releases.
 pub fn is_for_client() -> bool {
-    REQUESTER.with_borrow(Option::is_some)
+    thread_scope::with(|scope| scope.requester.borrow().is_some())
 }
 
 /// Counts steps in code that cannot fail; the next [`count`] includes them.
 #[inline]
 pub fn note(steps: usize) {
     let steps = u32::try_from(steps).unwrap_or(u32::MAX);
-    STEPS.set(STEPS.get().saturating_add(steps));
+    set_counted_steps(counted_steps().saturating_add(steps));
+}
+
+#[inline]
+fn counted_steps() -> u32 {
+    thread_scope::with(|scope| scope.steps.get())
+}
+
+#[inline]
+fn set_counted_steps(steps: u32) {
+    thread_scope::with(|scope| scope.steps.set(steps));
+}
+
+fn replace_requester(requester: Option<Arc<dyn Requester>>) -> Option<Arc<dyn Requester>> {
+    thread_scope::with(|scope| scope.requester.replace(requester))
 }
 
 #[cold]
 fn poll_requester() -> Result<(), DocumentError> {
-    let is_over =
-        REQUESTER.with_borrow(|requester| requester.as_ref().is_some_and(|it| it.has_given_up()));
+    let is_over = thread_scope::with(|scope| {
+        let requester = scope.requester.borrow();
+        requester.as_ref().is_some_and(|it| it.has_given_up())
+    });
     if !is_over {
-        STEPS.set(0);
+        set_counted_steps(0);
         return Ok(());
     }
     // A loop that drops the error must fail again at its next step.
-    STEPS.set(STEPS_PER_POLL);
+    set_counted_steps(STEPS_PER_POLL);
     let error = DocumentError::new(ErrorKind::Interrupted, "operation was interrupted");
     failure::give_up(error.clone());
     Err(error)

@@ -8,7 +8,7 @@
 //! The modules are layered; each depends only on those listed before it:
 //!
 //! - [`interruption`], [`resources`], [`search`] and [`context`]: cancellation, limits and external
-//!   inputs;
+//!   inputs, with `thread_scope` for the state that a context cannot carry;
 //! - [`batch`]: typed vectors, on which expressions, filters and stages can also run;
 //! - [`sort`], with [`spill`] for data that exceeds memory, and `accumulators`;
 //! - [`expression`]: values computed from a document;
@@ -49,6 +49,7 @@ pub mod sort;
 pub mod spill;
 #[cfg(test)]
 mod tests;
+mod thread_scope;
 pub mod update;
 mod vocabulary;
 mod wanted;

@@ -6,9 +6,9 @@
 //! stack is therefore measured whenever a document is pulled from a pipeline. At most one pipeline
 //! and one facet run deeper than the last check.
 
-use std::cell::Cell;
-
 use document::DocumentError;
+
+use crate::thread_scope::{self, EnclosingPipelines};
 
 /// The maximum stack that enclosing pipelines may have used when a sub-pipeline is pulled. A thread
 /// that runs pipelines needs a stack of twice this size. Debug builds have larger frames.
@@ -26,27 +26,15 @@ const NESTED_STAGES_MAX: usize = 100_000;
 /// MongoDB's `MaxSubPipelineDepthExceeded`.
 const TOO_DEEP: i32 = 232;
 
-thread_local! {
-    static ENCLOSING: Cell<Option<Enclosing>> = const { Cell::new(None) };
-}
-
-/// The pipelines that are being pulled on this thread.
-#[derive(Clone, Copy)]
-struct Enclosing {
-    /// The stack address at which the outermost pipeline was pulled.
-    base: usize,
-    stages: usize,
-}
-
 /// A guard that spans one pull from a pipeline. Dropping it restores the enclosing state.
-pub(super) struct Pull(Option<Enclosing>);
+pub(super) struct Pull(Option<EnclosingPipelines>);
 
 impl Pull {
     /// Starts a pull of a pipeline with `stages` stages. Fails if it is nested too deep.
     pub(super) fn begin(stages: usize) -> Result<Pull, DocumentError> {
         let marker = 0_u8;
         let here = std::ptr::from_ref(&marker).addr();
-        let outer = ENCLOSING.get();
+        let outer = thread_scope::with(|scope| scope.pipelines.get());
         let base = outer.map_or(here, |it| it.base);
         let stages = stages + outer.map_or(0, |it| it.stages);
         if base.abs_diff(here) > PIPELINE_STACK_BYTES_MAX || stages > NESTED_STAGES_MAX {
@@ -55,14 +43,15 @@ impl Pull {
                 "Maximum depth of nested sub-pipelines exceeded: together they have too many stages",
             ));
         }
-        ENCLOSING.set(Some(Enclosing { base, stages }));
+        let enclosing = EnclosingPipelines { base, stages };
+        thread_scope::with(|scope| scope.pipelines.set(Some(enclosing)));
         Ok(Pull(outer))
     }
 }
 
 impl Drop for Pull {
     fn drop(&mut self) {
-        ENCLOSING.set(self.0);
+        thread_scope::with(|scope| scope.pipelines.set(self.0));
     }
 }
 

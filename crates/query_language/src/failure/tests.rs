@@ -117,3 +117,21 @@ fn a_regex_over_its_step_limit_fails_the_update_or_validator() {
     let validator = Filter::parse(&raw(doc! { "texts": { "$not": condition } })).expect("valid");
     assert_eq!(code(validator.validates(&document)), Some(51156));
 }
+
+#[test]
+fn an_error_fails_only_the_innermost_check() {
+    let give_up = |code| super::give_up(DocumentError::location(code, "no answer"));
+    give_up(1);
+    assert_eq!(code(super::checked(|| Ok(()))), None);
+    let outer = super::checked(|| {
+        give_up(2);
+        assert_eq!(code(super::checked(|| Ok(()))), None);
+        let inner = super::checked(|| {
+            give_up(3);
+            Ok(())
+        });
+        assert_eq!(code(inner), Some(3));
+        Ok(())
+    });
+    assert_eq!(code(outer), Some(2));
+}

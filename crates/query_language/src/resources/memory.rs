@@ -8,13 +8,13 @@
 //! Only [`MemoryShare::require`] and `MemoryShare::cover` may wait. They are for memory that cannot
 //! spill, such as a single value that exceeds the whole pool.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use document::{DocumentError, ErrorKind};
 
 use super::operation;
+use crate::thread_scope;
 
 /// The bytes that a stage may hold even if the pool is exhausted.
 pub const SHARE_BYTES_FREE: usize = 1 << 20;
@@ -22,14 +22,9 @@ pub const SHARE_BYTES_FREE: usize = 1 << 20;
 /// smaller.
 const STEP_BYTES: usize = 256 << 10;
 
-thread_local! {
-    /// Net bytes that this thread has charged to pools, wrapping.
-    static CHARGED: Cell<usize> = const { Cell::new(0) };
-}
-
 /// The net bytes that this thread has charged to pools, wrapping.
 pub(super) fn charged_on_thread() -> usize {
-    CHARGED.get()
+    thread_scope::with(|scope| scope.charged_bytes.get())
 }
 
 /// The memory pool shared by all stages on a node.
@@ -70,9 +65,12 @@ impl MemoryPool {
     /// Runs `work` and returns the net change of pool memory that it caused on this thread. This
     /// attributes the memory of all stages of a pipeline to the cursor that drives it.
     pub fn measure<T>(work: impl FnOnce() -> T) -> (T, isize) {
-        let before = CHARGED.get();
+        let before = charged_on_thread();
         let result = work();
-        (result, CHARGED.get().wrapping_sub(before).cast_signed())
+        (
+            result,
+            charged_on_thread().wrapping_sub(before).cast_signed(),
+        )
     }
 
     /// The bytes currently reserved.
@@ -252,7 +250,8 @@ impl MemoryShare {
     }
 
     fn set_counted(&mut self, bytes: usize) {
-        CHARGED.set(CHARGED.get().wrapping_sub(self.counted).wrapping_add(bytes));
+        let others = charged_on_thread().wrapping_sub(self.counted);
+        thread_scope::with(|scope| scope.charged_bytes.set(others.wrapping_add(bytes)));
         self.counted = bytes;
     }
 }

@@ -15,8 +15,8 @@ use document::DocumentError;
 
 pub use memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE};
 pub(crate) use memory::{Need, holding};
+pub(crate) use operation::{Account, current_pool, take_free_pattern};
 pub use operation::{LockedWork, OperationMemory, Overdraft, Permit, Shortage, outside_operation};
-pub(crate) use operation::{current_pool, take_free_pattern};
 pub(crate) use transient::{TransientMemory, hold_copy, parsing};
 
 /// The memory limit of one stage.

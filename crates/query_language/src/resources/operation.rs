@@ -10,12 +10,12 @@
 //! Outside [`OperationMemory::during`], for example when a log entry is applied, memory is counted
 //! but nothing waits or fails.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use document::{DocumentError, ErrorKind};
 
 use super::memory::{MemoryPool, MemoryShare, SHARE_BYTES_FREE, charged_on_thread};
+use crate::thread_scope;
 
 /// The total bytes that an operation may hold without a permit, provided that each of its
 /// reservations is small.
@@ -47,7 +47,8 @@ pub trait Overdraft: Send + Sync {
 /// The memory account of one operation.
 pub struct OperationMemory(Option<Account>);
 
-struct Account {
+/// The state behind an [`OperationMemory`], which is in the thread's scope while the operation runs.
+pub(crate) struct Account {
     overdraft: Arc<dyn Overdraft>,
     permit: Option<Permit>,
     /// The net bytes charged in earlier calls of [`OperationMemory::during`], minus the value of
@@ -80,10 +81,6 @@ pub struct Shortage {
 #[derive(Default)]
 pub struct LockedWork(Option<Permit>);
 
-thread_local! {
-    static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
-}
-
 impl OperationMemory {
     /// An operation that holds nothing yet.
     pub fn new(overdraft: Arc<dyn Overdraft>) -> OperationMemory {
@@ -101,7 +98,7 @@ impl OperationMemory {
         if let Some(account) = &mut self.0 {
             account.offset = account.offset.wrapping_sub(charged_on_thread());
         }
-        CURRENT.with_borrow_mut(|current| std::mem::swap(current, &mut self.0));
+        with_account(|current| std::mem::swap(current, &mut self.0));
         let _leave = Leave(self);
         work()
     }
@@ -113,7 +110,7 @@ struct Leave<'a>(&'a mut OperationMemory);
 impl Drop for Leave<'_> {
     fn drop(&mut self) {
         let slot = &mut self.0.0;
-        CURRENT.with_borrow_mut(|current| std::mem::swap(current, slot));
+        with_account(|current| std::mem::swap(current, slot));
         if let Some(account) = slot {
             // Release the permit early, so that a long `$merge` does not keep other operations
             // waiting once its large stage has ended.
@@ -137,7 +134,7 @@ impl LockedWork {
     pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> (T, Option<Shortage>) {
         let is_lent = self.0.is_some();
         let mut switch = |waiting| {
-            CURRENT.with_borrow_mut(|current| {
+            with_account(|current| {
                 let account = current.as_mut()?;
                 if is_lent {
                     std::mem::swap(&mut account.permit, &mut self.0);
@@ -163,7 +160,7 @@ impl LockedWork {
     pub fn wait(&mut self, shortage: Shortage) -> Result<(), DocumentError> {
         assert!(self.0.is_none(), "the permit's holder has no shortage");
         MemoryShare::new(current_pool(), usize::MAX).require(shortage.bytes)?;
-        self.0 = CURRENT.with_borrow_mut(|current| current.as_mut()?.permit.take());
+        self.0 = with_account(|current| current.as_mut()?.permit.take());
         Ok(())
     }
 }
@@ -196,14 +193,19 @@ impl Account {
     }
 }
 
+/// Calls `access` with the account of the operation in progress on this thread.
+fn with_account<T>(access: impl FnOnce(&mut Option<Account>) -> T) -> T {
+    thread_scope::with(|scope| access(&mut scope.account.borrow_mut()))
+}
+
 /// The pool of the operation in progress on this thread.
 pub(crate) fn current_pool() -> Option<Arc<MemoryPool>> {
-    CURRENT.with_borrow(|current| Some(Arc::clone(current.as_ref()?.overdraft.pool())))
+    with_account(|current| Some(Arc::clone(current.as_ref()?.overdraft.pool())))
 }
 
 /// Uses up one of the operation's [`PATTERNS_FREE`]; false if none is left.
 pub(crate) fn take_free_pattern() -> bool {
-    CURRENT.with_borrow_mut(|current| {
+    with_account(|current| {
         let account = current.as_mut().filter(|it| it.free_patterns > 0);
         account.map(|it| it.free_patterns -= 1).is_some()
     })
@@ -211,7 +213,7 @@ pub(crate) fn take_free_pattern() -> bool {
 
 /// Whether the operation in progress, if any, holds so little that it needs no permit.
 pub(super) fn is_small() -> bool {
-    CURRENT.with_borrow(|current| {
+    with_account(|current| {
         current
             .as_ref()
             .is_none_or(|account| account.bytes() <= OPERATION_BYTES_FREE)
@@ -220,7 +222,7 @@ pub(super) fn is_small() -> bool {
 
 /// Whether a share of `share_bytes` may exceed the pool without waiting.
 pub(super) fn may_overdraw(share_bytes: usize) -> bool {
-    CURRENT.with_borrow(|current| {
+    with_account(|current| {
         current
             .as_ref()
             .is_some_and(|account| account.may_overdraw(share_bytes))
@@ -229,8 +231,8 @@ pub(super) fn may_overdraw(share_bytes: usize) -> bool {
 
 /// Blocks until a share that has grown to `share_bytes` in an overdrawn pool may continue.
 pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
-    CURRENT.with_borrow_mut(|current| current.as_mut().map(|it| it.take_free_permit(share_bytes)));
-    let waits_at = CURRENT.with_borrow_mut(|current| match current {
+    with_account(|current| current.as_mut().map(|it| it.take_free_permit(share_bytes)));
+    let waits_at = with_account(|current| match current {
         Some(account) if account.may_overdraw(share_bytes) => Ok(None),
         Some(account) if account.permit.is_some() => {
             Err(overdraft_limit_exceeded(account.bytes_max()))
@@ -252,7 +254,7 @@ pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
     let Some(permit) = overdraft.acquire()? else {
         return Ok(());
     };
-    CURRENT.with_borrow_mut(|current| {
+    with_account(|current| {
         let account = current.as_mut().expect("the operation is still running");
         account.permit = Some(permit);
     });

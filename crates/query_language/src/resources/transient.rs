@@ -5,12 +5,11 @@
 //! the current operation, which may wait or fail. Applying a log entry is not part of an operation;
 //! [`document::work`] bounds it instead.
 
-use std::cell::RefCell;
-
 use document::{DocumentError, work};
 
 use super::memory::MemoryShare;
 use super::operation::current_pool;
+use crate::thread_scope;
 
 /// Totals up to this size are not charged, so that ordinary evaluations never touch the shared
 /// pool.
@@ -44,25 +43,21 @@ impl TransientMemory {
     }
 }
 
-thread_local! {
-    /// The bytes that were copied within the outermost call of [`parsing`].
-    static COPIES: RefCell<Option<TransientMemory>> = const { RefCell::new(None) };
-}
-
 /// Ends the outermost [`parsing`], also after a panic.
 struct Release;
 
 impl Drop for Release {
     fn drop(&mut self) {
-        COPIES.take();
+        replace_copies(None);
     }
 }
 
 /// Runs `parse`. Bytes that it reports to [`hold_copy`] stay charged until the outermost call
 /// returns.
 pub(crate) fn parsing<T>(parse: impl FnOnce() -> T) -> T {
-    let _release = COPIES.with_borrow(Option::is_none).then(|| {
-        COPIES.set(Some(TransientMemory::default()));
+    let is_outermost = thread_scope::with(|scope| scope.copies.borrow().is_none());
+    let _release = is_outermost.then(|| {
+        replace_copies(Some(TransientMemory::default()));
         Release
     });
     parse()
@@ -73,12 +68,16 @@ pub(crate) fn parsing<T>(parse: impl FnOnce() -> T) -> T {
 pub(crate) fn hold_copy(bytes: usize) -> Result<(), DocumentError> {
     work::hold(bytes)?;
     // Waiting for memory can run other code on this thread, so the cell is not kept borrowed.
-    let Some(mut copies) = COPIES.take() else {
+    let Some(mut copies) = replace_copies(None) else {
         return Ok(());
     };
     let outcome = copies.add(bytes);
-    COPIES.set(Some(copies));
+    replace_copies(Some(copies));
     outcome
+}
+
+fn replace_copies(copies: Option<TransientMemory>) -> Option<TransientMemory> {
+    thread_scope::with(|scope| scope.copies.replace(copies))
 }
 
 #[cfg(test)]

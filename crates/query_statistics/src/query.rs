@@ -90,6 +90,6 @@ pub(crate) fn whole(value: RawBsonRef<'_>) -> Option<i64> {
     Numeric::of(value).and_then(Numeric::as_whole)
 }
 
-pub(crate) fn count(value: RawBsonRef<'_>) -> u64 {
+fn count(value: RawBsonRef<'_>) -> u64 {
     whole(value).map_or(0, i64::unsigned_abs)
 }

@@ -4,8 +4,8 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use bson::{RawArray, RawDocument};
-use document::raw;
+use bson::{RawArray, RawBsonRef, RawDocument};
+use query_language::aggregation::syntax;
 use state_machine::Namespace;
 use text_search::{Query, Source, Stage, Wanted};
 
@@ -45,33 +45,21 @@ impl SearchIndexes {
         pipeline: &'p RawArray,
         awaited: &mut Awaited<'p>,
     ) {
-        let stages =
-            raw::members(pipeline).filter_map(|it| raw::elements(it.as_document()?).next());
-        for (name, argument) in stages.filter_map(|it| Some((it.name, it.value().as_document()?))) {
-            match name {
-                "$search" | "$searchMeta" => awaited
-                    .0
-                    .extend(self.unbuilt(namespace, argument).map(|it| (it, argument))),
-                "$facet" | "$rankFusion" | "$scoreFusion" => {
-                    let inputs = argument
-                        .get_document("input")
-                        .and_then(|it| it.get_document("pipelines"));
-                    let inputs = raw::elements(inputs.unwrap_or(argument));
-                    for input in inputs.filter_map(|it| it.value().as_array()) {
-                        self.find_awaited(namespace, input, awaited);
+        for stage in syntax::stages(pipeline) {
+            match stage {
+                syntax::Stage::Other("$search" | "$searchMeta", RawBsonRef::Document(search)) => {
+                    let unbuilt = self.unbuilt(namespace, search);
+                    awaited.0.extend(unbuilt.map(|index| (index, search)));
+                }
+                syntax::Stage::Branches(branches) => {
+                    for branch in branches.iter() {
+                        self.find_awaited(namespace, branch, awaited);
                     }
                 }
-                "$lookup" | "$unionWith" => {
-                    if let Ok(inner) = argument.get_array("pipeline")
-                        && let Ok(name) = argument
-                            .get_str("from")
-                            .or_else(|_| argument.get_str("coll"))
-                    {
-                        self.find_awaited(
-                            &Namespace::new(&namespace.database, name),
-                            inner,
-                            awaited,
-                        );
+                syntax::Stage::Join(join) => {
+                    if let (Some(name), Some(inner)) = (join.collection, join.pipeline) {
+                        let joined = Namespace::new(&namespace.database, name);
+                        self.find_awaited(&joined, inner, awaited);
                     }
                 }
                 _ => {}

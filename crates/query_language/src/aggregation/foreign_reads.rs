@@ -1,4 +1,5 @@
-//! Lists the other collections that a pipeline reads, for authorization.
+//! What a pipeline reads, learned from a parse without a snapshot: the other collections, for
+//! authorization, and the find on its own collection, for index advice.
 //!
 //! The list comes from the same parser that execution uses, and is complete because a stage can
 //! read a collection only after declaring it (`stages::other_collections`). Views are not resolved.
@@ -6,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 
-use bson::raw::RawArray;
+use bson::raw::{RawArray, RawDocumentBuf};
 use document::{DocumentError, raw};
 
 use super::step::Reach;
-use super::{Pipeline, stages};
+use super::{LeadingFind, Pipeline, stages};
 use crate::context::{Collections, Context, DocumentStream};
 
 /// Whether the stage names alone show that [`foreign_reads`] would find nothing, which saves a
@@ -33,6 +34,18 @@ pub fn foreign_reads(
     let recorder = Arc::new(Recorder(sender));
     Pipeline::parse(stages, &context.clone().with_collections(recorder))?;
     Ok(declared.try_iter().collect())
+}
+
+/// The find that the optimizer makes of the start of `stages`, and the text of the stage that reads its
+/// rows. Fails if they do not parse.
+pub fn leading_read(
+    stages: &RawArray,
+    context: &Context,
+) -> Result<(LeadingFind, Option<RawDocumentBuf>), DocumentError> {
+    let (sender, _declared) = mpsc::channel();
+    let context = context.clone().with_collections(Arc::new(Recorder(sender)));
+    let (find, rest) = Pipeline::parse(stages, &context.for_analysis())?.split_leading()?;
+    Ok((find, rest.shown().into_iter().next()))
 }
 
 #[derive(Debug)]

@@ -31,6 +31,7 @@ mod stage;
 mod stages;
 mod statistics;
 mod step;
+pub mod syntax;
 #[cfg(test)]
 mod tests;
 mod unwinding;
@@ -43,7 +44,7 @@ pub use batch_stage::Output;
 pub use borrowed::{BorrowedDocuments, LendDocuments, Lent};
 pub use column_demand::{ColumnDemand, Followers};
 pub use consumption::Consumption;
-pub use foreign_reads::{foreign_reads, reads_only_input};
+pub use foreign_reads::{foreign_reads, leading_read, reads_only_input};
 pub use group_ends::{GroupEnd, GroupEnds};
 pub use leading::LeadingFind;
 pub use leading_sample::LeadingSample;

@@ -102,7 +102,7 @@ impl Advisor<'_> {
         };
         let probes = examples
             .iter()
-            .flat_map(|it| it.probes(self.state.catalog(), self.database));
+            .flat_map(|it| it.probes(self.state.catalog(), self.database, self.context));
         let mut by_collection = BTreeMap::<_, Vec<_>>::new();
         for probe in probes.filter(is_open).take(PROBES_MAX) {
             by_collection

@@ -1,11 +1,16 @@
 //! Reduces a query to the reads that an index can serve.
 
-use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
+use bson::{RawArray, RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
+use document::key_encoding::Direction;
 use document::raw::{self, DocumentWriter};
+use query_language::Context;
+use query_language::aggregation::leading_read;
+use query_language::aggregation::syntax::{self as pipeline, Stage};
+use query_language::sort::SortSpec;
 use query_language::filter::syntax::{self, Clause};
 use state_machine::{Namespace, catalog::Catalog};
 
-use crate::query::{Query, count};
+use crate::query::Query;
 use crate::store::Example;
 
 const PROBES_PER_QUERY_MAX: usize = 8;
@@ -30,7 +35,17 @@ pub(super) struct Probe<'e> {
 pub(super) enum Consumer {
     Any,
     Distinct(String),
+    /// The whole stage.
     Group(RawDocumentBuf),
+}
+
+/// A pipeline on a collection or a view, which has yet to become a [`Probe`].
+struct Read {
+    collection: String,
+    /// The field that a join compares with values of its input.
+    joined: Option<String>,
+    stages: RawArrayBuf,
+    context: Context,
 }
 
 impl Example {
@@ -43,67 +58,95 @@ impl Example {
         )
     }
 
-    pub(super) fn probes(&self, catalog: &Catalog, database: &str) -> Vec<Probe<'_>> {
+    /// The reads of the query itself, and of its joins.
+    pub(super) fn probes(
+        &self,
+        catalog: &Catalog,
+        database: &str,
+        context: &Context,
+    ) -> Vec<Probe<'_>> {
         let query = self.query();
-        let mut stages = query.pipeline.map(ToOwned::to_owned).unwrap_or_default();
-        query
-            .filter
-            .inspect(|it| stages.push(rawdoc! { "$match": (*it).to_owned() }));
-        query
-            .sort
-            .inspect(|it| stages.push(rawdoc! { "$sort": (*it).to_owned() }));
-        if query.limit > 0 {
-            stages.push(rawdoc! { "$limit": query.limit.saturating_add(query.skip).min(i64::MAX as u64) as i64 });
-        }
-        let (mut open, mut probes) = (vec![(self.collection.clone(), None, stages)], Vec::new());
+        // The definition of a view may have syntax that a request may not.
+        let context = context.clone().with_strict_syntax(false);
+        let context = match query.variables {
+            Some(variables) => context.with_let(variables),
+            None => Ok(context),
+        };
+        let own = context.map(|context| Read {
+            collection: self.collection.clone(),
+            joined: None,
+            stages: as_pipeline(&query),
+            context,
+        });
+        let (mut open, mut probes) = (Vec::from_iter(own), Vec::new());
         while probes.len() < PROBES_PER_QUERY_MAX
-            && let Some((name, joined, own)) = open.pop()
+            && let Some(read) = open.pop()
         {
-            let namespace = Namespace::new(database, &name);
+            let namespace = Namespace::new(database, &read.collection);
             let view = catalog.resolve_view(&namespace).ok().flatten();
-            let (namespace, prefix) = view.unwrap_or((namespace, RawArrayBuf::new()));
-            let stages = raw::members(&prefix).chain(raw::members(&own));
-            let stages = stages.filter_map(|it| raw::elements(it.as_document()?).next());
-            let stages = Vec::from_iter(stages.map(|it| (it.name, it.value())));
-            let is_join = !probes.is_empty();
+            let (namespace, mut stages) = view.unwrap_or((namespace, RawArrayBuf::new()));
             // A view may compute the field that is joined or listed.
-            let is_stored = raw::members(&prefix).all(|it| {
-                it.as_document()
-                    .is_some_and(|it| raw::field(it, "$match").is_some())
-            });
+            let is_stored = pipeline::stages(&stages).all(|it| matches!(it, Stage::Match(_)));
+            raw::members(&read.stages).for_each(|stage| stages.push(stage));
+            let is_join = !probes.is_empty();
             let key = query.key.filter(|_| is_stored && !is_join);
             let mut probe = Probe {
                 example: self,
                 collection: namespace.collection.to_string(),
                 filters: Vec::new(),
-                joined: Vec::from_iter(joined.filter(|_| is_stored)),
+                joined: Vec::from_iter(read.joined.filter(|_| is_stored)),
                 sort: None,
                 limit: None,
                 consumer: key.map_or(Consumer::Any, |it| Consumer::Distinct(it.to_owned())),
             };
-            probe.take_leading(&stages, is_join);
+            probe.take_leading(&stages, &read.context, is_join);
+            if is_join {
+                probe.take_correlations(&stages);
+            }
             probes.push(probe);
-            open.extend(
-                stages
-                    .iter()
-                    .filter_map(|it| join(it.0, it.1.as_document()?)),
-            );
+            open.extend(pipeline::stages(&stages).filter_map(|it| Read::of(it, &read.context)));
         }
         probes
     }
 }
 
-/// The collection, field and pipeline of a stage that reads another collection.
-fn join(stage: &str, options: &RawDocument) -> Option<(String, Option<String>, RawArrayBuf)> {
-    let (collection, field) = match stage {
-        "$lookup" => ("from", "foreignField"),
-        "$graphLookup" => ("from", "connectToField"),
-        "$unionWith" => ("coll", ""),
-        _ => return None,
-    };
-    let text = |name: &str| options.get_str(name).ok().map(str::to_owned);
-    let pipeline = options.get_array("pipeline").map(ToOwned::to_owned);
-    Some((text(collection)?, text(field), pipeline.unwrap_or_default()))
+/// The stages that read what `query` reads.
+fn as_pipeline(query: &Query<'_>) -> RawArrayBuf {
+    let mut stages = RawArrayBuf::new();
+    // The server runs a final `$out` or `$merge` itself, so the parser does not know them.
+    let is_output = |stage| ["$out", "$merge"].iter().any(|name| raw::field(stage, name).is_some());
+    for stage in query.pipeline.into_iter().flat_map(raw::members) {
+        if !stage.as_document().is_some_and(is_output) {
+            stages.push(stage);
+        }
+    }
+    if let Some(filter) = query.filter {
+        stages.push(rawdoc! { "$match": filter.to_owned() });
+    }
+    if let Some(sort) = query.sort {
+        stages.push(rawdoc! { "$sort": sort.to_owned() });
+    }
+    if query.limit > 0 {
+        let rows = query.limit.saturating_add(query.skip);
+        stages.push(rawdoc! { "$limit": i64::try_from(rows).unwrap_or(i64::MAX) });
+    }
+    stages
+}
+
+impl Read {
+    /// The read of another collection by `stage`, if it has one.
+    fn of(stage: Stage<'_>, context: &Context) -> Option<Read> {
+        let Stage::Join(join) = stage else {
+            return None;
+        };
+        let variables = join.variables.into_iter().flat_map(raw::elements);
+        Some(Read {
+            collection: join.collection?.to_owned(),
+            joined: join.field.map(str::to_owned),
+            stages: join.pipeline.map(ToOwned::to_owned).unwrap_or_default(),
+            context: context.clone().with_placeholders(variables.map(|it| it.name)),
+        })
+    }
 }
 
 impl Probe<'_> {
@@ -111,31 +154,36 @@ impl Probe<'_> {
         all_of(&self.filters)
     }
 
-    fn take_leading(&mut self, stages: &[(&str, RawBsonRef<'_>)], is_join: bool) {
-        let mut skipped = 0;
-        for (name, argument) in stages {
-            match (*name, argument.as_document()) {
-                ("$match", Some(filter)) if skipped == 0 => self.take_filter(filter, is_join),
-                ("$sort", Some(sort)) if skipped == 0 => self.sort = Some(sort.to_owned()),
-                ("$skip", _) => skipped = count(*argument).saturating_add(skipped),
-                ("$limit", _) => {
-                    self.limit = Some(count(*argument).saturating_add(skipped));
-                    return;
-                }
-                ("$group", Some(group)) if skipped == 0 && !is_join && self.sort.is_some() => {
-                    self.consumer = Consumer::Group(group.to_owned());
-                    return;
-                }
-                _ => return,
+    /// Takes the find that the optimizer makes of `stages`; nothing if they do not parse.
+    fn take_leading(&mut self, stages: &RawArray, context: &Context, is_join: bool) {
+        let Ok((find, next)) = leading_read(stages, context) else {
+            return;
+        };
+        for clause in syntax::conjuncts(find.filter.document()) {
+            // The expressions of a join may read variables, whose values are unknown.
+            if !(is_join && matches!(clause, Clause::Expression(_))) {
+                self.filters.push(clause.to_filter());
             }
+        }
+        self.sort = find.sort.as_ref().and_then(sort_text);
+        // An index that provides the order ends the read at the limit. Without the sort, the limit
+        // would end it too early.
+        if self.sort.is_some() == find.sort.is_some() {
+            self.limit = find.limit.map(|limit| limit.saturating_add(find.skip));
+        }
+        let takes_ends = find.group_ends.is_some() && self.sort.is_some();
+        let is_whole = find.skip == 0 && find.limit.is_none();
+        if let Some(group) = next.filter(|_| takes_ends && is_whole && !is_join) {
+            self.consumer = Consumer::Group(group);
         }
     }
 
-    fn take_filter(&mut self, filter: &RawDocument, is_join: bool) {
-        for clause in syntax::conjuncts(filter) {
-            match clause {
-                Clause::Expression(expression) if is_join => self.take_correlated(expression),
-                other => self.filters.push(other.to_filter()),
+    /// Takes the fields that the leading filters compare with variables. The parser replaces those
+    /// variables with constants, so only the text has them.
+    fn take_correlations(&mut self, stages: &RawArray) {
+        for clause in pipeline::leading_filters(stages).flat_map(syntax::conjuncts) {
+            if let Clause::Expression(expression) = clause {
+                self.take_correlated(expression);
             }
         }
     }
@@ -157,6 +205,20 @@ impl Probe<'_> {
             _ => {}
         }
     }
+}
+
+/// `None` for a sort by a score, which no advised index provides.
+fn sort_text(sort: &SortSpec) -> Option<RawDocumentBuf> {
+    let mut out = DocumentWriter::new();
+    for field in sort.fields() {
+        let direction = match field.direction {
+            _ if field.by_score => return None,
+            Direction::Ascending => 1,
+            Direction::Descending => -1,
+        };
+        out.i32(&field.path, direction);
+    }
+    Some(out.finish())
 }
 
 /// The operator of an expression, and its operands.

@@ -131,7 +131,7 @@ impl Sample {
                 let stages = [
                     rawdoc! { "$match": filter },
                     rawdoc! { "$sort": probe.sort.clone()? },
-                    rawdoc! { "$group": group.clone() },
+                    group.clone(),
                 ];
                 let request = AggregateRequest {
                     namespace,

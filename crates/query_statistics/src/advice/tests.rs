@@ -83,6 +83,30 @@ fn each_query_gets_the_index_that_serves_it_or_none() {
 }
 
 #[test]
+#[rustfmt::skip]
+fn the_advice_for_a_pipeline_follows_its_optimized_plan() {
+    let state = state(600, &[]);
+    let (filter, by_total) = (rawdoc! { "$match": { "customer": 7 } }, rawdoc! { "$sort": { "total": -1 } });
+    let first = rawdoc! { "$group": { "_id": "$status", "total": { "$first": "$total" } } };
+    let correlated = rawdoc! { "$lookup": { "from": "orders", "let": { "id": "$_id" }, "as": "x", "pipeline": [
+        { "$match": { "$expr": { "$eq": ["$status", "$$id"] }, "customer": 7 } },
+        { "$set": { "id": "$$id" } },
+    ] } };
+    for (stages, expected) in [
+        (vec![rawdoc! { "$set": { "x": 1 } }, filter.clone()], "customer:1"),
+        (vec![rawdoc! { "$project": { "c": "$customer" } }, rawdoc! { "$match": { "c": 7 } }], "customer:1"),
+        (vec![filter.clone(), rawdoc! { "$out": "other" }], "customer:1"),
+        (vec![rawdoc! { "$limit": 500 }, filter], ""),
+        (vec![by_total, rawdoc! { "$skip": 5 }, rawdoc! { "$limit": 5 }], "total:-1"),
+        (vec![rawdoc! { "$sort": { "status": 1, "total": 1 } }, first], "status:1,total:1"),
+        (vec![correlated], "customer:1,status:1"),
+    ] {
+        let query = rawdoc! { "pipeline": RawArrayBuf::from_iter(stages) };
+        assert_eq!(keys(&advise(&state, std::slice::from_ref(&query))), expected, "{}", document::display::document(&query));
+    }
+}
+
+#[test]
 fn queries_share_an_index_unless_their_collations_differ() {
     let queries = [
         rawdoc! { "filter": { "email": "U7" } },

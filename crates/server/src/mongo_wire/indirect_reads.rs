@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use bson::{RawArray, RawBsonRef};
+use bson::RawArray;
 use database::read_point::ReadView;
-use document::raw;
+use query_language::aggregation::syntax::add_joined;
 use state_machine::Namespace;
 
 use super::member_collections::{extend, is_oplog, is_virtual};
@@ -13,7 +13,7 @@ use super::server::Server;
 use crate::failure::{Code, Failure};
 
 /// Adds to `view` the virtual collection that a read of `namespace` with `pipeline` needs, whether
-/// as its own collection or indirectly.
+/// as its own collection or indirectly. Every aggregation pays for this, so it does not parse.
 pub(crate) fn complete(
     server: &Server,
     mut view: ReadView,
@@ -58,27 +58,4 @@ fn overlay(server: &Server, view: ReadView, namespace: &Namespace) -> Result<Rea
         ReadView::Transaction(_) => (Code::OperationNotSupportedInTransaction, "in a transaction"),
     };
     Err(Failure::new(code, format!("cannot read {namespace} {how}")))
-}
-
-/// Adds the collections that `stages` name, at any depth. Every aggregation pays for this, so it
-/// does not parse them. The nesting limit of requests bounds the recursion.
-fn add_joined(stages: &RawArray, names: &mut Vec<String>) {
-    let stages = raw::members(stages).filter_map(RawBsonRef::as_document);
-    for stage in stages.flat_map(raw::elements) {
-        let options = match (stage.name, stage.value()) {
-            ("$unionWith", RawBsonRef::String(name)) => {
-                names.push(name.to_owned());
-                continue;
-            }
-            ("$lookup" | "$graphLookup" | "$unionWith" | "$facet", RawBsonRef::Document(it)) => it,
-            _ => continue,
-        };
-        for option in raw::elements(options) {
-            match (option.name, option.value()) {
-                ("from" | "coll", RawBsonRef::String(name)) => names.push(name.to_owned()),
-                (_, RawBsonRef::Array(inner)) => add_joined(inner, names),
-                _ => {}
-            }
-        }
-    }
 }

@@ -135,6 +135,9 @@ impl Walk<'_> {
 }
 
 /// The collections that a view reads: its source, and those that its stages join or union.
+///
+/// Apply rejects a view by this list, so it must never change. Unlike the parser's, it includes the
+/// names in literals, and does not depend on which stages a release can parse.
 fn reads(view: &View) -> Vec<String> {
     let mut names = vec![view.on.clone()];
     collect_from_array(&view.pipeline, &mut names);

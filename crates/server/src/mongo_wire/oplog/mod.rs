@@ -10,7 +10,7 @@ mod difference;
 mod entry;
 mod replay;
 
-use bson::raw::{RawArray, RawArrayBuf, RawDocument};
+use bson::raw::{RawArrayBuf, RawDocument};
 use bson::{RawDocumentBuf, rawdoc};
 use database::cursors::{Rows, Source, Tail, admit};
 use database::values;
@@ -19,7 +19,7 @@ use query::{
     ScanDirection,
 };
 use query_language::Context;
-use query_language::aggregation::Pipeline;
+use query_language::aggregation::{Pipeline, syntax};
 
 use self::cursor::{OplogCursor, OplogRows, Order};
 use super::batches::{self, Shape};
@@ -145,18 +145,15 @@ async fn aggregate_in(
     stages: RawArrayBuf,
     context: Context,
 ) -> Result<impl FnOnce(Interrupt) -> Result<Rows, Failure> + Send + use<>, Failure> {
-    let filter = leading_filter(&stages).unwrap_or_default();
+    // The stages are parsed later, once the cursor that can interrupt them exists.
+    let filter = syntax::leading_filters(&stages).next();
+    let filter = filter.map(ToOwned::to_owned).unwrap_or_default();
     let cursor = OplogCursor::open(invocation, &filter, order).await?;
     Ok(move |interrupt: Interrupt| {
         let input = OplogRows::new(cursor, interrupt.clone());
         let rows: Result<_, QueryError> = query::aggregate_of(input, &stages, context, interrupt);
         Ok(Box::new(rows?) as Rows)
     })
-}
-
-fn leading_filter(stages: &RawArray) -> Option<RawDocumentBuf> {
-    let first = stages.get_document(0).ok()?;
-    Some(first.get_document("$match").ok()?.to_owned())
 }
 
 fn window(skip: u64, limit: Option<u64>) -> impl Iterator<Item = RawDocumentBuf> {

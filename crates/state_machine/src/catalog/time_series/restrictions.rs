@@ -4,6 +4,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::index_keys_in;
 use document::{Collation, DocumentError, ErrorKind, raw};
+use query_language::filter::syntax::{self, Clause};
 
 use super::TimeSeries;
 use crate::catalog::{IndexEntry, IndexRequest};
@@ -140,24 +141,24 @@ impl TimeSeries {
 
     fn selects_by_meta(&self, filter: &RawDocument) -> Result<bool, DocumentError> {
         let mut by_meta = true;
-        for condition in raw::elements(filter) {
-            match (condition.name, condition.value()) {
-                ("$and" | "$or" | "$nor", RawBsonRef::Array(branches)) => {
-                    for branch in raw::members(branches).filter_map(RawBsonRef::as_document) {
+        for clause in syntax::clauses(filter) {
+            match clause {
+                Clause::Logical(_, branches) => {
+                    for branch in branches.iter() {
                         by_meta &= self.selects_by_meta(branch)?;
                     }
                 }
-                ("$expr", _) => {
+                Clause::Expression(_) => {
                     return Err(invalid(
                         "Cannot use $expr when performing an update or delete on a time-series \
                          collection",
                     ));
                 }
-                ("$jsonSchema", RawBsonRef::Document(schema)) => {
+                Clause::Operator("$jsonSchema", RawBsonRef::Document(schema)) => {
                     by_meta &= raw::elements(schema).all(|it| self.describes_meta(&it));
                 }
-                ("$comment" | "$alwaysTrue" | "$alwaysFalse", _) => {}
-                (path, _) => by_meta &= self.is_meta_path(path),
+                Clause::Comment(_) | Clause::Operator("$alwaysTrue" | "$alwaysFalse", _) => {}
+                Clause::Field(path, _) | Clause::Operator(path, _) => by_meta &= self.is_meta_path(path),
             }
         }
         Ok(by_meta)

@@ -6,8 +6,8 @@ use document::raw::{self, DocumentWriter};
 use query_language::Context;
 use query_language::aggregation::leading_read;
 use query_language::aggregation::syntax::{self as pipeline, Stage};
-use query_language::sort::SortSpec;
 use query_language::filter::syntax::{self, Clause};
+use query_language::sort::SortSpec;
 use state_machine::{Namespace, catalog::Catalog};
 
 use crate::query::Query;
@@ -114,7 +114,11 @@ impl Example {
 fn as_pipeline(query: &Query<'_>) -> RawArrayBuf {
     let mut stages = RawArrayBuf::new();
     // The server runs a final `$out` or `$merge` itself, so the parser does not know them.
-    let is_output = |stage| ["$out", "$merge"].iter().any(|name| raw::field(stage, name).is_some());
+    let is_output = |stage| {
+        ["$out", "$merge"]
+            .iter()
+            .any(|name| raw::field(stage, name).is_some())
+    };
     for stage in query.pipeline.into_iter().flat_map(raw::members) {
         if !stage.as_document().is_some_and(is_output) {
             stages.push(stage);
@@ -144,7 +148,9 @@ impl Read {
             collection: join.collection?.to_owned(),
             joined: join.field.map(str::to_owned),
             stages: join.pipeline.map(ToOwned::to_owned).unwrap_or_default(),
-            context: context.clone().with_placeholders(variables.map(|it| it.name)),
+            context: context
+                .clone()
+                .with_placeholders(variables.map(|it| it.name)),
         })
     }
 }

@@ -158,7 +158,9 @@ impl TimeSeries {
                     by_meta &= raw::elements(schema).all(|it| self.describes_meta(&it));
                 }
                 Clause::Comment(_) | Clause::Operator("$alwaysTrue" | "$alwaysFalse", _) => {}
-                Clause::Field(path, _) | Clause::Operator(path, _) => by_meta &= self.is_meta_path(path),
+                Clause::Field(path, _) | Clause::Operator(path, _) => {
+                    by_meta &= self.is_meta_path(path)
+                }
             }
         }
         Ok(by_meta)

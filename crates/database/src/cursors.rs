@@ -11,6 +11,8 @@ mod large_events;
 mod large_reads;
 mod table;
 mod tail;
+#[cfg(test)]
+mod tests;
 
 pub use crate::admission::{leases::Lease, permits::Limiter};
 pub use budget::Opener;
@@ -42,6 +44,8 @@ use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
 const SEARCH_TIME: Duration = Duration::from_millis(500);
 /// The nesting limit of a row. Stages can nest deeper than stored documents.
 const NESTING_MAX: usize = 1_000;
+/// No smaller row can exceed [`NESTING_MAX`]: a level takes a type, a name, a length and a terminator.
+const DEEP_ROW_BYTES_MIN: usize = 7 * NESTING_MAX;
 /// Measured memory of an idle cursor with a trivial query.
 const CURSOR_BASE_BYTES: usize = 2_048;
 /// Estimated size of a parsed query per byte of its command.
@@ -171,6 +175,9 @@ pub struct OpenCursor {
     used: Option<Instant>,
     /// Whether it is exempt from the idle timeout.
     pub no_timeout: bool,
+    /// Whether its rows come from documents that were validated when they were stored. Checking them
+    /// again would take a quarter of the time of a large read.
+    pub has_validated_input: bool,
     /// The part of the cursor's time limit that earlier batches have not used.
     pub time_left: Option<Duration>,
 }
@@ -216,6 +223,7 @@ impl OpenCursor {
             used: None,
             control,
             no_timeout: false,
+            has_validated_input: false,
             time_left: None,
         })
     }
@@ -271,6 +279,10 @@ impl OpenCursor {
         more
     }
 
+    fn is_known_well_formed(&self, row: &Row) -> bool {
+        self.has_validated_input && (row.is_stored() || row.as_bytes().len() < DEEP_ROW_BYTES_MIN)
+    }
+
     fn write_rows(
         &mut self,
         writer: &mut DocumentWriter,
@@ -289,6 +301,7 @@ impl OpenCursor {
             let row = match self.pending.take() {
                 Some(row) => row.load(&self.control.runtime)?,
                 None => match self.source.next(&self.control, began)? {
+                    Some(row) if self.is_known_well_formed(&row) => row,
                     Some(row) => check_well_formed(row, &self.namespace)?,
                     None => return Ok(self.goes_on()),
                 },

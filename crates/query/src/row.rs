@@ -40,6 +40,11 @@ impl Row {
         matches!(self.0, Content::Prepared(..))
     }
 
+    /// Whether the row is a whole document of the engine, or one of [`Row::shared`].
+    pub fn is_stored(&self) -> bool {
+        matches!(self.0, Content::Stored(_))
+    }
+
     /// Wraps a computed document that several cursors return. Clones of the row share its bytes.
     pub fn shared(document: RawDocumentBuf) -> Row {
         Row(Content::Stored(Slice::from(document.into_bytes())))

@@ -39,17 +39,23 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--shape", action="append", choices=[it.value for it in Shape], help="run only seeds with this shape; repeatable")
     parser.add_argument("--queries", type=int, default=3, help="queries per seed and family (default: 3)")
     parser.add_argument("--scale", type=int, default=1, help="multiplies the number of documents")
+    parser.add_argument("--cache-mib", type=int, help="the size of both servers' caches (default: their own defaults)")
     parser.add_argument("--shrink-seconds", type=float, default=10, help="time to shrink one excess (default: 10)")
     return parser.parse_args()
 
 
 @contextmanager
-def meters(mongod: str, cstore: str) -> Iterator[tuple[Meter, Meter]]:
+def meters(mongod: str, cstore: str, cache_mib: int | None) -> Iterator[tuple[Meter, Meter]]:
     """Each server is a replica set of one member."""
+    their_flags, our_flags = ["--setParameter=diagnosticDataCollectionEnabled=false"], []
+    if cache_mib:
+        # --wiredTigerCacheSizeGB has a minimum of 256 MiB.
+        their_flags.append(f"--wiredTigerEngineConfigString=cache_size={cache_mib}M")
+        our_flags.append(f"--cache-mib={cache_mib}")
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        theirs = stack.enter_context(harness.mongod(mongod, directory / "mongod", "--setParameter=diagnosticDataCollectionEnabled=false"))
-        ours = stack.enter_context(harness.cstore(cstore, directory / "cstore"))
+        theirs = stack.enter_context(harness.mongod(mongod, directory / "mongod", *their_flags))
+        ours = stack.enter_context(harness.cstore(cstore, directory / "cstore", *our_flags))
         harness.initiate(theirs)
         for server in (theirs, ours):
             server.wait_until()
@@ -81,7 +87,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     outcomes: dict[str, list[Outcome]] = defaultdict(list)
     unanswered = 0
-    with meters(arguments.mongod, arguments.cstore) as (mongod, cstore):
+    with meters(arguments.mongod, arguments.cstore, arguments.cache_mib) as (mongod, cstore):
         for seed in arguments.seeds:
             data = Dataset.of_seed(seed, arguments.scale)
             families = [it for it in arguments.family or queries.FAMILIES if queries.applies(it, data)]

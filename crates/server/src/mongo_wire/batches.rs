@@ -37,6 +37,8 @@ pub(crate) struct Shape {
     pub may_be_long: bool,
     /// The cluster time of a snapshot read.
     pub at_cluster_time: Option<Timestamp>,
+    /// See [`OpenCursor::has_validated_input`].
+    pub has_validated_input: bool,
 }
 
 /// Runs a read and replies with its first batch.
@@ -63,6 +65,7 @@ pub(crate) fn first_changes(
         no_timeout: false,
         may_be_long: true,
         at_cluster_time: None,
+        has_validated_input: false,
     };
     let namespace = stream.namespace();
     let source = Source::Tail(Box::new(stream));
@@ -115,6 +118,8 @@ pub(crate) fn first_of(
         }
         let id = if more && !shape.single_batch {
             cursor.control.limit(None);
+            // The first batch is always checked, so that a lookup can identify a damaged document.
+            cursor.has_validated_input = shape.has_validated_input;
             cursor.command_prefix = Some(excerpt::prefix_of(request.body).into());
             // A tailable cursor has a separate time limit for each batch.
             cursor.time_left = match cursor.is_tail() {
@@ -328,6 +333,7 @@ pub(crate) fn of_documents_by(
         no_timeout: false,
         may_be_long: false,
         at_cluster_time: None,
+        has_validated_input: false,
     };
     first_of(invocation, shape, namespace, |_| {
         Ok(Source::Documents(documents.into_iter()))

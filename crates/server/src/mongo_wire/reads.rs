@@ -5,7 +5,8 @@ use bson::{RawArrayBuf, Timestamp};
 use database::cursors::Rows;
 use database::read_point::ReadView;
 use query::{AggregateRequest, CountRequest, DistinctRequest, FindRequest};
-use state_machine::Snapshot;
+use query_language::aggregation::reads_only_input;
+use state_machine::{Namespace, Snapshot};
 
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
@@ -33,6 +34,7 @@ pub(crate) async fn find(
     }
     // A point read is quick; any other query may scan or sort.
     shape.may_be_long = !request.is_point_read(&*view);
+    shape.has_validated_input = shape.may_be_long && is_validated(&view, &request.namespace);
     batches::first(invocation, shape, request.namespace.clone(), |interrupt| {
         request.interrupt = interrupt;
         Ok(Box::new(query::find(&*view, request)?))
@@ -79,10 +81,17 @@ pub(crate) async fn aggregate(
     }
     let view = read_point::early_view(invocation, &namespace, Some(&request.pipeline)).await?;
     shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
+    shape.has_validated_input =
+        is_validated(&view, &namespace) && reads_only_input(&request.pipeline);
     batches::first(invocation, shape, namespace, |interrupt| {
         request.interrupt = interrupt;
         Ok(Box::new(query::aggregate(&*view, request)?))
     })
+}
+
+fn is_validated(view: &ReadView, namespace: &Namespace) -> bool {
+    let collection = view.catalog().collection(namespace);
+    collection.is_some_and(|it| it.is_validated())
 }
 
 /// Prepares the pipeline whose rows `$out` or `$merge` will write.

@@ -144,6 +144,12 @@ impl CollectionEntry {
         self.id_map().is_some() && self.indexes[0].has_types()
     }
 
+    /// Whether the collection is known to hold only well-formed BSON. The first release stored field
+    /// names with NUL, and only the types of `_id_` show that a collection is newer than that.
+    pub fn is_validated(&self) -> bool {
+        self.has_id_types()
+    }
+
     /// The distinct index ids under which the collection stores entries, including those of shadows
     /// (`shadow.rs`), of entries per series and of the map from `_id` to record id.
     pub(crate) fn index_ids(&self) -> impl Iterator<Item = u32> {

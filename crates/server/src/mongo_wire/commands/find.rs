@@ -87,6 +87,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         no_timeout: request.boolean("noCursorTimeout")?,
         may_be_long: true,
         at_cluster_time: None,
+        has_validated_input: false,
     };
     let object = |name: &str| -> Result<_, Failure> {
         // The missing space is deliberate: MongoDB's message lacks it too.

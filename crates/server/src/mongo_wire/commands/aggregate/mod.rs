@@ -342,6 +342,7 @@ fn shape(request: &Request<'_>) -> Result<Shape, Failure> {
         no_timeout: false,
         may_be_long: true,
         at_cluster_time: None,
+        has_validated_input: false,
     })
 }
 

@@ -1,6 +1,6 @@
 //! Reduces a query to the reads that an index can serve.
 
-use bson::{RawArray, RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
+use bson::{RawArray, RawArrayBuf, RawBsonRef, RawDocumentBuf, rawdoc};
 use document::key_encoding::Direction;
 use document::raw::{self, DocumentWriter};
 use query_language::Context;

@@ -2,7 +2,7 @@
 //! under the old and the new edition. The golden scripts of the `document` crate cover the results
 //! of updates.
 
-use bson::{Bson, Document, doc};
+use bson::{Bson, Document, bson, doc};
 use state_machine::limits::COMMAND_DOCUMENT_BYTES_MAX;
 use state_machine::{
     Command, CommandError, Edition, Namespace, Operation, Reply, StatementResult, WriteCommand,
@@ -277,5 +277,32 @@ fn a_huge_result_is_an_error_in_every_edition() {
             panic!("{results:?}");
         };
         assert_eq!(error.kind.code(), 17419);
+    }
+}
+
+#[test]
+fn a_replacement_or_pipeline_changes_the_type_of_id_from_the_fourth_edition_on() {
+    for (old, new) in [
+        (bson!(1), bson!(1.0)),
+        (bson!(1_i64), bson!(1)),
+        (bson!(1), bson!(1_i64)),
+        (bson!({ "a": 1 }), bson!({ "a": 1.0 })),
+    ] {
+        let replacement = doc! { "a": 1, "_id": new.clone() };
+        let stages = bson!([{ "$replaceWith": { "$literal": &replacement } }]);
+        for written in [replacement.into(), stages] {
+            let mut change = update(doc! { "_id": &old }, doc! {}, vec![]);
+            if let Operation::Update { update, .. } = &mut change {
+                *update = bson::RawBson::try_from(written).expect("valid");
+            }
+            let operations = vec![insert(doc! { "_id": old.clone(), "a": 1 }), change];
+            let (mut frozen, mut current) = (Host::new(), Host::new());
+            run(&mut frozen, Edition::Third, operations.clone());
+            operations.into_iter().for_each(|it| drop(current.one(it)));
+            for (host, id) in [(frozen, &old), (current, &new)] {
+                host.check();
+                assert_eq!(host.documents()[0].get("_id"), Some(id));
+            }
+        }
     }
 }

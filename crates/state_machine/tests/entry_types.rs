@@ -137,7 +137,6 @@ fn only_an_id_index_from_level_11_has_types() {
             (bson!(0), &[]),
             (bson!(-0.0), &[0xff, 1, 3]),
         ] {
-            // An update keeps the stored `_id`, so only a delete and an insert change its type.
             let mut transaction = begin(&host);
             let removal = delete(doc! { "_id": 0 }, vec![]);
             change(

@@ -307,7 +307,27 @@ fn check_top_level(replacement: &RawDocument) -> Result<(), DocumentError> {
     }
 }
 
-/// Builds the replacement, keeping the `_id` of the original document.
+/// The `_id` of a document that `replacement` replaces. It may change only to an equal value of
+/// another type, such as `1.0` for `1`. The frozen editions keep the old type.
+fn next_id<'a>(
+    old: RawBsonRef<'a>,
+    replacement: &'a RawDocument,
+    edition: Edition,
+) -> Result<RawBsonRef<'a>, DocumentError> {
+    match replacement.get("_id") {
+        Ok(Some(new)) if order::compare(old, new).is_ne() => Err(DocumentError::new(
+            ErrorKind::ImmutableField,
+            format!(
+                "After applying the update, the (immutable) field '_id' was found to have been altered to {}",
+                display::element("_id", new)
+            ),
+        )),
+        Ok(Some(new)) if edition >= Edition::Fourth => Ok(new),
+        _ => Ok(old),
+    }
+}
+
+/// Builds the replacement, with `_id` first.
 fn replace(
     document: &RawDocument,
     replacement: &RawDocument,
@@ -316,18 +336,7 @@ fn replace(
     let old_id = elements(document).find(|element| element.name == "_id");
     let mut writer = DocumentWriter::with_capacity(replacement.as_bytes().len() + 32);
     if let Some(old_id) = &old_id {
-        if let Ok(Some(new_id)) = replacement.get("_id")
-            && order::compare(old_id.value(), new_id).is_ne()
-        {
-            return Err(DocumentError::new(
-                ErrorKind::ImmutableField,
-                format!(
-                    "After applying the update, the (immutable) field '_id' was found to have been altered to {}",
-                    display::element("_id", new_id)
-                ),
-            ));
-        }
-        writer.copy(old_id);
+        writer.value("_id", next_id(old_id.value(), replacement, edition)?);
     }
     for element in elements(replacement) {
         if element.name != "_id" || old_id.is_none() {

@@ -3,8 +3,9 @@
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter, elements};
-use document::{DocumentError, Edition, ErrorKind, display, order, validate};
+use document::{DocumentError, Edition, ErrorKind, validate};
 
+use super::next_id;
 use crate::aggregation::{Pipeline, fills_with_values};
 use crate::context::Context;
 
@@ -73,29 +74,22 @@ pub(super) fn apply(
     let differs = |updated: &RawDocument| updated.as_bytes() != document.as_bytes();
     let is_already_empty = updated.is_empty() && elements(document).all(|it| it.name == "_id");
     let is_rewritten = edition >= Edition::Third && differs(&updated) && !is_already_empty;
-    let updated = keep_id(document, updated)?;
+    let updated = keep_id(document, updated, edition)?;
     validate::well_formed(&updated, validate::nesting_max(edition))?;
     Ok((is_rewritten || differs(&updated)).then_some(updated))
 }
 
 /// Restores `_id` if a stage removed it, and fails if it changed.
-fn keep_id(before: &RawDocument, after: RawDocumentBuf) -> Result<RawDocumentBuf, DocumentError> {
+fn keep_id(
+    before: &RawDocument,
+    after: RawDocumentBuf,
+    edition: Edition,
+) -> Result<RawDocumentBuf, DocumentError> {
     let Some(old) = elements(before).find(|element| element.name == "_id") else {
         return Ok(after);
     };
-    if let Ok(Some(new)) = after.get("_id")
-        && order::compare(old.value(), new).is_ne()
-    {
-        return Err(DocumentError::new(
-            ErrorKind::ImmutableField,
-            format!(
-                "After applying the update, the (immutable) field '_id' was found to have been altered to {}",
-                display::element("_id", new)
-            ),
-        ));
-    }
     let mut writer = DocumentWriter::with_capacity(after.as_bytes().len() + 32);
-    writer.copy(&old);
+    writer.value("_id", next_id(old.value(), &after, edition)?);
     for element in elements(&after).filter(|element| element.name != "_id") {
         writer.copy(&element);
     }

@@ -44,7 +44,8 @@ use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
 const SEARCH_TIME: Duration = Duration::from_millis(500);
 /// The nesting limit of a row. Stages can nest deeper than stored documents.
 const NESTING_MAX: usize = 1_000;
-/// No smaller row can exceed [`NESTING_MAX`]: a level takes a type, a name, a length and a terminator.
+/// No smaller row can exceed [`NESTING_MAX`]: a level takes a type, a name, a length and a
+/// terminator.
 const DEEP_ROW_BYTES_MIN: usize = 7 * NESTING_MAX;
 /// Measured memory of an idle cursor with a trivial query.
 const CURSOR_BASE_BYTES: usize = 2_048;
@@ -175,8 +176,8 @@ pub struct OpenCursor {
     used: Option<Instant>,
     /// Whether it is exempt from the idle timeout.
     pub no_timeout: bool,
-    /// Whether its rows come from documents that were validated when they were stored. Checking them
-    /// again would take a quarter of the time of a large read.
+    /// Whether its rows come from documents that were validated when they were stored. Checking
+    /// them again would take a quarter of the time of a large read.
     pub has_validated_input: bool,
     /// The part of the cursor's time limit that earlier batches have not used.
     pub time_left: Option<Duration>,

@@ -25,7 +25,8 @@ pub fn reads_only_input(stages: &RawArray) -> bool {
     })
 }
 
-/// The collections that `stages` read besides their input, at any depth. Fails if they do not parse.
+/// The collections that `stages` read besides their input, at any depth. Fails if they do not
+/// parse.
 pub fn foreign_reads(
     stages: &RawArray,
     context: &Context,
@@ -36,8 +37,8 @@ pub fn foreign_reads(
     Ok(declared.try_iter().collect())
 }
 
-/// The find that the optimizer makes of the start of `stages`, and the text of the stage that reads its
-/// rows. Fails if they do not parse.
+/// The find that the optimizer makes of the start of `stages`, and the text of the stage that reads
+/// its rows. Fails if they do not parse.
 pub fn leading_read(
     stages: &RawArray,
     context: &Context,

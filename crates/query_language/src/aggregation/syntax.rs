@@ -1,12 +1,12 @@
 //! The grammar of pipelines, as typed views of their text, like [`crate::filter::syntax`].
 //!
-//! This serves the decisions that precede the parse of a request, such as which snapshot it needs and
-//! whether it must wait for a search index. A parse can take long and wait for memory, whereas these
-//! views only walk the text. Authorization does not rely on them, but on the parser
+//! This serves the decisions that precede the parse of a request, such as which snapshot it needs
+//! and whether it must wait for a search index. A parse can take long and wait for memory, whereas
+//! these views only walk the text. Authorization does not rely on them, but on the parser
 //! ([`foreign_reads`](super::foreign_reads)).
 //!
-//! The text must be well-formed BSON, whose nesting limit bounds the recursion. It need not be a valid
-//! pipeline: a part of the wrong type is skipped.
+//! The text must be well-formed BSON, whose nesting limit bounds the recursion. It need not be a
+//! valid pipeline: a part of the wrong type is skipped.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::raw;
@@ -50,14 +50,6 @@ pub fn stages(pipeline: &RawArray) -> impl Iterator<Item = Stage<'_>> {
     })
 }
 
-/// The filters of the `$match` stages at the start of `pipeline`.
-pub fn leading_filters(pipeline: &RawArray) -> impl Iterator<Item = &RawDocument> {
-    stages(pipeline).map_while(|stage| match stage {
-        Stage::Match(filter) => Some(filter),
-        _ => None,
-    })
-}
-
 /// Adds the collections that the joins of `pipeline` name, at any depth.
 pub fn add_joined(pipeline: &RawArray, names: &mut Vec<String>) {
     for stage in stages(pipeline) {
@@ -77,6 +69,14 @@ pub fn add_joined(pipeline: &RawArray, names: &mut Vec<String>) {
 }
 
 impl<'a> Stage<'a> {
+    /// The filter of a `$match`.
+    pub fn filter(self) -> Option<&'a RawDocument> {
+        match self {
+            Stage::Match(filter) => Some(filter),
+            _ => None,
+        }
+    }
+
     fn known(name: &str, argument: RawBsonRef<'a>) -> Option<Stage<'a>> {
         if let ("$unionWith", RawBsonRef::String(collection)) = (name, argument) {
             return Some(Stage::Join(Join {

@@ -184,10 +184,15 @@ impl Probe<'_> {
         }
     }
 
-    /// Takes the fields that the leading filters compare with variables. The parser replaces those
-    /// variables with constants, so only the text has them.
+    /// Takes the fields that the leading filters, before or after a sort, compare with variables.
+    /// The parser replaces those variables with constants, so only the text has them.
     fn take_correlations(&mut self, stages: &RawArray) {
-        for clause in pipeline::leading_filters(stages).flat_map(syntax::conjuncts) {
+        let unsorted =
+            pipeline::stages(stages).filter(|it| !matches!(it, Stage::Other("$sort", _)));
+        for clause in unsorted
+            .map_while(Stage::filter)
+            .flat_map(syntax::conjuncts)
+        {
             if let Clause::Expression(expression) = clause {
                 self.take_correlated(expression);
             }

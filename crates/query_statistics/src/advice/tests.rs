@@ -92,7 +92,13 @@ fn the_advice_for_a_pipeline_follows_its_optimized_plan() {
         { "$match": { "$expr": { "$eq": ["$status", "$$id"] }, "customer": 7 } },
         { "$set": { "id": "$$id" } },
     ] } };
+    let sorted_first = rawdoc! { "$lookup": { "from": "orders", "let": { "id": "$_id" }, "as": "x", "pipeline": [
+        by_total.clone(),
+        { "$match": { "$expr": { "$eq": ["$customer", "$$id"] } } },
+        { "$limit": 1 },
+    ] } };
     for (stages, expected) in [
+        (vec![sorted_first], "customer:1,total:-1"),
         (vec![rawdoc! { "$set": { "x": 1 } }, filter.clone()], "customer:1"),
         (vec![rawdoc! { "$project": { "c": "$customer" } }, rawdoc! { "$match": { "c": 7 } }], "customer:1"),
         (vec![filter.clone(), rawdoc! { "$out": "other" }], "customer:1"),

@@ -64,7 +64,8 @@ impl IndexEntry {
     }
 
     /// The type of the field at `position` in one of this index's entries; `None` if the index
-    /// stores no types. For a field that [may hold arrays](Self::may_hold_arrays), see [`StoredTypes`].
+    /// stores no types. For a field that [may hold arrays](Self::may_hold_arrays), see
+    /// [`StoredTypes`].
     #[inline]
     pub fn type_in(&self, entry: &IndexEntryParts<'_>, position: usize) -> Option<ValueType> {
         let stored = entry.types.get(position).copied();

@@ -144,10 +144,11 @@ impl CollectionEntry {
         self.id_map().is_some() && self.indexes[0].has_types()
     }
 
-    /// Whether the collection is known to hold only well-formed BSON. The first release stored field
-    /// names with NUL, and only the types of `_id_` show that a collection is newer than that.
+    /// Whether the collection is known to hold only well-formed BSON. The first release stored
+    /// field names with NUL, and only the types of `_id_` show that a collection is newer than
+    /// that. A capped collection may be a conversion, which copies documents without a check.
     pub fn is_validated(&self) -> bool {
-        self.has_id_types()
+        self.has_id_types() && self.cap().is_none()
     }
 
     /// The distinct index ids under which the collection stores entries, including those of shadows

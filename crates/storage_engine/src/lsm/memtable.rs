@@ -133,7 +133,7 @@ impl Memtable {
         self.id
     }
 
-    /// Bytes written, with a fixed overhead per entry.
+    /// Bytes written, with a fixed overhead per entry, and the bytes charged.
     pub fn size(&self) -> u64 {
         self.bytes.load(Relaxed)
     }

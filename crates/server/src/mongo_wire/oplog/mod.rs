@@ -146,7 +146,9 @@ async fn aggregate_in(
     context: Context,
 ) -> Result<impl FnOnce(Interrupt) -> Result<Rows, Failure> + Send + use<>, Failure> {
     // The stages are parsed later, once the cursor that can interrupt them exists.
-    let filter = syntax::leading_filters(&stages).next();
+    let filter = syntax::stages(&stages)
+        .next()
+        .and_then(syntax::Stage::filter);
     let filter = filter.map(ToOwned::to_owned).unwrap_or_default();
     let cursor = OplogCursor::open(invocation, &filter, order).await?;
     Ok(move |interrupt: Interrupt| {

@@ -129,6 +129,22 @@ impl<'a> Elements<'a> {
         self.offset + 1 >= self.document.len()
     }
 
+    /// Consumes plain elements up to the first whose name `is_wanted`, and returns their bytes. This
+    /// is faster than iterating over them.
+    #[inline]
+    pub fn skip_until(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> &'a [u8] {
+        let start = self.offset;
+        while !self.is_at_end()
+            && let Some(span) = Span::at(self.document, self.offset)
+            && !is_wanted(span.name)
+            && let Some(value) = span.plain_bytes()
+        {
+            self.offset += span.name.len() + 2 + value.len();
+            self.library_lag += 1;
+        }
+        self.document.get(start..self.offset).unwrap_or_default()
+    }
+
     /// If the next element is plain, consumes it and returns it with the bytes of its value.
     #[inline(always)]
     fn next_plain(&mut self) -> Option<(Span<'a>, &'a [u8])> {
@@ -404,6 +420,13 @@ mod tests {
                 prop_assert_eq!(&format!("{:?}", sound_field(document, name)), &first);
                 prop_assert_eq!(&format!("{:?}", raw::field(document, name)), &first);
             }
+            let (mut skipping, mut copied) = (elements(document), Vec::<&u8>::new());
+            loop {
+                copied.extend(skipping.skip_until(|name| name.len() % 3 == 0));
+                let Some(element) = skipping.next() else { break };
+                copied.extend(element.bytes);
+            }
+            prop_assert_eq!(copied, Vec::from_iter(found.iter().flat_map(|it| it.bytes)));
             let array = array_from_bytes(&bytes).expect("the frame of a document");
             let expected: Vec<_> = array.into_iter().map_while(Result::ok).collect();
             let found: Vec<_> = sound_members(array).collect();

@@ -148,7 +148,12 @@ impl<L> Assignments<L> {
                 &mut spilled[..]
             }
         };
-        for element in elements(document) {
+        let mut elements = elements(document);
+        loop {
+            out.copy_elements(elements.skip_until(|it| self.fields.get_by_bytes(it).is_some()));
+            let Some(element) = elements.next() else {
+                break;
+            };
             match self.fields.position(element.name) {
                 None => out.copy(&element),
                 Some(position) if done[position] => {}

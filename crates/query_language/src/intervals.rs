@@ -189,11 +189,11 @@ pub(crate) fn lie_in(inner: &[Interval], outer: &[Interval]) -> bool {
     })
 }
 
-fn compare_lower(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
+pub(crate) fn compare_lower(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
     compare_bounds(left, right, Ordering::Less)
 }
 
-fn compare_upper(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
+pub(crate) fn compare_upper(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
     compare_bounds(left, right, Ordering::Greater)
 }
 

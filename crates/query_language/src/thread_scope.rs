@@ -11,9 +11,9 @@
 //! - The workers of a parallel scan share one plan, but each has its own stack and counts its own
 //!   steps. Counters in the plan would need an atomic update for each document.
 //!
-//! Each field belongs to one module, which changes it for the duration of a synchronous call and then
-//! restores it; the two counters just run on. A task therefore enters its scopes anew at each poll,
-//! and work that moves to another thread inherits none of them.
+//! Each field belongs to one module, which changes it for the duration of a synchronous call and
+//! then restores it; the two counters just run on. A task therefore enters its scopes anew at each
+//! poll, and work that moves to another thread inherits none of them.
 
 use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;

@@ -187,6 +187,9 @@ def generate(family: str, random: Random, data: Dataset) -> Query:
         return query
     variation = random.random()
     if variation < 0.15:
+        # MongoDB tests a pattern on a collated group key before it groups, and so computes another result.
+        if family == suggestions.__name__ and "$regex" in str(query.arguments):
+            return query
         return replace(query, arguments={**query.arguments, "collation": {"locale": "en", "strength": 2}})
     if variation < 0.3:
         return replace(query, view=[_match(random, data), *_some(random, [{"$unset": "revision"}], _computed(random))])

@@ -2,6 +2,8 @@
 
 use bson::{Document, doc};
 
+use query_language::resources::MemoryPool;
+
 use super::saved_work::{orders, run, separated};
 use super::{database, measure};
 use crate::support::{pipeline, rows};
@@ -20,8 +22,8 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
     for (stages, documents_max) in [
         (vec![late.clone(), marked.clone()], 2_100),
         (vec![marked.clone(), late.clone()], 2_100),
-        ([&top[..], std::slice::from_ref(&mine)].concat(), 2_100),
-        (vec![rank, mine.clone(), doc! { "$limit": 1 }], 2_100),
+        ([&top[..], std::slice::from_ref(&mine)].concat(), 1_100),
+        (vec![rank, mine.clone(), doc! { "$limit": 1 }], 1_100),
         (vec![doc! { "$unwind": "$m" }, mine.clone()], 2_100),
         // The index serves the join's condition.
         (vec![doc! { "$set": { "a": 1 } }, mine.clone()], 600),
@@ -46,6 +48,62 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
         assert!(found == expected, "{stages:?}");
         assert!(work.documents <= documents_max, "{work:?}: {stages:?}");
     }
+}
+
+#[test]
+fn large_rows_of_a_start_give_the_same_matches_whether_or_not_they_fit_the_cache() {
+    let row = |n| doc! { "_id": n, "user": n % 7, "text": "x".repeat(4_000), "m": { "x": n % 3 } };
+    let database = database(&doc! {}, (0..60).map(row));
+    let is_mine = doc! { "$eq": ["$user", "$$u"] };
+    let (mine, marked) = (
+        doc! { "$match": { "$expr": &is_mine } },
+        doc! { "$set": { "m.mine": &is_mine } },
+    );
+    let start = [doc! { "$sort": { "_id": -1 } }, doc! { "$limit": 50 }];
+    let join = |stages: &[Document], pool_bytes| {
+        let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": stages };
+        let mut request = pipeline(&[doc! { "$limit": 9 }, doc! { "$lookup": join }]);
+        request.context = request.context.with_memory(MemoryPool::new(pool_bytes));
+        measure(&database, request).0
+    };
+    for rest in [
+        vec![mine.clone()],
+        vec![mine.clone(), doc! { "$skip": 1 }, doc! { "$limit": 2 }],
+        vec![marked.clone(), doc! { "$match": { "m.mine": true } }],
+        vec![
+            marked.clone(),
+            doc! { "$match": { "m": { "x": 1, "mine": true } } },
+        ],
+        vec![
+            marked,
+            doc! { "$unset": "user" },
+            doc! { "$match": { "m.mine": false, "user": null } },
+        ],
+        vec![
+            mine,
+            doc! { "$match": { "text": { "$ne": "" } } },
+            doc! { "$sort": { "m.x": 1 } },
+        ],
+    ] {
+        let stages = [&start[..], &rest].concat();
+        let correlated =
+            doc! { "$redact": { "$cond": [{ "$gte": ["$$u", 0] }, "$$KEEP", "$$PRUNE"] } };
+        let expected = join(&[&[correlated], &separated(&stages)[..]].concat(), 1 << 30);
+        for pool_bytes in [1 << 30, 0] {
+            assert!(
+                join(&stages, pool_bytes) == expected,
+                "{pool_bytes}: {rest:?}"
+            );
+        }
+    }
+    // One draw decides each row, so about half of the 450 pass, and not a quarter.
+    let drawn = doc! { "$match": { "$expr": { "$lt": [{ "$add": [{ "$rand": {} }, { "$multiply": ["$$u", 0] }] }, 0.5] } } };
+    let found = join(&[&start[..], &[drawn]].concat(), 1 << 30);
+    let passed: usize = found
+        .iter()
+        .map(|it| it.get_array("o").unwrap().len())
+        .sum();
+    assert!((170..280).contains(&passed), "{passed}");
 }
 
 #[test]

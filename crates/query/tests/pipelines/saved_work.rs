@@ -319,8 +319,8 @@ fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
     }
 
     for (start, scans) in [
-        (doc! { "$match": {} }, 2),
-        (doc! { "$set": { "r": { "$rand": {} } } }, 6),
+        (doc! { "$match": {} }, 1),
+        (doc! { "$set": { "r": { "$rand": {} } } }, 5),
     ] {
         let below = doc! { "$match": { "$expr": { "$lt": ["$_id", "$$u"] } } };
         let join = doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": [start, &totals, below] };

@@ -18,6 +18,8 @@ pub(crate) struct Uses {
     pub needs_constants: bool,
     /// Whether `$meta` or `$$SEARCH_META` is read.
     pub reads_metadata: bool,
+    /// Whether an expression draws random numbers.
+    pub is_random: bool,
 }
 
 #[derive(Debug, Default)]
@@ -35,6 +37,7 @@ impl Uses {
         self.is_incomplete |= other.is_incomplete;
         self.needs_constants |= other.needs_constants;
         self.reads_metadata |= other.reads_metadata;
+        self.is_random |= other.is_random;
     }
 }
 

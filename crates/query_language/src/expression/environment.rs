@@ -1,4 +1,5 @@
-//! The runtime environment of an expression: documents, bound variables and the count of iterations.
+//! The runtime environment of an expression: documents, bound variables and the count of
+//! iterations.
 
 use bson::raw::{RawBsonRef, RawDocument};
 
@@ -13,8 +14,8 @@ pub(crate) struct EvaluationState<'a> {
     rounds: Rounds,
 }
 
-/// The document and the variables bound around an expression. A result may borrow from those (`'a`),
-/// and so outlive the evaluation (`'e`).
+/// The document and the variables bound around an expression. A result may borrow from those
+/// (`'a`), and so outlive the evaluation (`'e`).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Environment<'a, 'e> {
     state: &'e EvaluationState<'a>,

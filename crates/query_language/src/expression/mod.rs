@@ -12,6 +12,7 @@
 
 pub(crate) mod budget;
 mod comparer;
+mod condition;
 mod constants;
 mod environment;
 mod indexed_array;

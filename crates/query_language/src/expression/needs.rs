@@ -7,6 +7,7 @@ use bson::raw::RawBson;
 use document::DocumentError;
 use document::path::split_first;
 
+use super::loop_values::INVARIANT;
 use super::tree::{Expression, Node};
 use super::value::Value;
 use crate::wanted::{ReadPaths, Wanted};
@@ -65,7 +66,9 @@ impl Expression {
             Node::Object(members) => members.iter().any(|(_, value)| value.may_fail()),
             Node::Array(operands)
             | Node::Operator {
-                name: "$and" | "$or" | "$not" | "$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte",
+                name:
+                    "$and" | "$or" | "$not" | "$eq" | "$ne" | "$lt" | "$lte" | "$gt" | "$gte"
+                    | INVARIANT,
                 operands,
                 ..
             } => operands.iter().any(Expression::may_fail),

@@ -488,6 +488,11 @@ pub(super) trait Compute: fmt::Debug + Send + Sync {
         false
     }
 
+    /// A cheaper operator whose array has the same first member, and which fails in the same cases.
+    fn until_first(&self) -> Option<Arc<dyn Compute>> {
+        None
+    }
+
     /// As [`Expression::as_parameter`].
     fn as_parameter(&self) -> Option<&ParameterRead> {
         None

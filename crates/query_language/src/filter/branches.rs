@@ -1,26 +1,43 @@
-//! The branches of a disjunction. If many branches test one path for equality, they are indexed by
-//! value, so the cost per document does not grow with their number.
+//! The branches of a disjunction. If many branches test one path, they are indexed by value or by
+//! range, so the cost per document does not grow with their number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::collation::{Collation, collated};
 use document::error::DocumentError;
 use document::key_encoding::id_key;
 use document::path::{LeafArrays, Path};
+use document::work;
 
+use super::branch_ranges::BranchRanges;
 use super::node::{Node, Predicate};
 
 /// The minimum number of branches for which they are indexed by value instead of tested in turn.
 const INDEXED_BRANCHES_MIN: usize = 16;
+/// The number of documents whose tests cost about as much as sorting the ranges of the branches.
+const TESTS_BEFORE_RANGES: u32 = 8;
 
 /// Conditions of which at least one must hold.
 #[derive(Debug, Clone)]
 pub(super) struct Branches {
     all: Vec<Node>,
-    by_value: Option<Arc<ByValue>>,
+    /// Set if there are many branches, of which none can fail.
+    many: Option<Arc<Many>>,
+}
+
+#[derive(Debug, Default)]
+struct Many {
+    by_value: Option<ByValue>,
+    /// The documents that were tested before `by_range` was built.
+    tests: AtomicU32,
+    by_range: OnceLock<Option<BranchRanges>>,
+    /// The paths that the branches read; `None` if they may read any. The planner asks for them
+    /// once for each branch.
+    paths: OnceLock<Option<BTreeSet<String>>>,
 }
 
 /// Maps the values at one path to the branches that they can satisfy.
@@ -37,10 +54,13 @@ struct ByValue {
 impl From<Vec<Node>> for Branches {
     fn from(all: Vec<Node>) -> Self {
         let is_many = all.len() >= INDEXED_BRANCHES_MIN && !all.iter().any(can_fail);
-        Branches {
-            by_value: is_many.then(|| ByValue::new(&all).map(Arc::new)).flatten(),
-            all,
-        }
+        let many = is_many.then(|| {
+            Arc::new(Many {
+                by_value: ByValue::new(&all),
+                ..Many::default()
+            })
+        });
+        Branches { all, many }
     }
 }
 
@@ -55,8 +75,11 @@ impl Deref for Branches {
 impl Branches {
     /// Whether any branch matches the document.
     pub(super) fn any(&self, document: &RawDocument) -> Result<bool, DocumentError> {
-        let Some(by_value) = &self.by_value else {
-            return any_of(self.all.iter(), document);
+        let Some(by_value) = self.many.as_ref().and_then(|it| it.by_value.as_ref()) else {
+            return match self.ranges().and_then(|it| it.candidates(document)) {
+                Some(positions) => any_of(positions.map(|it| &self.all[it]), document),
+                None => any_of(self.all.iter(), document),
+            };
         };
         let others = by_value.others.iter().map(|position| &self.all[*position]);
         if any_of(others, document)? {
@@ -71,6 +94,29 @@ impl Branches {
             outcome != Ok(false)
         });
         outcome
+    }
+
+    fn ranges(&self) -> Option<&BranchRanges> {
+        // The charges of old log entries must not change.
+        let many = self.many.as_ref().filter(|_| !work::is_metered())?;
+        let is_due = many.by_range.get().is_some()
+            || many.tests.fetch_add(1, Ordering::Relaxed) >= TESTS_BEFORE_RANGES;
+        let build = || BranchRanges::new(&self.all);
+        is_due.then(|| many.by_range.get_or_init(build))?.as_ref()
+    }
+
+    /// See [`Filter::add_paths`](super::Filter::add_paths).
+    pub(super) fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        let add = |paths: &mut _| self.all.iter().all(|it| it.add_paths(paths));
+        let Some(many) = &self.many else {
+            return add(paths);
+        };
+        let own = many.paths.get_or_init(|| {
+            let mut own = BTreeSet::new();
+            add(&mut own).then_some(own)
+        });
+        paths.extend(own.iter().flatten().cloned());
+        own.is_some()
     }
 }
 

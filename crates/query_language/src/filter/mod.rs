@@ -6,6 +6,7 @@
 //! still call [`Filter::matches`] unless the bounds are marked exact.
 
 mod bounds;
+mod branch_ranges;
 mod branches;
 mod disjunction;
 mod equality_set;

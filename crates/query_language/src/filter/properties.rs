@@ -20,16 +20,7 @@ pub(crate) struct ParameterTest {
 impl Filter {
     /// Adds the dotted paths that the filter reads to `paths`. Returns false if it may read any.
     pub fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
-        self.root.all_leaves(&mut |leaf| match leaf {
-            Node::Test(path, _) => {
-                if !paths.contains(path.as_str()) {
-                    paths.insert(path.as_str().to_owned());
-                }
-                true
-            }
-            Node::Expression(expression) => expression.add_paths(paths),
-            other => matches!(other, Node::Always(_)),
-        })
+        self.root.add_paths(paths)
     }
 
     /// Like [`Filter::add_paths`], for the fields that a row must keep.
@@ -77,6 +68,25 @@ impl Node {
             Node::Or(branches) => branches.iter().all(|it| it.all_leaves(test)),
             Node::Not(negated) => negated.all_leaves(test),
             leaf => test(leaf),
+        }
+    }
+
+    /// See [`Filter::add_paths`].
+    pub(super) fn add_paths(&self, paths: &mut BTreeSet<String>) -> bool {
+        match self {
+            Node::And(nodes) => nodes.iter().all(|it| it.add_paths(paths)),
+            Node::EqualitySet(set) => set.tests.iter().all(|it| it.add_paths(paths)),
+            Node::Or(branches) => branches.add_paths(paths),
+            Node::Not(negated) => negated.add_paths(paths),
+            Node::Test(path, _) => {
+                if !paths.contains(path.as_str()) {
+                    paths.insert(path.as_str().to_owned());
+                }
+                true
+            }
+            Node::Expression(expression) => expression.add_paths(paths),
+            Node::Always(_) => true,
+            Node::Text(_) | Node::Custom(_) => false,
         }
     }
 

@@ -47,7 +47,8 @@ pub trait Overdraft: Send + Sync {
 /// The memory account of one operation.
 pub struct OperationMemory(Option<Account>);
 
-/// The state behind an [`OperationMemory`], which is in the thread's scope while the operation runs.
+/// The state behind an [`OperationMemory`], which is in the thread's scope while the operation
+/// runs.
 pub(crate) struct Account {
     overdraft: Arc<dyn Overdraft>,
     permit: Option<Permit>,

@@ -22,6 +22,8 @@ pub struct Parameterized<'a> {
     pub unparsed: &'a [Arc<Source>],
     pub variables: &'a [&'a str],
     pub context: Context,
+    /// Whether two runs of a stage may differ.
+    pub is_random: bool,
 }
 
 /// The two parts of a sub-pipeline.
@@ -29,6 +31,15 @@ pub struct Division {
     pub start: RawArrayBuf,
     pub rest: RawArrayBuf,
     /// The part of the start's rows that the rest reads.
+    pub read: Wanted,
+    pub selection: Option<Selection>,
+}
+
+/// The first stages of the rest, which decide for each row alone whether it is discarded. They can
+/// run on a small part of each row beforehand, so that only the other rows are copied.
+pub struct Selection {
+    pub stages: RawArrayBuf,
+    /// The part of a row that they read.
     pub read: Wanted,
 }
 
@@ -61,6 +72,7 @@ impl Parameterized<'_> {
             start: start.iter().filter_map(Step::text).collect(),
             rest: rest.iter().filter_map(Step::text).collect(),
             read: dependencies::of_stages(rest, wanted.clone()).or_whole(is_whole),
+            selection: selection(rest).filter(|_| !self.is_random),
         };
         for source in self.unparsed {
             division.rest.push(source.text());
@@ -90,6 +102,25 @@ impl Parameterized<'_> {
         sources.any(|it| it.uses.reads_metadata)
             || self.context.has_read_metadata() && rest.iter().any(is_opaque)
     }
+}
+
+fn selection(rest: &[Step]) -> Option<Selection> {
+    let reshapes = |step: &Step| {
+        let stage = step.as_other().and_then(|it| it.batch_stage());
+        matches!(stage, Some(BatchStage::Reshape(..)))
+    };
+    let count = (rest
+        .iter()
+        .take_while(|it| it.as_match().is_some() || reshapes(it)))
+    .count();
+    let stages = &rest[..=rest[..count]
+        .iter()
+        .rposition(|it| it.as_match().is_some())?];
+    let read = dependencies::of_stages(stages, Wanted::shape());
+    (!read.is_whole()).then(|| Selection {
+        stages: stages.iter().filter_map(Step::text).collect(),
+        read,
+    })
 }
 
 /// Whether `rest` groups rows that it could take from column vectors or from the ends of index

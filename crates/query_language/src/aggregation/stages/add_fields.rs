@@ -132,7 +132,11 @@ impl RunStage for AddFields {
         if !later.is_whole() {
             let reads = self.fields.reads(&later);
             for (path, _) in self.fields.leaves() {
-                later.replace(path);
+                match path[..] {
+                    // Looking for an old value of an unwanted field would scan the whole document.
+                    [_] => later.remove(path),
+                    _ => later.replace(path),
+                }
             }
             later.unite(reads);
         }

@@ -6,10 +6,10 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bson::RawArrayBuf;
 use bson::raw::RawDocument;
+use bson::{RawArrayBuf, RawDocumentBuf};
+use document::DocumentError;
 
-use crate::context::DocumentStream;
 use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, QueryResources};
 
@@ -87,16 +87,40 @@ impl JoinCache {
     }
 }
 
-/// Streams cached matches, copying each one as it is pulled.
-pub(super) fn replay(matches: Arc<RawArrayBuf>) -> DocumentStream {
-    let mut offset = size_of::<i32>();
-    Box::new(std::iter::from_fn(move || {
+/// Streams cached matches, copying each one that is not skipped.
+pub(super) struct Replay {
+    matches: Arc<RawArrayBuf>,
+    offset: usize,
+}
+
+impl Replay {
+    pub fn new(matches: Arc<RawArrayBuf>) -> Replay {
+        let offset = size_of::<i32>();
+        Replay { matches, offset }
+    }
+
+    fn next_bytes(&mut self) -> Option<&[u8]> {
         // An element is a type byte, a name that ends with a zero, and the document.
-        let element = matches.as_bytes().get(offset + 1..)?;
+        let element = self.matches.as_bytes().get(self.offset + 1..)?;
         let start = element.iter().position(|byte| *byte == 0)? + 1;
         let length = u32::from_le_bytes(*element[start..].first_chunk()?) as usize;
-        offset += 1 + start + length;
-        let document = RawDocument::from_bytes(&element[start..start + length]);
+        self.offset += 1 + start + length;
+        Some(&element[start..start + length])
+    }
+}
+
+impl Iterator for Replay {
+    type Item = Result<RawDocumentBuf, DocumentError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let document = RawDocument::from_bytes(self.next_bytes()?);
         Some(document.map(RawDocument::to_owned).map_err(Into::into))
-    }))
+    }
+
+    fn nth(&mut self, skipped: usize) -> Option<Self::Item> {
+        for _ in 0..skipped {
+            self.next_bytes()?;
+        }
+        self.next()
+    }
 }

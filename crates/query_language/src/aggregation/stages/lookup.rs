@@ -10,7 +10,7 @@ use document::{DocumentError, display};
 
 use super::join::{self, Matcher};
 use super::join_arguments::Arguments;
-use super::join_cache::{self, Cached, JoinCache};
+use super::join_cache::{Cached, JoinCache, Replay};
 use super::join_index::{Correlation, JoinIndex};
 use super::options::Options;
 use super::other_collections::{ForeignCollection, write_any_of};
@@ -199,7 +199,7 @@ impl Matcher for Lookup {
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError> {
         let arguments = self.definition.arguments(document)?;
         match self.cache.get(arguments.key()) {
-            Cached::Hit(matches) => Ok(join_cache::replay(matches)),
+            Cached::Hit(matches) => Ok(Box::new(Replay::new(matches))),
             Cached::Disabled => self.search(&arguments),
             Cached::Miss => {
                 let drawn = self.drawn();
@@ -316,7 +316,9 @@ impl Lookup {
         let may_have_start =
             definition.is_analyzable() && index.is_none() && !definition.variables.is_empty();
         Lookup {
-            start: may_have_start.then(UncorrelatedStart::default),
+            start: may_have_start.then(|| {
+                UncorrelatedStart::new(definition.pipeline.blocks_before(&definition.names()))
+            }),
             index,
             cache: JoinCache::new(definition.context.resources()),
             prepared: PreparedPipeline::default(),
@@ -362,7 +364,7 @@ impl Lookup {
             ..
         } = definition;
         if let Some(start) = &self.start
-            && let Some((rows, rest)) = start.rows(
+            && let Some(started) = start.rows(
                 || {
                     divide(
                         definition.planned(),
@@ -373,10 +375,14 @@ impl Lookup {
                 },
                 from,
                 context,
+                || definition.context_of(arguments),
             )
         {
-            let run = definition.parse(rest, &definition.context_of(arguments))?;
-            return Ok(run(rows));
+            let run = definition.parse(&started.rest, &definition.context_of(arguments))?;
+            return Ok(match started.is_complete {
+                true => run(started.rows),
+                false => Arc::clone(self).or_query(run(started.rows), Arc::clone(arguments)),
+            });
         }
         let Some(candidates) = self.candidates(arguments)? else {
             return definition.query(arguments);
@@ -539,6 +545,7 @@ fn divide(
         unparsed,
         variables,
         context,
+        is_random: pipeline.uses().is_random,
     };
     plan.divide(wanted)
 }

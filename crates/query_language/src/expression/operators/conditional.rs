@@ -54,8 +54,7 @@ fn cond<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Eva
     let [condition, then, otherwise] = operands else {
         unreachable!("the parser gives three operands");
     };
-    let condition = condition.evaluate_in(environment)?;
-    if condition.is_some_and(|value| value.is_true()) {
+    if condition.holds_in(environment)? {
         then.evaluate_in(environment)
     } else {
         otherwise.evaluate_in(environment)
@@ -169,8 +168,7 @@ fn parse_branch(
 fn switch<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     let mut branches = operands.chunks_exact(2);
     for branch in branches.by_ref() {
-        let case = branch[0].evaluate_in(environment)?;
-        if case.is_some_and(|value| value.is_true()) {
+        if branch[0].holds_in(environment)? {
             return branch[1].evaluate_in(environment);
         }
     }

@@ -142,7 +142,7 @@ impl Compute for Map {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Filter {
     input: Expression,
     condition: Expression,
@@ -224,8 +224,7 @@ impl Compute for Filter {
             environment.rounds().count_one()?;
             let environment = with_index(self.has_index, position, &mut index, environment);
             let frame = environment.bind(Some(Value::Borrowed(member)));
-            let holds = self.condition.evaluate_in(environment.inside(&frame))?;
-            if holds.is_some_and(|value| value.is_true()) {
+            if self.condition.holds_in(environment.inside(&frame))? {
                 kept.push(member);
                 count += 1;
             }
@@ -238,5 +237,16 @@ impl Compute for Filter {
             .into_iter()
             .chain(&self.limit);
         operands.all(|operand| operand.add_needs(fields))
+    }
+
+    fn until_first(&self) -> Option<Arc<dyn Compute>> {
+        // A later member must not be able to fail the whole expression.
+        (self.limit.is_none() && !self.condition.may_fail()).then(|| {
+            let limit = Some(Expression::constant(RawBsonRef::Int32(1)));
+            Arc::new(Filter {
+                limit,
+                ..self.clone()
+            }) as _
+        })
     }
 }

@@ -47,21 +47,13 @@ fn parse(
     Ok(Node::operator(name, operands, evaluate, edition).into())
 }
 
-fn is_true<'a>(
-    expression: &'a Expression,
-    environment: Environment<'a, '_>,
-) -> Result<bool, DocumentError> {
-    let value = expression.evaluate_in(environment)?;
-    Ok(value.is_some_and(|value| value.is_true()))
-}
-
 fn boolean<'a>(value: bool) -> Evaluation<'a> {
     Ok(Some(Value::Owned(RawBson::Boolean(value))))
 }
 
 fn and<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     for operand in operands {
-        if !is_true(operand, environment)? {
+        if !operand.holds_in(environment)? {
             return boolean(false);
         }
     }
@@ -70,7 +62,7 @@ fn and<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Eval
 
 fn or<'a>(operands: &'a [Expression], environment: Environment<'a, '_>) -> Evaluation<'a> {
     for operand in operands {
-        if is_true(operand, environment)? {
+        if operand.holds_in(environment)? {
             return boolean(true);
         }
     }
@@ -81,5 +73,5 @@ pub(super) fn not<'a>(
     operands: &'a [Expression],
     environment: Environment<'a, '_>,
 ) -> Evaluation<'a> {
-    boolean(!is_true(&operands[0], environment)?)
+    boolean(!operands[0].holds_in(environment)?)
 }

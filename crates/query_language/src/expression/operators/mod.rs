@@ -143,6 +143,9 @@ pub(super) fn parse(
             ));
         }
     };
+    if edition > Edition::LAST_FROZEN {
+        end_at_first(name, &mut operands);
+    }
     if has_recent_syntax && let Some(operator) = pattern_edits::precompiled(name, &mut operands)? {
         return Ok(operator);
     }
@@ -156,6 +159,22 @@ pub(super) fn parse(
         folded: None,
     }
     .into())
+}
+
+/// Lets the operand of an operator that reads only the first member of an array omit the others.
+fn end_at_first(name: &str, operands: &mut [Expression]) {
+    let array = match (name, operands) {
+        ("$first", [array]) => array,
+        ("$arrayElemAt", [array, at]) if at.as_constant() == Some(&bson::RawBson::Int32(0)) => {
+            array
+        }
+        _ => return,
+    };
+    if let Node::Prepared(prepared) = &mut array.node
+        && let Some(shorter) = prepared.until_first()
+    {
+        *prepared = shorter;
+    }
 }
 
 fn check_at_least(name: &str, least: usize, count: usize) -> Result<(), DocumentError> {

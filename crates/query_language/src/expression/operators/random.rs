@@ -86,6 +86,7 @@ fn check_empty(name: &str, argument: RawBsonRef<'_>, code: i32) -> Result<(), Do
 impl Random {
     fn new(name: &str, scope: &Scope<'_>) -> Result<Random, DocumentError> {
         scope.note_random();
+        scope.context().note_use(|uses| uses.is_random = true);
         match scope.context().random_numbers() {
             Some(draws) if draws.is_repeatable => Ok(Random::Repeatable(draws.next())),
             Some(draws) => Ok(Random::Sequence(Arc::clone(draws))),

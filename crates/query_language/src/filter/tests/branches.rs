@@ -1,5 +1,5 @@
 //! Tests that a disjunction matches exactly when one of its branches does, whether the branches are
-//! tested in turn or indexed by value.
+//! tested in turn or indexed.
 
 use bson::{Bson, Document, RawDocumentBuf, bson, doc};
 use document::Collation;
@@ -35,11 +35,40 @@ fn any_branch() -> impl Strategy<Value = Document> {
     ]
 }
 
+/// Mostly narrow ranges on `path`, so that few match.
+fn range_branch(path: &'static str) -> impl Strategy<Value = Document> {
+    let lower = prop::sample::select(vec!["$gt", "$gte"]);
+    let upper = prop::sample::select(vec!["$lt", "$lte"]);
+    let ends = prop_oneof![
+        12 => (-40i32..40, 0i32..3).prop_map(|(low, width)| (low.into(), (low + width).into())),
+        1 => (any_value(), any_value()),
+    ];
+    let beside = prop_oneof![
+        Just(doc! {}),
+        any_value().prop_map(|it| doc! { "b": it }),
+        any_value().prop_map(move |it| doc! { "$and": [{ path: { "$ne": it } }] }),
+    ];
+    let range =
+        (lower, upper, ends, beside).prop_map(move |(lower, upper, (low, high), mut it)| {
+            it.insert(path, doc! { lower: low, upper: high });
+            it
+        });
+    prop_oneof![30 => range, 1 => any_branch()]
+}
+
+fn any_branches() -> impl Strategy<Value = Vec<Document>> {
+    prop_oneof![
+        prop::collection::vec(any_branch(), 1..60),
+        prop::collection::vec(range_branch("a"), 16..30),
+        prop::collection::vec(range_branch("a.x"), 16..30),
+    ]
+}
+
 proptest! {
     #[test]
     fn a_disjunction_matches_exactly_when_a_branch_does(
-        branches in prop::collection::vec(any_branch(), 1..60),
-        documents in prop::collection::vec((any_value(), any_value()), 1..20),
+        branches in any_branches(),
+        documents in prop::collection::vec((any_value(), any_value()), 1..60),
         is_collated: bool,
     ) {
         let mut context = Context::at(0, 1);

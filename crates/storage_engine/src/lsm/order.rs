@@ -110,22 +110,21 @@ impl<'a> Target<'a> {
 /// Compares keys bytewise. Keys are short, so a call to `memcmp` would cost more than this inline
 /// comparison.
 #[inline]
-pub(crate) fn compare(mut left: &[u8], mut right: &[u8]) -> Ordering {
-    while let (Some((own, own_rest)), Some((other, other_rest))) =
-        (left.split_first_chunk(), right.split_first_chunk())
-    {
-        let (own, other) = (u64::from_be_bytes(*own), u64::from_be_bytes(*other));
+pub(crate) fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    let common = left.len().min(right.len());
+    let (own, other) = (&left[..common], &right[..common]);
+    let by_length = left.len().cmp(&right.len());
+    let (Some(own_end), Some(other_end)) = (own.last_chunk(), other.last_chunk()) else {
+        let differing = own.iter().zip(other).find(|(own, other)| own != other);
+        return differing.map_or(by_length, |(own, other)| own.cmp(other));
+    };
+    for (own, other) in own.as_chunks().0.iter().zip(other.as_chunks().0) {
         if own != other {
-            return own.cmp(&other);
-        }
-        (left, right) = (own_rest, other_rest);
-    }
-    for (own, other) in left.iter().zip(right) {
-        if own != other {
-            return own.cmp(other);
+            return u64::from_be_bytes(*own).cmp(&u64::from_be_bytes(*other));
         }
     }
-    left.len().cmp(&right.len())
+    // The last word overlaps equal bytes, which saves a branch for each remaining one.
+    (u64::from_be_bytes(*own_end).cmp(&u64::from_be_bytes(*other_end))).then(by_length)
 }
 
 #[cfg(test)]

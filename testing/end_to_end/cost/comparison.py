@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from datasets import Dataset
+from datasets import MEASUREMENTS, Dataset
 from meter import Cost, Failure, Measurement, Meter
 from queries import Query
 
@@ -42,9 +42,11 @@ class Outcome:
         if self.ours.size != self.theirs.size:
             yield Excess.SIZE
         whole, first_batch = (self.ours.whole, self.theirs.whole), (self.ours.first_batch, self.theirs.first_batch)
+        # In a time series, MongoDB counts buckets and cstore counts measurements.
+        has_same_unit = self.query.collection != MEASUREMENTS
         for excess, is_found in (
-            (Excess.WORK, _examines_more(*whole)),
-            (Excess.FIRST_BATCH_WORK, _examines_more(*first_batch)),
+            (Excess.WORK, has_same_unit and _examines_more(*whole)),
+            (Excess.FIRST_BATCH_WORK, has_same_unit and _examines_more(*first_batch)),
             (Excess.CPU, _computes_more(*whole)),
             (Excess.FIRST_BATCH_CPU, _computes_more(*first_batch)),
         ):

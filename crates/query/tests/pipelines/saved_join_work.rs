@@ -22,7 +22,8 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
     for (stages, documents_max) in [
         (vec![late.clone(), marked.clone()], 2_100),
         (vec![marked.clone(), late.clone()], 2_100),
-        ([&top[..], std::slice::from_ref(&mine)].concat(), 1_100),
+        ([&top[..], std::slice::from_ref(&mine)].concat(), 2_100),
+        ([&top[..], &[mine.clone(), top[0].clone()]].concat(), 1_100),
         (vec![rank, mine.clone(), doc! { "$limit": 1 }], 1_100),
         (vec![doc! { "$unwind": "$m" }, mine.clone()], 2_100),
         // The index serves the join's condition.
@@ -47,6 +48,34 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
         let (expected, _) = join(&[&[correlated], &separated(&stages)[..]].concat());
         assert!(found == expected, "{stages:?}");
         assert!(work.documents <= documents_max, "{work:?}: {stages:?}");
+    }
+}
+
+#[test]
+fn a_start_that_streams_is_read_only_as_far_as_the_first_rows_need() {
+    let database = orders();
+    let (ordered, marked) = (
+        doc! { "$sort": { "_id": -1 } },
+        doc! { "$set": { "u": "$$u" } },
+    );
+    for stages in [
+        vec![ordered.clone(), marked.clone()],
+        vec![ordered.clone(), doc! { "$set": { "a": 1 } }, marked.clone()],
+        vec![ordered, doc! { "$limit": 900 }, marked.clone()],
+        vec![doc! { "$skip": 1 }, marked],
+    ] {
+        let join =
+            doc! { "from": "things", "let": { "u": "$_id" }, "as": "o", "pipeline": &stages };
+        let first = [
+            doc! { "$lookup": join },
+            doc! { "$unwind": "$o" },
+            doc! { "$limit": 1 },
+        ];
+        let (found, work) = measure(&database, pipeline(&first));
+        assert!(
+            found.len() == 1 && work.documents < 10,
+            "{work:?}: {stages:?}"
+        );
     }
 }
 

@@ -1,5 +1,5 @@
 //! The branches of a disjunction. If many branches test one path, they are indexed by value or by
-//! range, so the cost per document does not grow with their number.
+//! range, so that most documents are tested against only a few of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

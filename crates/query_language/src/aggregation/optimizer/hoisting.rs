@@ -33,6 +33,9 @@ pub struct Division {
     /// The part of the start's rows that the rest reads.
     pub read: Wanted,
     pub selection: Option<Selection>,
+    /// Whether even a single run reads the whole start before it returns a row, and copying the
+    /// start's rows adds little to that.
+    pub is_costly: bool,
 }
 
 /// The first stages of the rest, which decide for each row alone whether it is discarded. They can
@@ -63,8 +66,8 @@ impl Parameterized<'_> {
         // An index may provide the order of a leading sort, which then reads only as far as it is
         // asked.
         let after_find = start.iter().take_while(|it| is_one_find(it)).count();
-        let may_end_early = Consumption::of(&start[after_find..]) == Consumption::Streamed
-            && (!is_whole || has_limit(rest));
+        let consumption = Consumption::of(&start[after_find..]);
+        let may_end_early = consumption == Consumption::Streamed && (!is_whole || has_limit(rest));
         if may_end_early || self.reads_metadata(rest) {
             return None;
         }
@@ -73,6 +76,11 @@ impl Parameterized<'_> {
             rest: rest.iter().filter_map(Step::text).collect(),
             read: dependencies::of_stages(rest, wanted.clone()).or_whole(is_whole),
             selection: selection(rest).filter(|_| !self.is_random),
+            is_costly: match consumption {
+                Consumption::Whole => true,
+                Consumption::About(_) => Consumption::of(rest) == Consumption::Whole,
+                Consumption::Streamed => false,
+            },
         };
         for source in self.unparsed {
             division.rest.push(source.text());

@@ -32,12 +32,14 @@ pub(super) fn before_group(
     let Dependence::Paths(paths) = implied.dependence() else {
         return None;
     };
-    // A filter could displace the plan that serves another filter, a limit, an order that begins
-    // with another field, or that reads only the ends of each group.
-    let mut is_ordered_by_key = false;
+    // A filter could displace the plan that serves a limit, an order that begins with another
+    // field, or that reads only the ends of each group. It could also displace that of another
+    // filter, unless an order by the key already competes with it.
+    let (mut is_ordered_by_key, mut is_filtered) = (false, false);
     for (position, earlier) in steps[..at].iter().enumerate() {
         match &**earlier {
             _ if earlier.matches_all() => {}
+            Stage::Match(_) if position < place => is_filtered = true,
             _ if position < place => return None,
             Stage::Other(_) => {}
             Stage::Sort(sort) if paths.iter().eq(sort.fields().first().map(|it| &it.path)) => {
@@ -53,6 +55,7 @@ pub(super) fn before_group(
     let gains = is_exact
         && match stage.group_ends() {
             _ if is_ordered_by_key => true,
+            _ if is_filtered => false,
             // The bounds narrow the scan of the same index.
             Some(group) => group.ends.is_empty() && group.keys.len() == 1,
             None => is_worthwhile(&filter),

@@ -24,8 +24,9 @@ const SELECTED_PART_MAX: usize = 4;
 /// The start of one sub-pipeline.
 #[derive(Debug)]
 pub(super) struct UncorrelatedStart {
-    /// Whether the next input document looks for the start.
-    is_due: AtomicBool,
+    has_run: AtomicBool,
+    /// False if the start is known not to be [costly](Division::is_costly).
+    may_be_costly: bool,
     /// `None` if there is no start, if its rows are too large or random, or if it has failed.
     cached: OnceLock<Option<Cached>>,
 }
@@ -48,11 +49,10 @@ struct Cached {
 }
 
 impl UncorrelatedStart {
-    /// The first input document may be the only one, so it fills the cache only if `is_costly`: if
-    /// running the start costs much more than copying its rows.
-    pub fn new(is_costly: bool) -> UncorrelatedStart {
+    pub fn new(may_be_costly: bool) -> UncorrelatedStart {
         UncorrelatedStart {
-            is_due: AtomicBool::new(is_costly),
+            has_run: AtomicBool::new(false),
+            may_be_costly,
             cached: OnceLock::new(),
         }
     }
@@ -66,10 +66,16 @@ impl UncorrelatedStart {
         context: &Context,
         bound: impl FnOnce() -> Context,
     ) -> Option<Started> {
-        if self.is_due.swap(true, Ordering::Relaxed) && self.cached.get().is_none() {
+        // The first input document may be the only one, so it caches only a costly start.
+        let has_run = self.has_run.swap(true, Ordering::Relaxed);
+        if (has_run || self.may_be_costly) && self.cached.get().is_none() {
+            let division = divide();
+            if !has_run && division.as_ref().is_some_and(|it| !it.is_costly) {
+                return None;
+            }
             // The start alone may fail on a document that the whole sub-pipeline never reaches.
             // Any other error recurs there.
-            let (cached, once) = match divide().and_then(|it| run(it, from, context).ok()) {
+            let (cached, once) = match division.and_then(|it| run(it, from, context).ok()) {
                 Some(Outcome::Cached(cached)) => (Some(cached), None),
                 Some(Outcome::Once(started)) => (None, Some(started)),
                 None => (None, None),

@@ -86,7 +86,10 @@ async fn a_majority_verifies_each_write_as_far_as_the_feature_level_allows() {
     let mut cluster = Cluster::start_with(3, &["--hold-feature-level=8"]).await;
     assert_eq!(concern_error(&cluster, insert()).await, Some(100));
 
-    for (hold, level) in [(&["--hold-feature-level=9"][..], 9), (&[], 10)] {
+    for (hold, level) in [
+        (&["--hold-feature-level=9"], 9),
+        (&["--hold-feature-level=10"], 10),
+    ] {
         let rejected = cluster.command(cluster.leader().await, set_default()).await;
         let message = rejected.expect_err("the level is too low").to_string();
         assert!(message.contains("requires feature level 10"), "{message}");

@@ -24,7 +24,11 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
         (vec![marked.clone(), late.clone()], 2_100),
         ([&top[..], std::slice::from_ref(&mine)].concat(), 2_100),
         ([&top[..], &[mine.clone(), top[0].clone()]].concat(), 1_100),
-        (vec![rank, mine.clone(), doc! { "$limit": 1 }], 1_100),
+        (
+            vec![rank.clone(), mine.clone(), doc! { "$limit": 1 }],
+            2_100,
+        ),
+        (vec![rank, mine.clone(), top[0].clone()], 1_100),
         (vec![doc! { "$unwind": "$m" }, mine.clone()], 2_100),
         // The index serves the join's condition.
         (vec![doc! { "$set": { "a": 1 } }, mine.clone()], 600),
@@ -61,6 +65,15 @@ fn a_start_that_streams_is_read_only_as_far_as_the_first_rows_need() {
     for stages in [
         vec![ordered.clone(), marked.clone()],
         vec![ordered.clone(), doc! { "$set": { "a": 1 } }, marked.clone()],
+        vec![
+            ordered.clone(),
+            doc! { "$unionWith": "things" },
+            marked.clone(),
+        ],
+        vec![
+            doc! { "$setWindowFields": { "sortBy": { "_id": 1 }, "output": { "r": { "$rank": {} } } } },
+            marked.clone(),
+        ],
         vec![ordered, doc! { "$limit": 900 }, marked.clone()],
         vec![doc! { "$skip": 1 }, marked],
     ] {

@@ -76,11 +76,8 @@ impl Parameterized<'_> {
             rest: rest.iter().filter_map(Step::text).collect(),
             read: dependencies::of_stages(rest, wanted.clone()).or_whole(is_whole),
             selection: selection(rest).filter(|_| !self.is_random),
-            is_costly: match consumption {
-                Consumption::Whole => true,
-                Consumption::About(_) => Consumption::of(rest) == Consumption::Whole,
-                Consumption::Streamed => false,
-            },
+            is_costly: blocks_next(start[after_find..].iter().rev())
+                || consumption != Consumption::Streamed && blocks_next(rest.iter()),
         };
         for source in self.unparsed {
             division.rest.push(source.text());
@@ -112,15 +109,26 @@ impl Parameterized<'_> {
     }
 }
 
+/// Whether the stage only filters or reshapes each row.
+fn is_simple(step: &Step) -> bool {
+    let stage = step.as_other().and_then(|it| it.batch_stage());
+    step.as_match().is_some() || matches!(stage, Some(BatchStage::Reshape(..)))
+}
+
+/// Whether the first of `steps` that is not simple is known to read all of its input. A window may
+/// stream, depending on the plan of its sort.
+fn blocks_next<'s>(mut steps: impl Iterator<Item = &'s Step>) -> bool {
+    steps
+        .find(|it| !is_simple(it))
+        .is_some_and(|it| match &**it {
+            Stage::Sort(_) => true,
+            Stage::Other(stage) => matches!(stage.batch_stage(), Some(BatchStage::Consume(_))),
+            _ => false,
+        })
+}
+
 fn selection(rest: &[Step]) -> Option<Selection> {
-    let reshapes = |step: &Step| {
-        let stage = step.as_other().and_then(|it| it.batch_stage());
-        matches!(stage, Some(BatchStage::Reshape(..)))
-    };
-    let count = (rest
-        .iter()
-        .take_while(|it| it.as_match().is_some() || reshapes(it)))
-    .count();
+    let count = rest.iter().take_while(|it| is_simple(it)).count();
     let stages = &rest[..=rest[..count]
         .iter()
         .rposition(|it| it.as_match().is_some())?];

@@ -302,6 +302,13 @@ impl Definition {
             nesting::bound_output(pipeline.run(rows))
         }))
     }
+
+    /// Like `parse`, for stages of whose rows nothing is read.
+    fn parse_selection(&self, stages: &RawArray, arguments: &Arguments) -> Option<Run> {
+        let pipeline = Pipeline::parse(stages, &self.context_of(arguments)).ok()?;
+        let pipeline = pipeline.optimized(Wanted::shape());
+        Some(Box::new(move |rows| pipeline.run(rows)))
+    }
 }
 
 impl Lookup {
@@ -375,7 +382,7 @@ impl Lookup {
                 },
                 from,
                 context,
-                || definition.context_of(arguments),
+                |stages| definition.parse_selection(stages, arguments),
             )
         {
             let run = definition.parse(&started.rest, &definition.context_of(arguments))?;

@@ -4,16 +4,15 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bson::RawArrayBuf;
+use bson::{RawArray, RawArrayBuf};
 use document::DocumentError;
 
 use super::join_cache::Replay;
 use super::other_collections::ForeignCollection;
+use super::prepared_pipeline::Run;
 use crate::aggregation::optimizer::hoisting::{Division, Selection};
-use crate::aggregation::pipeline::Pipeline;
 use crate::context::{Context, DocumentStream};
 use crate::resources::MemoryShare;
-use crate::wanted::Wanted;
 
 const ROWS_BYTES_MAX: usize = 32 << 20;
 /// A selection runs twice for the rows that pass it, so it pays only for rows of this average size,
@@ -57,14 +56,14 @@ impl UncorrelatedStart {
         }
     }
 
-    /// `None` if the caller must run the whole sub-pipeline. `bound` is `context` with the values
-    /// of the variables.
+    /// `None` if the caller must run the whole sub-pipeline. `parse` prepares the stages of a
+    /// [`Selection`] with the values of the variables.
     pub fn rows(
         &self,
         divide: impl FnOnce() -> Option<Division>,
         from: &ForeignCollection,
         context: &Context,
-        bound: impl FnOnce() -> Context,
+        parse: impl FnOnce(&RawArray) -> Option<Run>,
     ) -> Option<Started> {
         // The first input document may be the only one, so it caches only a costly start.
         let has_run = self.has_run.swap(true, Ordering::Relaxed);
@@ -88,7 +87,7 @@ impl UncorrelatedStart {
         let cached = self.cached.get()?.as_ref()?;
         let all = || Box::new(Replay::new(Arc::clone(&cached.rows))) as DocumentStream;
         Some(Started {
-            rows: cached.selected(bound).unwrap_or_else(all),
+            rows: cached.selected(parse).unwrap_or_else(all),
             rest: Arc::clone(&cached.rest),
             is_complete: true,
         })
@@ -159,15 +158,15 @@ fn narrowed(
 
 impl Cached {
     /// The rows that pass the selection, without a copy of the others.
-    fn selected(&self, bound: impl FnOnce() -> Context) -> Option<DocumentStream> {
+    fn selected(&self, parse: impl FnOnce(&RawArray) -> Option<Run>) -> Option<DocumentStream> {
         let (stages, parts) = self.selection.as_ref()?;
-        let selection = Pipeline::parse(stages, &bound()).ok()?;
+        let selection = parse(stages)?;
         // The stages stream, so a row that leaves them stems from the part that entered last.
         let entered = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&entered);
         let parts = Replay::new(Arc::clone(parts))
             .inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
-        let passed = selection.optimized(Wanted::shape()).run(Box::new(parts));
+        let passed = selection(Box::new(parts));
         let mut rows = Replay::new(Arc::clone(&self.rows));
         Some(Box::new(passed.map(move |part| {
             part?;

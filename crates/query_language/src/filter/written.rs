@@ -19,7 +19,7 @@ use super::{Filter, text};
 use crate::context::Context;
 
 /// A filter and its text. The tree mirrors the text: a document, like an `$and`, is the
-/// [`Node::all`] of one node for each of its elements.
+/// `Node::all` of one node for each of its elements.
 #[derive(Debug, Clone)]
 pub struct WrittenFilter {
     filter: Filter,

@@ -5,7 +5,7 @@
 //! read a collection only after declaring it (`stages::other_collections`). Views are not resolved.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bson::raw::{RawArray, RawDocumentBuf};
 use document::{DocumentError, raw};
@@ -31,10 +31,9 @@ pub fn foreign_reads(
     stages: &RawArray,
     context: &Context,
 ) -> Result<BTreeSet<String>, DocumentError> {
-    let (sender, declared) = mpsc::channel();
-    let recorder = Arc::new(Recorder(sender));
-    Pipeline::parse(stages, &context.clone().with_collections(recorder))?;
-    Ok(declared.try_iter().collect())
+    let recorder = Arc::new(Recorder::default());
+    Pipeline::parse(stages, &context.clone().with_collections(recorder.clone()))?;
+    Ok(std::mem::take(&mut recorder.names()))
 }
 
 /// The find that the optimizer makes of the start of `stages`, and the text of the stage that reads
@@ -43,19 +42,24 @@ pub fn leading_read(
     stages: &RawArray,
     context: &Context,
 ) -> Result<(LeadingFind, Option<RawDocumentBuf>), DocumentError> {
-    let (sender, _declared) = mpsc::channel();
-    let context = context.clone().with_collections(Arc::new(Recorder(sender)));
+    let context = context.clone().with_collections(Arc::<Recorder>::default());
     let (find, rest) = Pipeline::parse(stages, &context.for_analysis())?.split_leading()?;
     Ok((find, rest.shown().into_iter().next()))
 }
 
-#[derive(Debug)]
-struct Recorder(mpsc::Sender<String>);
+/// The distinct names that one parse declares, which are no larger than the pipeline's text.
+#[derive(Debug, Default)]
+struct Recorder(Mutex<BTreeSet<String>>);
+
+impl Recorder {
+    fn names(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().expect("a panic ends the parse")
+    }
+}
 
 impl Collections for Recorder {
     fn declare(&self, collection: &str) {
-        let sent = self.0.send(collection.to_owned());
-        sent.expect("the receiver outlives the parse");
+        self.names().insert(collection.to_owned());
     }
 
     fn aggregate(

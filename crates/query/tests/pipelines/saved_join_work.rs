@@ -23,12 +23,12 @@ fn any_uncorrelated_start_runs_once_unless_a_run_would_read_only_part_of_it() {
         (vec![late.clone(), marked.clone()], 2_100),
         (vec![marked.clone(), late.clone()], 2_100),
         ([&top[..], std::slice::from_ref(&mine)].concat(), 2_100),
-        ([&top[..], &[mine.clone(), top[0].clone()]].concat(), 1_100),
+        ([&top[..], &[mine.clone(), top[0].clone()]].concat(), 2_100),
         (
             vec![rank.clone(), mine.clone(), doc! { "$limit": 1 }],
             2_100,
         ),
-        (vec![rank, mine.clone(), top[0].clone()], 1_100),
+        (vec![rank, mine.clone(), top[0].clone()], 2_100),
         (vec![doc! { "$unwind": "$m" }, mine.clone()], 2_100),
         // The index serves the join's condition.
         (vec![doc! { "$set": { "a": 1 } }, mine.clone()], 600),

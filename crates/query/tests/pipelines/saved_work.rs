@@ -319,7 +319,7 @@ fn selective_filters_reach_indexes_and_an_uncorrelated_start_is_cached() {
     }
 
     for (start, scans) in [
-        (doc! { "$match": {} }, 1),
+        (doc! { "$match": {} }, 2),
         (doc! { "$set": { "r": { "$rand": {} } } }, 5),
     ] {
         let below = doc! { "$match": { "$expr": { "$lt": ["$_id", "$$u"] } } };

@@ -33,9 +33,6 @@ pub struct Division {
     /// The part of the start's rows that the rest reads.
     pub read: Wanted,
     pub selection: Option<Selection>,
-    /// Whether even a single run reads the whole start before it returns a row, and copying the
-    /// start's rows adds little to that.
-    pub is_costly: bool,
 }
 
 /// The first stages of the rest, which decide for each row alone whether it is discarded. They can
@@ -76,8 +73,6 @@ impl Parameterized<'_> {
             rest: rest.iter().filter_map(Step::text).collect(),
             read: dependencies::of_stages(rest, wanted.clone()).or_whole(is_whole),
             selection: selection(rest).filter(|_| !self.is_random),
-            is_costly: blocks_next(start[after_find..].iter().rev())
-                || consumption != Consumption::Streamed && blocks_next(rest.iter()),
         };
         for source in self.unparsed {
             division.rest.push(source.text());
@@ -113,18 +108,6 @@ impl Parameterized<'_> {
 fn is_simple(step: &Step) -> bool {
     let stage = step.as_other().and_then(|it| it.batch_stage());
     step.as_match().is_some() || matches!(stage, Some(BatchStage::Reshape(..)))
-}
-
-/// Whether the first of `steps` that is not simple is known to read all of its input. A window may
-/// stream, depending on the plan of its sort.
-fn blocks_next<'s>(mut steps: impl Iterator<Item = &'s Step>) -> bool {
-    steps
-        .find(|it| !is_simple(it))
-        .is_some_and(|it| match &**it {
-            Stage::Sort(_) => true,
-            Stage::Other(stage) => matches!(stage.batch_stage(), Some(BatchStage::Consume(_))),
-            _ => false,
-        })
 }
 
 fn selection(rest: &[Step]) -> Option<Selection> {

@@ -323,9 +323,7 @@ impl Lookup {
         let may_have_start =
             definition.is_analyzable() && index.is_none() && !definition.variables.is_empty();
         Lookup {
-            start: may_have_start.then(|| {
-                UncorrelatedStart::new(definition.pipeline.blocks_before(&definition.names()))
-            }),
+            start: may_have_start.then(UncorrelatedStart::default),
             index,
             cache: JoinCache::new(definition.context.resources()),
             prepared: PreparedPipeline::default(),

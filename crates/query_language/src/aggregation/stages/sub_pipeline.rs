@@ -58,12 +58,6 @@ impl SubPipeline {
                 .all(|it| it.kind.variables == Variables::AsParameters && !it.uses.needs_constants)
     }
 
-    /// Whether a stage that may read all of its input precedes the first use of these variables.
-    pub fn blocks_before(&self, names: &[&str]) -> bool {
-        let mut start = self.sources.iter().take_while(|it| !it.uses.has_any(names));
-        start.any(|it| it.kind.reach == Reach::Input)
-    }
-
     /// The stages that can be parsed without the values of the variables `names`, and the others.
     pub fn split_parsable(&self, names: &[&str]) -> (RawArrayBuf, &[Arc<Source>]) {
         let is_parsable = |it: &&Arc<Source>| {

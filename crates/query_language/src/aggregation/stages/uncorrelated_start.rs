@@ -21,11 +21,9 @@ const SELECTED_ROW_BYTES_MIN: usize = 1 << 10;
 const SELECTED_PART_MAX: usize = 4;
 
 /// The start of one sub-pipeline.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct UncorrelatedStart {
     has_run: AtomicBool,
-    /// False if the start is known not to be [costly](Division::is_costly).
-    may_be_costly: bool,
     /// `None` if there is no start, if its rows are too large or random, or if it has failed.
     cached: OnceLock<Option<Cached>>,
 }
@@ -48,14 +46,6 @@ struct Cached {
 }
 
 impl UncorrelatedStart {
-    pub fn new(may_be_costly: bool) -> UncorrelatedStart {
-        UncorrelatedStart {
-            has_run: AtomicBool::new(false),
-            may_be_costly,
-            cached: OnceLock::new(),
-        }
-    }
-
     /// `None` if the caller must run the whole sub-pipeline. `parse` prepares the stages of a
     /// [`Selection`] with the values of the variables.
     pub fn rows(
@@ -65,16 +55,11 @@ impl UncorrelatedStart {
         context: &Context,
         parse: impl FnOnce(&RawArray) -> Option<Run>,
     ) -> Option<Started> {
-        // The first input document may be the only one, so it caches only a costly start.
-        let has_run = self.has_run.swap(true, Ordering::Relaxed);
-        if (has_run || self.may_be_costly) && self.cached.get().is_none() {
-            let division = divide();
-            if !has_run && division.as_ref().is_some_and(|it| !it.is_costly) {
-                return None;
-            }
+        // The first input document may be the only one, and filling the cache would then be wasted.
+        if self.has_run.swap(true, Ordering::Relaxed) && self.cached.get().is_none() {
             // The start alone may fail on a document that the whole sub-pipeline never reaches.
             // Any other error recurs there.
-            let (cached, once) = match division.and_then(|it| run(it, from, context).ok()) {
+            let (cached, once) = match divide().and_then(|it| run(it, from, context).ok()) {
                 Some(Outcome::Cached(cached)) => (Some(cached), None),
                 Some(Outcome::Once(started)) => (None, Some(started)),
                 None => (None, None),

@@ -16,7 +16,7 @@ use crate::lsm::order::{KeyRange, Target, compare, prefix_end, successor};
 use crate::lsm::table::{Allowance, Table};
 
 /// The length of the key prefix that defines a kind.
-const KIND_BYTES: usize = 5;
+pub(crate) const KIND_BYTES: usize = 5;
 /// The maximum number of ranges in an extent. Further kinds are merged into the last range.
 const KINDS_MAX: usize = 64;
 
@@ -75,6 +75,20 @@ impl Extent {
         let kinds = &self.kinds;
         let after = kinds.partition_point(|(first, _)| compare(first, key).is_le());
         after > 0 && compare(key, &kinds[after - 1].1).is_le()
+    }
+
+    /// The position of the only range that can contain keys of this kind.
+    pub fn position(&self, kind: &[u8; KIND_BYTES]) -> usize {
+        self.kinds
+            .partition_point(|(_, last)| compare(last, kind).is_lt())
+    }
+
+    /// [`Extent::may_contain`] without a search, given the position of the key's kind.
+    #[inline]
+    pub fn may_contain_at(&self, position: usize, key: &[u8]) -> bool {
+        self.kinds
+            .get(position)
+            .is_some_and(|(first, last)| compare(first, key).is_le() && compare(key, last).is_le())
     }
 
     /// False only if no key from `first` to `last` was added.
@@ -169,6 +183,18 @@ mod tests {
             }
             prop_assert!(extent.kinds.len() <= KINDS_MAX);
             prop_assert!(keys.iter().all(|key| extent.may_contain(key)));
+        }
+
+        #[test]
+        fn the_position_of_a_kind_replaces_the_search(
+            keys in prop::collection::btree_set(prop::collection::vec(0u8..3, 0..8), 0..400),
+            sought in prop::collection::vec(prop::collection::vec(0u8..3, 5..8), 50),
+        ) {
+            let extent = of(&Vec::from_iter(keys.iter().map(|key| &key[..])));
+            for key in sought {
+                let position = extent.position(key.first_chunk().expect("long enough"));
+                prop_assert_eq!(extent.may_contain_at(position, &key), extent.may_contain(&key));
+            }
         }
 
         #[test]

@@ -36,6 +36,10 @@ impl SortedBatch {
     }
 
     pub fn get(&self, key: &[u8], as_of: Version) -> Option<Versioned> {
+        // A batch usually holds the keys of one index, so most lookups are outside of it.
+        if compare(key, self.key(0)?).is_lt() || compare(key, self.last_key()?).is_gt() {
+            return None;
+        }
         let at = Some(self.rank(key)).filter(|at| self.key(*at) == Some(key))?;
         self.visible(at, as_of)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::engine::Version;
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
-use crate::lsm::extent::Extent;
+use crate::lsm::extent::{Extent, KIND_BYTES};
 use crate::lsm::external_sort;
 use crate::lsm::list::{Run, TableList, Tier};
 use crate::lsm::memtable;
@@ -136,6 +136,9 @@ pub(crate) struct TableLookups {
     allowance: Allowance,
     /// While lookups keep hitting, the Bloom filter of the last candidate table is skipped.
     expects_hit: bool,
+    /// The kind of the last key, and its [`Extent::position`] in each run.
+    kind: Option<[u8; KIND_BYTES]>,
+    positions: Vec<usize>,
 }
 
 impl TableLookups {
@@ -144,6 +147,8 @@ impl TableLookups {
             cursors: Vec::new(),
             allowance,
             expects_hit: true,
+            kind: None,
+            positions: Vec::new(),
         }
     }
 
@@ -155,7 +160,22 @@ impl TableLookups {
         hash: u64,
         as_of: Version,
     ) -> io::Result<Option<Versioned>> {
-        let mut candidates = tables.candidates(key).peekable();
+        let Some(kind) = key.first_chunk() else {
+            return tables.get_hashed(key, hash, as_of);
+        };
+        if self.kind.replace(*kind) != Some(*kind) {
+            let position = |run: &Run| run.extent.as_ref().map_or(0, |it| it.position(kind));
+            self.positions.clear();
+            self.positions.extend(tables.runs.iter().map(position));
+        }
+        let runs = tables.runs.iter().zip(&self.positions).enumerate();
+        let candidates = runs.filter_map(|(number, (run, position))| match &run.extent {
+            Some(extent) => extent
+                .may_contain_at(*position, key)
+                .then(|| (number, &run.tables[0])),
+            None => Some((number, run.table_for(key)?)),
+        });
+        let mut candidates = candidates.peekable();
         while let Some((run, table)) = candidates.next() {
             let skips_filter = self.expects_hit && candidates.peek().is_none();
             if !skips_filter && !table.may_contain(key, hash)? {

@@ -14,6 +14,41 @@ use crate::encoded::Encoded;
 use crate::raw::array_as_document;
 use crate::steps;
 
+/// The type of each tag. The library's conversion is not inlined, and a call for each element would
+/// dominate a search in a wide document.
+static TYPES: [Option<ElementType>; 256] = {
+    use ElementType as T;
+    let all = [
+        T::Double,
+        T::String,
+        T::EmbeddedDocument,
+        T::Array,
+        T::Binary,
+        T::Undefined,
+        T::ObjectId,
+        T::Boolean,
+        T::DateTime,
+        T::Null,
+        T::RegularExpression,
+        T::DbPointer,
+        T::JavaScriptCode,
+        T::Symbol,
+        T::JavaScriptCodeWithScope,
+        T::Int32,
+        T::Timestamp,
+        T::Int64,
+        T::Decimal128,
+        T::MaxKey,
+        T::MinKey,
+    ];
+    let (mut types, mut at) = ([None; 256], 0);
+    while at < all.len() {
+        types[all[at] as usize] = Some(all[at]);
+        at += 1;
+    }
+    types
+};
+
 /// One element and its encoded bytes.
 pub struct Element<'a> {
     /// The field's name; an index in arrays.
@@ -208,7 +243,7 @@ impl<'d> Span<'d> {
     pub fn at(bytes: &'d [u8], at: usize) -> Option<Span<'d>> {
         steps::add(1);
         let (tag, rest) = bytes.get(at..)?.split_first()?;
-        let kind = ElementType::from(*tag)?;
+        let kind = TYPES[usize::from(*tag)]?;
         let (name_bytes, is_name_ascii) = measure_name(rest)?;
         Some(Span {
             at,
@@ -392,6 +427,13 @@ mod tests {
     use super::*;
     use crate::testing::any_document;
     use crate::{raw, validate};
+
+    #[test]
+    fn each_tag_has_the_type_that_the_bson_library_gives_it() {
+        for tag in 0..=u8::MAX {
+            assert_eq!(TYPES[usize::from(tag)], ElementType::from(tag), "{tag}");
+        }
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]

@@ -22,6 +22,9 @@ pub(crate) fn sort(
     let mut key = Vec::new();
     for row in scan {
         let row = row?;
+        if sort.is_surely_after(&row, sorter.cutoff()) {
+            continue;
+        }
         key.clear();
         sort.encode_key(&row, &mut key)?;
         // Copy the row, which would otherwise pin its whole block.

@@ -5,6 +5,7 @@
 //! first key that the document would have in an index on the same fields. The exception is
 //! [`SortSpec::with_whole_id`].
 
+mod cutoff;
 mod positions;
 mod sorter;
 #[cfg(test)]

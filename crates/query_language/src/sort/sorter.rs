@@ -78,6 +78,14 @@ impl<T> Sorter<T> {
         }
     }
 
+    /// The key from which items are discarded, once there are as many as the limit.
+    pub(crate) fn cutoff(&self) -> Option<&[u8]> {
+        match &self.kept {
+            ItemStore::First(items, count) if items.len() == *count => Some(&items.peek()?.key),
+            _ => None,
+        }
+    }
+
     /// False if [`Sorter::push`] would discard an item with this key at once.
     pub fn admits(&self, key: &[u8]) -> bool {
         match &self.kept {

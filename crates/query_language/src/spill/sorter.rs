@@ -74,6 +74,11 @@ impl DocumentSorter {
         }
     }
 
+    /// A key from which documents are discarded, if a limit has been reached.
+    pub fn cutoff(&self) -> Option<&[u8]> {
+        self.memory.cutoff()
+    }
+
     /// Like [`DocumentSorter::push`], but builds the document only if it may be in the result.
     pub fn push_with(
         &mut self,

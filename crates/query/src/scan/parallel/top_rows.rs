@@ -23,6 +23,9 @@ impl TopRows {
         sort: &SortSpec,
         keep: usize,
     ) -> Result<(), DocumentError> {
+        if sort.is_surely_after(document, self.threshold.as_deref()) {
+            return Ok(());
+        }
         self.key.clear();
         sort.encode_key(document, &mut self.key)?;
         if self.threshold.as_ref().is_none_or(|it| self.key < *it) {

@@ -44,6 +44,9 @@ pub(super) fn run(
         let mut key = Vec::new();
         for document in input {
             let document = document?;
+            if sort.is_surely_after(&document, sorter.cutoff()) {
+                continue;
+            }
             key.clear();
             sort.encode_key(&document, &mut key)?;
             sorter.push_with(&key, || document)?;

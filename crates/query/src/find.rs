@@ -119,7 +119,9 @@ impl ParsedFind {
             sort,
             skip: request.skip,
             limit: request.limit,
-            projection: projection.filter(|projection| !projection.is_identity()),
+            projection: projection
+                .filter(|it| !it.is_identity())
+                .map(Projection::ending_early),
             projection_document: request.projection.unwrap_or_default(),
             hint: request.hint,
             min: request.min.filter(|limit| !limit.is_empty()),

@@ -39,8 +39,9 @@ impl<T> FieldList<T> {
         self.position_of_bytes(name.as_bytes())
     }
 
+    /// Like [`FieldList::position`], for a name that has not been decoded.
     #[inline]
-    fn position_of_bytes(&self, name: &[u8]) -> Option<usize> {
+    pub fn position_of_bytes(&self, name: &[u8]) -> Option<usize> {
         let (word, bit) = filter_bit(name);
         if self.filter[word] & bit == 0 {
             return None;

@@ -47,6 +47,8 @@ pub struct Projection {
     appends_element_matches: bool,
     /// Whether `root` has no operator.
     has_only_paths: bool,
+    /// Set by [`Projection::ending_early`], to [`plain_paths::included`].
+    included: Option<u64>,
 }
 
 /// Decides which of the fields that the projection does not list are kept.
@@ -127,6 +129,13 @@ impl Projection {
         context: &Context,
     ) -> Result<Projection, DocumentError> {
         parse::projection(specification, context)
+    }
+
+    /// Lets an inclusion ignore the rest of a document once it has found each of its fields, as in
+    /// MongoDB. That can omit a field whose name repeats, so the frozen editions must not use it.
+    pub fn ending_early(mut self) -> Projection {
+        self.included = plain_paths::included(&self.root).filter(|_| self.mode == Mode::Inclusion);
+        self
     }
 
     /// Orders `computed` like the specification. A parent field takes the position of its first
@@ -288,7 +297,12 @@ impl Projection {
         };
         if self.has_only_paths && !computed.is_some_and(has_parents) {
             let start = out.len();
-            if plain_paths::write(self.mode, &self.root, document.as_bytes(), &mut out).is_some() {
+            let bytes = document.as_bytes();
+            let written = match self.included {
+                Some(all) => plain_paths::write_until_found(&self.root, all, bytes, &mut out),
+                None => plain_paths::write(self.mode, &self.root, bytes, &mut out),
+            };
+            if written.is_some() {
                 return out.finish();
             }
             out.truncate(start);

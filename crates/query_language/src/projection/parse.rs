@@ -272,6 +272,7 @@ impl Projection {
             root,
             computed: Arc::new(Assignments::new()),
             positional: false,
+            included: None,
         })
     }
 }

@@ -25,17 +25,60 @@ pub(super) fn write(
     out: &mut DocumentWriter,
 ) -> Option<()> {
     raw::each_plain(document, |name, value, element| {
-        match fields.get_by_bytes(name) {
-            Some(Node::Include) => out.copy_elements(element),
-            Some(Node::Below(below)) if raw::is_container(value.kind) => {
-                out.copy_elements(&element[..name.len() + 2]);
-                container(mode, below, value, out)?;
-            }
-            None | Some(Node::Below(_)) if mode == Mode::Exclusion => out.copy_elements(element),
-            _ => {}
-        }
-        Some(())
+        field(mode, fields.get_by_bytes(name), value, element, out)
     })
+}
+
+/// The positions of the fields that an inclusion reads, as bits; `None` if there are too many.
+pub(super) fn included(fields: &Fields) -> Option<u64> {
+    let mut positions = fields.iter().zip(0..);
+    positions.try_fold(0, |bits, ((_, node), position)| {
+        let is_read = !matches!(node, Node::Exclude);
+        Some(bits | u64::from(is_read).checked_shl(position)?)
+    })
+}
+
+/// Like [`write`] for an inclusion, but ends once it has found all of the [`included`] fields.
+pub(super) fn write_until_found(
+    fields: &Fields,
+    mut missing: u64,
+    document: &[u8],
+    out: &mut DocumentWriter,
+) -> Option<()> {
+    let outcome = raw::each_plain(document, |name, value, element| {
+        if let Some(position) = fields.position_of_bytes(name) {
+            field(
+                Mode::Inclusion,
+                Some(fields.at(position)),
+                value,
+                element,
+                out,
+            )?;
+            missing &= !(1 << position);
+        }
+        (missing != 0).then_some(())
+    });
+    outcome.or((missing == 0).then_some(()))
+}
+
+#[inline(always)]
+fn field(
+    mode: Mode,
+    node: Option<&Node>,
+    value: Encoded<'_>,
+    element: &[u8],
+    out: &mut DocumentWriter,
+) -> Option<()> {
+    match node {
+        Some(Node::Include) => out.copy_elements(element),
+        Some(Node::Below(below)) if raw::is_container(value.kind) => {
+            out.copy_elements(&element[..element.len() - value.bytes.len()]);
+            container(mode, below, value, out)?;
+        }
+        None | Some(Node::Below(_)) if mode == Mode::Exclusion => out.copy_elements(element),
+        _ => {}
+    }
+    Some(())
 }
 
 /// Writes the value of a document or an array, whose type and name have been written.

@@ -112,6 +112,8 @@ proptest! {
             modelled.push("_id".to_owned());
         }
         prop_assert_eq!(project(&specification, &stored), model(&stored, "", &modelled, include));
+        let whole = Projection::parse(&raw(&specification)).expect("valid");
+        prop_assert_eq!(whole.clone().ending_early().apply(&raw(&stored)), whole.apply(&raw(&stored)));
     }
 
     #[test]
@@ -124,6 +126,30 @@ proptest! {
         let fast = Projection::parse(&raw(&specification)).expect("valid");
         let general = Projection { has_only_paths: false, ..fast.clone() };
         prop_assert_eq!(fast.apply(&document), general.apply(&document));
+    }
+}
+
+#[test]
+fn an_inclusion_ends_only_after_each_of_its_fields_was_found() {
+    let repeating = bson::rawdoc! { "_id": 0, "a": 1, "a": 2, "b": 3, "a": 4 };
+    let early = |specification: &Document, document: &bson::RawDocument| {
+        let projection = Projection::parse(&raw(specification)).expect("valid");
+        document::display::document(&projection.ending_early().apply(document))
+    };
+    assert_eq!(early(&doc! { "a": 1 }, &repeating), "{ _id: 0, a: 1 }");
+    assert_eq!(
+        early(&doc! { "b": 1, "a": 1, "_id": 0 }, &repeating),
+        "{ a: 1, a: 2, b: 3 }"
+    );
+    // Around the number of fields that the set of missing ones can hold.
+    for count in 62..67 {
+        let all = Document::from_iter((0..count).map(|it| (format!("f{it}"), 1.into())));
+        let mut stored = doc! { "_id": 0 };
+        stored.extend(all.clone());
+        assert_eq!(
+            early(&all, &raw(&stored)),
+            document::display::document(&raw(&stored))
+        );
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use document::number::Numeric;
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError};
@@ -225,9 +226,7 @@ impl Merge {
         let pipeline = match self.matched {
             WhenMatched::Pipeline => self.pipeline.clone(),
             WhenMatched::Replace => one_stage(rawdoc! { "$replaceWith": "$$new" }),
-            WhenMatched::Merge => {
-                one_stage(rawdoc! { "$replaceWith": { "$mergeObjects": ["$$ROOT", "$$new"] } })
-            }
+            WhenMatched::Merge => one_stage(merging(&document, is_by_id)),
             WhenMatched::Keep | WhenMatched::Fail => RawArrayBuf::new(),
         };
         let statement = UpdateStatement {
@@ -513,6 +512,21 @@ fn absent_value(document: &RawDocument, path: &str) -> RawBsonRef<'static> {
         }
     }
     RawBsonRef::Null
+}
+
+/// The stage that merges `result` into its match. Unlike a replacement, it keeps the stored type of
+/// an equal `_id`, which can differ only in numbers.
+fn merging(result: &RawDocument, is_by_id: bool) -> RawDocumentBuf {
+    let may_differ = |id| Numeric::of(id).is_some() || raw::as_container(id).is_some();
+    let mut parts = RawArrayBuf::from_iter(["$$ROOT", "$$new"]);
+    match raw::field(result, "_id").filter(|id| may_differ(*id)) {
+        Some(_) if is_by_id => parts.push(rawdoc! { "_id": "$_id" }),
+        Some(_) => parts.push(
+            rawdoc! { "_id": { "$cond": [{ "$eq": ["$_id", "$$new._id"] }, "$_id", "$$new._id"] } },
+        ),
+        None => {}
+    }
+    rawdoc! { "$replaceWith": { "$mergeObjects": parts } }
 }
 
 fn one_stage(stage: RawDocumentBuf) -> RawArrayBuf {

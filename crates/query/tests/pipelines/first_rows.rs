@@ -120,13 +120,20 @@ fn the_selective_index_stays_if_an_ordered_scan_would_cost_more() {
 }
 
 #[test]
-fn a_window_that_reads_part_of_a_field_sorts_its_own_narrow_rows() {
+fn a_partitioned_window_uses_an_index_only_for_a_limit_and_for_whole_fields() {
     let database = orders();
-    for (input, plan) in [("$xs", "IXSCAN { user"), ("$xs.a", "COLLSCAN")] {
+    for (input, last, plan) in [
+        ("$xs", doc! { "$limit": 20 }, "IXSCAN { user"),
+        ("$xs.a", doc! { "$limit": 20 }, "COLLSCAN"),
+        ("$xs", doc! { "$skip": 0 }, "COLLSCAN"),
+        ("$xs", doc! { "$match": { "n": { "$ne": 1 } } }, "COLLSCAN"),
+        ("$xs", doc! { "$sort": { "n": 1 } }, "COLLSCAN"),
+    ] {
         let window = doc! { "partitionBy": "$user", "sortBy": { "at": -1 }, "output": { "n": { "$push": input } } };
         let stages = [
             doc! { "$setWindowFields": window },
             doc! { "$project": { "n": 1 } },
+            last,
         ];
         let work = first_row(&database, &stages);
         assert!(work.plans[0].starts_with(plan), "{work:?}: {stages:?}");

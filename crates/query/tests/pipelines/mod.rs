@@ -7,6 +7,7 @@ mod first_rows;
 mod group_model;
 mod join_model;
 mod partial_rows;
+mod preselection;
 mod rewrite_model;
 mod sampling;
 mod saved_join_work;

@@ -11,6 +11,8 @@ use crate::wanted::Wanted;
 pub(super) enum Consumer<'a> {
     /// Only this part of each row is read.
     Reader(&'a Wanted),
+    /// The rows go straight to this filter.
+    Filter(&'a WrittenFilter),
     /// Only the documents of another collection that pass this filter contribute to the result.
     ForeignFilter(&'a WrittenFilter),
     /// A `$group` reads only these top-level fields, except in the first row that `$unwind` makes

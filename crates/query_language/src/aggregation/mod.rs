@@ -24,6 +24,7 @@ mod nested_field;
 mod optimizer;
 mod per_document;
 mod pipeline;
+mod preselection;
 mod pushed;
 mod set_aside;
 mod stack;

@@ -313,8 +313,8 @@ pub(super) trait RunStage: Debug + Send + Sync {
     }
 
     /// Splits the stage into its initial sort, which an index may provide, and the rest of the
-    /// stage. `is_as_narrow` says whether a find would sort rows that are no larger than the stage's.
-    fn without_sort(&self, _is_as_narrow: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
+    /// stage. Unless `is_any_order`, an order that is unlikely to be that of insertion stays in the stage.
+    fn without_sort(&self, _is_any_order: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
         None
     }
 

@@ -53,10 +53,7 @@ pub(crate) enum Dependence {
 
 impl WrittenFilter {
     /// See [`Filter::parse_in`].
-    pub(crate) fn parse(
-        text: RawDocumentBuf,
-        context: &Context,
-    ) -> Result<WrittenFilter, DocumentError> {
+    pub fn parse(text: RawDocumentBuf, context: &Context) -> Result<WrittenFilter, DocumentError> {
         let filter = Filter::parse_in(&text, context)?;
         Ok(WrittenFilter { filter, text })
     }
@@ -96,6 +93,10 @@ impl WrittenFilter {
             edition,
         };
         WrittenFilter { filter, text }
+    }
+
+    pub(crate) fn edition(&self) -> Edition {
+        self.filter.edition
     }
 
     /// The filter as a document.

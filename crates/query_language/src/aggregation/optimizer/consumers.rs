@@ -1,5 +1,5 @@
 //! Passes the fields that a `$group` needs to the `$unwind` before it, and the next filters to a
-//! stage that reads another collection. Those later stages stay in place.
+//! stage that computes their fields or reads another collection. Those later stages stay in place.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +30,9 @@ fn informed(stage: &dyn RunStage, after: &[Step], context: &Context) -> Option<S
     }
     if let Some(unwinding) = stage.unwinding() {
         return stage.with_consumer(Consumer::Group(&repeated_fields(unwinding, after)?));
+    }
+    if let Some(filter) = after[0].as_match() {
+        return stage.with_consumer(Consumer::Filter(filter));
     }
     let next = after[0].as_other()?;
     let unwinding = next

@@ -2,22 +2,33 @@
 
 use std::sync::Arc;
 
-use bson::raw::{RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, display, work};
 
 use crate::aggregation::batch_stage::BatchStage;
+use crate::aggregation::consumer::Consumer;
 use crate::aggregation::needs::Needs;
+use crate::aggregation::preselection::Preselection;
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::assignments::Assignments;
 use crate::context::{Context, DocumentStream};
-use crate::expression::Expression;
+use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
 use crate::wanted::{ReadPaths, Wanted};
 
 #[derive(Debug)]
 struct AddFields {
     fields: Arc<Assignments<Expression>>,
+    preselected: Option<Arc<Preselected>>,
+}
+
+/// The state for writing only the rows that pass a preselection.
+#[derive(Debug)]
+struct Preselected {
+    preselection: Preselection,
+    /// Assigns to each computed field the value of the same name.
+    names: Assignments<String>,
 }
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
@@ -53,6 +64,7 @@ fn parse_named(
     })?;
     Ok(Stage::Other(Box::new(AddFields {
         fields: Arc::new(fields),
+        preselected: None,
     })))
 }
 
@@ -110,18 +122,65 @@ fn check_nested(nested: &RawDocument, context: &Context) -> Result<(), DocumentE
     Ok(())
 }
 
+/// `row` with the values of `fields` for `document`.
+fn assigned(
+    fields: &Assignments<Expression>,
+    row: &RawDocument,
+    document: &RawDocument,
+) -> Result<RawDocumentBuf, DocumentError> {
+    let mut out = DocumentWriter::with_capacity(row.as_bytes().len() + 64);
+    fields.write(row, &mut |it| it.evaluate(document), &mut out)?;
+    Ok(out.finish())
+}
+
+impl Preselected {
+    /// The row of `document`, unless it is rejected. Each expression is evaluated once.
+    fn row(
+        &self,
+        fields: &Assignments<Expression>,
+        document: &RawDocument,
+    ) -> Result<Option<RawDocumentBuf>, DocumentError> {
+        if !self.preselection.applies_to(document) {
+            return assigned(fields, document, document).map(Some);
+        }
+        let computed = assigned(fields, &RawDocumentBuf::new(), document)?;
+        if self.preselection.rejects(&computed) {
+            return Ok(None);
+        }
+        let bytes = document.as_bytes().len() + computed.as_bytes().len();
+        let mut out = DocumentWriter::with_capacity(bytes);
+        let mut value = |name: &String| Ok(raw::field(&computed, name).map(Value::Borrowed));
+        self.names.write(document, &mut value, &mut out)?;
+        Ok(Some(out.finish()))
+    }
+}
+
 impl RunStage for AddFields {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let fields = Arc::clone(&self.fields);
-        map(input, move |document| {
-            let mut out = DocumentWriter::with_capacity(document.as_bytes().len() + 64);
-            fields.write(
-                &document,
-                &mut |expression| expression.evaluate(&document),
-                &mut out,
-            )?;
-            Ok(out.finish())
-        })
+        let Some(preselected) = self.preselected.clone() else {
+            return map(input, move |it| assigned(&fields, &it, &it));
+        };
+        let rows = input.map(move |document| preselected.row(&fields, &document?));
+        Box::new(rows.filter_map(Result::transpose))
+    }
+
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
+        let Consumer::Filter(filter) = consumer else {
+            return None;
+        };
+        let preselection = Preselection::of(filter, &self.fields)?;
+        let mut names = Assignments::new();
+        for (name, _) in self.fields.iter() {
+            names.insert(name, name.to_owned()).ok()?;
+        }
+        Some(Stage::Other(Box::new(AddFields {
+            fields: Arc::clone(&self.fields),
+            preselected: Some(Arc::new(Preselected {
+                preselection,
+                names,
+            })),
+        })))
     }
 
     fn batch_stage(&self) -> Option<BatchStage<'_>> {

@@ -111,7 +111,7 @@ fn filter() -> impl Strategy<Value = Document> {
 
 /// One stage, or a few that belong together.
 fn local_stages() -> BoxedStrategy<Vec<Document>> {
-    let names = (select(vec!["a", "b"]), select(&PATHS[..5]), 1..4, 0..13);
+    let names = (select(vec!["a", "b"]), select(&PATHS[..5]), 1..4, 0..15);
     let other = names.prop_map(|(name, path, rows, form)| {
         let value = format!("${path}");
         match form {
@@ -127,6 +127,12 @@ fn local_stages() -> BoxedStrategy<Vec<Document>> {
             9 => vec![doc! { "$skip": rows }],
             10 => vec![doc! { "$limit": rows }],
             11 => vec![doc! { "$sort": { "_id": -1 } }, doc! { "$limit": rows }],
+            12 => {
+                vec![doc! { "$set": { "a": [&value], "b": { "$ifNull": [&value, "$$REMOVE"] } } }]
+            }
+            13 => vec![doc! { "$setWindowFields": {
+                "sortBy": { "_id": -1 }, "output": { name: { "$documentNumber": {} } }
+            } }],
             // The groups are put in order, in which an array or a missing key could tie.
             _ => vec![
                 doc! { "$group": { "_id": value, "a": { "$first": "$_id" }, "b": { "$sum": 1 } } },

@@ -25,8 +25,10 @@ use document::raw::DocumentWriter;
 use document::value_order::ValueOrder;
 
 use crate::aggregation::accumulated_field::check_memory;
+use crate::aggregation::consumer::Consumer;
 use crate::aggregation::needs::add_sorted;
-use crate::aggregation::stage::{RunStage, blocking};
+use crate::aggregation::preselection::Preselection;
+use crate::aggregation::stage::{RunStage, Stage, blocking};
 use crate::assignments::Assignments;
 use crate::context::DocumentStream;
 use crate::expression::{Expression, Value};
@@ -38,11 +40,12 @@ use functions::{Column, Function};
 pub(super) use parse::parse;
 use partition::Partition;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct SetWindowFields {
     inner: Arc<Inner>,
     /// Whether the planner provides the sort order, so that the stage need not sort.
     is_input_sorted: bool,
+    preselection: Option<Preselection>,
 }
 
 #[derive(Debug)]
@@ -70,6 +73,7 @@ struct Inner {
 impl RunStage for SetWindowFields {
     fn run(&self, input: DocumentStream) -> DocumentStream {
         let (inner, is_sorted) = (Arc::clone(&self.inner), self.is_input_sorted);
+        let preselection = self.preselection.clone();
         blocking(input, move |input| {
             let rows = inner.sorted(input, is_sorted)?;
             Ok(Rows {
@@ -83,6 +87,7 @@ impl RunStage for SetWindowFields {
                 index: 0,
                 columns: Vec::new(),
                 has_ended: false,
+                preselection,
                 inner,
             })
         })
@@ -107,14 +112,23 @@ impl RunStage for SetWindowFields {
         true
     }
 
-    fn without_sort(&self, is_as_narrow: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
+    fn without_sort(&self, is_any_order: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
         let sort = self.inner.whole_order.clone()?;
         let stage = Box::new(SetWindowFields {
-            inner: Arc::clone(&self.inner),
             is_input_sorted: true,
+            ..self.clone()
         });
-        // An index on the partition and `sortBy` is too rare to risk a sort that spills.
-        (is_as_narrow || self.inner.partition_by.is_none()).then_some((sort, stage))
+        (is_any_order || self.inner.partition_by.is_none()).then_some((sort, stage))
+    }
+
+    fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {
+        let Consumer::Filter(filter) = consumer else {
+            return None;
+        };
+        Some(Stage::Other(Box::new(SetWindowFields {
+            preselection: Some(Preselection::of(filter, &self.inner.targets)?),
+            ..self.clone()
+        })))
     }
 }
 
@@ -127,22 +141,32 @@ struct Rows {
     /// The state of each function in the current partition.
     columns: Vec<Column>,
     has_ended: bool,
+    preselection: Option<Preselection>,
 }
 
 impl Rows {
     fn next_row(&mut self) -> Result<Option<RawDocumentBuf>, DocumentError> {
+        loop {
+            if self.partition.has(self.index)? {
+                if let Some(row) = self.compute_row()? {
+                    return Ok(Some(row));
+                }
+            } else if self.partition.advance() {
+                self.index = 0;
+            } else {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Moves the functions past the next document. `None` if the preselection rejects its row.
+    fn compute_row(&mut self) -> Result<Option<RawDocumentBuf>, DocumentError> {
         let Inner {
             functions,
             sort,
             resources,
             ..
         } = &*self.inner;
-        while !self.partition.has(self.index)? {
-            if !self.partition.advance() {
-                return Ok(None);
-            }
-            self.index = 0;
-        }
         if self.index == 0 {
             let columns = functions.iter().map(Function::start);
             self.columns = columns.collect::<Result<_, _>>()?;
@@ -161,11 +185,18 @@ impl Rows {
             check_memory("$setWindowFields", bytes, resources.bytes_max())?;
             self.partition.charge_function(column.bytes())?;
         }
-        let row = self
-            .inner
-            .output(self.partition.document(index)?, &values)?;
+        let document = self.partition.document(index)?;
+        let row = match &self.preselection {
+            Some(it)
+                if it.applies_to(document)
+                    && it.rejects(&self.inner.output(&RawDocumentBuf::new(), &values)?) =>
+            {
+                None
+            }
+            _ => Some(self.inner.output(document, &values)?),
+        };
         self.partition.release_before(oldest);
-        Ok(Some(row))
+        Ok(row)
     }
 }
 

@@ -93,6 +93,7 @@ pub(crate) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
             resources: context.resources().clone(),
         }),
         is_input_sorted: false,
+        preselection: None,
     })))
 }
 

@@ -13,7 +13,8 @@
 //! - [`sort`], with [`spill`] for data that exceeds memory, and `accumulators`;
 //! - [`expression`]: values computed from a document;
 //! - [`filter`]: predicates and their index bounds;
-//! - [`projection`], [`aggregation`] and [`update`]: transformations of documents.
+//! - [`projection`], [`aggregation`] and [`update`]: transformations of documents;
+//! - [`shape`]: a query as it was written, without its values.
 //!
 //! This crate knows nothing of indexes on disk, log positions or wire error numbers other than the
 //! names in [`document::ErrorKind`].
@@ -45,6 +46,7 @@ mod pattern;
 pub mod projection;
 pub mod resources;
 pub mod search;
+pub mod shape;
 pub mod sort;
 pub mod spill;
 #[cfg(test)]

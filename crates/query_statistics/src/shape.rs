@@ -5,6 +5,7 @@ use bson::spec::ElementType;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
 use query_language::filter::syntax::Tests;
+use query_language::shape::Role;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::query::{Query, whole};
@@ -15,28 +16,6 @@ const ELEMENT_BYTES: usize = 8;
 const DEPTH_MAX: usize = 24;
 /// The type of an array is judged by this many elements.
 const TYPED_ELEMENTS: usize = 8;
-
-/// What a value means in its place.
-#[derive(Clone, Copy)]
-enum Role {
-    Literal,
-    /// The name of a field or collection, a setting, or a container of those.
-    Name,
-    Filter,
-    Filters,
-    Condition,
-    Expression,
-    /// A document of expressions.
-    Fields,
-    Projection,
-    Sort,
-    Pipeline,
-    Stage,
-    Facets,
-    Join,
-    /// A document of literals.
-    Options,
-}
 
 struct Walk {
     hash: u64,
@@ -188,44 +167,6 @@ impl Walk {
                 self.text(name, &["?array<", first, ">"].concat())
             }
             Some(_) => self.text(name, "?array<>"),
-        }
-    }
-}
-
-impl Role {
-    fn of_field(self, name: &str) -> Role {
-        use Role::*;
-        match (self, name) {
-            (Name, _) => Name,
-            (Filter | Condition, "$and" | "$or" | "$nor") => Filters,
-            (Filter, "$expr") => Expression,
-            (Filter, "$text") => Options,
-            (Filter | Condition, "$not") => Condition,
-            (Filter | Condition | Projection, "$elemMatch") | (Filters, _) | (Stage, "$match") => {
-                Filter
-            }
-            (Filter, _) if !name.starts_with('$') => Condition,
-            (Expression | Projection, "$literal" | "$const") => Literal,
-            (Expression | Projection | Sort, "$meta") => Name,
-            (Projection, _) if !name.starts_with('$') => Projection,
-            (Expression | Projection, _) | (Join, "let" | "startWith") => Expression,
-            (Sort, _) | (Stage, "$sort") => Sort,
-            (Pipeline, _) => Stage,
-            (Facets, _) | (Join, "pipeline") => Pipeline,
-            (Stage, "$project") => Projection,
-            (Stage, "$addFields" | "$set" | "$group") => Fields,
-            (Stage, "$replaceRoot" | "$replaceWith") | (Fields, _) => Expression,
-            (Stage, "$unwind" | "$sortByCount" | "$redact") => Expression,
-            (Stage, "$lookup" | "$unionWith" | "$graphLookup") => Join,
-            (Stage, "$facet") => Facets,
-            (Stage, "$count" | "$unset") => Name,
-            (Stage, _) => Options,
-            (
-                Join,
-                "from" | "coll" | "as" | "localField" | "foreignField" | "connectFromField"
-                | "connectToField",
-            ) => Name,
-            _ => Literal,
         }
     }
 }

@@ -6,7 +6,7 @@ use bson::{DateTime, Document, RawBson, RawDocumentBuf, doc};
 use parking_lot::{Mutex, MutexGuard};
 use query::PlanSummary;
 
-use crate::presentation::{explicit, hash_text, summary};
+use crate::presentation::{hash_text, summary};
 use crate::query::Query;
 
 const SHARDS: usize = 8;
@@ -257,7 +257,7 @@ impl Entry {
         if command == "find" {
             shape.insert("filter", doc! {});
         }
-        shape.extend(explicit(&self.shape));
+        shape.extend(query_language::shape::explicit_shape(&self.shape));
         let mut metrics = doc! { "lastExecutionMicros": self.last[0] as i64, "execCount": self.executions as i64 };
         for (at, name) in METRICS.into_iter().enumerate() {
             let [sum, max, min] =

@@ -315,12 +315,8 @@ impl Change {
 
     /// Whether no search is needed. Before the statement is parsed, this is a guess.
     pub fn is_direct(&self) -> bool {
-        let lists_ids = || match raw::field(&self.filter, "_id") {
-            Some(RawBsonRef::Document(condition)) => raw::elements(condition)
-                .any(|it| matches!(it.name, "$eq" | "$in") || !it.name.starts_with('$')),
-            other => other.is_some(),
-        };
-        let guess = || self.hint.is_none() && lists_ids();
+        let guess =
+            || self.hint.is_none() && query_language::filter::syntax::may_list_ids(&self.filter);
         !self.must_search && self.direct.unwrap_or_else(guess)
     }
 

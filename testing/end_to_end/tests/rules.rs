@@ -180,6 +180,34 @@ fn only_the_frozen_part_of_apply_knows_the_query_language() {
     }
 }
 
+/// Other code works on the parsed filter or plan, or on the typed views of `syntax`. It may write a query, but not read one.
+#[test]
+#[rustfmt::skip]
+fn only_parsers_recognize_operators_and_stages() {
+    const NAMES: &[&str] = &[
+        "and", "or", "nor", "not", "expr", "eq", "ne", "gt", "gte", "lt", "lte", "in", "nin", "all", "exists", "elemMatch", "match", "sort",
+        "limit", "skip", "project", "unset", "group", "unwind", "lookup", "graphLookup", "unionWith", "facet", "documents", "out", "merge",
+    ];
+    const READERS: &[&str] = &["query", "query_statistics", "writes", "search", "database", "server", "collection_store"];
+    // These parse the stages that write, the stages of a change stream, and the options of `currentOp`.
+    const PARSERS: &[&str] = &["src/pipeline_output", "src/change_streams/stream.rs", "commands/current_op.rs"];
+    const WRITERS: &[&str] = &["cstr!(", "append(", " field(", "(field(", "single(", "open_document("];
+    let (mut files, mut found) = (Vec::new(), Vec::new());
+    READERS.iter().for_each(|name| sources(&crate_dir(name).join("src"), &mut files));
+    files.retain(|path| !is_test(path) && !PARSERS.iter().any(|it| path.to_string_lossy().contains(it)));
+    for path in files {
+        let text = std::fs::read_to_string(&path).expect("readable");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().expect("there is a first part");
+        for literal in NAMES.iter().map(|name| format!("\"${name}\"")) {
+            let is_read = |at: usize| !code[at + literal.len()..].starts_with(':') && !WRITERS.iter().any(|it| code[..at].ends_with(it));
+            if code.match_indices(&literal).any(|(at, _)| is_read(at)) {
+                found.push(format!("{}: {literal}", path.display()));
+            }
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
 /// What differs below feature level 9 belongs in `legacy_writes`.
 #[test]
 fn writes_have_one_home_that_knows_no_old_edition() {

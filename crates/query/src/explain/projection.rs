@@ -1,24 +1,22 @@
 //! Shows the final `$project` or `$unset` of a pipeline as a stage of its query, as MongoDB does.
 //! Tools that look for the plan of such a pipeline expect it at the top of the reply.
 
-use bson::{Bson, Document, RawDocument, doc};
+use bson::{Bson, Document, RawBsonRef, RawDocument, doc};
+use document::raw;
+use query_language::aggregation::syntax::Stage;
 
 use super::stages::to_document;
 use crate::error::QueryError;
 
 /// The projection that a pipeline stage applies; `None` for other stages.
 pub(super) fn of_stage(stage: &RawDocument) -> Result<Option<Document>, QueryError> {
-    let excluded = |paths: &[Bson]| {
-        let paths = paths.iter().filter_map(Bson::as_str);
-        paths.map(|path| (path.to_owned(), false.into())).collect()
-    };
-    let Some((name, operand)) = to_document(stage)?.into_iter().next() else {
-        return Ok(None);
-    };
-    Ok(match (name.as_str(), operand) {
-        ("$project", Bson::Document(fields)) => Some(normalized(fields)),
-        ("$unset", Bson::Array(paths)) => Some(excluded(&paths)),
-        ("$unset", path) => Some(excluded(&[path])),
+    let excluded = |path: RawBsonRef<'_>| Some((path.as_str()?.to_owned(), Bson::Boolean(false)));
+    Ok(match Stage::of(stage) {
+        Some(Stage::Project(fields)) => Some(normalized(to_document(fields)?)),
+        Some(Stage::Unset(RawBsonRef::Array(paths))) => {
+            Some(raw::members(paths).filter_map(excluded).collect())
+        }
+        Some(Stage::Unset(path)) => Some(excluded(path).into_iter().collect()),
         _ => None,
     })
 }

@@ -4,11 +4,11 @@
 //! two shapes or splitting one can cost time but never changes a result: a shape only selects the
 //! plan to try first and identifies a query in diagnostics.
 
-use bson::{RawBsonRef, RawDocument};
+use bson::RawDocument;
 use document::Collation;
 use document::key_encoding::Direction;
 use md5::{Digest, Md5};
-use query_language::filter::syntax::{self, Clause, Tests};
+use query_language::shape::{filter_key, projection_key};
 use query_language::sort::SortSpec;
 
 /// The parts of a query that determine its shape.
@@ -23,7 +23,7 @@ pub(crate) struct QueryShape<'a> {
 impl QueryShape<'_> {
     /// The shape as bytes.
     pub fn encode(&self) -> Vec<u8> {
-        let mut shape = conjunction(self.filter).into_bytes();
+        let mut shape = filter_key(self.filter).into_bytes();
         shape.push(b'|');
         for field in self.sort.iter().flat_map(|sort| sort.fields()) {
             let sign = match field.direction {
@@ -33,7 +33,7 @@ impl QueryShape<'_> {
             shape.extend_from_slice(format!("{sign}{:?}", field.path).as_bytes());
         }
         shape.push(b'|');
-        shape.extend_from_slice(projected(self.projection).as_bytes());
+        shape.extend_from_slice(projection_key(self.projection).as_bytes());
         if let Some(collation) = self.collation {
             shape.push(b'|');
             shape.extend_from_slice(collation.document().as_bytes());
@@ -57,100 +57,6 @@ pub(crate) fn hash(bytes: &[u8]) -> String {
     let digest: [u8; 16] = Md5::digest(bytes).into();
     let [a, b, c, d, ..] = digest;
     format!("{:08X}", u32::from_be_bytes([a, b, c, d]))
-}
-
-/// The recursion is bounded: parsing limits the nesting depth of requests.
-fn conjunction(filter: &RawDocument) -> String {
-    let mut conditions = Vec::new();
-    for clause in syntax::conjuncts(filter) {
-        match clause {
-            Clause::Comment(_) => {}
-            Clause::Logical(connective, branches) => {
-                let branches = branches.iter().map(conjunction).collect();
-                conditions.push(format!("{}{}", connective.name(), joined(branches)));
-            }
-            Clause::Field(path, tests) => add_tests(&format!("{path:?}"), tests, &mut conditions),
-            Clause::Expression(_) | Clause::Operator(..) => {
-                let (name, argument) = clause.element();
-                conditions.push(format!("{name} {}", outline(argument)));
-            }
-        }
-    }
-    joined(conditions)
-}
-
-fn joined(mut conditions: Vec<String>) -> String {
-    conditions.sort_unstable();
-    format!("({})", conditions.join(";"))
-}
-
-fn add_tests(path: &str, tests: Tests<'_>, conditions: &mut Vec<String>) {
-    let nested = |operand| {
-        let mut inner = Vec::new();
-        add_tests("", Tests(operand), &mut inner);
-        joined(inner)
-    };
-    for (operator, operand) in tests.iter() {
-        conditions.push(match (operator, operand) {
-            // These are not conditions of their own.
-            ("$options" | "$comment", _) => continue,
-            ("$elemMatch", RawBsonRef::Document(fields))
-                if Tests(operand).operators().is_none() =>
-            {
-                format!("{path} {operator}{}", conjunction(fields))
-            }
-            ("$not" | "$elemMatch", _) => format!("{path} {operator}{}", nested(operand)),
-            // `$exists: false` needs its own shape, because a sparse index can serve only
-            // `$exists: true`.
-            ("$exists", RawBsonRef::Boolean(false) | RawBsonRef::Int32(0)) => {
-                format!("{path} $not$exists")
-            }
-            _ => format!("{path} {operator}"),
-        });
-    }
-}
-
-/// An expression without its constants.
-fn outline(value: RawBsonRef<'_>) -> String {
-    match value {
-        RawBsonRef::Document(fields) => {
-            let fields = fields.iter().map_while(Result::ok);
-            let fields: Vec<String> = fields
-                .map(|(name, value)| format!("{:?}:{}", name.as_str(), outline(value)))
-                .collect();
-            format!("{{{}}}", fields.join(","))
-        }
-        RawBsonRef::Array(members) => {
-            let members = members.into_iter().map_while(Result::ok);
-            let members: Vec<String> = members.map(outline).collect();
-            format!("[{}]", members.join(","))
-        }
-        RawBsonRef::String(path) if path.starts_with('$') => format!("{path:?}"),
-        _ => "?".to_owned(),
-    }
-}
-
-/// The shape of a projection: its fields, and whether each is included or excluded.
-fn projected(projection: &RawDocument) -> String {
-    let fields = projection.iter().map_while(Result::ok);
-    let mut fields: Vec<String> = fields
-        .map(|(name, value)| {
-            let said = match value {
-                RawBsonRef::Boolean(false) | RawBsonRef::Int32(0) | RawBsonRef::Int64(0) => {
-                    "0".to_owned()
-                }
-                RawBsonRef::Double(0.0) => "0".to_owned(),
-                RawBsonRef::Boolean(_) | RawBsonRef::Int32(_) | RawBsonRef::Int64(_) => {
-                    "1".to_owned()
-                }
-                RawBsonRef::Double(_) => "1".to_owned(),
-                other => outline(other),
-            };
-            format!("{:?}:{said}", name.as_str())
-        })
-        .collect();
-    fields.sort_unstable();
-    fields.join(",")
 }
 
 #[cfg(test)]

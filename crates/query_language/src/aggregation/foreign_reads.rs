@@ -12,7 +12,8 @@ use document::{DocumentError, raw};
 
 use super::step::Reach;
 use super::{LeadingFind, Pipeline, stages};
-use crate::context::{Collections, Context, DocumentStream};
+use crate::context::{Collections, Context, DocumentStream, Parameters};
+use crate::filter::written::WrittenFilter;
 
 /// Whether the stage names alone show that [`foreign_reads`] would find nothing, which saves a
 /// parse. False for any stage that is not known to qualify.
@@ -36,15 +37,49 @@ pub fn foreign_reads(
     Ok(std::mem::take(&mut recorder.names()))
 }
 
-/// The find that the optimizer makes of the start of `stages`, and the text of the stage that reads
-/// its rows. Fails if they do not parse.
+/// The start of a pipeline, as the optimizer leaves it.
+#[derive(Debug)]
+pub struct LeadingRead {
+    /// The find. The variables of a join are null in its filter.
+    pub find: LeadingFind,
+    /// The conditions of that filter that read no variable of a join.
+    pub conditions: Vec<WrittenFilter>,
+    /// The fields that the other conditions compare with such a variable.
+    pub joined: Vec<String>,
+    /// The text of the stage that reads the rows of the find.
+    pub next: Option<RawDocumentBuf>,
+}
+
+/// `variables` are those of the enclosing joins. Fails if `stages` do not parse.
 pub fn leading_read(
     stages: &RawArray,
+    variables: &[String],
     context: &Context,
-) -> Result<(LeadingFind, Option<RawDocumentBuf>), DocumentError> {
-    let context = context.clone().with_collections(Arc::<Recorder>::default());
-    let (find, rest) = Pipeline::parse(stages, &context.for_analysis())?.split_leading()?;
-    Ok((find, rest.shown().into_iter().next()))
+) -> Result<LeadingRead, DocumentError> {
+    let checking = context.clone().with_collections(Arc::<Recorder>::default());
+    let checking = checking.with_placeholders(variables.iter().map(String::as_str));
+    let (find, rest) = Pipeline::parse(stages, &checking.for_analysis())?.split_leading()?;
+
+    // Some stages need constants, so only the filter is parsed with the variables as parameters.
+    let parameters = Arc::new(Parameters::new(variables.to_vec()));
+    let context = context.clone().with_parameters(Some(parameters));
+    let (mut conditions, mut joined) = (Vec::new(), Vec::new());
+    for conjunct in find.filter.split() {
+        let text = WrittenFilter::of(&[conjunct], context.edition())
+            .into_parts()
+            .1;
+        match WrittenFilter::parse(text, &context) {
+            Ok(it) if variables.is_empty() || !it.may_read_parameters() => conditions.push(it),
+            Ok(it) => joined.extend(it.parameter_tests().into_iter().map(|it| it.field)),
+            Err(_) => {}
+        }
+    }
+    Ok(LeadingRead {
+        find,
+        conditions,
+        joined,
+        next: rest.shown().into_iter().next(),
+    })
 }
 
 /// The distinct names that one parse declares, which are no larger than the pipeline's text.

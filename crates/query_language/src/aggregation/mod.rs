@@ -45,7 +45,7 @@ pub use batch_stage::Output;
 pub use borrowed::{BorrowedDocuments, LendDocuments, Lent};
 pub use column_demand::{ColumnDemand, Followers};
 pub use consumption::Consumption;
-pub use foreign_reads::{foreign_reads, leading_read, reads_only_input};
+pub use foreign_reads::{LeadingRead, foreign_reads, leading_read, reads_only_input};
 pub use group_ends::{GroupEnd, GroupEnds};
 pub use leading::LeadingFind;
 pub use leading_sample::LeadingSample;

@@ -20,6 +20,16 @@ pub enum Stage<'a> {
     Join(Join<'a>),
     /// `$facet`, `$rankFusion` or `$scoreFusion`.
     Branches(Branches<'a>),
+    /// `$project`, with its specification.
+    Project(&'a RawDocument),
+    /// `$unset`, with its path or array of paths.
+    Unset(RawBsonRef<'a>),
+    /// `$documents`.
+    Documents,
+    /// `$changeStream`.
+    ChangeStream,
+    /// `$out` or `$merge`.
+    Output,
     /// Any other stage, with its name and argument.
     Other(&'a str, RawBsonRef<'a>),
 }
@@ -43,11 +53,7 @@ pub struct Branches<'a>(&'a RawDocument);
 
 /// The stages of `pipeline`, in order.
 pub fn stages(pipeline: &RawArray) -> impl Iterator<Item = Stage<'_>> {
-    raw::members(pipeline).filter_map(|member| {
-        let stage = raw::elements(member.as_document()?).next()?;
-        let (name, argument) = (stage.name, stage.value());
-        Some(Stage::known(name, argument).unwrap_or(Stage::Other(name, argument)))
-    })
+    raw::members(pipeline).filter_map(|member| Stage::of(member.as_document()?))
 }
 
 /// Adds the collections that the joins of `pipeline` name, at any depth.
@@ -63,12 +69,19 @@ pub fn add_joined(pipeline: &RawArray, names: &mut Vec<String>) {
             Stage::Branches(branches) => {
                 branches.iter().for_each(|inner| add_joined(inner, names));
             }
-            Stage::Match(_) | Stage::Other(..) => {}
+            _ => {}
         }
     }
 }
 
 impl<'a> Stage<'a> {
+    /// `None` if `text` has no field.
+    pub fn of(text: &'a RawDocument) -> Option<Stage<'a>> {
+        let stage = raw::elements(text).next()?;
+        let (name, argument) = (stage.name, stage.value());
+        Some(Stage::known(name, argument).unwrap_or(Stage::Other(name, argument)))
+    }
+
     /// The filter of a `$match`.
     pub fn filter(self) -> Option<&'a RawDocument> {
         match self {
@@ -78,19 +91,22 @@ impl<'a> Stage<'a> {
     }
 
     fn known(name: &str, argument: RawBsonRef<'a>) -> Option<Stage<'a>> {
-        if let ("$unionWith", RawBsonRef::String(collection)) = (name, argument) {
-            return Some(Stage::Join(Join {
-                collection: Some(collection),
-                ..Join::default()
-            }));
-        }
-        let options = argument.as_document()?;
+        let options = argument.as_document();
         Some(match name {
-            "$match" => Stage::Match(options),
-            "$lookup" | "$graphLookup" | "$unionWith" => Stage::Join(Join::of(options)),
-            "$facet" => Stage::Branches(Branches(options)),
+            "$match" => Stage::Match(options?),
+            "$unionWith" if options.is_none() => Stage::Join(Join {
+                collection: Some(argument.as_str()?),
+                ..Join::default()
+            }),
+            "$lookup" | "$graphLookup" | "$unionWith" => Stage::Join(Join::of(options?)),
+            "$project" => Stage::Project(options?),
+            "$unset" => Stage::Unset(argument),
+            "$documents" => Stage::Documents,
+            "$changeStream" => Stage::ChangeStream,
+            "$out" | "$merge" => Stage::Output,
+            "$facet" => Stage::Branches(Branches(options?)),
             "$rankFusion" | "$scoreFusion" => {
-                let input = raw::field(options, "input")?.as_document()?;
+                let input = raw::field(options?, "input")?.as_document()?;
                 Stage::Branches(Branches(raw::field(input, "pipelines")?.as_document()?))
             }
             _ => return None,

@@ -15,6 +15,7 @@ mod geo_conditions;
 mod implication;
 mod node;
 mod operators;
+pub mod outline;
 mod parse;
 pub(crate) mod partial;
 mod path_bounds;
@@ -156,8 +157,14 @@ impl Filter {
 
     /// The `_id`s that a matching document can have (`$in` or equality), ascending and distinct.
     pub fn exact_ids(&self) -> Option<Vec<RawBsonRef<'_>>> {
+        self.exact_values("_id")
+    }
+
+    /// Like [`Filter::exact_ids`], for any path that has no arrays.
+    #[inline]
+    pub fn exact_values(&self, path: &str) -> Option<Vec<RawBsonRef<'_>>> {
         self.tests()
-            .filter(|(path, _)| path.as_str() == "_id")
+            .filter(|(tested, _)| tested.as_str() == path)
             .filter_map(|(_, predicate)| predicate.one_of())
             .min_by_key(Vec::len)
     }

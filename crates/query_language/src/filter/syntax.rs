@@ -1,7 +1,7 @@
 //! The grammar of filters, as typed views of their text.
 //!
 //! This serves code that needs a filter as the client wrote it, or has no context to parse it in:
-//! query shapes, `explain`, and restrictions on the operators of a statement. Code that depends on
+//! [shapes](crate::shape), and restrictions on the operators of a statement. Code that depends on
 //! what a filter matches uses the parsed [`Filter`](super::Filter).
 //!
 //! The text must be well-formed BSON, whose nesting limit bounds every recursion here. It need not
@@ -73,6 +73,28 @@ pub fn may_read_any(filter: &RawDocument, test: &dyn Fn(&str) -> bool) -> bool {
         Clause::Comment(_) => false,
         Clause::Field(path, _) => test(document::path::split_first(path).0),
         _ => true,
+    })
+}
+
+/// Whether the condition on `_id` looks like a value or a list of values.
+pub fn may_list_ids(filter: &RawDocument) -> bool {
+    match raw::field(filter, "_id") {
+        Some(RawBsonRef::Document(condition)) => raw::elements(condition)
+            .any(|it| matches!(it.name, "$eq" | "$in") || !it.name.starts_with('$')),
+        other => other.is_some(),
+    }
+}
+
+/// Whether `filter` is written for an array at `path`. The parsed filter does not show all of that:
+/// an `$all` of one value is an equality there.
+pub fn expects_array(filter: &RawDocument, path: &str) -> bool {
+    any_clause(filter, &|clause| match clause {
+        Clause::Field(name, tests) => match path.strip_prefix(name) {
+            Some("") => tests_expect_array(tests, None),
+            Some(rest) if rest.starts_with('.') => tests_expect_array(tests, Some(&rest[1..])),
+            _ => false,
+        },
+        _ => false,
     })
 }
 
@@ -200,5 +222,33 @@ fn add_conjuncts<'a>(filter: &'a RawDocument, found: &mut Vec<Clause<'a>>) {
             }
             other => found.push(other),
         }
+    }
+}
+
+/// [`expects_array`] for the tests of a field. `below` is the rest of the path, if there is any.
+fn tests_expect_array(tests: Tests<'_>, below: Option<&str>) -> bool {
+    let is_array = |value| has_array(value, below);
+    tests.iter().any(|test| match (test, below) {
+        (("$all" | "$elemMatch" | "$size", _), None) => true,
+        (("$elemMatch", RawBsonRef::Document(member)), Some(path)) => expects_array(member, path),
+        (("$all", RawBsonRef::Array(all)), _) => {
+            raw::members(all).any(|it| tests_expect_array(Tests(it), below))
+        }
+        (("$in" | "$nin", RawBsonRef::Array(all)), _) => raw::members(all).any(is_array),
+        (("$not", negated), _) => tests_expect_array(Tests(negated), below),
+        (("$eq" | "$ne", value), _) => is_array(value),
+        _ => false,
+    })
+}
+
+/// Whether `value` has an array at `path`, or is one if there is no path.
+fn has_array(value: RawBsonRef<'_>, path: Option<&str>) -> bool {
+    match (value, path.map(document::path::split_first)) {
+        (_, None) => value.as_array().is_some(),
+        (RawBsonRef::Array(members), _) => raw::members(members).any(|it| has_array(it, path)),
+        (RawBsonRef::Document(fields), Some((name, rest))) => {
+            raw::field(fields, name).is_some_and(|it| has_array(it, rest))
+        }
+        _ => false,
     }
 }

@@ -4,10 +4,11 @@
 //! That the sample can be indexed proves too little: its arrays may be in different documents, or
 //! a field may not be in use yet. So a path counts as an array unless all evidence is against it.
 
-use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
+use bson::{RawBsonRef, RawDocumentBuf};
 use document::path::split_first;
 use document::raw;
-use query_language::filter::syntax::{Clause, Tests, any_clause};
+use query_language::filter::syntax::expects_array;
+use query_language::filter::written::WrittenFilter;
 use state_machine::CollectionEntry;
 use state_machine::catalog::path_prefixes;
 
@@ -17,7 +18,7 @@ use super::candidates::Key;
 pub(super) struct ArrayEvidence<'a> {
     pub collection: &'a CollectionEntry,
     pub documents: Vec<&'a RawDocumentBuf>,
-    pub filters: &'a [RawDocumentBuf],
+    pub filters: &'a [WrittenFilter],
 }
 
 /// What documents have at a path. The greatest observation decides.
@@ -57,7 +58,10 @@ impl ArrayEvidence<'_> {
             .indexes
             .iter()
             .any(|it| it.knows_array_paths() && it.may_be_array(path));
-        let is_queried = self.filters.iter().any(|it| expects_array(it, path));
+        let is_queried = self
+            .filters
+            .iter()
+            .any(|it| expects_array(it.document(), path));
         let sampled = self
             .documents
             .iter()
@@ -80,30 +84,4 @@ fn observe(value: RawBsonRef<'_>, path: Option<&str>) -> Option<Observed> {
             observe(raw::field(value.as_document()?, name)?, rest)
         }
     }
-}
-
-/// Whether a filter looks for an array at `path`.
-fn expects_array(filter: &RawDocument, path: &str) -> bool {
-    any_clause(filter, &|clause| match clause {
-        Clause::Field(name, tests) if path_prefixes(path).any(|it| it == name) => {
-            tests_expect_array(tests, path.get(name.len() + 1..))
-        }
-        _ => false,
-    })
-}
-
-/// The same for the tests of a field. `below` is the rest of the path, if there is any.
-fn tests_expect_array(tests: Tests<'_>, below: Option<&str>) -> bool {
-    let has_array = |value| observe(value, below) == Some(Observed::Array);
-    tests.iter().any(|test| match (test, below) {
-        (("$all" | "$elemMatch" | "$size", _), None) => true,
-        (("$elemMatch", RawBsonRef::Document(member)), Some(path)) => expects_array(member, path),
-        (("$all", RawBsonRef::Array(all)), _) => {
-            raw::members(all).any(|it| tests_expect_array(Tests(it), below))
-        }
-        (("$in" | "$nin", RawBsonRef::Array(all)), _) => raw::members(all).any(has_array),
-        (("$not", negated), _) => tests_expect_array(Tests(negated), below),
-        (("$eq" | "$ne", value), _) => has_array(value),
-        _ => false,
-    })
 }

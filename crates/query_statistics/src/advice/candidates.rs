@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use bson::{RawBsonRef, RawDocument};
 use document::raw;
-use query_language::filter::syntax::{self, Clause, Connective, Tests};
+use query_language::filter::outline::{Outline, Test};
+use query_language::filter::written::WrittenFilter;
 
-use super::probe::{Consumer, Probe, call, field_path};
+use super::probe::{Consumer, Probe};
 use crate::query::whole;
 
 const FIELDS_MAX: usize = 6;
@@ -15,13 +15,6 @@ const RANGES_MAX: usize = 3;
 
 /// The paths and directions of an index.
 pub(super) type Key = Vec<(String, i32)>;
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Test {
-    Equal,
-    OneOf,
-    Range,
-}
 
 /// The conditions of a filter that can bound an index scan.
 #[derive(Clone, Default, PartialEq)]
@@ -32,11 +25,11 @@ pub(super) struct Conditions {
 }
 
 impl Conditions {
-    pub fn of(filters: &[impl AsRef<RawDocument>]) -> Conditions {
+    pub fn of(filters: &[WrittenFilter]) -> Conditions {
         let mut conditions = Conditions::default();
-        filters
-            .iter()
-            .for_each(|it| conditions.filter("", it.as_ref()));
+        for filter in filters {
+            conditions.require(&filter.outline());
+        }
         conditions
     }
 
@@ -45,51 +38,19 @@ impl Conditions {
         self.all.iter().any(|it| it.1 == path)
     }
 
-    fn filter(&mut self, prefix: &str, filter: &RawDocument) {
-        for clause in syntax::conjuncts(filter) {
-            match clause {
-                Clause::Logical(Connective::Or, branches) => {
-                    self.branches(branches.iter(), |branch, it| branch.filter(prefix, it));
-                }
-                Clause::Expression(expression) => self.expression(expression),
-                Clause::Field(path, tests) => self.condition(&[prefix, path].concat(), tests),
-                _ => {}
-            }
+    fn require(&mut self, outline: &Outline) {
+        match outline {
+            Outline::All(all) => all.iter().for_each(|it| self.require(it)),
+            Outline::Any(branches) => self.branches(branches),
+            Outline::Test(test, path) => self.add(*test, path),
         }
     }
 
-    fn condition(&mut self, path: &str, tests: Tests<'_>) {
-        for (operator, operand) in tests.iter() {
-            if let ("$elemMatch", RawBsonRef::Document(member)) = (operator, operand) {
-                self.filter(&[path, "."].concat(), member);
-                if Tests(operand).operators().is_some() {
-                    self.condition(path, Tests(operand));
-                }
-            } else if let Some(test) = Test::of(operator) {
-                self.add(test, path);
-            }
-        }
-    }
-
-    fn expression(&mut self, expression: RawBsonRef<'_>) {
-        match call(expression) {
-            Some(("$and", operands)) => operands.into_iter().for_each(|it| self.expression(it)),
-            Some(("$or", operands)) => self.branches(operands.into_iter(), Conditions::expression),
-            Some((operator, operands)) => {
-                let paths = Vec::from_iter(operands.into_iter().filter_map(field_path));
-                if let (Some(test), [path]) = (Test::of(operator), &paths[..]) {
-                    self.add(test, path);
-                }
-            }
-            None => {}
-        }
-    }
-
-    fn branches<T>(&mut self, members: impl Iterator<Item = T>, read: impl Fn(&mut Conditions, T)) {
+    fn branches(&mut self, members: &[Outline]) {
         let mut distinct = Vec::new();
         for member in members {
             let mut branch = Conditions::default();
-            read(&mut branch, member);
+            branch.require(member);
             distinct.extend((!distinct.contains(&branch)).then_some(branch));
             if distinct.len() > BRANCHES_MAX {
                 return;
@@ -136,19 +97,6 @@ impl Conditions {
             key.truncate(FIELDS_MAX);
         }
         keys
-    }
-}
-
-impl Test {
-    fn of(operator: &str) -> Option<Test> {
-        match operator {
-            "$eq" | "$all" => Some(Test::Equal),
-            "$in" => Some(Test::OneOf),
-            "$gt" | "$gte" | "$lt" | "$lte" | "$regex" | "$ne" | "$nin" | "$exists" => {
-                Some(Test::Range)
-            }
-            _ => None,
-        }
     }
 }
 

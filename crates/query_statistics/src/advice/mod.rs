@@ -20,6 +20,7 @@ use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use query::{AggregateRequest, FindRequest, Hint, Interrupt, QueryError};
 use query_language::Context;
+use query_language::filter::written::WrittenFilter;
 use state_machine::{CollectionEntry, IndexEntry, Layout, Namespace, Snapshot};
 
 use self::arrays::ArrayEvidence;
@@ -254,7 +255,7 @@ impl Trial<'_> {
             return cost;
         };
         // Take the documents that the index finds.
-        let is_indexed = |filter: &&RawDocumentBuf| {
+        let is_indexed = |filter: &&WrittenFilter| {
             let conditions = Conditions::of(std::slice::from_ref(*filter));
             index
                 .fields
@@ -426,7 +427,8 @@ impl Probe<'_> {
         let documents = self
             .filters
             .iter()
-            .chain(&self.sort)
+            .map(WrittenFilter::document)
+            .chain(self.sort.as_deref())
             .map(|it| it.as_bytes());
         Vec::from_iter(
             documents
@@ -445,8 +447,9 @@ impl Probe<'_> {
                 .flatten()
                 .find(|it| it.as_null().is_none());
             let condition = single("$eq", value.unwrap_or(RawBsonRef::Null));
+            let text = single(path.as_str(), RawBsonRef::Document(&condition));
             self.filters
-                .push(single(path.as_str(), RawBsonRef::Document(&condition)));
+                .extend(WrittenFilter::parse(text, &Context::none()));
         }
     }
 }

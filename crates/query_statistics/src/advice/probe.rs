@@ -1,12 +1,13 @@
 //! Reduces a query to the reads that an index can serve.
 
-use bson::{RawArray, RawArrayBuf, RawBsonRef, RawDocumentBuf, rawdoc};
+use bson::{RawArrayBuf, RawBsonRef, RawDocumentBuf, rawdoc};
 use document::key_encoding::Direction;
 use document::raw::{self, DocumentWriter};
 use query_language::Context;
-use query_language::aggregation::leading_read;
 use query_language::aggregation::syntax::{self as pipeline, Stage};
-use query_language::filter::syntax::{self, Clause};
+use query_language::aggregation::{LeadingRead, leading_read};
+use query_language::filter::syntax;
+use query_language::filter::written::WrittenFilter;
 use query_language::sort::SortSpec;
 use state_machine::{Namespace, catalog::Catalog};
 
@@ -21,7 +22,7 @@ pub(super) struct Probe<'e> {
     pub example: &'e Example,
     pub collection: String,
     /// All of them must match.
-    pub filters: Vec<RawDocumentBuf>,
+    pub filters: Vec<WrittenFilter>,
     /// The fields that a join compares with values of its input.
     pub joined: Vec<String>,
     pub sort: Option<RawDocumentBuf>,
@@ -45,7 +46,8 @@ struct Read {
     /// The field that a join compares with values of its input.
     joined: Option<String>,
     stages: RawArrayBuf,
-    context: Context,
+    /// The variables of the enclosing joins.
+    variables: Vec<String>,
 }
 
 impl Example {
@@ -72,13 +74,16 @@ impl Example {
             Some(variables) => context.with_let(variables),
             None => Ok(context),
         };
-        let own = context.map(|context| Read {
+        let Ok(context) = context else {
+            return Vec::new();
+        };
+        let own = Read {
             collection: self.collection.clone(),
             joined: None,
             stages: as_pipeline(&query),
-            context,
-        });
-        let (mut open, mut probes) = (Vec::from_iter(own), Vec::new());
+            variables: Vec::new(),
+        };
+        let (mut open, mut probes) = (vec![own], Vec::new());
         while probes.len() < PROBES_PER_QUERY_MAX
             && let Some(read) = open.pop()
         {
@@ -99,12 +104,11 @@ impl Example {
                 limit: None,
                 consumer: key.map_or(Consumer::Any, |it| Consumer::Distinct(it.to_owned())),
             };
-            probe.take_leading(&stages, &read.context, is_join);
-            if is_join {
-                probe.take_correlations(&stages);
+            if let Ok(leading) = leading_read(&stages, &read.variables, &context) {
+                probe.take_leading(leading, is_join);
             }
             probes.push(probe);
-            open.extend(pipeline::stages(&stages).filter_map(|it| Read::of(it, &read.context)));
+            open.extend(pipeline::stages(&stages).filter_map(|it| Read::of(it, &read.variables)));
         }
         probes
     }
@@ -114,11 +118,7 @@ impl Example {
 fn as_pipeline(query: &Query<'_>) -> RawArrayBuf {
     let mut stages = RawArrayBuf::new();
     // The server runs a final `$out` or `$merge` itself, so the parser does not know them.
-    let is_output = |stage| {
-        ["$out", "$merge"]
-            .iter()
-            .any(|name| raw::field(stage, name).is_some())
-    };
+    let is_output = |stage| matches!(Stage::of(stage), Some(Stage::Output));
     for stage in query.pipeline.into_iter().flat_map(raw::members) {
         if !stage.as_document().is_some_and(is_output) {
             stages.push(stage);
@@ -139,18 +139,17 @@ fn as_pipeline(query: &Query<'_>) -> RawArrayBuf {
 
 impl Read {
     /// The read of another collection by `stage`, if it has one.
-    fn of(stage: Stage<'_>, context: &Context) -> Option<Read> {
+    fn of(stage: Stage<'_>, enclosing: &[String]) -> Option<Read> {
         let Stage::Join(join) = stage else {
             return None;
         };
         let variables = join.variables.into_iter().flat_map(raw::elements);
+        let variables = variables.map(|it| it.name.to_owned());
         Some(Read {
             collection: join.collection?.to_owned(),
             joined: join.field.map(str::to_owned),
             stages: join.pipeline.map(ToOwned::to_owned).unwrap_or_default(),
-            context: context
-                .clone()
-                .with_placeholders(variables.map(|it| it.name)),
+            variables: enclosing.iter().cloned().chain(variables).collect(),
         })
     }
 }
@@ -160,17 +159,10 @@ impl Probe<'_> {
         all_of(&self.filters)
     }
 
-    /// Takes the find that the optimizer makes of `stages`; nothing if they do not parse.
-    fn take_leading(&mut self, stages: &RawArray, context: &Context, is_join: bool) {
-        let Ok((find, next)) = leading_read(stages, context) else {
-            return;
-        };
-        for clause in syntax::conjuncts(find.filter.document()) {
-            // The expressions of a join may read variables, whose values are unknown.
-            if !(is_join && matches!(clause, Clause::Expression(_))) {
-                self.filters.push(clause.to_filter());
-            }
-        }
+    fn take_leading(&mut self, leading: LeadingRead, is_join: bool) {
+        let (find, next) = (leading.find, leading.next);
+        self.filters = leading.conditions;
+        self.joined.extend(leading.joined);
         self.sort = find.sort.as_ref().and_then(sort_text);
         // An index that provides the order ends the read at the limit. Without the sort, the limit
         // would end it too early.
@@ -181,39 +173,6 @@ impl Probe<'_> {
         let is_whole = find.skip == 0 && find.limit.is_none();
         if let Some(group) = next.filter(|_| takes_ends && is_whole && !is_join) {
             self.consumer = Consumer::Group(group);
-        }
-    }
-
-    /// Takes the fields that the leading filters, before or after a sort, compare with variables.
-    /// The parser replaces those variables with constants, so only the text has them.
-    fn take_correlations(&mut self, stages: &RawArray) {
-        let unsorted =
-            pipeline::stages(stages).filter(|it| !matches!(it, Stage::Other("$sort", _)));
-        for clause in unsorted
-            .map_while(Stage::filter)
-            .flat_map(syntax::conjuncts)
-        {
-            if let Clause::Expression(expression) = clause {
-                self.take_correlated(expression);
-            }
-        }
-    }
-
-    /// Keeps only the equalities with variables, whose values are unknown.
-    fn take_correlated(&mut self, expression: RawBsonRef<'_>) {
-        match call(expression) {
-            Some(("$and", operands)) => {
-                operands.into_iter().for_each(|it| self.take_correlated(it))
-            }
-            Some(("$eq", operands))
-                if operands
-                    .iter()
-                    .any(|it| it.as_str().is_some_and(|it| it.starts_with("$$"))) =>
-            {
-                self.joined
-                    .extend(operands.into_iter().find_map(field_path).map(str::to_owned));
-            }
-            _ => {}
         }
     }
 }
@@ -232,28 +191,12 @@ fn sort_text(sort: &SortSpec) -> Option<RawDocumentBuf> {
     Some(out.finish())
 }
 
-/// The operator of an expression, and its operands.
-pub(super) fn call(expression: RawBsonRef<'_>) -> Option<(&str, Vec<RawBsonRef<'_>>)> {
-    let element = raw::elements(expression.as_document()?).next()?;
-    Some((
-        element.name,
-        raw::members(element.value().as_array()?).collect(),
-    ))
-}
-
-pub(super) fn field_path(expression: RawBsonRef<'_>) -> Option<&str> {
-    expression
-        .as_str()?
-        .strip_prefix('$')
-        .filter(|it| !it.starts_with('$'))
-}
-
 pub(super) fn single(name: &str, value: RawBsonRef<'_>) -> RawDocumentBuf {
     let mut out = DocumentWriter::new();
     out.value(name, value);
     out.finish()
 }
 
-pub(super) fn all_of(filters: &[RawDocumentBuf]) -> RawDocumentBuf {
-    syntax::conjunction(&Vec::from_iter(filters.iter().map(|it| &**it)))
+pub(super) fn all_of(filters: &[WrittenFilter]) -> RawDocumentBuf {
+    syntax::conjunction(&Vec::from_iter(filters.iter().map(WrittenFilter::document)))
 }

@@ -76,7 +76,7 @@ fn each_query_gets_the_index_that_serves_it_or_none() {
         (rawdoc! { "key": "status" }, "status:1"),
         (rawdoc! { "pipeline": [{ "$set": { "customer": 7 } }, { "$match": { "customer": 7 } }] }, ""),
         (rawdoc! { "pipeline": [{ "$lookup": { "from": "orders", "foreignField": "email" } }] }, "email:1"),
-        (rawdoc! { "pipeline": [{ "$lookup": { "from": "orders", "pipeline": [correlated] } }] }, "customer:1"),
+        (rawdoc! { "pipeline": [{ "$lookup": { "from": "orders", "let": { "id": "$_id" }, "pipeline": [correlated] } }] }, "customer:1"),
     ] {
         assert_eq!(keys(&advise(&state, std::slice::from_ref(&query))), expected, "{}", document::display::document(&query));
     }
@@ -105,6 +105,9 @@ fn the_advice_for_a_pipeline_follows_its_optimized_plan() {
         (vec![rawdoc! { "$limit": 500 }, filter], ""),
         (vec![by_total, rawdoc! { "$skip": 5 }, rawdoc! { "$limit": 5 }], "total:-1"),
         (vec![rawdoc! { "$sort": { "status": 1, "total": 1 } }, first], "status:1,total:1"),
+        (vec![rawdoc! { "$lookup": { "from": "orders", "let": { "ids": "$tags" }, "as": "x", "pipeline": [
+            { "$set": { "x": 1 } }, { "$match": { "$expr": { "$in": ["$customer", "$$ids"] } } },
+        ] } }], "customer:1"),
         (vec![correlated], "customer:1,status:1"),
     ] {
         let query = rawdoc! { "pipeline": RawArrayBuf::from_iter(stages) };

@@ -1,6 +1,7 @@
 //! Command dispatch: validates a parsed message, looks up and runs its command, and adds the common
 //! reply fields (`ok`, labels, `topologyVersion`, cluster time).
 
+use query_language::aggregation::syntax::Stage;
 use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -664,6 +665,6 @@ pub(super) fn name_of(body: &[u8]) -> String {
 /// Whether an `aggregate` opens a change stream.
 fn is_change_stream(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
-    let first = stages.and_then(|stages| stages.first()?.iter().next());
-    matches!(first, Some(Ok((name, _))) if name == "$changeStream")
+    let first = stages.and_then(|stages| Stage::of(stages.first()?));
+    matches!(first, Some(Stage::ChangeStream))
 }

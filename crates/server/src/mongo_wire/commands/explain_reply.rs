@@ -11,7 +11,6 @@ use document::raw::DocumentWriter;
 use query::{ExplainRequest, ExplainedCommand, Interrupt, Verbosity};
 use state_machine::Namespace;
 
-use super::command_shape;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::{Answer, Invocation};
@@ -26,7 +25,7 @@ pub(super) async fn answer(
     let snapshot = read_point::snapshot(invocation).await?;
     let namespace = namespace_of(&explained);
     let database = &namespace.database;
-    let shape_hash = command_shape::hash(database, command);
+    let shape_hash = query_language::shape::command_digest(database, command);
     let is_find_and_modify =
         matches!(&explained, ExplainedCommand::Write(write) if write.returned_document.is_some());
     if is_find_and_modify && snapshot.catalog().collections_of(database).next().is_none() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
+use bson::{RawBsonRef, RawDocumentBuf};
 use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 use requests::definitions::storage_options;
@@ -39,7 +39,6 @@ pub(super) static COMMAND: Command = Command {
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let filter = request.document("filter")?.map(Filter::parse).transpose()?;
-    let names = request.document("filter")?.and_then(listed_names);
     let name_only = request.boolean("nameOnly")?;
     let authorized_only = request.boolean("authorizedCollections")?;
     let need = if name_only && authorized_only {
@@ -51,6 +50,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let snapshot = read_point::snapshot(invocation).await?;
         let visible = Visible::to(invocation.subject())?;
         let mut found = Vec::new();
+        let listed = filter.as_ref().and_then(|it| it.exact_values("name"));
+        let names = listed.map(|it| it.into_iter().filter_map(RawBsonRef::as_str).collect());
         let rows = rows(
             invocation.server,
             &snapshot,
@@ -71,17 +72,6 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         }
         batches::of_documents(invocation, "$cmd.listCollections", found)
     }))
-}
-
-/// The only names that `filter` can match, if it lists them.
-fn listed_names(filter: &RawDocument) -> Option<BTreeSet<&str>> {
-    match filter.get("name").ok()?? {
-        RawBsonRef::String(name) => Some(BTreeSet::from([name])),
-        condition => {
-            let names = condition.as_document()?.get_array("$in").ok()?;
-            names.into_iter().map(|name| name.ok()?.as_str()).collect()
-        }
-    }
 }
 
 /// The names and rows of a database's collections and views. With `names`, other rows may be

@@ -12,7 +12,6 @@ mod cluster_parameters;
 mod coll_mod;
 mod collection_stats;
 mod collection_stats_options;
-mod command_shape;
 mod compact;
 mod configure_fail_point;
 mod conn_pool_stats;

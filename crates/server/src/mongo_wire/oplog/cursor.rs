@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use bson::raw::RawDocument;
 use bson::{RawDocumentBuf, Timestamp};
 use database::change_streams::{
     Chunk, ChunkStart, HistoryReader, Interest, locate, locate_backfilled,
@@ -161,14 +160,13 @@ impl Output {
 }
 
 impl OplogCursor {
-    /// Opens a cursor over the part of the history in which `filter` can match. The cursor does not
-    /// apply the filter.
+    /// Opens a cursor over the part of the history within `bounds`.
     pub(super) async fn open(
         invocation: &Invocation<'_>,
-        filter: &RawDocument,
+        bounds: TimeBounds,
         order: Order,
     ) -> Result<OplogCursor, Failure> {
-        let (context, bounds) = (&invocation.context, TimeBounds::of(filter));
+        let context = &invocation.context;
         cluster_time::ensure_started(context.database).await;
         let mut end = read_point::snapshot(invocation).await?.as_of();
         read_point::wait_applied(context.database, end).await?;

@@ -20,7 +20,9 @@ use query::{
 };
 use query_language::Context;
 use query_language::aggregation::{Pipeline, syntax};
+use query_language::filter::Filter;
 
+use self::bounds::TimeBounds;
 use self::cursor::{OplogCursor, OplogRows, Order};
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
@@ -64,7 +66,8 @@ pub(crate) async fn find(
     let mut stages = vec![rawdoc! { "$match": find.filter.clone() }];
     stages.extend(projection);
     let pipeline = Pipeline::parse(&RawArrayBuf::from_iter(stages), &find.context)?;
-    let cursor = OplogCursor::open(invocation, &find.filter, order).await?;
+    let cursor =
+        OplogCursor::open(invocation, bounds_of(&find.filter, &find.context), order).await?;
     reject_incomplete_dump(invocation).await?;
     let cursor = cursor.through(pipeline, find.skip);
     let _admitted = admit(cursor.limiter()).await?;
@@ -149,13 +152,19 @@ async fn aggregate_in(
     let filter = syntax::stages(&stages)
         .next()
         .and_then(syntax::Stage::filter);
-    let filter = filter.map(ToOwned::to_owned).unwrap_or_default();
-    let cursor = OplogCursor::open(invocation, &filter, order).await?;
+    let bounds = filter.map_or_else(TimeBounds::default, |it| bounds_of(it, &context));
+    let cursor = OplogCursor::open(invocation, bounds, order).await?;
     Ok(move |interrupt: Interrupt| {
         let input = OplogRows::new(cursor, interrupt.clone());
         let rows: Result<_, QueryError> = query::aggregate_of(input, &stages, context, interrupt);
         Ok(Box::new(rows?) as Rows)
     })
+}
+
+/// An invalid filter has no bounds; the parse of its pipeline reports the error.
+fn bounds_of(filter: &RawDocument, context: &Context) -> TimeBounds {
+    let parsed = batches::long(true, || Filter::parse_in(filter, context));
+    parsed.map_or_else(|_| TimeBounds::default(), |it| TimeBounds::of(&it))
 }
 
 fn window(skip: u64, limit: Option<u64>) -> impl Iterator<Item = RawDocumentBuf> {

@@ -16,6 +16,7 @@ use database::values;
 use document::raw::DocumentWriter;
 use query::{AggregateRequest, ExplainedCommand, Interrupt, Verbosity};
 use query_language::Context;
+use query_language::aggregation::syntax::Stage;
 use query_language::aggregation::{foreign_reads, reads_only_input};
 use state_machine::{Namespace, Snapshot};
 
@@ -265,8 +266,8 @@ async fn run(
 /// Whether the pipeline ends in `$out` or `$merge`.
 fn writes(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
-    let last = stages.and_then(|stages| stages.last()?.iter().next());
-    matches!(last, Some(Ok((name, _))) if name == "$out" || name == "$merge")
+    let last = stages.and_then(|stages| Stage::of(stages.last()?));
+    matches!(last, Some(Stage::Output))
 }
 
 fn pipeline<'a>(request: &Request<'a>) -> Result<Vec<&'a RawDocument>, Failure> {
@@ -352,8 +353,8 @@ fn parse(
     request: &Request<'_>,
     stages: &[&RawDocument],
 ) -> Result<AggregateRequest, Failure> {
-    let first = stages.first().and_then(|stage| stage.iter().next());
-    let makes_documents = matches!(first, Some(Ok((name, _))) if name == "$documents");
+    let first = stages.first().and_then(|stage| Stage::of(stage));
+    let makes_documents = matches!(first, Some(Stage::Documents));
     let collection = match request.target {
         RawBsonRef::String(_) if makes_documents => {
             return Err(Failure::new(

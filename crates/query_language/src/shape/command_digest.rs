@@ -5,12 +5,13 @@
 //! MongoDB's.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
-use node::hex;
-use query_language::filter::syntax::{self, Clause};
+use document::number::Numeric;
 use sha2::{Digest, Sha256};
 
+use crate::filter::syntax::{self, Clause};
+
 /// The digest in hexadecimal; `None` for a command that has no query shape.
-pub(super) fn hash(database: &str, command: &RawDocument) -> Option<String> {
+pub fn command_digest(database: &str, command: &RawDocument) -> Option<String> {
     let (name, collection) = fields(command).next()?;
     if !matches!(name, "find" | "distinct" | "aggregate") {
         return None;
@@ -40,7 +41,7 @@ pub(super) fn hash(database: &str, command: &RawDocument) -> Option<String> {
         shape.token(part);
         shape.argument(part, value);
     }
-    Some(hex(&shape.0.finalize()).to_uppercase())
+    Some(hex::encode_upper(shape.0.finalize()))
 }
 
 /// Hashes the shape of a command. The nesting limit of commands bounds the recursion.
@@ -141,11 +142,9 @@ impl Shape {
     /// Hashes a value with its constants, for arguments in which they select behaviour, such as a
     /// sort direction.
     fn verbatim(&mut self, value: RawBsonRef<'_>) {
-        self.nested(value, |shape, leaf| {
-            match database::values::number("", leaf) {
-                Ok(number) => shape.token(&number.as_double().to_string()),
-                Err(_) => shape.token(&format!("{leaf:?}")),
-            }
+        self.nested(value, |shape, leaf| match Numeric::of(leaf) {
+            Some(number) => shape.token(&number.as_double().to_string()),
+            None => shape.token(&format!("{leaf:?}")),
         });
     }
 
@@ -182,7 +181,7 @@ fn documents(array: &RawArray) -> impl Iterator<Item = &RawDocument> {
 mod tests {
     use bson::{RawDocumentBuf, rawdoc};
 
-    use super::hash;
+    use super::command_digest as hash;
 
     fn of(filter: RawDocumentBuf) -> Option<String> {
         hash("test", &rawdoc! { "find": "c", "filter": filter })

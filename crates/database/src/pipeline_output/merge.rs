@@ -2,6 +2,7 @@
 
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use document::collation::holds_strings;
 use document::number::Numeric;
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
@@ -43,6 +44,8 @@ pub(super) struct Merge {
     on: Vec<String>,
     /// Whether they are unique even if they are null or missing. `check_target` finds that out.
     allows_null: bool,
+    /// Whether documents are matched under a collation. Set by `check_target`.
+    is_collated: bool,
     matched: WhenMatched,
     not_matched: WhenNotMatched,
     pipeline: RawArrayBuf,
@@ -59,6 +62,7 @@ impl Merge {
             into: Namespace::new(database, ""),
             on: vec!["_id".to_owned()],
             allows_null: true,
+            is_collated: false,
             matched: WhenMatched::Merge,
             not_matched: WhenNotMatched::Insert,
             pipeline: RawArrayBuf::new(),
@@ -174,8 +178,11 @@ impl Merge {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         if matches!(&self.on[..], [only] if only == "_id") {
+            let target = snapshot.collection(&self.into);
+            self.is_collated = target.is_some_and(|it| it.collation.is_some());
             return Ok(());
         }
+        self.is_collated = collation.is_some();
         let indexes = snapshot
             .collection(&self.into)
             .map(|collection| &collection.indexes[..])
@@ -226,7 +233,7 @@ impl Merge {
         let pipeline = match self.matched {
             WhenMatched::Pipeline => self.pipeline.clone(),
             WhenMatched::Replace => one_stage(rawdoc! { "$replaceWith": "$$new" }),
-            WhenMatched::Merge => one_stage(merging(&document, is_by_id)),
+            WhenMatched::Merge => one_stage(merging(&document, is_by_id, self.is_collated)),
             WhenMatched::Keep | WhenMatched::Fail => RawArrayBuf::new(),
         };
         let statement = UpdateStatement {
@@ -515,11 +522,13 @@ fn absent_value(document: &RawDocument, path: &str) -> RawBsonRef<'static> {
 }
 
 /// The stage that merges `result` into its match. Unlike a replacement, it keeps the stored type of
-/// an equal `_id`, which can differ only in numbers.
-fn merging(result: &RawDocument, is_by_id: bool) -> RawDocumentBuf {
+/// the numbers in an equal `_id`. Under a collation, a different string can be equal too, so such
+/// an `_id` is left to the update, which rejects a change.
+fn merging(result: &RawDocument, is_by_id: bool, is_collated: bool) -> RawDocumentBuf {
     let may_differ = |id| Numeric::of(id).is_some() || raw::as_container(id).is_some();
     let mut parts = RawArrayBuf::from_iter(["$$ROOT", "$$new"]);
-    match raw::field(result, "_id").filter(|id| may_differ(*id)) {
+    let is_exact = |id| !(is_collated && holds_strings(id));
+    match raw::field(result, "_id").filter(|id| may_differ(*id) && is_exact(*id)) {
         Some(_) if is_by_id => parts.push(rawdoc! { "_id": "$_id" }),
         Some(_) => parts.push(
             rawdoc! { "_id": { "$cond": [{ "$eq": ["$_id", "$$new._id"] }, "$_id", "$$new._id"] } },

@@ -180,7 +180,8 @@ fn only_the_frozen_part_of_apply_knows_the_query_language() {
     }
 }
 
-/// Other code works on the parsed filter or plan, or on the typed views of `syntax`. It may write a query, but not read one.
+/// Other code works on the parsed filter or plan, or on the typed views of `syntax`. It may
+/// write a query, but not read one.
 #[test]
 #[rustfmt::skip]
 fn only_parsers_recognize_operators_and_stages() {
@@ -189,7 +190,7 @@ fn only_parsers_recognize_operators_and_stages() {
         "limit", "skip", "project", "unset", "group", "unwind", "lookup", "graphLookup", "unionWith", "facet", "documents", "out", "merge",
     ];
     const READERS: &[&str] = &["query", "query_statistics", "writes", "search", "database", "server", "collection_store"];
-    // These parse the stages that write, the stages of a change stream, and the options of `currentOp`.
+    // These parse the stages that write, those of a change stream, and `currentOp`'s options.
     const PARSERS: &[&str] = &["src/pipeline_output", "src/change_streams/stream.rs", "commands/current_op.rs"];
     const WRITERS: &[&str] = &["cstr!(", "append(", " field(", "(field(", "single(", "open_document("];
     let (mut files, mut found) = (Vec::new(), Vec::new());

@@ -119,7 +119,7 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         && (skip, limit, &count) == (0, None, &None)
         && let Some(other) = steps.first().and_then(|it| it.as_other())
         && other.holds_rows()
-        && let Some((order, rest)) = other.without_sort(gains_from_any_index(&steps))
+        && let Some((order, rest)) = other.without_sort(sorts_partitions(&steps))
     {
         sort = Some(order);
         steps[0].replace(Stage::Other(rest));
@@ -169,10 +169,11 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
     Ok((leading, rest))
 }
 
-/// Whether an index that provides the order of the first of `stages` pays even if it visits the
-/// documents at random. Read to its end, it takes up to twice as long as a scan and a sort, so a
-/// limit must end the read. Without such an index, the find must sort rows no larger than the stage.
-fn gains_from_any_index(stages: &[Step]) -> bool {
+/// Whether the find should sort for a partitioned window, which is the first of `stages`. An index
+/// on the partition visits the documents at random, and takes up to twice as long as a scan and a
+/// sort, so a limit must end the read. Without an index, the find's rows must be as narrow as the
+/// window's.
+fn sorts_partitions(stages: &[Step]) -> bool {
     matches!(Consumption::of(&stages[1..]), Consumption::About(_)) && is_narrowed_by_find(stages)
 }
 

@@ -19,8 +19,8 @@ const FIELDS_MAX: usize = 16;
 pub(super) struct Preselection(Filter);
 
 impl Preselection {
-    /// `None` if there are no such conditions, or if a value of `computed` is nested, and so depends
-    /// on the structure of the row.
+    /// `None` if there are no such conditions, or if a value of `computed` is nested, and so
+    /// depends on the structure of the row.
     pub fn of<L>(filter: &WrittenFilter, computed: &Assignments<L>) -> Option<Preselection> {
         let is_flat = |(_, it): (&str, &Assignment<L>)| matches!(it, Assignment::Value(_));
         if computed.iter().count() > FIELDS_MAX || !computed.iter().all(is_flat) {

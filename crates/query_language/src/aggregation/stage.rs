@@ -313,8 +313,8 @@ pub(super) trait RunStage: Debug + Send + Sync {
     }
 
     /// Splits the stage into its initial sort, which an index may provide, and the rest of the
-    /// stage. Unless `is_any_order`, an order that is unlikely to be that of insertion stays in the stage.
-    fn without_sort(&self, _is_any_order: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
+    /// stage. A window with `partitionBy` is split only if `allows_partitions`.
+    fn without_sort(&self, _allows_partitions: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
         None
     }
 

@@ -47,7 +47,7 @@ pub struct Projection {
     appends_element_matches: bool,
     /// Whether `root` has no operator.
     has_only_paths: bool,
-    /// Set by [`Projection::ending_early`], to [`plain_paths::included`].
+    /// The positions in `root` of the fields to find, as bits, if the projection ends early.
     included: Option<u64>,
 }
 

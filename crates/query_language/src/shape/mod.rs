@@ -1,8 +1,8 @@
 //! Parsers of a query's *shape*: its text without the values.
 //!
-//! A shape identifies a query in statistics, `explain` and the plan cache, and never affects a result.
-//! It is taken from the text, because statistics also cover the reads by `_id`, which have no plan,
-//! and because constant folding would make the shape of a plan depend on values.
+//! A shape identifies a query in statistics, `explain` and the plan cache, and never affects a
+//! result. It is taken from the text, because statistics also cover the reads by `_id`, which have
+//! no plan, and because constant folding would make the shape of a plan depend on values.
 
 mod command_digest;
 mod explicit;

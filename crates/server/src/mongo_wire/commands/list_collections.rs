@@ -51,7 +51,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let visible = Visible::to(invocation.subject())?;
         let mut found = Vec::new();
         let listed = filter.as_ref().and_then(|it| it.exact_values("name"));
-        let names = listed.map(|it| it.into_iter().filter_map(RawBsonRef::as_str).collect());
+        let names = listed.map(|it| it.into_iter().filter_map(name_of).collect());
         let rows = rows(
             invocation.server,
             &snapshot,
@@ -72,6 +72,11 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         }
         batches::of_documents(invocation, "$cmd.listCollections", found)
     }))
+}
+
+/// A symbol is equal to the string with its text.
+fn name_of(value: RawBsonRef<'_>) -> Option<&str> {
+    value.as_str().or(value.as_symbol())
 }
 
 /// The names and rows of a database's collections and views. With `names`, other rows may be

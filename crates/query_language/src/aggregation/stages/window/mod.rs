@@ -112,13 +112,13 @@ impl RunStage for SetWindowFields {
         true
     }
 
-    fn without_sort(&self, is_any_order: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
+    fn without_sort(&self, allows_partitions: bool) -> Option<(SortSpec, Box<dyn RunStage>)> {
         let sort = self.inner.whole_order.clone()?;
         let stage = Box::new(SetWindowFields {
             is_input_sorted: true,
             ..self.clone()
         });
-        (is_any_order || self.inner.partition_by.is_none()).then_some((sort, stage))
+        (allows_partitions || self.inner.partition_by.is_none()).then_some((sort, stage))
     }
 
     fn with_consumer(&self, consumer: Consumer<'_>) -> Option<Stage> {

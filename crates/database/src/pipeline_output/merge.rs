@@ -521,19 +521,26 @@ fn absent_value(document: &RawDocument, path: &str) -> RawBsonRef<'static> {
     RawBsonRef::Null
 }
 
-/// The stage that merges `result` into its match. Unlike a replacement, it keeps the stored type of
-/// the numbers in an equal `_id`. Under a collation, a different string can be equal too, so such
-/// an `_id` is left to the update, which rejects a change.
+/// The stage that merges `result` into its match. Unlike a replacement, it keeps the stored types
+/// of the numbers in an equal `_id`. Any other `_id` is passed to the update, which rejects it.
 fn merging(result: &RawDocument, is_by_id: bool, is_collated: bool) -> RawDocumentBuf {
-    let may_differ = |id| Numeric::of(id).is_some() || raw::as_container(id).is_some();
     let mut parts = RawArrayBuf::from_iter(["$$ROOT", "$$new"]);
-    let is_exact = |id| !(is_collated && holds_strings(id));
-    match raw::field(result, "_id").filter(|id| may_differ(*id) && is_exact(*id)) {
-        Some(_) if is_by_id => parts.push(rawdoc! { "_id": "$_id" }),
-        Some(_) => parts.push(
-            rawdoc! { "_id": { "$cond": [{ "$eq": ["$_id", "$$new._id"] }, "$_id", "$$new._id"] } },
-        ),
-        None => {}
+    let may_differ = |id| Numeric::of(id).is_some() || raw::as_container(id).is_some();
+    if let Some(id) = raw::field(result, "_id").filter(|id| may_differ(*id)) {
+        let mut tests = RawArrayBuf::new();
+        if !is_by_id {
+            tests.push(rawdoc! { "$eq": ["$_id", "$$new._id"] });
+        }
+        // Comparisons and the match follow the collation, but a hash does not.
+        if is_collated && holds_strings(id) {
+            let hash = |id: &str| rawdoc! { "$toHashedIndexKey": id };
+            tests.push(rawdoc! { "$eq": [hash("$_id"), hash("$$new._id")] });
+        }
+        parts.push(if tests.is_empty() {
+            rawdoc! { "_id": "$_id" }
+        } else {
+            rawdoc! { "_id": { "$cond": [{ "$and": tests }, "$_id", "$$new._id"] } }
+        });
     }
     rawdoc! { "$replaceWith": { "$mergeObjects": parts } }
 }

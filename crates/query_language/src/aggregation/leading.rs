@@ -169,10 +169,10 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
     Ok((leading, rest))
 }
 
-/// Whether the find should sort for a partitioned window, which is the first of `stages`. An index
-/// on the partition visits the documents at random, and takes up to twice as long as a scan and a
-/// sort, so a limit must end the read. Without an index, the find's rows must be as narrow as the
-/// window's.
+/// Whether the find should sort for the first of `stages`, if that is a partitioned window. An
+/// index on the partition visits the documents at random, and takes up to twice as long as a scan
+/// and a sort, so a limit must end the read. Without an index, the find's rows must be as narrow as
+/// the window's.
 fn sorts_partitions(stages: &[Step]) -> bool {
     matches!(Consumption::of(&stages[1..]), Consumption::About(_)) && is_narrowed_by_find(stages)
 }

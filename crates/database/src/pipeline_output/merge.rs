@@ -531,7 +531,8 @@ fn merging(result: &RawDocument, is_by_id: bool, is_collated: bool) -> RawDocume
         if !is_by_id {
             tests.push(rawdoc! { "$eq": ["$_id", "$$new._id"] });
         }
-        // Comparisons and the match follow the collation, but a hash does not.
+        // Comparisons and the match follow the collation, but a hash does not. Hashes round
+        // decimals and truncate doubles, so between those a fraction can still get the new type.
         if is_collated && holds_strings(id) {
             let hash = |id: &str| rawdoc! { "$toHashedIndexKey": id };
             tests.push(rawdoc! { "$eq": [hash("$_id"), hash("$$new._id")] });

@@ -263,6 +263,7 @@ pub async fn run<E: From<Error>>(
                 supplied: true,
                 request_ms: evaluation.now().map(|it| it.timestamp_millis()),
                 empty_timestamps: merge.empty_timestamps(),
+                keeps_id_type: merge.keeps_id_type(),
                 ..terms
             };
             let check = |outcome: &StatementOutcome| merge.check(outcome);

@@ -259,7 +259,10 @@ impl Change {
         if self.upsert {
             check_upsert_filter(&self.filter)?;
         }
-        let update = self.parse_update(context)?;
+        let mut update = self.parse_update(context)?;
+        if let Some(update) = update.as_mut().filter(|_| options.terms.keeps_id_type) {
+            update.keep_id_type();
+        }
         if self.multi && self.sort.is_some() {
             let message = "Cannot specify sort with multi=true";
             return Err(DocumentError::failed_to_parse(message).into());

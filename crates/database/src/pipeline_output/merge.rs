@@ -2,8 +2,6 @@
 
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
-use document::collation::holds_strings;
-use document::number::Numeric;
 use document::path::Path;
 use document::raw::{self, DocumentWriter};
 use document::{Collation, DocumentError};
@@ -44,8 +42,6 @@ pub(super) struct Merge {
     on: Vec<String>,
     /// Whether they are unique even if they are null or missing. `check_target` finds that out.
     allows_null: bool,
-    /// Whether documents are matched under a collation. Set by `check_target`.
-    is_collated: bool,
     matched: WhenMatched,
     not_matched: WhenNotMatched,
     pipeline: RawArrayBuf,
@@ -62,7 +58,6 @@ impl Merge {
             into: Namespace::new(database, ""),
             on: vec!["_id".to_owned()],
             allows_null: true,
-            is_collated: false,
             matched: WhenMatched::Merge,
             not_matched: WhenNotMatched::Insert,
             pipeline: RawArrayBuf::new(),
@@ -178,11 +173,8 @@ impl Merge {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         if matches!(&self.on[..], [only] if only == "_id") {
-            let target = snapshot.collection(&self.into);
-            self.is_collated = target.is_some_and(|it| it.collation.is_some());
             return Ok(());
         }
-        self.is_collated = collation.is_some();
         let indexes = snapshot
             .collection(&self.into)
             .map(|collection| &collection.indexes[..])
@@ -233,7 +225,9 @@ impl Merge {
         let pipeline = match self.matched {
             WhenMatched::Pipeline => self.pipeline.clone(),
             WhenMatched::Replace => one_stage(rawdoc! { "$replaceWith": "$$new" }),
-            WhenMatched::Merge => one_stage(merging(&document, is_by_id, self.is_collated)),
+            WhenMatched::Merge => {
+                one_stage(rawdoc! { "$replaceWith": { "$mergeObjects": ["$$ROOT", "$$new"] } })
+            }
             WhenMatched::Keep | WhenMatched::Fail => RawArrayBuf::new(),
         };
         let statement = UpdateStatement {
@@ -274,6 +268,12 @@ impl Merge {
             WhenMatched::Fail | WhenMatched::Pipeline => EmptyTimestamps::Fill,
             WhenMatched::Replace => EmptyTimestamps::FillAlways,
         }
+    }
+
+    /// Whether an equal `_id` of another type leaves the stored one as it is. MongoDB rejects such
+    /// a merge, but our releases accept it.
+    pub(super) fn keeps_id_type(&self) -> bool {
+        self.matched == WhenMatched::Merge
     }
 
     /// An update that treats the result's field names as paths, if one of them contains a dot.
@@ -519,31 +519,6 @@ fn absent_value(document: &RawDocument, path: &str) -> RawBsonRef<'static> {
         }
     }
     RawBsonRef::Null
-}
-
-/// The stage that merges `result` into its match. Unlike a replacement, it keeps the stored types
-/// of the numbers in an equal `_id`. Any other `_id` is passed to the update, which rejects it.
-fn merging(result: &RawDocument, is_by_id: bool, is_collated: bool) -> RawDocumentBuf {
-    let mut parts = RawArrayBuf::from_iter(["$$ROOT", "$$new"]);
-    let may_differ = |id| Numeric::of(id).is_some() || raw::as_container(id).is_some();
-    if let Some(id) = raw::field(result, "_id").filter(|id| may_differ(*id)) {
-        let mut tests = RawArrayBuf::new();
-        if !is_by_id {
-            tests.push(rawdoc! { "$eq": ["$_id", "$$new._id"] });
-        }
-        // Comparisons and the match follow the collation, but a hash does not. Hashes round
-        // decimals and truncate doubles, so between those a fraction can still get the new type.
-        if is_collated && holds_strings(id) {
-            let hash = |id: &str| rawdoc! { "$toHashedIndexKey": id };
-            tests.push(rawdoc! { "$eq": [hash("$_id"), hash("$$new._id")] });
-        }
-        parts.push(if tests.is_empty() {
-            rawdoc! { "_id": "$_id" }
-        } else {
-            rawdoc! { "_id": { "$cond": [{ "$and": tests }, "$_id", "$$new._id"] } }
-        });
-    }
-    rawdoc! { "$replaceWith": { "$mergeObjects": parts } }
 }
 
 fn one_stage(stage: RawDocumentBuf) -> RawArrayBuf {

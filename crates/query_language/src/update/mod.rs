@@ -53,6 +53,8 @@ pub struct Update {
     body: Body,
     /// The edition whose semantics apply.
     edition: Edition,
+    /// See [`Update::keep_id_type`], which the frozen editions imply.
+    keeps_id_type: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -109,7 +111,7 @@ impl Update {
                     ));
                 }
                 let body = Body::Pipeline(Box::new(pipeline::parse(stages, context)?));
-                return Ok(Update { body, edition });
+                return Ok(Update::of(body, edition));
             }
             _ => {
                 return Err(DocumentError::failed_to_parse(
@@ -129,7 +131,20 @@ impl Update {
             }
             Body::Replacement(document.to_owned())
         };
-        Ok(Update { body, edition })
+        Ok(Update::of(body, edition))
+    }
+
+    fn of(body: Body, edition: Edition) -> Update {
+        Update {
+            body,
+            edition,
+            keeps_id_type: edition < Edition::Fourth,
+        }
+    }
+
+    /// Makes a replacement or a pipeline keep the stored `_id` if it gives an equal one.
+    pub fn keep_id_type(&mut self) {
+        self.keeps_id_type = true;
     }
 
     /// Whether this replaces whole documents, which cannot be combined with `multi`.
@@ -151,7 +166,7 @@ impl Update {
     ) -> Result<Option<RawDocumentBuf>, DocumentError> {
         let updated = match &self.body {
             Body::Replacement(replacement) if self.edition == Edition::First => {
-                replace(document, replacement, self.edition)?
+                replace(document, replacement, self.edition, self.keeps_id_type)?
             }
             Body::Replacement(replacement) => {
                 let is_already_empty = self.edition >= Edition::Third
@@ -161,7 +176,7 @@ impl Update {
                     return Ok(None);
                 }
                 check_top_level(replacement)?;
-                return replace(document, replacement, self.edition).map(Some);
+                return replace(document, replacement, self.edition, self.keeps_id_type).map(Some);
             }
             // In the frozen editions, a condition that is aborted fails the update only through the
             // `document::work` limit, so `failure::checked` is not used.
@@ -171,7 +186,9 @@ impl Update {
             Body::Modifiers(modifiers) => {
                 failure::checked(|| modifiers.apply(document, context, self.edition))?
             }
-            Body::Pipeline(stages) => return pipeline::apply(stages, document, self.edition),
+            Body::Pipeline(stages) => {
+                return pipeline::apply(stages, document, self.edition, self.keeps_id_type);
+            }
         };
         Ok((updated.as_bytes() != document.as_bytes()).then_some(updated))
     }
@@ -308,11 +325,11 @@ fn check_top_level(replacement: &RawDocument) -> Result<(), DocumentError> {
 }
 
 /// The `_id` of a document that `replacement` replaces. It may change only to an equal value of
-/// another type, such as `1.0` for `1`. The frozen editions keep the old type.
+/// another type, such as `1.0` for `1`.
 fn next_id<'a>(
     old: RawBsonRef<'a>,
     replacement: &'a RawDocument,
-    edition: Edition,
+    keeps_type: bool,
 ) -> Result<RawBsonRef<'a>, DocumentError> {
     match replacement.get("_id") {
         Ok(Some(new)) if order::compare(old, new).is_ne() => Err(DocumentError::new(
@@ -322,7 +339,7 @@ fn next_id<'a>(
                 display::element("_id", new)
             ),
         )),
-        Ok(Some(new)) if edition >= Edition::Fourth => Ok(new),
+        Ok(Some(new)) if !keeps_type => Ok(new),
         _ => Ok(old),
     }
 }
@@ -332,11 +349,12 @@ fn replace(
     document: &RawDocument,
     replacement: &RawDocument,
     edition: Edition,
+    keeps_id_type: bool,
 ) -> Result<RawDocumentBuf, DocumentError> {
     let old_id = elements(document).find(|element| element.name == "_id");
     let mut writer = DocumentWriter::with_capacity(replacement.as_bytes().len() + 32);
     if let Some(old_id) = &old_id {
-        writer.value("_id", next_id(old_id.value(), replacement, edition)?);
+        writer.value("_id", next_id(old_id.value(), replacement, keeps_id_type)?);
     }
     for element in elements(replacement) {
         if element.name != "_id" || old_id.is_none() {

@@ -65,6 +65,7 @@ pub(super) fn apply(
     stages: &Pipeline,
     document: &RawDocument,
     edition: Edition,
+    keeps_id_type: bool,
 ) -> Result<Option<RawDocumentBuf>, DocumentError> {
     let input = Box::new(std::iter::once(Ok(document.to_owned())));
     let updated = stages
@@ -74,7 +75,7 @@ pub(super) fn apply(
     let differs = |updated: &RawDocument| updated.as_bytes() != document.as_bytes();
     let is_already_empty = updated.is_empty() && elements(document).all(|it| it.name == "_id");
     let is_rewritten = edition >= Edition::Third && differs(&updated) && !is_already_empty;
-    let updated = keep_id(document, updated, edition)?;
+    let updated = keep_id(document, updated, keeps_id_type)?;
     validate::well_formed(&updated, validate::nesting_max(edition))?;
     Ok((is_rewritten || differs(&updated)).then_some(updated))
 }
@@ -83,13 +84,13 @@ pub(super) fn apply(
 fn keep_id(
     before: &RawDocument,
     after: RawDocumentBuf,
-    edition: Edition,
+    keeps_type: bool,
 ) -> Result<RawDocumentBuf, DocumentError> {
     let Some(old) = elements(before).find(|element| element.name == "_id") else {
         return Ok(after);
     };
     let mut writer = DocumentWriter::with_capacity(after.as_bytes().len() + 32);
-    writer.value("_id", next_id(old.value(), &after, edition)?);
+    writer.value("_id", next_id(old.value(), &after, keeps_type)?);
     for element in elements(&after).filter(|element| element.name != "_id") {
         writer.copy(&element);
     }

@@ -133,6 +133,9 @@ pub struct WriteTerms {
     pub request_ms: Option<i64>,
     /// Where the leader replaces `Timestamp(0, 0)`. Not in the log.
     pub empty_timestamps: EmptyTimestamps,
+    /// Whether the leader keeps the stored `_id` if an update gives an equal one of another type.
+    /// Not in the log.
+    pub keeps_id_type: bool,
 }
 
 /// The documents in which a top-level `Timestamp(0, 0)` stands for the current time.
@@ -177,6 +180,7 @@ impl WriteTerms {
             random_seed: _,
             request_ms: _,
             empty_timestamps: _,
+            keeps_id_type: _,
         } = self;
         !bypass_validation
             && !supplied

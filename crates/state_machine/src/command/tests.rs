@@ -164,6 +164,7 @@ fn write() -> impl Strategy<Value = Command> {
                 now_ms,
                 terms: WriteTerms {
                     request_ms: None,
+                    keeps_id_type: false,
                     random_seed: 0,
                     restricting_indexes: Vec::new(),
                     empty_timestamps: super::EmptyTimestamps::Fill,

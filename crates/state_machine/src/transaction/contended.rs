@@ -117,6 +117,7 @@ impl WriteCommand {
                 random_seed: terms.random_seed,
                 request_ms: terms.request_ms,
                 empty_timestamps: terms.empty_timestamps,
+                keeps_id_type: terms.keeps_id_type,
             },
             statements: tail(&mut self.statements, at),
         }

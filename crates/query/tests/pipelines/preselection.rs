@@ -58,7 +58,7 @@ fn the_filter_and_the_row_get_the_same_random_value() {
 fn a_collated_sort_with_a_limit_keeps_the_order_of_long_texts() {
     let text = |n: i32| {
         let shared = ["a", "A", "b", "é"][n as usize % 4].repeat(n as usize * 7 % 90);
-        doc! { "_id": n, "t": format!("{shared}{}{}", n * 31 % 17, "z".repeat(300)) }
+        doc! { "_id": n, "t": format!("{shared}{}{}", n * 31 % 17, "z".repeat(1_500)) }
     };
     let database = database(
         &doc! { "collation": case_insensitive() },

@@ -1,5 +1,5 @@
-//! Rejects a document from a sort with a limit by the start of its key. The whole key of a long
-//! text under a collation takes about as long as reading a hundred documents.
+//! Rejects a document from a sort with a limit by the start of its key. Under a collation, the
+//! whole key of a long text costs far more than reading its document.
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
@@ -8,9 +8,9 @@ use document::key_encoding;
 use super::{PathEnd, SortSpec, follow};
 
 /// The length of the start of a key that is compared.
-const COMPARED_BYTES: usize = 64;
-/// For a shorter text, the start is too large a part of the key.
-const TEXT_BYTES_MIN: usize = 4 * COMPARED_BYTES;
+const COMPARED_BYTES: usize = 32;
+/// A document that is not rejected pays for the start twice, so the whole key must be far longer.
+const TEXT_BYTES_MIN: usize = 40 * COMPARED_BYTES;
 
 impl SortSpec {
     /// True only if `document` has a key, and that key is above `cutoff`.
@@ -73,7 +73,7 @@ mod tests {
             let collation = Collation::parse(&collation).expect("a collation");
             let sort = SortSpec::parse(&rawdoc! { "t": direction, "n": 1 }).expect("a sort");
             let sort = sort.with_collation(collation.as_ref());
-            let document = rawdoc! { "t": text, "n": 1 };
+            let document = rawdoc! { "t": text + &"-".repeat(TEXT_BYTES_MIN), "n": 1 };
             let key = sort.key(&document).expect("no arrays");
             prop_assert!(key.starts_with(&sort.key_start(&document).unwrap_or_default()));
             prop_assert!(!sort.is_surely_after(&document, Some(&key)));
@@ -85,12 +85,14 @@ mod tests {
         let collation = Collation::parse(&rawdoc! { "locale": "en" }).expect("a collation");
         let sort = SortSpec::parse(&rawdoc! { "t": 1, "x": 1, "y": 1 }).expect("a sort");
         let sort = sort.with_collation(collation.as_ref());
-        let cutoff = sort.key(&rawdoc! { "t": "a".repeat(300) }).expect("a key");
+        let cutoff = sort
+            .key(&rawdoc! { "t": "a".repeat(TEXT_BYTES_MIN) })
+            .expect("a key");
         let is_after = |it: &RawDocument| sort.is_surely_after(it, Some(&cutoff));
-        assert!(is_after(&rawdoc! { "t": "B".repeat(300) }));
-        assert!(!is_after(&rawdoc! { "t": "A".repeat(300) }));
+        assert!(is_after(&rawdoc! { "t": "B".repeat(TEXT_BYTES_MIN) }));
+        assert!(!is_after(&rawdoc! { "t": "A".repeat(TEXT_BYTES_MIN) }));
         assert!(!is_after(
-            &rawdoc! { "t": "B".repeat(300), "x": [1], "y": [1] }
+            &rawdoc! { "t": "B".repeat(TEXT_BYTES_MIN), "x": [1], "y": [1] }
         ));
     }
 }

@@ -12,6 +12,7 @@ pub mod export;
 mod flag_values;
 mod formula;
 pub mod import;
+mod legacy;
 mod member;
 mod partial;
 pub mod progress;
@@ -27,6 +28,7 @@ mod target_catalog;
 use std::path::Path;
 
 pub use dump_format::{Pattern, Selection};
+pub use legacy::{Converted, convert_index, convert_options};
 pub use replacement::is_staging;
 pub use server_state::{SERVER_DATABASES, is_server_state};
 pub use supported::Supported;

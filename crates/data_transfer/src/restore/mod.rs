@@ -14,7 +14,6 @@ mod deferred_accounts;
 mod deferred_indexes;
 mod diff;
 mod directory;
-mod legacy_indexes;
 mod loader;
 mod oplog;
 mod options;
@@ -64,6 +63,7 @@ pub fn run(
     }
     let mut plan = Plan::new(&source.entries, dump)?;
 
+    plan.notices.iter().for_each(|line| warn(line));
     if plan.targets.is_empty() && (plan.oplog.is_none() || !dump.oplog_replay) {
         let error = TransferError::file(from, "no collection in the dump matches the selection");
         if !dump.mongo_tool {

@@ -81,9 +81,9 @@ pub struct RestoreOptions {
     /// Do not restore indexes
     #[arg(long, alias = "noIndexRestore")]
     pub(crate) no_index_restore: bool,
-    /// Remove unknown index options, and replace key values such as true or 0 with 1
-    #[arg(long, alias = "convertLegacyIndexes")]
-    pub(crate) convert_legacy_indexes: bool,
+    /// No effect: old index definitions are always converted
+    #[arg(long, alias = "convertLegacyIndexes", hide = true)]
+    convert_legacy_indexes: bool,
     /// Restore hashed indexes on dotted paths as ascending ones
     #[arg(long = "fixDottedHashIndex", hide = true)]
     pub(crate) fix_dotted_hash_index: bool,

@@ -1,6 +1,6 @@
 //! The restore plan: decides how to handle each part of a dump before anything is changed.
 
-use bson::Document;
+use bson::{Bson, Document};
 use client::Client;
 use requests::DryRunCollection;
 use state_machine::Namespace;
@@ -8,7 +8,6 @@ use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::catalog::validate_namespace;
 
 use super::deferred_indexes::DeferredIndexes;
-use super::legacy_indexes::converted;
 use super::options::RestoreOptions;
 use super::source::Entry;
 use crate::TransferError;
@@ -87,6 +86,8 @@ pub(super) struct Plan {
     pub oplog: Option<usize>,
     /// The skipped parts, each with its reason.
     pub left_out: Vec<String>,
+    /// The old definitions that were converted.
+    pub notices: Vec<String>,
 }
 
 impl Plan {
@@ -218,7 +219,11 @@ impl Plan {
             }
             let mut unsupported = Vec::new();
             match describe(&mut target, entry.metadata.as_ref(), args, &mut unsupported) {
-                Ok(()) => plan.targets.push(target),
+                Ok(notices) => {
+                    plan.targets.push(target);
+                    let notices = notices.iter().map(|notice| format!("{name}: {notice}"));
+                    plan.notices.extend(notices);
+                }
                 Err(error) => unsupported.push(error.to_string()),
             }
             let unsupported = unsupported
@@ -312,15 +317,16 @@ fn is_specific_to_source(database: &str, collection: &str) -> bool {
 }
 
 /// Fills in the target's supported options and indexes, and reports the rest in `unsupported`.
-/// Fails if the target cannot be created at all, such as a view with an unsupported stage.
+/// Returns the notices of conversions. Fails if the target cannot be created at all, such as a view
+/// with an unsupported stage.
 fn describe(
     target: &mut Target,
     metadata: Option<&Metadata>,
     args: &RestoreOptions,
     unsupported: &mut Vec<String>,
-) -> Result<(), TransferError> {
+) -> Result<Vec<String>, TransferError> {
     let Some(metadata) = metadata else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let mut options = Document::new();
     if !args.no_options_restore || metadata.is_view() {
@@ -331,10 +337,22 @@ fn describe(
     } else {
         (&metadata.indexes[..], &metadata.search_indexes[..])
     };
-    let indexes: Vec<_> = indexes.iter().map(|it| converted(it, args)).collect();
+    let mut indexes = indexes.to_vec();
+    if args.fix_dotted_hash_index {
+        indexes.iter_mut().for_each(replace_dotted_hashes);
+    }
     let namespace = target.namespace();
     let supported = Supported::part_of(&namespace, options, &indexes, search_indexes, unsupported)?;
     (target.options, target.indexes) = (supported.options, supported.indexes);
     target.search_indexes = supported.search_indexes;
-    Ok(())
+    Ok(supported.notices)
+}
+
+fn replace_dotted_hashes(index: &mut Document) {
+    let key = index.get_document_mut("key").into_iter();
+    for (path, kind) in key.flat_map(Document::iter_mut) {
+        if path.contains('.') && kind.as_str() == Some("hashed") {
+            *kind = Bson::Int32(1);
+        }
+    }
 }

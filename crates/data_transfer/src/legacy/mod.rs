@@ -1,0 +1,244 @@
+//! Converts index specifications and collection options of old MongoDB versions, and of servers
+//! that imitate MongoDB, to the form that current servers accept.
+//!
+//! MongoDB before 3.4 stored whatever a client sent, and upgrades keep those definitions. Each
+//! conversion preserves what the old server did with the value, and has a notice unless it only
+//! changes a spelling. Uniqueness is always preserved. A definition that has no equivalent is left
+//! as it is, so that validation reports it.
+
+use bson::{Bson, Document};
+
+#[cfg(test)]
+mod tests;
+
+/// The fields of a current index specification.
+const INDEX_FIELDS: &str = "2dsphereIndexVersion background bits clustered coarsestIndexedLevel \
+    collation default_language expireAfterSeconds finestIndexedLevel hidden key language_override \
+    max min name partialFilterExpression perSeries prepareUnique sparse storageEngine \
+    textIndexVersion unique weights wildcardProjection";
+const INDEX_FLAGS: [&str; 4] = ["background", "hidden", "sparse", "unique"];
+/// Collection options of removed features, and arguments that old drivers sent along.
+const OBSOLETE_OPTIONS: &str = "$nExtents autoIndex create flags fsync j noPadding \
+    recordPreImages safe strict temp usePowerOf2Sizes w writeConcern wtimeout";
+const EXPIRY: &str = "expireAfterSeconds";
+const ENGINE: &str = "storageEngine";
+
+/// The result of a conversion.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Converted<T> {
+    /// The current form.
+    pub current: T,
+    /// One sentence for each change, without the collection's name.
+    pub notices: Vec<String>,
+}
+
+/// Converts a row of `listIndexes`. The result is `None` for a geoHaystack index that is not unique,
+/// which no query can use.
+pub fn convert_index(index: &Document) -> Converted<Option<Document>> {
+    let mut changes = Vec::new();
+    let mut current = Document::new();
+    for (option, value) in index {
+        if let Some(value) = index_option(option, value, &mut changes) {
+            current.insert(option, value);
+        }
+    }
+    convert_expiry(&mut current, &mut changes);
+    remove_other_engines(&mut current, &mut changes);
+    let mut kinds = current.get_document("key").into_iter().flatten();
+    let is_omitted = kinds.any(|(_, kind)| kind.as_str() == Some("geoHaystack"))
+        && current.get_bool("unique").ok() != Some(true);
+    if is_omitted {
+        changes = vec![
+            "is omitted: only the removed command geoSearch used geoHaystack indexes; create a 2d \
+             index for $geoNear or $geoWithin"
+                .to_owned(),
+        ];
+    }
+    let name = index.get_str("name").unwrap_or_default();
+    let notices = changes.iter().map(|it| format!("the index {name} {it}"));
+    Converted {
+        notices: notices.collect(),
+        current: (!is_omitted).then_some(current),
+    }
+}
+
+/// Converts the `options` of a row of `listCollections`.
+pub fn convert_options(options: &Document) -> Converted<Document> {
+    let is_capped = options.get("capped").is_some_and(is_true);
+    let mut changes = Vec::new();
+    let mut current = Document::new();
+    for (option, value) in options {
+        match option.as_str() {
+            "autoIndexId" if is_true(value) => {}
+            "autoIndexId" => changes.push(
+                "gets an _id index despite autoIndexId: false, so each document needs a unique _id"
+                    .to_owned(),
+            ),
+            "capped" if is_capped => drop(current.insert(option, true)),
+            "capped" => {}
+            // Without `capped`, `size` only preallocated space.
+            "size" | "max" if !is_capped => changes.push(removal(option, value)),
+            "validationLevel" | "validationAction" if value.as_str() == Some("") => {}
+            _ if is_null(value) => {}
+            _ if is_among(OBSOLETE_OPTIONS, option) => changes.push(removal(option, value)),
+            _ => drop(current.insert(option, value)),
+        }
+    }
+    remove_other_engines(&mut current, &mut changes);
+    if let Ok(defaults) = current.get_document_mut("indexOptionDefaults") {
+        remove_other_engines(defaults, &mut changes);
+    }
+    let notices = changes.iter().map(|it| format!("the collection {it}"));
+    Converted {
+        notices: notices.collect(),
+        current,
+    }
+}
+
+/// Whether two converted indexes differ only in their names and spelling.
+pub(crate) fn is_same_index(left: &Document, right: &Document) -> bool {
+    let essence = |index: &Document| {
+        let key = index.get_document("key").into_iter().flatten();
+        let key = key.map(|(path, kind)| {
+            (
+                path.clone(),
+                number(kind).map_or(kind.clone(), Bson::Double),
+            )
+        });
+        let options = index.clone().into_iter().filter(|(option, value)| {
+            !is_among("background key name", option) && value.as_bool() != Some(false)
+        });
+        (Vec::from_iter(key), Document::from_iter(options))
+    };
+    essence(left) == essence(right)
+}
+
+/// The current value of one field of an index specification, or `None` if it is removed.
+fn index_option(option: &str, value: &Bson, changes: &mut Vec<String>) -> Option<Bson> {
+    match (option, value) {
+        ("ns", _) => None,
+        ("v", _) => {
+            if number(value) != Some(2.0) {
+                changes.push(format!("is converted from index version {value}"));
+            }
+            None
+        }
+        ("key", Bson::Document(key)) => Some(converted_key(key, changes).into()),
+        ("textIndexVersion", _) if number(value) == Some(1.0) => {
+            changes.push(
+                "is converted from text index version 1 to 3, which also ignores diacritics"
+                    .to_owned(),
+            );
+            Some(Bson::Int32(3))
+        }
+        // The server converts this version itself.
+        ("2dsphereIndexVersion", _) if number(value) == Some(4.0) => {
+            changes.push(
+                "becomes 2dsphere version 3, which reads a GeoJSON object whose first field is a \
+                 number as a legacy point; put \"type\" first in such objects"
+                    .to_owned(),
+            );
+            Some(value.clone())
+        }
+        _ if is_null(value) || !is_among(INDEX_FIELDS, option) => {
+            changes.push(removal(option, value));
+            None
+        }
+        _ if INDEX_FLAGS.contains(&option) => {
+            let flag = is_true(value);
+            if value.as_bool().is_none() && number(value).is_none() {
+                changes.push(format!("has {option}: {value}, which becomes {flag}"));
+            }
+            Some(flag.into())
+        }
+        _ => Some(value.clone()),
+    }
+}
+
+/// Old servers sorted a field in ascending order unless its value was a negative number. A string
+/// that does not spell a direction may be the name of an index type, so it is kept.
+fn converted_key(key: &Document, changes: &mut Vec<String>) -> Document {
+    const DIRECTIONS: &str = "asc ascending desc descending false true";
+    let mut key = key.clone();
+    for (path, kind) in key.iter_mut() {
+        let is_legacy = match &*kind {
+            Bson::String(name) => {
+                name.is_empty()
+                    || name.parse::<f64>().is_ok()
+                    || is_among(DIRECTIONS, &name.to_lowercase())
+            }
+            other => number(other).is_none_or(|number| number == 0.0 || number.is_nan()),
+        };
+        if is_legacy {
+            changes.push(format!("has the key {path}: {kind}, which becomes 1"));
+            *kind = Bson::Int32(1);
+        }
+    }
+    key
+}
+
+/// An invalid lifetime never becomes one that deletes documents.
+fn convert_expiry(index: &mut Document, changes: &mut Vec<String>) {
+    let Some(value) = index.get(EXPIRY) else {
+        return;
+    };
+    let is_compound = index.get_document("key").is_ok_and(|key| key.len() > 1);
+    match number(value).filter(|_| !is_compound) {
+        None => {
+            changes.push(removal(EXPIRY, value));
+            index.remove(EXPIRY);
+        }
+        Some(seconds) if !(0.0..=f64::from(i32::MAX)).contains(&seconds.trunc()) => {
+            changes.push(format!(
+                "has {EXPIRY}: {value}, which is out of range and becomes {} (68 years)",
+                i32::MAX
+            ));
+            index.insert(EXPIRY, i32::MAX);
+        }
+        Some(_) => {}
+    }
+}
+
+/// Removes the settings of storage engines other than WiredTiger, such as MMAPv1 and DocumentDB.
+fn remove_other_engines(described: &mut Document, changes: &mut Vec<String>) {
+    let Ok(engines) = described.get_document_mut(ENGINE) else {
+        return;
+    };
+    for (engine, settings) in std::mem::take(engines) {
+        if engine == "wiredTiger" {
+            engines.insert(engine, settings);
+        } else {
+            changes.push(removal(&format!("{ENGINE}.{engine}"), &settings));
+        }
+    }
+    if engines.is_empty() {
+        described.remove(ENGINE);
+    }
+}
+
+fn removal(option: &str, value: &Bson) -> String {
+    format!("has {option}: {value}, which has no effect and is removed")
+}
+
+fn is_among(names: &str, name: &str) -> bool {
+    names.split(' ').any(|it| it == name)
+}
+
+fn is_null(value: &Bson) -> bool {
+    matches!(value, Bson::Null | Bson::Undefined)
+}
+
+/// How old servers read a flag. Every string is true, even `"false"`.
+fn is_true(value: &Bson) -> bool {
+    !is_null(value) && value.as_bool() != Some(false) && number(value) != Some(0.0)
+}
+
+fn number(value: &Bson) -> Option<f64> {
+    match value {
+        Bson::Int32(number) => Some(f64::from(*number)),
+        Bson::Int64(number) => Some(*number as f64),
+        Bson::Double(number) => Some(*number),
+        Bson::Decimal128(number) => number.to_string().parse().ok(),
+        _ => None,
+    }
+}

@@ -30,7 +30,7 @@ use std::path::Path;
 pub use dump_format::{Pattern, Selection};
 pub use legacy::{Converted, convert_index, convert_options};
 pub use replacement::is_staging;
-pub use server_state::{SERVER_DATABASES, is_server_state};
+pub use server_state::{SERVER_DATABASES, has_sharding_metadata, is_server_state};
 pub use supported::Supported;
 
 /// A failed transfer.

@@ -18,8 +18,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often a transfer starts over before it fails.
 const RESTARTS_MAX: usize = 5;
-const CURSOR_NOT_FOUND: i32 = 43;
-const SNAPSHOT_TOO_OLD: i32 = 239;
+/// `CursorNotFound`, `CappedPositionLost`, and `QueryPlanKilled` after a drop or a rename.
+const CURSOR_LOST_CODES: [i32; 3] = [43, 136, 175];
+pub(crate) const SNAPSHOT_TOO_OLD: i32 = 239;
+const SNAPSHOT_UNAVAILABLE: i32 = 246;
 
 /// A connection to a member. Dropping it kills its open cursors, because they may have no timeout
 /// and would keep the member from reclaiming old MVCC versions.
@@ -190,17 +192,27 @@ impl Member {
     }
 
     /// Passes all results to `take`, as batches for [`documents`], and resumes after interruptions.
-    /// `reopening` runs on the new connection first.
     pub fn drain(
         &mut self,
+        results: Results,
+        take: impl FnMut(&[u8]) -> Result<(), TransferError>,
+    ) -> Result<(), TransferError> {
+        let (database, command) = (results.cursor.database.clone(), results.command.clone());
+        self.drain_reopening(results, |it| it.open(&database, command.clone()), take)
+    }
+
+    /// Like [`Member::drain`], with `reopen` to run the query again.
+    pub fn drain_reopening(
+        &mut self,
         mut results: Results,
-        mut reopening: impl FnMut(&mut Member) -> Result<(), TransferError>,
+        mut reopen: impl FnMut(&mut Member) -> Result<Results, TransferError>,
         mut take: impl FnMut(&[u8]) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
         let changed = || TransferError::Interrupted("the results have changed since".to_owned());
         let empty = || Digest::new(CrcAlgorithm::Crc64Xz);
         let (mut delivered_bytes, mut delivered_sum) = (0, empty().finalize());
         let (mut read_bytes, mut checksum) = (0, empty());
+        let mut has_lost_snapshot = false;
         loop {
             let repeated_bytes = results.batch.len().min(delivered_bytes - read_bytes);
             let (repeated, new) = results.batch.split_at(repeated_bytes);
@@ -221,14 +233,17 @@ impl Member {
                     .then_some(())
                     .ok_or_else(changed);
             }
-            if let Err(error) = self.more(&mut results) {
-                self.recover(error)?;
-                results = self.with_retries(|member| {
-                    reopening(member)?;
-                    member.open(&results.cursor.database, results.command.clone())
-                })?;
-                (read_bytes, checksum) = (0, empty());
+            match self.more(&mut results) {
+                Ok(()) => continue,
+                // `reopen` may do without the snapshot.
+                Err(TransferError::Client(ClientError::Command {
+                    code: SNAPSHOT_TOO_OLD | SNAPSHOT_UNAVAILABLE,
+                    ..
+                })) if !std::mem::replace(&mut has_lost_snapshot, true) => {}
+                Err(error) => self.recover(error)?,
             }
+            results = self.with_retries(&mut reopen)?;
+            (read_bytes, checksum) = (0, empty());
         }
     }
 
@@ -244,10 +259,7 @@ impl Member {
             } => {
                 return Err(TransferError::Interrupted(cause.to_string()));
             }
-            ClientError::Command {
-                code: CURSOR_NOT_FOUND,
-                ..
-            } => {}
+            ClientError::Command { code, .. } if CURSOR_LOST_CODES.contains(code) => {}
             _ if cause.is_retryable() => {}
             _ => return Err(error),
         }

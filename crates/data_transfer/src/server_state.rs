@@ -24,3 +24,9 @@ pub fn is_server_state(database: &str, collection: &str) -> bool {
         (_, name) => name.starts_with("system.") && name != "system.js",
     }
 }
+
+/// Whether a database with these collections holds the metadata of a sharded cluster. Its
+/// collections vary too much between versions to be listed.
+pub fn has_sharding_metadata<'a>(database: &str, mut names: impl Iterator<Item = &'a str>) -> bool {
+    database == "config" && names.any(|name| name == "shards")
+}

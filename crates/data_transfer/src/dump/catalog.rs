@@ -8,7 +8,7 @@ use super::options::DumpOptions;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION, database_fault};
 use crate::member::Member;
 use crate::search_indexes::{NO_SEARCH_CODES, list_command, models};
-use crate::{SERVER_DATABASES, TransferError, is_server_state, is_staging};
+use crate::{SERVER_DATABASES, TransferError, has_sharding_metadata, is_server_state, is_staging};
 
 const ADMIN: &str = "admin";
 const NAMESPACE_NOT_FOUND: i32 = 26;
@@ -30,6 +30,19 @@ pub(super) struct Source {
     pub database: String,
     pub collection: String,
     pub filter: Option<RawDocumentBuf>,
+}
+
+impl Collection {
+    /// What listings are sorted by.
+    pub fn key(&self) -> (&str, &str) {
+        (&self.database, &self.name)
+    }
+}
+
+impl Source {
+    pub fn name(&self) -> String {
+        format!("{}.{}", self.database, self.collection)
+    }
 }
 
 /// Returns the collections and views that the flags select, sorted by name, and a warning for each
@@ -83,7 +96,7 @@ pub(super) fn read(
             found.extend([USERS, ROLES, VERSION].map(|name| access_of(&database, name)));
         }
     }
-    found.sort_by(|a, b| (&a.database, &a.name).cmp(&(&b.database, &b.name)));
+    found.sort_by(|a, b| a.key().cmp(&b.key()));
     warnings.extend(add_search_indexes(member, &mut found)?);
     Ok((found, warnings))
 }
@@ -99,6 +112,11 @@ fn omissions(member: &mut Member, database: &str) -> Result<Vec<String>, Transfe
         rows => rows?,
     };
     let names = rows.iter().filter_map(|row| row.get_str("name").ok());
+    if has_sharding_metadata(database, names.clone()) {
+        return Ok(vec![format!(
+            "the database {database} is not dumped: it holds the sharding metadata"
+        )]);
+    }
     Ok(names
         .filter(|name| !is_server_state(database, name))
         .map(|name| format!("{database}.{name} is not dumped; select it with --db {database}"))
@@ -106,7 +124,7 @@ fn omissions(member: &mut Member, database: &str) -> Result<Vec<String>, Transfe
 }
 
 /// Whether the server has rejected a command, and would do so again.
-fn is_rejection(error: &ClientError) -> bool {
+pub(super) fn is_rejection(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Unauthorized { .. }

@@ -94,9 +94,13 @@ pub struct DumpOptions {
         value_parser = clap::value_parser!(u8).range(1..=64)
     )]
     pub(crate) parallel_collections: u8,
-    /// Add an empty oplog for mongorestore --oplogReplay; the dump is consistent without it
+    /// Add an oplog for --oplogReplay: the writes during the dump, or none if the dump is one
+    /// snapshot
     #[arg(long, conflicts_with = "db")]
     pub(crate) oplog: bool,
+    /// If the source has no snapshots, do not read it a second time to check that nothing changed
+    #[arg(long)]
+    no_verify: bool,
     /// No effect: a dump without a query always scans the collection
     #[arg(long, alias = "forceTableScan", hide = true, conflicts_with = "query")]
     force_table_scan: bool,
@@ -115,6 +119,11 @@ impl DumpOptions {
             && self.exclude_collection.is_empty()
             && self.exclude_collections_with_prefix.is_empty()
             && !self.views_as_collections
+    }
+
+    /// Whether a dump that is not a snapshot is compared with a second read.
+    pub(crate) fn compares(&self) -> bool {
+        !self.no_verify && !self.mongo_tool && !self.oplog
     }
 
     pub(crate) fn has_query(&self) -> bool {

@@ -29,21 +29,16 @@ pub(super) enum Output {
     Standard,
 }
 
-/// The source server, as recorded in the dump.
-pub(super) struct Origin {
-    pub server_version: String,
-}
-
 const TOOL_VERSION: &str = concat!("cstore ", env!("CARGO_PKG_VERSION"));
 
 impl Output {
     pub fn create(
         args: &DumpOptions,
         collections: &[Collection],
-        origin: &Origin,
+        server_version: &str,
     ) -> Result<Output, TransferError> {
         match &args.archive {
-            Some(path) => Archive::create(args, path, collections, origin)
+            Some(path) => Archive::create(args, path, collections, server_version)
                 .map(|archive| Output::Archive(Box::new(archive))),
             None if args.out == Path::new("-") => match collections {
                 [_] if args.gzip => Err(TransferError::Failed(
@@ -56,9 +51,8 @@ impl Output {
                     collections.len()
                 ))),
             },
-            None => {
-                Folder::create(args, collections, origin).map(|it| Output::Folder(Box::new(it)))
-            }
+            None => Folder::create(args, collections, server_version)
+                .map(|it| Output::Folder(Box::new(it))),
         }
     }
 
@@ -91,6 +85,20 @@ impl Output {
             Output::Folder(folder) => folder.end(place),
             Output::Archive(archive) => archive.write(|writer, piece| writer.end(place, piece)),
             Output::Standard => Ok(()),
+        }
+    }
+
+    /// Adds the oplog of `--oplog` after all collections, and returns its index.
+    pub fn begin_oplog(&mut self) -> Result<usize, TransferError> {
+        match self {
+            Output::Folder(folder) => {
+                // As with mongodump, the file has no `.gz` suffix even if it is compressed.
+                let path = folder.staging.create("", format!("{OPLOG}{DOCUMENTS}"))?;
+                folder.files.push(path);
+                Ok(folder.files.len() - 1)
+            }
+            Output::Archive(archive) => Ok(archive.oplog_place),
+            Output::Standard => Ok(0),
         }
     }
 
@@ -127,7 +135,7 @@ impl Folder {
     fn create(
         args: &DumpOptions,
         collections: &[Collection],
-        origin: &Origin,
+        server_version: &str,
     ) -> Result<Folder, TransferError> {
         let may_overwrite = args.overwrite || args.mongo_tool;
         let mut folder = Folder {
@@ -140,19 +148,13 @@ impl Folder {
             folder.add(collection)?;
         }
         let prelude = json!({
-            "ServerVersion": origin.server_version, "ToolVersion": TOOL_VERSION,
+            "ServerVersion": server_version, "ToolVersion": TOOL_VERSION,
         });
         if !collections.is_empty() {
             let within = args.database()?.unwrap_or_default();
             folder
                 .last_files
                 .push((within, folder.name(PRELUDE, ""), prelude.to_string()));
-        }
-        if args.oplog {
-            // As with mongodump, the oplog file has no `.gz` suffix even if it is compressed.
-            folder
-                .last_files
-                .push((String::new(), format!("{OPLOG}{DOCUMENTS}"), String::new()));
         }
         Ok(folder)
     }
@@ -225,6 +227,7 @@ impl Folder {
 pub(super) struct Archive {
     writer: Mutex<ArchiveWriter>,
     out: Mutex<export::Output>,
+    oplog_place: usize,
     gzip: bool,
 }
 
@@ -233,7 +236,7 @@ impl Archive {
         args: &DumpOptions,
         path: &Path,
         collections: &[Collection],
-        origin: &Origin,
+        server_version: &str,
     ) -> Result<Archive, TransferError> {
         let mut entries: Vec<ArchiveEntry> = collections.iter().map(entry).collect();
         if args.oplog {
@@ -242,10 +245,9 @@ impl Archive {
                 ..ArchiveEntry::default()
             });
         }
-        let oplog = args.oplog.then(|| entries.len() - 1);
         let jobs = usize::from(args.parallel_collections);
         let writer = ArchiveWriter::new(entries);
-        let head = writer.head(&origin.server_version, TOOL_VERSION, jobs);
+        let head = writer.head(server_version, TOOL_VERSION, jobs);
         let path = archive_path(path, args.gzip);
         let archive = Archive {
             writer: Mutex::new(writer),
@@ -253,12 +255,10 @@ impl Archive {
                 Some(&path),
                 super::MODE_LIMIT,
             )?),
+            oplog_place: collections.len(),
             gzip: args.gzip,
         };
         archive.put(&head)?;
-        if let Some(oplog) = oplog {
-            archive.write(|writer, piece| writer.end(oplog, piece))?;
-        }
         Ok(archive)
     }
 

@@ -8,6 +8,7 @@ use data_transfer::{TransferError, dump, export, import};
 use indicatif::{HumanBytes, HumanCount};
 
 use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, summarize, warn};
+use super::migrate::SOURCE_ACTIVE;
 use super::{CliError, counted, print};
 
 /// The flags of `import` or `export`.
@@ -26,7 +27,9 @@ pub(crate) struct TransferArgs<Options: clap::Args> {
 #[command(
     long_about = "Dump databases in mongodump format: a directory of DB/COLL.bson and \
      DB/COLL.metadata.json files, or a single archive. Both mongorestore and cstore restore \
-     can read it. The dump is a consistent snapshot, even under concurrent writes.\n\n\
+     can read it. The dump is a consistent snapshot, even under concurrent writes. A \
+     standalone MongoDB, or one before 5.0, has no snapshots: stop its writers. It is read twice, \
+     and the exit code is 4 if it has changed.\n\n\
      To back up this cluster, prefer cstore backup, which is faster and has more integrity \
      checks."
 )]
@@ -86,12 +89,16 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
     args.options.db = args.options.db.or(args.connection.database());
     let done = dump::run(&args.options, &|| args.connection.access(), &warn)?;
     let text = format!(
-        "{}, {} ({}) from {} in {:.1} s\n",
+        "{}, {} ({}) from {} in {:.1} s{}\n",
         counted(done.collections, "collection", "collections"),
         counted(HumanCount(done.documents), "document", "documents"),
         HumanBytes(done.bytes),
         done.address,
-        started.elapsed().as_secs_f64()
+        started.elapsed().as_secs_f64(),
+        match &done.changed {
+            Some(names) if names.is_empty() => "; a second read was equal",
+            _ => "",
+        }
     );
     match (
         args.options.quiet,
@@ -101,7 +108,16 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
         (false, true) => crate::stderr::line(text.trim_end()),
         (false, false) => print(&text)?,
     }
-    Ok(ExitCode::SUCCESS)
+    let changed = Vec::from_iter(done.changed.into_iter().flatten());
+    if changed.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    crate::stderr::line(format_args!(
+        "cstore: the dump was written, but is not consistent, because these collections changed \
+         meanwhile: {:.1000}; stop the writers and TTL deletion, or accept this with --no-verify",
+        changed.join(", ")
+    ));
+    Ok(ExitCode::from(SOURCE_ACTIVE))
 }
 
 #[cfg(test)]

@@ -1,0 +1,339 @@
+//! Decides at which time the documents of a dump are read, by asking the source.
+//!
+//! A snapshot is preferred. Standalone servers and MongoDB before 5.0 have none. Later versions
+//! cannot read every collection from one, and discard it after five minutes even if a cursor is
+//! open. A [`Reader`] then reads the current documents, and records that it did.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bson::raw::cstr;
+use bson::{RawDocumentBuf, Timestamp, rawdoc};
+use client::ClientError;
+use parking_lot::Mutex;
+
+use super::catalog::{self, Collection, Source};
+use super::options::DumpOptions;
+use crate::TransferError;
+use crate::member::{Member, Results, SNAPSHOT_TOO_OLD};
+
+/// How often a snapshot is taken in the hope that the catalog does not change meanwhile.
+const EXACT_ATTEMPTS: usize = 4;
+/// The limit on attempts while collections are being renamed.
+const ATTEMPTS_MAX: usize = 20;
+const DISCARDED: &str = "the source discarded the snapshot, because the dump took longer than its \
+                         minSnapshotHistoryWindowInSeconds";
+
+/// The server that is dumped.
+pub(super) struct Server {
+    pub version: String,
+    /// Whether it is not a Collection Store server.
+    pub is_foreign: bool,
+    /// Whether it has discarded a snapshot of this dump, and would do so again.
+    has_discarded_snapshot: AtomicBool,
+}
+
+/// Opens the cursors of a dump.
+pub(super) struct Reader<'a> {
+    server: &'a Server,
+    /// The snapshot, or the reason why there is none.
+    snapshot: Result<Snapshot, String>,
+    /// The namespaces that the source could not read from the snapshot, with its reasons.
+    outside: Mutex<BTreeMap<String, String>>,
+}
+
+struct Snapshot {
+    time: Timestamp,
+    /// The collection whose cursor pins the snapshot.
+    anchor: Source,
+}
+
+impl Server {
+    pub fn ask(member: &mut Member) -> Result<Server, TransferError> {
+        let about = member.with_retries(|it| it.run("admin", rawdoc! { "buildInfo": 1 }))?;
+        Ok(Server {
+            version: about.get_str("version").unwrap_or_default().to_owned(),
+            is_foreign: about.get_str("cstoreVersion").is_err(),
+            has_discarded_snapshot: AtomicBool::new(false),
+        })
+    }
+
+    fn has_discarded_snapshot(&self) -> bool {
+        self.has_discarded_snapshot.load(Ordering::Relaxed)
+    }
+}
+
+impl<'a> Reader<'a> {
+    /// Lists the selected collections, and takes a snapshot if the source has them. No server lists
+    /// its catalog as of a snapshot, so it is listed before and after.
+    pub fn begin(
+        member: &mut Member,
+        server: &'a Server,
+        args: &DumpOptions,
+        warn: &dyn Fn(&str),
+    ) -> Result<(Vec<Collection>, Reader<'a>), TransferError> {
+        let (mut collections, mut warnings) = catalog::read(member, args)?;
+        let mut attempt = 0;
+        let snapshot = loop {
+            attempt += 1;
+            let snapshot = take(member, server, &collections)?;
+            if snapshot.is_err() {
+                break snapshot;
+            }
+            let before = collections;
+            (collections, warnings) = catalog::read(member, args)?;
+            let may_differ = attempt == ATTEMPTS_MAX
+                || attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
+            if before == collections || may_differ {
+                warnings.extend(unite(before, &mut collections));
+                break snapshot;
+            }
+        };
+        warnings.iter().for_each(|warning| warn(warning));
+        let reader = Reader {
+            server,
+            snapshot,
+            outside: Mutex::default(),
+        };
+        Ok((collections, reader))
+    }
+
+    /// Why the documents are not read from a snapshot, or no longer are.
+    pub fn why_no_snapshot(&self) -> Option<&str> {
+        match &self.snapshot {
+            Ok(_) => self.server.has_discarded_snapshot().then_some(DISCARDED),
+            Err(reason) => Some(reason),
+        }
+    }
+
+    /// A warning for each collection that was left out of a snapshot that the others were read from.
+    pub fn exceptions(&self) -> Vec<String> {
+        let describe = |(name, reason)| {
+            format!(
+                "{name} was read outside the snapshot, so it may be newer than the rest: {reason}"
+            )
+        };
+        self.outside.lock().iter().map(describe).collect()
+    }
+
+    /// Makes another member keep the snapshot for the remaining collections.
+    pub fn pin(&self, member: &mut Member) -> Result<(), TransferError> {
+        match &self.snapshot {
+            Ok(it) if !self.server.is_foreign => pin(member, &it.anchor, Some(it.time)).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads from the snapshot if possible.
+    pub fn open(&self, member: &mut Member, source: &Source) -> Result<Results, TransferError> {
+        let snapshot = self.snapshot.as_ref().ok();
+        let Some(snapshot) = snapshot.filter(|_| !self.server.has_discarded_snapshot()) else {
+            return open_current(member, source);
+        };
+        let error = match open(member, source, find(source, at(Some(snapshot.time)))) {
+            Err(error) if self.server.is_foreign => error,
+            decided => return decided,
+        };
+        match rejection(&error) {
+            Some((SNAPSHOT_TOO_OLD, _)) => {
+                (self.server.has_discarded_snapshot).store(true, Ordering::Relaxed);
+            }
+            Some((_, reason)) => drop(self.outside.lock().insert(source.name(), reason.to_owned())),
+            None => return Err(error),
+        }
+        open_current(member, source)
+    }
+}
+
+/// Reads the current documents. Without a read concern, a mongos would also return the orphaned
+/// documents of a shard's secondary.
+pub(super) fn open_current(member: &mut Member, source: &Source) -> Result<Results, TransferError> {
+    open(member, source, find(source, rawdoc! { "level": "local" }))
+}
+
+/// Takes a snapshot. The inner error is the reason why there is none.
+fn take(
+    member: &mut Member,
+    server: &Server,
+    collections: &[Collection],
+) -> Result<Result<Snapshot, String>, TransferError> {
+    // MongoDB cannot read a capped collection from a snapshot.
+    let is_capped = |it: &&Collection| {
+        (it.metadata.as_ref()).is_some_and(|it| it.options.contains_key("capped"))
+    };
+    let readable = collections.iter().filter(|it| it.source.is_some());
+    let anchor = readable
+        .min_by_key(is_capped)
+        .and_then(|it| it.source.clone());
+    let Some(anchor) = anchor else {
+        return Ok(Err("there are no documents to read".to_owned()));
+    };
+    if server.has_discarded_snapshot() {
+        return Ok(Err(DISCARDED.to_owned()));
+    }
+    let reason = match pin(member, &anchor, None) {
+        Ok(Some(time)) => return Ok(Ok(Snapshot { time, anchor })),
+        Ok(None) => "it ignores the read concern".to_owned(),
+        Err(error) => match rejection(&error) {
+            Some((_, reason)) => reason.to_owned(),
+            None => return Err(error),
+        },
+    };
+    Ok(Err(format!("the source has no snapshot reads ({reason})")))
+}
+
+/// Pins the snapshot at `time`, or the current one, with a cursor that stays open until `member` is
+/// dropped. Returns its time.
+fn pin(
+    member: &mut Member,
+    anchor: &Source,
+    time: Option<Timestamp>,
+) -> Result<Option<Timestamp>, TransferError> {
+    let command = rawdoc! { "find": &*anchor.collection, "readConcern": at(time), "batchSize": 0 };
+    Ok(open(member, anchor, command)?.time)
+}
+
+fn at(time: Option<Timestamp>) -> RawDocumentBuf {
+    let mut concern = rawdoc! { "level": "snapshot" };
+    if let Some(time) = time {
+        concern.append(cstr!("atClusterTime"), time);
+    }
+    concern
+}
+
+fn find(source: &Source, concern: RawDocumentBuf) -> RawDocumentBuf {
+    let mut command = rawdoc! { "find": &*source.collection, "readConcern": concern };
+    if let Some(filter) = &source.filter {
+        command.append(cstr!("filter"), filter.clone());
+    }
+    command
+}
+
+/// Opens a cursor without a timeout, unless the source rejects that, as MongoDB does for views and
+/// time series.
+fn open(
+    member: &mut Member,
+    source: &Source,
+    find: RawDocumentBuf,
+) -> Result<Results, TransferError> {
+    let mut lasting = find.clone();
+    lasting.append(cstr!("noCursorTimeout"), true);
+    match member.open(&source.database, lasting) {
+        Err(error) if rejection(&error).is_some() => member.open(&source.database, find),
+        opened => opened,
+    }
+}
+
+/// The code and message with which the source has rejected a command, and would do so again.
+fn rejection(error: &TransferError) -> Option<(i32, &str)> {
+    match error {
+        TransferError::Client(ClientError::Command {
+            code,
+            message,
+            retryable: false,
+            ..
+        }) => Some((*code, message)),
+        _ => None,
+    }
+}
+
+/// Whether a collection has another name in the second listing. In between, it may have had a third
+/// name, which neither listing has. The scratch collection of a `$out` does not count.
+fn has_renames(before: &[Collection], after: &[Collection]) -> bool {
+    fn uuid(collection: &Collection) -> Option<&str> {
+        let metadata = collection.metadata.as_ref()?;
+        (metadata.uuid.as_deref()).filter(|_| !metadata.options.contains_key("temp"))
+    }
+    let names: BTreeMap<_, _> = (before.iter())
+        .filter_map(|it| Some((uuid(it)?, it.key())))
+        .collect();
+    after.iter().any(|it| {
+        let earlier = uuid(it).and_then(|uuid| names.get(uuid));
+        earlier.is_some_and(|name| *name != it.key())
+    })
+}
+
+/// Adds the collections that only the earlier listing has, because the snapshot may have them too.
+/// Returns a warning for each collection in which the listings differ.
+fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec<String> {
+    let position = |all: &[Collection], wanted: &Collection| {
+        all.binary_search_by_key(&wanted.key(), Collection::key)
+    };
+    let warning = |it: &Collection, what: &str| format!("{}.{} was {what}", it.database, it.name);
+    let maybe = "while the dump began; it is dumped as empty if the snapshot lacks it";
+    let mut warnings = Vec::new();
+    for collection in after.iter() {
+        match position(&before, collection) {
+            Ok(found) if before[found] == *collection => {}
+            Ok(_) => warnings.push(warning(
+                collection,
+                "redefined while the dump began; its options and indexes may be newer than its documents",
+            )),
+            Err(_) => warnings.push(warning(collection, &format!("created {maybe}"))),
+        }
+    }
+    for collection in before {
+        if let Err(place) = position(after, &collection) {
+            warnings.push(warning(&collection, &format!("dropped or renamed {maybe}")));
+            after.insert(place, collection);
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::doc;
+
+    use super::*;
+    use crate::dump_format::Metadata;
+
+    fn listing(rows: &[(&str, &str)]) -> Vec<Collection> {
+        let collection = |&(name, uuid): &(&str, &str)| Collection {
+            database: "d".to_owned(),
+            name: name.to_owned(),
+            metadata: Some(Metadata {
+                collection: name.to_owned(),
+                kind: "collection".to_owned(),
+                options: if name == "tmp" {
+                    doc! { "temp": true }
+                } else {
+                    doc! {}
+                },
+                indexes: Vec::new(),
+                search_indexes: Vec::new(),
+                uuid: Some(uuid.to_owned()),
+            }),
+            source: None,
+        };
+        rows.iter().map(collection).collect()
+    }
+
+    #[test]
+    fn differing_listings_give_every_name_that_the_snapshot_may_have() {
+        let before = listing(&[("a", "1"), ("gone", "2"), ("out", "3"), ("tmp", "4")]);
+        let mut after = listing(&[("a", "1"), ("new", "5"), ("out", "4")]);
+        assert!(!has_renames(&before, &after));
+        assert!(has_renames(&before, &listing(&[("b", "1")])));
+        let warnings = unite(before, &mut after);
+        let all = [
+            ("a", "1"),
+            ("gone", "2"),
+            ("new", "5"),
+            ("out", "4"),
+            ("tmp", "4"),
+        ];
+        assert_eq!(after, listing(&all));
+        let starts: Vec<_> = warnings
+            .iter()
+            .filter_map(|it| it.split(" while").next())
+            .collect();
+        let expected = [
+            "d.new was created",
+            "d.out was redefined",
+            "d.gone was dropped or renamed",
+            "d.tmp was dropped or renamed",
+        ];
+        assert_eq!(starts, expected);
+    }
+}

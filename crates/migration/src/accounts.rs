@@ -32,7 +32,8 @@ impl Accounts {
         let users = accounts.load(source, "users")?;
         let roles = accounts.load(source, "roles")?;
         let has_restrictions = users.iter().chain(&roles).flatten().any(is_restricted);
-        let can_restrict = !has_restrictions || target.is_none_or(stores_restrictions);
+        let can_restrict =
+            !has_restrictions || target.is_none_or(|it| it.has_level(FEATURE_LEVEL_RESTRICTIONS));
         accounts.select(users.unwrap_or_default(), roles, can_restrict);
         Ok(accounts)
     }
@@ -228,15 +229,6 @@ fn with_inheriting_roles(
             return names;
         }
     }
-}
-
-/// Whether the target's feature level supports `authenticationRestrictions`. Assumes that it does
-/// if the login may not read the target's status; copying the accounts then reports a level that is
-/// too low.
-fn stores_restrictions(target: &Pool) -> bool {
-    let status = target.run("admin", &rawdoc! { "cstoreStatus": 1 }).ok();
-    let level = status.and_then(|it| client::integer(&it, "feature_level"));
-    level.is_none_or(|level| level >= i64::from(FEATURE_LEVEL_RESTRICTIONS))
 }
 
 fn id(document: &RawDocumentBuf) -> String {

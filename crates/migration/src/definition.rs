@@ -101,9 +101,8 @@ impl Definition {
         for described in indexes.iter_mut().chain([&mut options]) {
             adapt_collation(described);
         }
-        let mut notes: Vec<_> = indexes.iter().filter_map(note_on_index).collect();
         let mut unsupported = Vec::new();
-        let supported = match validate_namespace(&namespace) {
+        let mut supported = match validate_namespace(&namespace) {
             Ok(()) => Supported::part_of(
                 &namespace,
                 options,
@@ -114,6 +113,7 @@ impl Definition {
             .map_err(|error| error.to_string()),
             Err(fault) => Err(fault.to_string()),
         };
+        let notes = (supported.as_mut()).map_or(Vec::new(), |it| std::mem::take(&mut it.notices));
         let (shape, options, mut indexes, search_indexes) = match supported {
             Ok(it) => (
                 Shape::of(&it.options),
@@ -127,7 +127,6 @@ impl Definition {
             }
         };
         indexes.iter_mut().for_each(adapt_collation);
-        notes.retain(|(name, _)| indexes.iter().any(|it| it.get("name") == Some(name)));
         let fixed = Sha256::digest(bytes(&canonical_only(&options, |it| {
             FIXED_OPTIONS.contains(&it)
         })));
@@ -143,7 +142,7 @@ impl Definition {
                 fixed_options: hex::encode(fixed),
             },
             unsupported: unsupported.iter().map(named).collect(),
-            notes: notes.iter().map(|(_, note)| named(note)).collect(),
+            notes: notes.iter().map(named).collect(),
             namespace,
             options,
             indexes,
@@ -364,21 +363,6 @@ fn number(value: &Bson) -> Option<f64> {
 
 fn bytes(document: &Document) -> Vec<u8> {
     document.to_vec().expect("it was decoded from BSON")
-}
-
-/// The name of an index that will differ from the source's, and a description of the difference.
-fn note_on_index(index: &Document) -> Option<(Bson, String)> {
-    let (Bson::Int32(4) | Bson::Int64(4) | Bson::Double(4.0)) =
-        index.get("2dsphereIndexVersion")?
-    else {
-        return None;
-    };
-    let name = index.get_str("name").ok()?;
-    let note = format!(
-        "the index {name} becomes 2dsphere version 3, which reads a GeoJSON object whose first \
-         field is a number as a legacy point; put \"type\" first in such objects"
-    );
-    Some((name.into(), note))
 }
 
 #[cfg(test)]

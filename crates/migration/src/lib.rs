@@ -26,14 +26,16 @@
 //!
 //! The stream is not read while a collection is copied or indexed, so the oplog must cover that
 //! time. The stream omits time series and the `admin` database, which are compared and refreshed at
-//! cut-over. The modules `follow` and `collections` use only the traits of `endpoints`, and are
-//! tested against an in-memory model.
+//! cut-over. So is everything of a source without change streams, such as a standalone server or a
+//! [`DataDirectory`]. The modules `follow` and `collections` use only the traits of `endpoints`,
+//! and are tested against an in-memory model.
 #![forbid(unsafe_code)]
 
 mod accounts;
 mod change;
 mod collections;
 mod cut_over;
+mod data_directory;
 mod definition;
 mod digest;
 mod endpoints;
@@ -52,11 +54,12 @@ mod target;
 mod tests;
 
 pub use cut_over::{Compared, Outcome, Verdict};
+pub use data_directory::DataDirectory;
 pub use options::MigrateOptions;
 pub use progress::{Notice, Phase, Status};
 pub use rejections::Rejection;
 pub use report::Report;
-pub use run::{Environment, run};
+pub use run::{Environment, Origin, run};
 
 /// The failure of a migration or of one attempt. No message contains a password.
 #[derive(Debug, thiserror::Error)]

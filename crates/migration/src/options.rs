@@ -51,6 +51,11 @@ pub(crate) struct Patterns {
 }
 
 impl MigrateOptions {
+    /// Adapts the options to a source that nothing writes to, which needs no separate cut-over.
+    pub fn for_idle_source(&mut self) {
+        (self.cut_over, self.quiet_period) = (!self.dry_run, 0);
+    }
+
     pub(crate) fn retry_for(&self) -> Duration {
         Duration::from_secs(self.retry_for.into())
     }

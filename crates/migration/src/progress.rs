@@ -28,6 +28,10 @@ pub enum Notice<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Phase {
+    /// Copying the files of a data directory.
+    CopyingFiles,
+    /// Waiting for mongod to recover that copy.
+    StartingMongod,
     /// Reading the checkpoint and creating collections.
     #[default]
     Starting,
@@ -61,6 +65,10 @@ pub struct Status {
     pub documents_total: u64,
     /// Documents that a resumed copy found on the target and did not transfer again.
     pub documents_skipped: u64,
+    /// The bytes of a data directory that have been copied.
+    pub bytes: u64,
+    /// The size of that directory.
+    pub bytes_total: u64,
     /// Change events processed.
     pub changes: u64,
     /// How far the target is behind the source; unknown unless changes are being applied.

@@ -51,18 +51,19 @@ impl Report {
             report.add(source, definition)?;
         }
         report.find_scripts(source)?;
-        match source.topology {
-            Topology::Standalone => report.notes.push(
-                "a standalone server has no change stream, so its writes must stop before the copy; \
-                 to copy it while the application writes, convert it to a replica set"
-                    .to_owned(),
-            ),
-            Topology::ReplicaSet => report.note_oplog(source)?,
-            Topology::Sharded => report.find_sharding(source)?,
+        match &source.obstacle {
+            Some(_) if source.directory_notes.is_some() => {}
+            Some(obstacle) => report.notes.push(format!(
+                "{obstacle}, so all its writers must be stopped before the copy; a comparison \
+                 checks that they were"
+            )),
+            None if source.topology == Topology::ReplicaSet => report.note_oplog(source)?,
+            None => {}
         }
-        if source.topology != Topology::Standalone
-            && source.wire_version < EXPANDED_EVENTS_WIRE_VERSION
-        {
+        if source.topology == Topology::Sharded {
+            report.find_sharding(source)?;
+        }
+        if source.can_follow() && source.wire_version < EXPANDED_EVENTS_WIRE_VERSION {
             let note = "before MongoDB 6.0, changes to indexes, options and views have no events; they are polled";
             report.notes.push(note.to_owned());
         }
@@ -85,10 +86,7 @@ impl Report {
         if matches!(identity.shape, Shape::Ordinary | Shape::Capped) {
             self.documents += source.estimate(namespace)?;
         }
-        if definition.has_documents()
-            && !identity.is_followed
-            && source.topology != Topology::Standalone
-        {
+        if definition.has_documents() && !identity.is_followed && source.can_follow() {
             self.notes.push(format!(
                 "{namespace}: the change stream does not report its writes; if it changes, the \
                  cut-over copies it again"
@@ -104,7 +102,15 @@ impl Report {
             if source.selection.has(&name)
                 && optional(source, &database, find)?.is_some_and(|it| !it.is_empty())
             {
-                self.unsupported.push(format!("{name}: stored JavaScript"));
+                if source.copies_scripts {
+                    self.notes.push(format!(
+                        "{name}: the functions are copied, but the target runs no JavaScript"
+                    ));
+                } else {
+                    self.unsupported.push(format!(
+                        "{name}: stored JavaScript needs feature level 11 on the target"
+                    ));
+                }
             }
         }
         Ok(())
@@ -118,8 +124,9 @@ impl Report {
             rawdoc! { "find": "collections", "filter": filter },
         )?
         else {
-            self.unsupported.push(
-                "sharding: this login cannot read config.collections to list what is sharded"
+            self.notes.push(
+                "the copy is not sharded, and needs _ids that are unique across shards; this login \
+                 cannot read config.collections to list what is sharded"
                     .to_owned(),
             );
             return Ok(());
@@ -129,8 +136,8 @@ impl Report {
             let namespace =
                 Namespace::new(database, collection.trim_start_matches("system.buckets."));
             if source.is_selected(&namespace) {
-                self.unsupported.push(format!(
-                    "{namespace}: sharding; the copy is not sharded, and needs _ids that are unique across shards"
+                self.notes.push(format!(
+                    "{namespace}: the copy is not sharded, and needs _ids that are unique across shards"
                 ));
             }
         }
@@ -161,6 +168,9 @@ fn describe(source: &Deployment<'_>) -> Result<String> {
         Err(_) => format!("MongoDB {}", build.get_str("version").unwrap_or_default()),
     };
     Ok(match (source.topology, &source.address.replica_set) {
+        _ if source.directory_notes.is_some() => {
+            format!("{product}, on a copy of the data directory")
+        }
         (_, Some(name)) => format!("{product}, replica set {name}"),
         (Topology::Sharded, _) => format!("{product}, sharded cluster"),
         _ => format!("{product}, standalone"),

@@ -6,18 +6,20 @@ use std::time::{Duration, Instant};
 
 use bson::{DateTime, Uuid, rawdoc};
 use client::{Access, Password};
+use state_machine::FEATURE_LEVEL_SCRIPTS;
 
 use crate::accounts::Accounts;
 use crate::change::Position;
 use crate::collections::Context;
 use crate::cut_over::CutOver;
+use crate::data_directory::{DataDirectory, PrivateServer};
 use crate::definition::Definition;
 use crate::endpoints::{CopyState, Record, Scope, Source, Target};
 use crate::follow::Follower;
 use crate::options::Patterns;
 use crate::progress::{Notice, Phase, Progress};
+use crate::source::Deployment;
 use crate::source::driver::Driver;
-use crate::source::{Deployment, Topology};
 use crate::target::checkpoint::{self, Checkpoint, StoredPosition};
 use crate::target::lease::{self, Lease, RENEWAL_INTERVAL, Waited};
 use crate::target::pool::Pool;
@@ -30,8 +32,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The inputs from the command line other than the options.
 pub struct Environment<'a> {
-    /// The source's connection string.
-    pub source: &'a str,
+    /// The source.
+    pub source: Origin<'a>,
     /// Returns the password of the given source user. Called if the connection string has none.
     pub source_password: &'a dyn Fn(&str) -> Result<Password>,
     /// The timeout for finding the source's primary, per command.
@@ -42,42 +44,80 @@ pub struct Environment<'a> {
     pub notify: &'a (dyn Fn(Notice<'_>) + Sync),
 }
 
+/// Where the data is.
+#[derive(Clone, Copy)]
+pub enum Origin<'a> {
+    /// The connection string of a running deployment.
+    Uri(&'a str),
+    /// The files of a stopped server.
+    Directory(DataDirectory<'a>),
+}
+
 /// Starts or resumes a migration, and returns after a cut-over; a dry run returns `None`.
 ///
 /// If another process requested the cut-over and it fails, this process keeps following.
 pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Option<Outcome>> {
     let progress = Progress::new(environment.notify);
-    let driver = Driver::open(
-        environment.source,
-        environment.patience,
-        environment.source_password,
-    )?;
     let selection = options.patterns(None)?.selection()?;
-    let mut source = Deployment::new(driver, selection, options.retry_for(), &progress)?;
-    if options.dry_run {
-        return dry_run(&source, options, &progress).map(|()| None);
+    match environment.source {
+        Origin::Uri(uri) => {
+            let driver = Driver::open(uri, environment.patience, environment.source_password)?;
+            let source = Deployment::new(driver, selection, options.retry_for(), &progress)?;
+            if options.dry_run {
+                return dry_run(&source, options, &progress).map(|()| None);
+            }
+            let pool = Pool::new((environment.target)()?);
+            check_distinct(&source, &pool)?;
+            check_target(&pool)?;
+            migrate(source, &pool, options, &progress).map(Some)
+        }
+        Origin::Directory(directory) => {
+            // The target is checked first, because copying the files can take long.
+            let access = (!options.dry_run).then(environment.target).transpose()?;
+            let pool = access.map(Pool::new);
+            pool.iter().try_for_each(check_target)?;
+            let start = || PrivateServer::start(directory, &progress);
+            let server = with_heartbeat([&|| progress.emit()], start)?;
+            progress.enter(Phase::Starting);
+            let driver = server.driver()?;
+            let mut source = Deployment::new(driver, selection, options.retry_for(), &progress)?;
+            source.directory_notes = Some(server.notes.clone());
+            match &pool {
+                None => dry_run(&source, options, &progress).map(|()| None),
+                Some(pool) => migrate(source, pool, options, &progress).map(Some),
+            }
+        }
     }
-    let pool = Pool::new((environment.target)()?);
-    check_target(&source, &pool)?;
-    if let Some(checkpoint) = Checkpoint::load(&pool)?.filter(|it| it.completed.is_none()) {
+}
+
+fn migrate(
+    mut source: Deployment<'_>,
+    pool: &Pool,
+    options: &MigrateOptions,
+    progress: &Progress<'_>,
+) -> Result<Outcome> {
+    source.copies_scripts = pool.has_level(FEATURE_LEVEL_SCRIPTS);
+    if let Some(checkpoint) = Checkpoint::load(pool)?.filter(|it| it.completed.is_none()) {
         source.selection = options.patterns(Some(&checkpoint.patterns))?.selection()?;
-        check_same_source(&source, &checkpoint, &pool)?;
+        check_same_source(&source, &checkpoint, pool)?;
     }
     // A cut-over can be delegated to a running migration process, but not with `--recopy`, which
     // that process would not see.
     let can_delegate = options.cut_over && options.recopy.is_empty();
-    let free = match lease::wait(&pool, can_delegate, &progress)? {
+    let free = match lease::wait(pool, can_delegate, progress)? {
         Waited::Free(stored) => stored,
-        Waited::Answered(outcome) => return Ok(Some(outcome)),
+        Waited::Answered(outcome) => return Ok(outcome),
     };
-    let previous = Checkpoint::load(&pool)?;
+    let previous = Checkpoint::load(pool)?;
     let unfinished = previous.as_ref().filter(|it| it.completed.is_none());
     let patterns = options.patterns(unfinished.map(|it| &it.patterns))?;
     source.selection = patterns.selection()?;
-    let definitions = survey(&source, Some(&pool), options, &progress)?;
-    if source.topology == Topology::Standalone && !options.cut_over {
-        let advice = "a standalone source cannot be followed; stop its writes, and add --cut-over to copy and verify it";
-        return Err(Error::Failed(advice.to_owned()));
+    let definitions = survey(&source, Some(pool), options, progress)?;
+    if let Some(obstacle) = source.obstacle.as_ref().filter(|_| !options.cut_over) {
+        return Err(Error::Failed(format!(
+            "{obstacle}, so it cannot be followed; stop its writes, and add --cut-over to copy and \
+             verify it"
+        )));
     }
     if unfinished.is_none() {
         let names: Vec<_> = definitions
@@ -85,10 +125,10 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
             .map(|it| it.namespace.to_string())
             .collect();
         patterns.check_matches(&names)?;
-        check_new_migration(&source, &pool, previous.as_ref())?;
+        check_new_migration(&source, pool, previous.as_ref())?;
     }
     let start = StoredPosition::At(source.now()?.into());
-    let lease = Lease::acquire(&pool, &free)?;
+    let lease = Lease::acquire(pool, &free)?;
     let checkpoint = Checkpoint {
         format: checkpoint::FORMAT,
         owner: lease.owner,
@@ -99,8 +139,8 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
     };
     let migration = Migration {
         source: &source,
-        target: &Cluster::new(&pool, &lease, &progress),
-        progress: &progress,
+        target: &Cluster::new(pool, &lease, progress),
+        progress: progress,
         options,
         patterns,
     };
@@ -117,13 +157,13 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         progress.warn(&format!(
             "the target rejected {first}; the migration has stopped, and is searching the source for other such documents"
         ));
-        match check_documents(&source, options, &progress) {
+        match check_documents(&source, options, progress) {
             Ok(()) => {}
             Err(found @ Error::Rejections(_)) => return Err(found),
             Err(error) => progress.warn(&format!("the search is incomplete: {error}")),
         }
     }
-    result.map(Some)
+    result
 }
 
 fn dry_run(
@@ -325,9 +365,8 @@ fn survey(
     Ok(definitions)
 }
 
-/// Checks that the target differs from the source and is a Collection Store cluster. Both checks
-/// keep a mistyped command from writing to the source.
-fn check_target(source: &Deployment<'_>, pool: &Pool) -> Result<()> {
+/// This and [`check_target`] keep a mistyped command from writing to the source.
+fn check_distinct(source: &Deployment<'_>, pool: &Pool) -> Result<()> {
     let hello = pool.run("admin", &rawdoc! { "hello": 1 })?;
     let process = hello
         .get_document("topologyVersion")
@@ -337,6 +376,10 @@ fn check_target(source: &Deployment<'_>, pool: &Pool) -> Result<()> {
             "--from and --uri are the same deployment".to_owned(),
         ));
     }
+    Ok(())
+}
+
+fn check_target(pool: &Pool) -> Result<()> {
     if pool
         .run("admin", &rawdoc! { "buildInfo": 1 })?
         .get_str("cstoreVersion")

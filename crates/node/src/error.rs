@@ -59,9 +59,9 @@ pub enum StartError {
     /// The directory holds MongoDB's data files.
     #[error(
         "{path} contains MongoDB data files (WiredTiger or MMAPv1), which Collection Store cannot \
-         open; nothing was changed. Start MongoDB on that directory and this server on an empty \
-         one, and copy the data with `cstore migrate --from MONGODB_URI --uri CSTORE_URI \
-         --cut-over` (see docs/guide/migration.md)"
+         open; nothing was changed. Start this server on an empty directory, and move the data \
+         with `cstore migrate --from-dbpath {path} --mongod PATH_OF_YOUR_MONGOD --uri CSTORE_URI` \
+         (see docs/guide/migration.md)"
     )]
     MongoDb {
         /// The data directory.

@@ -14,7 +14,7 @@ _DEFAULTS: Document = {"validationLevel": "strict", "validationAction": "error",
 
 def _settings(described: Any) -> Document:
     kept = {
-        name: value for name, value in described.items() if name not in ("v", "background") and _DEFAULTS.get(name, ()) != value
+        name: value for name, value in described.items() if name not in ("v", "background", "ns") and _DEFAULTS.get(name, ()) != value
     }
     if "collation" in kept:
         kept["collation"] = {**kept["collation"], "version": None}

@@ -25,7 +25,7 @@ _IDS: list[Any] = [
 ]  # fmt: skip
 RESTRICTIONS = [{"clientSource": ["10.0.0.0/8"]}]
 # What the report must name. All of it is in the database `legacy`.
-UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.system.js", "legacy.french"]
+UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.french"]
 # The namespaces and `_id`s of the documents that the target rejects.
 REJECTED = [("legacy.nested", "1"), ("legacy.nested", "3"), ("legacy.nested_capped", "1")]
 

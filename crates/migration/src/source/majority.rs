@@ -36,8 +36,8 @@ impl Deployment<'_> {
     /// probe, because `maxTimeMS` on the real read would also limit its scan.
     pub(super) fn await_commit(&self, namespace: &Namespace, time: Option<Time>) -> Result<()> {
         let collection = match self.topology {
-            Topology::Standalone => return Ok(()),
-            Topology::ReplicaSet => PROBE_COLLECTION,
+            _ if !self.can_follow() => return Ok(()),
+            Topology::Standalone | Topology::ReplicaSet => PROBE_COLLECTION,
             // Probe the collection itself: without a filter, mongos asks every shard that holds it.
             Topology::Sharded => &namespace.collection,
         };

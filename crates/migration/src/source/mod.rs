@@ -1,11 +1,13 @@
-//! The source deployment: MongoDB 4.4 or later, or another cluster of this server. Only its primary
+//! The source deployment: MongoDB 3.6 or later, or another cluster of this server. Only its primary
 //! is read.
 
+mod abilities;
 mod connect;
 pub(crate) mod driver;
 mod majority;
 mod omissions;
 mod stream;
+mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,6 +56,12 @@ pub(crate) struct Deployment<'a> {
     pub selection: Selection,
     pub topology: Topology,
     pub wire_version: i64,
+    /// Why the source's changes cannot be followed, if so. Its writers must then be stopped.
+    pub obstacle: Option<String>,
+    /// Whether the target can store `system.js`.
+    pub copies_scripts: bool,
+    /// The notes on a data directory; `None` for a running deployment.
+    pub directory_notes: Option<Vec<String>>,
     pub address: Address,
     /// The primary's `topologyVersion.processId`, used to detect that the target is the same
     /// server.
@@ -89,16 +97,10 @@ impl<'a> Deployment<'a> {
         retry_for: Duration,
         progress: &'a Progress<'a>,
     ) -> Result<Self> {
-        let hello = driver.run("admin", rawdoc! { "hello": 1 });
-        let hello = hello.map_err(|failure| match failure.error {
-            Error::Unavailable(text) => Error::Unavailable(format!(
-                "{text}; if this machine cannot reach the members by the names in the replica \
-                 set's configuration, name the primary in --from and add ?directConnection=true"
-            )),
-            other => other,
-        })?;
+        // MongoDB before 4.4.2 may lack `hello`.
+        let hello = driver.run("admin", rawdoc! { "isMaster": 1 })?;
         let hello = RawDocumentBuf::try_from(&hello)?;
-        if !hello.get_bool("isWritablePrimary").unwrap_or(false) {
+        if !hello.get_bool("ismaster").unwrap_or(false) {
             let advice = "the source is not a primary; remove directConnection from --from, or name the primary";
             return Err(Error::Failed(advice.to_owned()));
         }
@@ -118,11 +120,14 @@ impl<'a> Deployment<'a> {
         let process = hello
             .get_document("topologyVersion")
             .and_then(|it| it.get_object_id("processId"));
-        Ok(Deployment {
+        let mut deployment = Deployment {
             driver,
             selection,
             topology,
             wire_version: client::integer(&hello, "maxWireVersion").unwrap_or(0),
+            obstacle: None,
+            copies_scripts: true,
+            directory_notes: None,
             address,
             process: process.ok(),
             retry_for,
@@ -130,15 +135,21 @@ impl<'a> Deployment<'a> {
             lacks_search: AtomicBool::new(false),
             unlisted_search: Mutex::default(),
             progress,
-        })
+        };
+        deployment.obstacle = deployment.find_obstacle();
+        Ok(deployment)
+    }
+
+    pub fn can_follow(&self) -> bool {
+        self.obstacle.is_none()
     }
 
     /// Fails if the connected member is no longer the primary. On a direct connection the driver
     /// keeps reading from a member that has stepped down. That member's data and change stream
     /// agree with each other however far it lags, so the cut-over would not notice missing writes.
     fn require_primary(&self) -> Result<()> {
-        let hello = self.driver.run("admin", rawdoc! { "hello": 1 })?;
-        if hello.get_bool("isWritablePrimary").unwrap_or(false) {
+        let hello = self.driver.run("admin", rawdoc! { "isMaster": 1 })?;
+        if hello.get_bool("ismaster").unwrap_or(false) {
             return Ok(());
         }
         let member = hello.get_str("me").unwrap_or("the member");
@@ -156,6 +167,9 @@ impl<'a> Deployment<'a> {
             return Ok(());
         }
         self.require_primary()?;
+        if !self.can_follow() {
+            return Ok(());
+        }
         let read = rawdoc! {
             "find": PROBE_COLLECTION,
             "filter": { "_id": 0 },
@@ -215,7 +229,10 @@ impl<'a> Deployment<'a> {
             Shape::Capped => self.wire_version >= SNAPSHOT_WIRE_VERSION,
             Shape::TimeSeries | Shape::Unsupported => false,
         };
-        has_events && self.topology != Topology::Standalone && namespace.database != "admin"
+        has_events
+            && self.can_follow()
+            && namespace.database != "admin"
+            && !namespace.holds_scripts()
     }
 
     /// Lists a collection's search indexes; empty if the source has no search or refuses to list
@@ -292,7 +309,7 @@ impl<'a> Deployment<'a> {
                 }
             }
             let search_indexes = match row.get_str("type")? {
-                "collection" => self.search_indexes(&namespace)?,
+                "collection" if !namespace.holds_scripts() => self.search_indexes(&namespace)?,
                 _ => Vec::new(),
             };
             let is_followed = |shape| self.is_followed(&namespace, shape);
@@ -321,7 +338,7 @@ impl<'a> Deployment<'a> {
                 rawdoc! { "level": "majority", "afterClusterTime": Timestamp::from(time) }
             }
         };
-        if self.topology != Topology::Standalone {
+        if self.can_follow() {
             command.append(cstr!("readConcern"), concern);
         }
         self.driver.cursor(&namespace.database, command, None)
@@ -373,8 +390,8 @@ impl<'a> Deployment<'a> {
 impl Source for Deployment<'_> {
     fn now(&self) -> Result<Time> {
         let time = match self.topology {
-            Topology::Standalone => return Ok(Time::default()),
-            Topology::ReplicaSet => {
+            _ if !self.can_follow() => return Ok(Time::default()),
+            Topology::Standalone | Topology::ReplicaSet => {
                 // Check the role first, so that the time covers every write acknowledged before
                 // this call.
                 self.require_primary()?;
@@ -399,6 +416,7 @@ impl Source for Deployment<'_> {
         let is_internal = match (&*namespace.database, &*namespace.collection) {
             ("config" | "local", _) | (_, "") => true,
             ("admin", name) if ADMIN_INTERNAL.contains(&name) => true,
+            _ if namespace.holds_scripts() => !self.copies_scripts,
             (_, name) => name.starts_with("system."),
         };
         !is_internal && self.selection.has(&namespace.to_string())
@@ -476,9 +494,9 @@ impl Source for Deployment<'_> {
 
     fn watch(&self, from: &Position) -> Result<Box<dyn Stream + '_>> {
         self.await_majority()?;
-        Ok(match self.topology {
-            Topology::Standalone => Box::new(stream::NoChanges),
-            _ => Box::new(stream::ChangeStream::new(self, from.clone())),
-        })
+        if !self.can_follow() {
+            return Ok(Box::new(stream::NoChanges));
+        }
+        Ok(Box::new(stream::ChangeStream::new(self, from.clone())))
     }
 }

@@ -2,7 +2,7 @@
 //! result of the cut-over both name it, because "equal" says nothing about it.
 
 use bson::rawdoc;
-use data_transfer::{SERVER_DATABASES, is_server_state};
+use data_transfer::{SERVER_DATABASES, has_sharding_metadata, is_server_state};
 use state_machine::Namespace;
 
 use super::Deployment;
@@ -14,6 +14,7 @@ impl Deployment<'_> {
     /// One note for each omission. Call it after listing the collections.
     pub fn omissions(&self) -> Result<Vec<String>> {
         let mut notes: Vec<String> = self.unlisted_search.lock().values().cloned().collect();
+        notes.extend(self.directory_notes.iter().flatten().cloned());
         let reserved = SERVER_DATABASES.into_iter().chain(["admin"]);
         for database in reserved.filter(|name| self.may_select(name)) {
             let list = rawdoc! { "listCollections": 1, "nameOnly": true };
@@ -24,6 +25,15 @@ impl Deployment<'_> {
                 }
                 rows => rows?,
             };
+            if has_sharding_metadata(
+                database,
+                rows.iter().filter_map(|it| it.get_str("name").ok()),
+            ) {
+                notes.push(format!(
+                    "the database {database} is not copied: it holds the sharding metadata"
+                ));
+                continue;
+            }
             for row in rows {
                 let name = row.get_str("name")?;
                 let namespace = Namespace::new(database, name);

@@ -29,7 +29,7 @@ pub(super) struct ChangeStream<'a> {
     stalled: Duration,
 }
 
-/// An empty stream for a standalone server, which has no change streams.
+/// An empty stream for a source that cannot be followed.
 pub(super) struct NoChanges;
 
 impl<'a> ChangeStream<'a> {
@@ -80,7 +80,7 @@ impl Stream for ChangeStream<'_> {
         };
         let changes = documents(&batch)?.into_iter().map(Change::parse);
         let changes = changes.collect::<Result<Vec<_>>>()?;
-        let reply = batch.as_raw_document();
+        let reply = batch.reply();
         let source_time = Time::from(reply.get_timestamp("operationTime")?);
         let token = reply
             .get_document("cursor")?

@@ -73,6 +73,14 @@ impl Pool {
         }
     }
 
+    /// Whether the target has reached a feature level. Assumes that it has if the login may not read
+    /// the target's status; the write that needs the level then reports it.
+    pub fn has_level(&self, wanted: u32) -> bool {
+        let status = self.run("admin", &rawdoc! { "cstoreStatus": 1 }).ok();
+        let level = status.and_then(|it| client::integer(&it, "feature_level"));
+        level.is_none_or(|level| level >= i64::from(wanted))
+    }
+
     /// Runs a command that returns a cursor.
     pub fn read(&self, database: &str, command: &RawDocument, visit: Visitor<'_>) -> Result<()> {
         self.with(|client| {

@@ -8,9 +8,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use data_transfer::progress::{TransferProgress, Unit};
-use indicatif::HumanCount;
+use indicatif::{HumanBytes, HumanCount};
 use migration::{
-    Environment, MigrateOptions, Notice, Outcome, Phase, Rejection, Report, Status, Verdict,
+    DataDirectory, Environment, MigrateOptions, Notice, Origin, Outcome, Phase, Rejection, Report,
+    Status, Verdict,
 };
 use parking_lot::Mutex;
 
@@ -19,6 +20,8 @@ use super::{CliError, counted, password, print, table};
 
 /// The interval between progress lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// The exit code if the source was written to while it had to be idle.
+pub(super) const SOURCE_ACTIVE: u8 = 4;
 
 #[derive(clap::Args)]
 #[command(
@@ -26,14 +29,30 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
      unsupported features, copies the data, and then follows the source's changes. It never writes \
      to the source. After an interruption, the same command resumes.\n\n\
      To finish, stop the application's writes and run the command with --cut-over, which compares \
-     all data. It can run beside the first process, which then exits too.",
+     all data. It can run beside the first process, which then exits too.\n\n\
+     With --from-dbpath, the source is the data directory of a stopped MongoDB. The command runs \
+     --mongod on a copy of it, and copies and compares all data in one step.",
     after_long_help = "Exit codes: 0 the target equals the source; 1 error, unsupported feature or rejected document; \
      2 invalid command line; 3 the target differs; 4 the source is still being written to."
 )]
 pub(crate) struct MigrateArgs {
     /// Connection string of the source: mongodb:// or mongodb+srv://
-    #[arg(long, value_name = "URI")]
-    from: String,
+    #[arg(long, value_name = "URI", required_unless_present = "from_dbpath")]
+    from: Option<String>,
+    /// Data directory of a stopped MongoDB, which is not changed; implies --cut-over
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "from_password_file"])]
+    from_dbpath: Option<PathBuf>,
+    /// With --from-dbpath: MongoDB's server program, of the version that last ran on the directory
+    #[arg(
+        long,
+        value_name = "PATH",
+        default_value = "mongod",
+        conflicts_with = "from"
+    )]
+    mongod: PathBuf,
+    /// With --from-dbpath: where its temporary copy is made [default: $TMPDIR, or /tmp]
+    #[arg(long, value_name = "DIR", conflicts_with = "from")]
+    work_dir: Option<PathBuf>,
     /// Read the source's password from this file [default: $CSTORE_SOURCE_PASSWORD, or prompt]
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
@@ -53,15 +72,27 @@ struct Output {
     last_line: Mutex<Option<(Phase, Instant)>>,
 }
 
-pub(crate) fn run(args: &MigrateArgs) -> Result<ExitCode, CliError> {
+pub(crate) fn run(mut args: MigrateArgs) -> Result<ExitCode, CliError> {
     let output = Output {
         json: args.json,
         bar: std::sync::OnceLock::new(),
         last_line: Mutex::default(),
     };
     let file = args.from_password_file.as_deref();
+    let work_dir = args.work_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let source = match &args.from_dbpath {
+        None => Origin::Uri(args.from.as_deref().expect("clap requires a source")),
+        Some(path) => {
+            args.options.for_idle_source();
+            Origin::Directory(DataDirectory {
+                path,
+                mongod: &args.mongod,
+                work_dir: &work_dir,
+            })
+        }
+    };
     let environment = Environment {
-        source: &args.from,
+        source,
         source_password: &|user| password::of_source(user, file).map_err(failed),
         patience: Duration::from_secs(args.target.cluster()?.wait),
         target: &|| args.target.access().map_err(failed),
@@ -90,7 +121,7 @@ pub(crate) fn run(args: &MigrateArgs) -> Result<ExitCode, CliError> {
         Verdict::Equal => 0,
         Verdict::Unsupported => 1,
         Verdict::Different => 3,
-        Verdict::SourceActive => 4,
+        Verdict::SourceActive => SOURCE_ACTIVE,
     }))
 }
 
@@ -107,14 +138,14 @@ impl Output {
                 let line = serde_json::to_string(notice).expect("plain data");
                 let _ = print(&format!("{line}\n"));
             }
-            Notice::Report(report) => drop(print(&report_text(report))),
+            Notice::Report(report) => self.aside(|| drop(print(&report_text(report)))),
             Notice::Rejected(rejection) => self.aside(|| drop(print(&rejection_text(rejection)))),
             Notice::Warning { message } => self.aside(|| warn(message)),
             Notice::Progress(status) => {
                 let bar = self
                     .bar
                     .get_or_init(|| TransferProgress::of(Unit::Time, None, false));
-                bar.say(&status_text(status));
+                draw(bar, status);
                 let mut last = self.last_line.lock();
                 let is_due = last.is_none_or(|(phase, time)| {
                     phase != status.phase || time.elapsed() >= LINE_INTERVAL
@@ -132,6 +163,31 @@ impl Output {
         match self.bar.get() {
             Some(bar) => bar.aside(write),
             None => write(),
+        }
+    }
+}
+
+/// Shows a bar for the phases whose length is known, and otherwise the status.
+fn draw(bar: &TransferProgress, status: &Status) {
+    let documents = |name| {
+        let total = status.documents_total.max(status.documents);
+        bar.in_phase(name, Unit::Pieces, status.documents, total);
+    };
+    match status.phase {
+        Phase::CopyingFiles => {
+            bar.in_phase(
+                "copying files",
+                Unit::Bytes,
+                status.bytes,
+                status.bytes_total,
+            );
+        }
+        Phase::Checking => documents("checking documents"),
+        Phase::Copying => documents("copying documents"),
+        Phase::Verifying => documents("verifying documents"),
+        _ => {
+            bar.count(Unit::Time);
+            bar.say(&status_text(status));
         }
     }
 }
@@ -162,6 +218,12 @@ fn status_text(status: &Status) -> String {
         counted(HumanCount(status.changes), "change", "changes")
     );
     match status.phase {
+        Phase::CopyingFiles => format!(
+            "copying files: {} of {}",
+            HumanBytes(status.bytes),
+            HumanBytes(status.bytes_total)
+        ),
+        Phase::StartingMongod => "starting mongod on the copy".to_owned(),
         Phase::Starting => "starting".to_owned(),
         Phase::Checking => format!("checking: {documents}"),
         Phase::Copying => format!("copying: {documents}"),

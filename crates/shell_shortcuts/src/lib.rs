@@ -16,6 +16,15 @@ use rquickjs::function::Constructor;
 use rquickjs::qjs::{self, JSContext, JSValue};
 use rquickjs::{Ctx, Error, Function, Module, Object, Result, Value};
 
+/// Replaces the C library's `hypot`, which only QuickJS calls, for `Math.hypot`. Linking glibc's
+/// would require glibc 2.35, and RHEL 9 has 2.34.
+// SAFETY: the signature and the behavior are those of the C function, apart from `errno`.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[unsafe(no_mangle)]
+pub extern "C" fn hypot(x: f64, y: f64) -> f64 {
+    libm::hypot(x, y)
+}
+
 /// The result of a call that a shortcut accepts.
 pub enum Answer {
     /// Returns a number.

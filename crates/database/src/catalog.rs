@@ -1,10 +1,9 @@
 //! Catalog changes: DDL on collections and indexes.
 
 use bson::raw::RawDocument;
-use document::order;
+use document::{display, order};
 use state_machine::{
     CatalogReply, Command, FEATURE_LEVEL_CASE_FIRST, IndexEntry, Namespace, Reply, Snapshot,
-    describe_document,
 };
 
 use crate::proposals::unexpected;
@@ -46,9 +45,9 @@ pub fn index_name_by_key(
         [first, second, ..] => Err(ErrorKind::AmbiguousIndex(format!(
             "{} indexes found for key: {}, identify by name instead. Conflicting indexes: {}, {}",
             found.len(),
-            describe_document(key),
-            describe_document(&first.spec),
-            describe_document(&second.spec)
+            display::document(key),
+            display::document(&first.spec),
+            display::document(&second.spec)
         ))
         .into()),
     }

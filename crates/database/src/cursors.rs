@@ -26,7 +26,7 @@ pub use tail::{Look, Tail, await_rows};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bson::{Bson, RawDocumentBuf};
+use bson::RawDocumentBuf;
 use document::raw::DocumentWriter;
 use document::validate;
 use query::{Owner, QueryError, Row, large_rows};
@@ -455,8 +455,7 @@ fn check_well_formed(row: Row, namespace: &str) -> Result<Row, Error> {
         return Ok(row);
     };
     let id = row.get("_id").ok().flatten();
-    let id = id.and_then(|id| Bson::try_from(id).ok());
-    let id = id.map_or("none".to_owned(), |id| id.to_string());
+    let id = id.map_or("none".to_owned(), document::display::excerpt);
     Err(Error::invalid(
         document::ErrorKind::InvalidBson,
         format!(

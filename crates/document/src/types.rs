@@ -78,7 +78,7 @@ pub fn add_element_types(
             let known = TYPES.iter().find(|(_, code, _)| Some(*code) == number);
             let (_, _, element_type) = known.ok_or_else(|| {
                 let given =
-                    number.map_or_else(|| format!("{value:?}"), |number| number.to_string());
+                    number.map_or_else(|| crate::display::computed(value), |it| it.to_string());
                 DocumentError::bad_value(format!("Invalid numerical type code: {given}"))
             })?;
             types.push(*element_type);

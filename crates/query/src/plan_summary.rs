@@ -3,9 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use document::display;
 use document::key_encoding::Direction;
 use query_language::search::SearchKind;
-use state_machine::catalog::{IndexEntry, IndexKind, describe};
+use state_machine::catalog::{IndexEntry, IndexKind};
 
 /// The access path of an operation.
 #[derive(Debug, Clone)]
@@ -85,7 +86,7 @@ pub(crate) fn near_stage(index: &IndexEntry) -> &'static str {
 /// Formats a stage and its index, such as `IXSCAN { a: 1, b: -1 }`.
 fn write_scan(formatter: &mut fmt::Formatter<'_>, stage: &str, index: &IndexEntry) -> fmt::Result {
     if !index.kind.is_ordered() {
-        return write!(formatter, "{stage} {}", describe(&index.key));
+        return write!(formatter, "{stage} {}", display::document(&index.key));
     }
     write!(formatter, "{stage} {{ ")?;
     for (position, (path, direction)) in index.fields.iter().enumerate() {

@@ -135,6 +135,7 @@ fn close_condition() -> impl Strategy<Value = Bson> {
         4 => (comparison, 0..10i32).prop_map(|(operator, value)| bson!({ operator: value })),
         2 => (0..9i32, 1..6i32).prop_map(|(low, width)| bson!({ "$gt": low, "$lt": low + width })),
         1 => list.prop_map(|list| bson!({ "$in": list })),
+        1 => prop::collection::vec(0..4i32, 1..4).prop_map(|list| bson!({ "$all": list })),
         1 => (0..10i32).prop_map(|value| bson!({ "$ne": value })),
     ]
 }
@@ -237,6 +238,13 @@ fn filter(focus: Focus) -> BoxedStrategy<Document> {
     .boxed()
 }
 
+fn starts_with_a() -> bson::Regex {
+    bson::Regex {
+        pattern: bson::raw::cstr!("^a").into(),
+        options: bson::raw::cstr!("").into(),
+    }
+}
+
 /// Generates a `partialFilterExpression`.
 fn partial_filter(focus: Focus) -> impl Strategy<Value = Document> {
     let comparison = prop_oneof![Just("$gt"), Just("$gte"), Just("$lt"), Just("$lte")];
@@ -244,6 +252,9 @@ fn partial_filter(focus: Focus) -> impl Strategy<Value = Document> {
         2 => Just(bson!({ "$exists": true })),
         3 => (comparison, 0..6i32).prop_map(|(operator, value)| bson!({ operator: value })),
         1 => scalar(),
+        2 => prop::collection::vec(0..4i32, 1..3).prop_map(|list| bson!({ "$all": list })),
+        1 => prop::collection::vec(value(), 1..3).prop_map(|list| bson!({ "$all": list })),
+        1 => scalar().prop_map(|value| bson!({ "$in": [value, starts_with_a()] })),
     ];
     prop::collection::vec((path(focus), condition), 1..3).prop_map(|conditions| {
         conditions

@@ -1,8 +1,8 @@
 //! Deterministic errors: identical on every member and part of the reply. The server maps them to
 //! MongoDB error codes.
 
-use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::DocumentError;
+use bson::RawDocumentBuf;
+use document::{DocumentError, display};
 use storage_engine::StorageFault;
 
 use crate::fields::DecodeError;
@@ -15,7 +15,7 @@ pub enum CommandError {
     /// Another document holds a unique index's key.
     #[error(
         "E11000 duplicate key error collection: {namespace} index: {index} dup key: {}",
-        describe(key_value)
+        display::document(key_value)
     )]
     DuplicateKey {
         /// The collection.
@@ -245,39 +245,5 @@ pub enum ApplyError {
 pub(crate) fn cannot_create(message: impl Into<String>) -> CommandError {
     CommandError::CannotCreateIndex {
         message: message.into(),
-    }
-}
-
-/// A document in the shell's notation, for messages.
-pub fn describe(document: &RawDocument) -> String {
-    let mut text = String::from("{");
-    for (position, element) in document.iter().enumerate() {
-        let Ok((name, value)) = element else {
-            text.push_str(" ...");
-            break;
-        };
-        text.push_str(if position == 0 { " " } else { ", " });
-        text.push_str(name.as_str());
-        text.push_str(": ");
-        describe_value(value, &mut text);
-    }
-    text.push_str(" }");
-    text
-}
-
-fn describe_value(value: RawBsonRef<'_>, text: &mut String) {
-    match value {
-        RawBsonRef::Document(document) => text.push_str(&describe(document)),
-        RawBsonRef::String(string) => {
-            text.push_str(&format!("{string:?}"));
-        }
-        RawBsonRef::ObjectId(id) => text.push_str(&format!("ObjectId('{id}')")),
-        RawBsonRef::Double(number) if number.fract() == 0.0 && number.abs() < 1e15 => {
-            text.push_str(&format!("{number:.1}"));
-        }
-        other => match bson::Bson::try_from(other) {
-            Ok(value) => text.push_str(&value.to_string()),
-            Err(_) => text.push_str("..."),
-        },
     }
 }

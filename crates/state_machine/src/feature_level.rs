@@ -68,3 +68,7 @@ pub const FEATURE_LEVEL_RECENT_SYNTAX: u32 = 10;
 
 /// Command format 9: a new `_id_` index records types, and new indexes record symbols in arrays.
 pub const FEATURE_LEVEL_ARRAY_TYPES: u32 = 11;
+/// Clients may create `system.js`, and every other [`crate::Namespace::is_client_system_collection`].
+pub const FEATURE_LEVEL_SCRIPTS: u32 = 11;
+/// Partial filters may use `$all`, `$comment`, DBRefs, and regular expressions in `$in`.
+pub const FEATURE_LEVEL_PARTIAL_FILTERS: u32 = 11;

@@ -52,7 +52,7 @@ pub use catalog::{
     Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout, IdKey,
     IndexEntry, IndexKind, IndexState, Layout, Namespace, OWN_OPTIONS, Rules, SearchIndexEntry,
     SearchIndexKind, Sequence, StoredDocument, Timestamps, ValidationLevel, Validator, View,
-    check_index_specs, describe as describe_document, parse_expire_after_seconds,
+    check_index_specs, parse_expire_after_seconds,
 };
 pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,
@@ -78,7 +78,7 @@ pub use expiry::ExpiredBatch;
 pub use feature_level::*;
 pub use fields::DecodeError;
 pub use machine::StateMachine;
-pub use namespace::{Hashes, INTERNAL_DATABASES};
+pub use namespace::{Hashes, INTERNAL_DATABASES, OLD_USERS_COLLECTION, SCRIPTS_COLLECTION};
 pub use prepared_commit::PreparedCommit;
 pub use reader::{
     EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,

@@ -12,6 +12,13 @@ const ACCESS_COLLECTIONS: [(&str, &str); 2] =
 /// The collection of cluster-wide settings.
 const SETTINGS: (&str, &str) = ("config", "settings");
 
+/// The collection of a database's stored JavaScript functions. This server never runs them.
+pub const SCRIPTS_COLLECTION: &str = "system.js";
+
+/// The copies of the users that an upgrade from MongoDB 2.4 leaves in `admin`.
+pub const OLD_USERS_COLLECTION: &str = "system.backup_users";
+const NEW_USERS_COLLECTION: &str = "system.new_users";
+
 /// The databases that MongoDB reserves for its own state.
 pub const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
@@ -42,6 +49,20 @@ impl Namespace {
     /// Whether this is the collection of cluster-wide settings.
     pub fn is_about_settings(&self) -> bool {
         self.collection == SETTINGS.1 && self.database == SETTINGS.0
+    }
+
+    /// Whether this is a database's `system.js`.
+    pub fn holds_scripts(&self) -> bool {
+        self.collection == SCRIPTS_COLLECTION
+    }
+
+    /// Whether this is a `system.` collection that clients create and fill, and that `mongodump`
+    /// includes. It is stored like any other, and has no meaning to this server.
+    pub fn is_client_system_collection(&self) -> bool {
+        let collection = self.collection.as_str();
+        self.holds_scripts()
+            || self.database == "admin"
+                && [OLD_USERS_COLLECTION, NEW_USERS_COLLECTION].contains(&collection)
     }
 
     /// Whether it holds users or roles.

@@ -242,6 +242,84 @@ fn writes_to_system_users_succeed_from_the_second_edition_on() {
     assert_eq!(host.machine.reader().access_since(), index, "of no concern");
 }
 
+/// Members of earlier releases reject these commands, so their replay must not change anything.
+#[test]
+fn scripts_and_extended_partial_filters_need_feature_level_11() {
+    let partial = |filter| {
+        create_index(
+            doc! { "a": 1 },
+            "a",
+            doc! { "partialFilterExpression": filter },
+        )
+    };
+    let commands = [
+        Command::CreateCollection {
+            namespace: Namespace::new("shop", "system.js"),
+            options: raw(doc! {}),
+        },
+        partial(doc! { "t": { "$all": [1, 2] } }),
+        partial(doc! { "t": { "$in": [pattern("^a")] } }),
+        partial(doc! { "t": { "$ref": "c", "$id": 1 } }),
+        partial(doc! { "t": { "x": 1, "$ne": 2 } }),
+        partial(doc! { "$or": [{ "t": 1, "$comment": "why" }] }),
+        partial(doc! { "$id": 1 }),
+    ];
+    for command in &commands {
+        for level in 6..=11 {
+            let mut host = Host::new();
+            let bytes = command.encode_for(level).expect("an old format has it");
+            let reply = host.machine.apply(1, 1, &bytes).expect("no fault");
+            let is_created = host
+                .machine
+                .reader()
+                .catalog()
+                .collections()
+                .next()
+                .is_some();
+            assert_eq!(is_created, level == 11, "{level} {command:?} {reply:?}");
+            assert_eq!(matches!(reply, Reply::Failed(_)), level < 11);
+        }
+    }
+}
+
+fn pattern(text: &str) -> Bson {
+    Bson::RegularExpression(bson::Regex {
+        pattern: text.try_into().expect("no NUL"),
+        options: bson::raw::cstr!("").into(),
+    })
+}
+
+#[test]
+fn the_patterns_of_a_partial_filter_are_stored_and_have_a_work_limit() {
+    let index = |patterns: Vec<Bson>| {
+        let options = doc! { "partialFilterExpression": { "t": { "$in": patterns } } };
+        create_index(doc! { "a": 1 }, "a", options)
+    };
+    let mut host = Host::new();
+    let mut apply = |command: Command| {
+        let (position, bytes) = (host.machine.applied().index + 1, command.encode_for(11));
+        host.machine
+            .apply(position, 1, &bytes.expect("the newest level"))
+            .expect("no fault")
+    };
+    let large = (0..1_000).map(|it| pattern(&format!("\\p{{L}}{{100}}{it}")));
+    assert!(matches!(apply(index(large.collect())), Reply::Failed(_)));
+    assert!(!matches!(
+        apply(index(vec![pattern("a[ab]{5000}c")])),
+        Reply::Failed(_)
+    ));
+    assert_eq!(
+        host.one(insert(doc! { "_id": 1, "t": "a" })),
+        StatementResult::Inserted
+    );
+    host.rotate();
+
+    let mut reopened = Host::on(host.durable_copy());
+    assert!(is_refused(
+        &reopened.one(insert(doc! { "_id": 2, "t": "a".repeat(2 << 20) }))
+    ));
+}
+
 #[test]
 fn only_the_third_edition_limits_work() {
     let value = bson::Binary {

@@ -11,6 +11,8 @@ use crate::{Database, Error, ErrorKind, OperationContext, read_point};
 
 /// MongoDB's error code for a statement that did not run before the deadline.
 const MAX_TIME_EXPIRED: i32 = 50;
+/// MongoDB's error code for a transaction that writes to a system collection.
+const SYSTEM_COLLECTION_IN_TRANSACTION: i32 = 50791;
 
 /// How much of a request its client could see if it failed now.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,10 +89,15 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Rejects a client's write of users or roles.
+    /// Rejects a client's write of users or roles, and a transaction's write of a system collection.
     pub(crate) fn check_access(&self, namespace: &Namespace) -> Result<(), Error> {
         if self.progress != Progress::Internal && namespace.is_about_access() {
             return Err(ErrorKind::AccessCollection.into());
+        }
+        if self.context.transaction.is_some() && namespace.is_client_system_collection() {
+            let message =
+                format!("Cannot write to system collection {namespace} within a transaction.");
+            return Err(Error::numbered(SYSTEM_COLLECTION_IN_TRANSACTION, message));
         }
         Ok(())
     }

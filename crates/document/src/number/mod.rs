@@ -2,6 +2,7 @@
 //! decimal128; an int32 result that does not fit becomes int64.
 
 pub mod decimal;
+mod general_format;
 #[cfg(test)]
 mod tests;
 
@@ -9,6 +10,8 @@ use bson::raw::{RawBson, RawBsonRef};
 
 use crate::Edition;
 use crate::order::{Decimal, Number};
+
+pub use general_format::general_format;
 
 /// Significant digits that a double keeps when it is converted to a decimal.
 const DOUBLE_DIGITS: usize = 15;

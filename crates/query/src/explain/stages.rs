@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use bson::{Bson, Document, RawBson, RawDocument, doc};
+use document::display;
 use document::key_encoding::Direction;
 use document::text::TextSearch;
 use query_language::filter::{Interval, TextCondition};
 use query_language::projection::Projection;
 use query_language::sort::SortSpec;
-use state_machine::catalog::{describe, path_prefixes};
+use state_machine::catalog::path_prefixes;
 
 use super::filter::shown_filter;
 use crate::error::QueryError;
@@ -277,7 +278,7 @@ fn union_stage(find: &ParsedFind, scan: &UnionScan) -> Result<Document, QueryErr
 
 /// A point lookup in the `_id` index.
 fn id_stage(id: &RawBson) -> Document {
-    let bounds = describe_bounds(Some(&[Interval::point(id.clone())]), false);
+    let bounds = describe_bounds(Some(&[Interval::point(id.clone())]), false, false);
     doc! {
         "stage": "IXSCAN",
         "keyPattern": { "_id": 1 },
@@ -306,7 +307,11 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
             != (scan.direction == ScanDirection::Backward);
         bounds.insert(
             path.as_str(),
-            describe_bounds(intervals.map(Vec::as_slice), backward),
+            describe_bounds(
+                intervals.map(Vec::as_slice),
+                backward,
+                scan.index.collation.is_some(),
+            ),
         );
     }
     let mut stage = doc! {
@@ -333,7 +338,11 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
 }
 
 /// Formats intervals in scan order.
-fn describe_bounds(intervals: Option<&[Interval]>, backward: bool) -> Vec<String> {
+fn describe_bounds(
+    intervals: Option<&[Interval]>,
+    backward: bool,
+    is_collated: bool,
+) -> Vec<String> {
     let Some(intervals) = intervals else {
         return vec![
             if backward {
@@ -345,8 +354,8 @@ fn describe_bounds(intervals: Option<&[Interval]>, backward: bool) -> Vec<String
         ];
     };
     let describe = |interval: &Interval| {
-        let lower = describe_end(&interval.lower, "MinKey", ['[', '(']);
-        let upper = describe_end(&interval.upper, "MaxKey", [']', ')']);
+        let lower = describe_end(&interval.lower, "MinKey", ['[', '('], is_collated);
+        let upper = describe_end(&interval.upper, "MaxKey", [']', ')'], is_collated);
         if backward {
             let open = if upper.0 == ')' { '(' } else { '[' };
             let close = if lower.0 == '(' { ')' } else { ']' };
@@ -368,37 +377,16 @@ fn describe_end(
     bound: &Bound<RawBson>,
     unbounded: &str,
     [included, excluded]: [char; 2],
+    is_collated: bool,
 ) -> (char, String) {
+    let shown = |value: &RawBson| match value {
+        RawBson::String(key) if is_collated => display::collation_key(key),
+        other => display::value(other.as_raw_bson_ref()),
+    };
     match bound {
         Bound::Unbounded => (included, unbounded.to_owned()),
-        Bound::Included(value) => (included, describe_value(value)),
-        Bound::Excluded(value) => (excluded, describe_value(value)),
-    }
-}
-
-fn describe_value(value: &RawBson) -> String {
-    match value {
-        RawBson::Double(number) if number.is_infinite() => {
-            if *number > 0.0 { "inf.0" } else { "-inf.0" }.to_owned()
-        }
-        RawBson::Double(number) if number.is_nan() => "nan.0".to_owned(),
-        RawBson::Double(number) if number.fract() == 0.0 => format!("{number:.1}"),
-        RawBson::Double(number) => number.to_string(),
-        RawBson::Int32(number) => number.to_string(),
-        RawBson::Int64(number) => number.to_string(),
-        RawBson::String(text) => format!("{text:?}"),
-        RawBson::Boolean(value) => value.to_string(),
-        RawBson::Null => "null".to_owned(),
-        RawBson::Undefined => "undefined".to_owned(),
-        RawBson::MinKey => "MinKey".to_owned(),
-        RawBson::MaxKey => "MaxKey".to_owned(),
-        RawBson::ObjectId(id) => format!("ObjectId('{id}')"),
-        RawBson::DateTime(date) => format!("new Date({})", date.timestamp_millis()),
-        RawBson::RegularExpression(regex) => format!("/{}/{}", regex.pattern, regex.options),
-        other => match Bson::try_from(other.clone()) {
-            Ok(value) => value.to_string(),
-            Err(_) => "…".to_owned(),
-        },
+        Bound::Included(value) => (included, shown(value)),
+        Bound::Excluded(value) => (excluded, shown(value)),
     }
 }
 
@@ -420,7 +408,7 @@ fn sign(direction: Direction) -> i32 {
 pub(super) fn express_stage(planned: &PlannedFind) -> Option<Document> {
     let (key, name) = match express::index(planned)? {
         ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
-        ExpressIndex::Other(index) => (describe(&index.key), &*index.name),
+        ExpressIndex::Other(index) => (display::document(&index.key), &*index.name),
     };
     Some(doc! { "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name })
 }

@@ -25,7 +25,7 @@ impl MergedObject {
                     40400,
                     format!(
                         "$mergeObjects requires object inputs, but input {} is of type {}",
-                        display::value(other),
+                        display::computed(other),
                         display::type_name(other.element_type())
                     ),
                 ));

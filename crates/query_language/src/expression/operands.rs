@@ -231,7 +231,7 @@ impl<'a> Operands<'a> {
     /// The value formatted for error messages.
     pub fn shown(&self, index: usize) -> String {
         match self.values.get(index) {
-            Some(Some(value)) => display::value(value.as_ref()),
+            Some(Some(value)) => display::computed(value.as_ref()),
             _ => "missing".to_owned(),
         }
     }
@@ -253,7 +253,10 @@ pub(super) fn coerce_to_long(number: Numeric) -> Result<i64, DocumentError> {
             Some(whole) => Ok(whole),
             None => fail(
                 31109,
-                format!("Can't coerce out of range value {double:?} to long"),
+                format!(
+                    "Can't coerce out of range value {} to long",
+                    display::computed(double.into())
+                ),
             ),
         },
         Numeric::Decimal(exact) => {

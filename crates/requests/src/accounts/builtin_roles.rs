@@ -1,13 +1,12 @@
 //! The built-in roles. The server's authorization tests compare their privileges with MongoDB 8.0.
 
+use state_machine::{OLD_USERS_COLLECTION, SCRIPTS_COLLECTION};
+
 use super::actions;
 use super::actions::Actions;
 use super::privileges::{Grants, Privilege, Resource};
 use super::{CONFIGURATION, PROFILE, VERSION};
 use super::{ROLES, USERS};
-
-/// The collection in which MongoDB stores JavaScript functions. MongoDB's tools read it.
-const SCRIPTS: &str = "system.js";
 
 const FIND: Actions = actions!("find");
 const READ: Actions = Actions::of(&[
@@ -234,8 +233,8 @@ fn of_database(role: &str, database: &str) -> Option<Vec<Privilege>> {
     let own = |collection, actions| on(database, collection, actions);
     let of = |role| of_database(role, database);
     Some(match role {
-        "read" => vec![own("", READ), own(SCRIPTS, READ)],
-        "readWrite" => vec![own("", READ_WRITE), own(SCRIPTS, READ_WRITE)],
+        "read" => vec![own("", READ), own(SCRIPTS_COLLECTION, READ)],
+        "readWrite" => vec![own("", READ_WRITE), own(SCRIPTS_COLLECTION, READ_WRITE)],
         "dbAdmin" => vec![own("", DB_ADMIN), own(PROFILE, PROFILE_ADMIN)],
         "userAdmin" => vec![own("", USER_ADMIN)],
         "dbOwner" => [of("readWrite")?, of("dbAdmin")?, of("userAdmin")?].concat(),
@@ -254,10 +253,11 @@ fn of_admin(role: &str) -> Option<Vec<Privilege>> {
         "dbAdminAnyDatabase" => everywhere("dbAdmin", list.and(actions!("applyOps")))?,
         "userAdminAnyDatabase" => vec![
             on("", "", USER_ADMIN),
-            on_cluster(list),
+            on_cluster(list.and(actions!("invalidateUserCache"))),
             on("config", "", USER_ADMIN),
             on("local", "", USER_ADMIN),
             on("", USERS, READ),
+            on("admin", OLD_USERS_COLLECTION, READ),
             on("admin", ROLES, READ),
             on("admin", VERSION, READ),
         ],
@@ -312,8 +312,9 @@ fn backup() -> Vec<Privilege> {
         on("config", "", FIND),
         on("local", "", FIND),
         on("", PROFILE, FIND),
-        on("", SCRIPTS, FIND),
+        on("", SCRIPTS_COLLECTION, FIND),
         on("", USERS, FIND),
+        on("admin", OLD_USERS_COLLECTION, FIND),
         on("admin", ROLES, FIND),
         on("admin", VERSION, FIND),
     ]
@@ -326,8 +327,9 @@ fn restore() -> Vec<Privilege> {
         on("", "", RESTORE.and(USER_ADMIN)),
         on("config", "", RESTORE),
         on("local", "", RESTORE),
-        on("", SCRIPTS, RESTORE),
+        on("", SCRIPTS_COLLECTION, RESTORE),
         on("", USERS, FIND),
+        on("admin", OLD_USERS_COLLECTION, RESTORE),
         on("admin", VERSION, RESTORE.and(FIND)),
         // The staging collections of `mongorestore` and `cstore restore`.
         on("admin", "temproles", FIND),

@@ -4,15 +4,16 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::{Edition, raw};
+use document::{Edition, display, raw};
 
+use super::level_checks;
 use super::overlay::Overlay;
 use super::{Stop, search_indexes, series_entries, uniqueness};
 use crate::catalog::time_series::SeriesIndex;
 use crate::catalog::{
     Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexKind, IndexRequest, IndexState, Layout,
-    Namespace, Rules, Shadow, StoredTypes, describe, new_collection, option_versions,
-    parse_index_spec, validate_namespace_in,
+    Namespace, Rules, Shadow, StoredTypes, new_collection, option_versions, parse_index_spec,
+    validate_namespace_in, validate_renamed,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -44,6 +45,7 @@ fn create(
     options: RawDocumentBuf,
 ) -> Result<Arc<CollectionEntry>, Stop> {
     validate_namespace_in(&namespace, overlay.edition)?;
+    level_checks::new_collection(overlay, &namespace, &options)?;
     put_new(overlay, namespace, options)
 }
 
@@ -320,6 +322,8 @@ pub(super) fn rename_collection(
 ) -> Result<CatalogReply, Stop> {
     let collection = existing_collection(overlay, from)?;
     validate_namespace_in(&to, overlay.edition)?;
+    validate_renamed(from)?;
+    validate_renamed(&to)?;
     if *from == to {
         return Err(CommandError::IllegalOperation {
             message: "Can't rename a collection to itself".to_owned(),
@@ -411,12 +415,7 @@ pub(super) fn create_indexes(
         .iter()
         .map(|spec| parse_index_spec(spec, overlay.edition))
         .collect::<Result<Vec<_>, CommandError>>()?;
-    // Members of earlier releases reject the option with any value.
-    if !overlay.new_indexes_have_types() && requests.iter().any(|it| it.per_series.is_some()) {
-        let message =
-            "the index option 'perSeries' needs feature level 10, and no transaction".to_owned();
-        return Err(CommandError::InvalidIndexSpecificationOption { message }.into());
-    }
+    level_checks::new_indexes(overlay, &requests)?;
     let created_collection = overlay.collection(namespace).is_none();
     let mut collection = ensure_collection(overlay, namespace)?;
     if collection.is_view() {
@@ -474,7 +473,7 @@ fn add_index(
             message: format!(
                 "add index fails, too many indexes for {} key:{}",
                 collection.namespace,
-                describe(&request.key)
+                display::document(&request.key)
             ),
         }
         .into());
@@ -604,7 +603,7 @@ fn selected(
                 .iter()
                 .find(|index| index.key == *key)
                 .ok_or_else(|| CommandError::IndexNotFound {
-                    message: format!("can't find index with key: {}", describe(key)),
+                    message: format!("can't find index with key: {}", display::document(key)),
                 })?;
             Ok(vec![droppable(index)?])
         }

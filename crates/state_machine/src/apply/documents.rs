@@ -511,6 +511,13 @@ fn collision(
     fields: &[u8],
     document: &RawDocument,
 ) -> CommandError {
+    if let IndexKind::Text(text) = &index.kind {
+        let values = text
+            .values_of_key(index, fields, document)
+            .unwrap_or_default();
+        let values: Vec<_> = values.iter().map(|it| it.as_raw_bson_ref()).collect();
+        return duplicate_key(&collection.namespace, index, &values);
+    }
     let paths: Vec<&Path> = index.fields.iter().map(|(path, _)| path).collect();
     let mut colliding = Vec::new();
     // Cannot fail: `fields` is one of this document's keys.

@@ -23,6 +23,7 @@ mod expire;
 mod index_build;
 mod index_keys;
 mod legacy;
+mod level_checks;
 mod measurements;
 mod overlay;
 mod prepared_keys;
@@ -152,6 +153,7 @@ pub fn run_on(
 ) -> Result<Effect, StorageFault> {
     let mut overlay = Overlay::new(base, catalog.clone(), position, edition);
     overlay.changes = changes;
+    overlay.is_transaction_view = true;
     run_in(overlay, base, catalog, sessions, command)
 }
 

@@ -100,6 +100,8 @@ pub(super) struct Overlay<'a> {
     pub(super) edition: Edition,
     /// See [`crate::Command::format_level`].
     pub(super) format_level: u32,
+    /// Whether the command is a statement of an open transaction instead of a log entry.
+    pub(super) is_transaction_view: bool,
     base: Arc<Catalog>,
     changed: Option<Catalog>,
     writes: WriteBuffer,
@@ -137,6 +139,7 @@ impl<'a> Overlay<'a> {
             position,
             edition,
             format_level: 0,
+            is_transaction_view: false,
             base,
             changed: None,
             writes: WriteBuffer::default(),

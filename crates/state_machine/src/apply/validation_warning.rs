@@ -6,8 +6,9 @@
 use std::fmt;
 
 use bson::{RawDocument, RawDocumentBuf};
+use document::display;
 
-use crate::catalog::{Namespace, describe};
+use crate::catalog::Namespace;
 
 const IDS_MAX: usize = 10;
 /// Larger `_id` values are counted but not listed.
@@ -44,7 +45,7 @@ impl ValidationWarning {
 
 impl fmt::Display for ValidationWarning {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut ids: Vec<String> = self.ids.iter().map(|id| describe(id)).collect();
+        let mut ids: Vec<String> = self.ids.iter().map(|id| display::document(id)).collect();
         if self.documents > ids.len() {
             ids.push(format!("{} not listed", self.documents - ids.len()));
         }

@@ -3,11 +3,11 @@
 
 use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::DocumentError;
+use document::{DocumentError, display};
 
 use super::{CollectionEntry, IndexEntry};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 
 pub(crate) const OPTION: &str = "expireAfterSeconds";
 
@@ -54,14 +54,14 @@ pub(super) fn check(
         return Err(CommandError::InvalidIndexSpecificationOption {
             message: format!(
                 "The field '{OPTION}' is not valid for an _id index specification. Specification: {}",
-                describe(specification)
+                display::document(specification)
             ),
         });
     }
     if fields != 1 {
         return Err(cannot_create(format!(
             "TTL indexes are single-field indexes, compound indexes do not support TTL. Index spec: {}",
-            describe(specification)
+            display::document(specification)
         )));
     }
     Ok(())

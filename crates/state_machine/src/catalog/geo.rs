@@ -8,12 +8,12 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, RawBinaryRef, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::key_encoding::{self, Direction};
 use document::number::Numeric;
-use document::{Collation, DocumentError, Edition, raw};
+use document::{Collation, DocumentError, Edition, display, raw};
 use geometry::{CellId, Grid, Space};
 
 use super::{IndexEntry, IndexKind, wildcard};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 
 /// The length of an encoded cell: a tag, a length, a subtype and the id.
 pub const CELL_KEY_BYTES: usize = 1 + 4 + 1 + 8;
@@ -255,7 +255,7 @@ pub(super) fn check_same_grid(index: &IndexEntry, kind: &IndexKind) -> Result<()
             Err(CommandError::IndexOptionsConflict {
                 message: format!(
                     "An equivalent index already exists with different options: {}",
-                    describe(&index.spec)
+                    display::document(&index.spec)
                 ),
             })
         }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bson::{RawBsonRef, RawDocument};
 use document::text::StopWords;
-use document::{DocumentError, Edition};
+use document::{DocumentError, Edition, display};
 
 use super::geo::GeoIndex;
 use super::text::{self, TextIndex};
 use super::wildcard::{self, Wildcard};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 
 /// The type of an index, which determines how its keys are derived from its fields.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -100,7 +100,7 @@ impl IndexKind {
                 format!(
                     "A maximum of one index field is allowed to be hashed but found {} for 'key' {}",
                     hashed.len(),
-                    describe(key)
+                    display::document(key)
                 ),
             )
             .into()),

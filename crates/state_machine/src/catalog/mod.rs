@@ -57,7 +57,6 @@ use parking_lot::Mutex;
 
 use shared_map::SharedMap;
 
-pub use crate::error::describe;
 pub use crate::namespace::Namespace;
 pub use array_paths::path_prefixes;
 pub use attachment::Attachment;
@@ -70,7 +69,7 @@ pub use kind::IndexKind;
 pub use layout::{IdKey, Layout, StoredDocument};
 pub use lookup::Property;
 pub(crate) use names::validate_namespace_in;
-pub use names::{validate_database_name, validate_namespace};
+pub use names::{validate_database_name, validate_namespace, validate_renamed};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
 pub use partial::PartialFilter;
 pub use search_indexes::{SearchIndexEntry, SearchIndexKind};

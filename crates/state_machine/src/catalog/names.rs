@@ -12,18 +12,28 @@ pub fn validate_namespace(namespace: &Namespace) -> Result<(), CommandError> {
 }
 
 /// [`validate_namespace`] under the rules of `edition`, so that an old log entry replays as it was
-/// first applied.
+/// first applied. Apply also checks the feature level of a `system.` collection.
 pub(crate) fn validate_namespace_in(
     namespace: &Namespace,
     edition: Edition,
 ) -> Result<(), CommandError> {
     let reason = database_name_error(&namespace.database, edition)
-        .or_else(|| collection_name_error(&namespace.collection))
+        .or_else(|| collection_name_error(namespace))
         .or_else(|| {
             let bytes = namespace.database.len() + 1 + namespace.collection.len();
             (bytes > NAMESPACE_BYTES_MAX).then_some("the full name is longer than 255 bytes")
         });
     refuse(namespace.clone(), reason)
+}
+
+/// Rejects a system collection as the source or the target of a rename.
+pub fn validate_renamed(namespace: &Namespace) -> Result<(), CommandError> {
+    if namespace.is_client_system_collection() {
+        let name = &namespace.collection;
+        let message = format!("renaming {name} collection or renaming to {name} is not allowed");
+        return Err(CommandError::IllegalOperation { message });
+    }
+    Ok(())
 }
 
 /// Whether a database of this name may exist.
@@ -56,14 +66,15 @@ fn database_name_error(database: &str, edition: Edition) -> Option<&'static str>
     }
 }
 
-fn collection_name_error(collection: &str) -> Option<&'static str> {
+fn collection_name_error(namespace: &Namespace) -> Option<&'static str> {
+    let collection = &namespace.collection;
     if collection.is_empty() {
         Some("collection names cannot be empty")
     } else if collection.starts_with('.') || collection.ends_with('.') {
         Some("collection names cannot start or end with '.'")
     } else if collection.contains(['$', '\0']) {
         Some("collection names cannot contain '$' or the null character")
-    } else if collection.starts_with("system.") {
+    } else if collection.starts_with("system.") && !namespace.is_client_system_collection() {
         Some("names that start with 'system.' are reserved")
     } else {
         None

@@ -1,8 +1,8 @@
 //! `partialFilterExpression`: which documents a partial index holds.
 //!
 //! The expression may use the operators that MongoDB allows there: equality, `$exists: true`,
-//! `$gt $gte $lt $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of
-//! them depend only on the document, so every member keeps the same entries.
+//! `$gt $gte $lt $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$all`, `$and`, `$or` and
+//! `$comment`. All of them depend only on the document, so every member keeps the same entries.
 //!
 //! The filter determines which entries are stored, so its meaning must never change. It is always
 //! evaluated in [`Edition::LAST_FROZEN`], a fixed version of the query language, and gives the same
@@ -10,7 +10,8 @@
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
-use document::{Collation, DocumentError, Edition, order};
+use document::work::{self, Limits};
+use document::{Collation, DocumentError, Edition, display, order};
 use query_language::Context;
 use query_language::filter::syntax::{Clause, Tests, any_clause};
 use query_language::filter::{Disjunct, Filter, PathBounds};
@@ -18,7 +19,7 @@ use query_language::interruption::uninterrupted;
 use query_language::resources::outside_operation;
 
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 
 /// The option's name.
 pub(super) const OPTION: &str = "partialFilterExpression";
@@ -29,12 +30,26 @@ const NESTING_MAX: usize = 10;
 /// The geospatial operators, which are allowed from the third edition on.
 const GEOSPATIAL: [&str; 3] = ["$geoIntersects", "$geoWithin", "$within"];
 
+/// The names that begin with `$` and are fields.
+const DBREF_FIELDS: [&str; 3] = ["$ref", "$id", "$db"];
+
 /// The filter of a partial index.
 #[derive(Debug, Clone)]
 pub struct PartialFilter {
     document: RawDocumentBuf,
     filter: Filter,
     is_geospatial: bool,
+    has_patterns: bool,
+    syntax: Syntax,
+}
+
+/// The conditions that a filter may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    /// Below feature level 11. It is frozen, because it decides which old log entries fail.
+    Original,
+    /// Adds `$all`, `$comment`, regular expressions in `$in`, and `$` names that are no operators.
+    Extended,
 }
 
 impl PartialEq for PartialFilter {
@@ -55,11 +70,14 @@ impl PartialFilter {
             ))
             .into());
         };
-        check_conditions(document, 0, edition)?;
+        let check = |syntax| check_conditions(document, 0, edition, syntax).map(|()| syntax);
+        let syntax = check(Syntax::Original).or_else(|_| check(Syntax::Extended))?;
         Ok(PartialFilter {
             filter: frozen_filter(document, None)?,
             document: document.to_owned(),
             is_geospatial: is_geospatial(document),
+            has_patterns: has_patterns(document),
+            syntax,
         })
     }
 
@@ -93,10 +111,20 @@ impl PartialFilter {
         &self.document
     }
 
-    /// Whether the filter has a geospatial condition. Evaluating one validates the document's
-    /// geometries, which can cost much more than reading them.
+    /// Whether the filter has a geospatial condition.
     pub(crate) fn is_geospatial(&self) -> bool {
         self.is_geospatial
+    }
+
+    /// Whether an evaluation can cost much more than reading the filter and the document, because
+    /// it validates geometries or searches for regular expressions.
+    pub(crate) fn is_expensive(&self) -> bool {
+        self.is_geospatial || self.has_patterns
+    }
+
+    /// Whether the filter needs feature level 11.
+    pub(crate) fn is_extended(&self) -> bool {
+        self.syntax == Syntax::Extended
     }
 
     /// Whether the filter has a condition on a path that passes `test`.
@@ -130,7 +158,26 @@ fn frozen_filter(
     let context = Context::none()
         .in_edition(Edition::LAST_FROZEN)
         .with_collation(collation.cloned());
-    outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)))
+    let parse = || outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)));
+    if !has_patterns(conditions) {
+        return parse();
+    }
+    // Apply compiles the patterns, and cannot be interrupted.
+    work::metered(Limits::for_input(0), parse).0?
+}
+
+fn has_patterns(conditions: &RawDocument) -> bool {
+    any_clause(conditions, &|clause| match clause {
+        Clause::Field(_, tests) => tests.iter().any(|test| match test {
+            ("$in", RawBsonRef::Array(values)) => raw::members(values).any(is_pattern),
+            _ => false,
+        }),
+        _ => false,
+    })
+}
+
+fn is_pattern(value: RawBsonRef<'_>) -> bool {
+    matches!(value, RawBsonRef::RegularExpression(_))
 }
 
 /// Whether a partial filter has a geospatial condition.
@@ -147,7 +194,9 @@ fn check_conditions(
     conditions: &RawDocument,
     depth: usize,
     edition: Edition,
+    syntax: Syntax,
 ) -> Result<(), CommandError> {
+    let is_extended = syntax == Syntax::Extended;
     if depth > NESTING_MAX {
         return Err(not_supported(conditions));
     }
@@ -158,16 +207,22 @@ fn check_conditions(
                 for clause in clauses {
                     match clause.map_err(DocumentError::from)? {
                         RawBsonRef::Document(clause) => {
-                            check_conditions(clause, depth + 1, edition)?
+                            check_conditions(clause, depth + 1, edition, syntax)?
                         }
                         _ => return Err(not_supported(conditions)),
                     }
                 }
             }
-            (operator, _) if operator.starts_with('$') => return Err(not_supported(conditions)),
+            ("$comment", _) if is_extended => {}
+            (name, _)
+                if name.starts_with('$') && !(is_extended && DBREF_FIELDS.contains(&name)) =>
+            {
+                return Err(not_supported(conditions));
+            }
             (_, RawBsonRef::RegularExpression(_)) => return Err(not_supported(conditions)),
+            (_, literal) if is_extended && Tests(literal).operators().is_none() => {}
             (_, RawBsonRef::Document(operators)) => {
-                check_operators(operators, conditions, edition)?
+                check_operators(operators, conditions, edition, syntax)?
             }
             _ => {}
         }
@@ -181,14 +236,19 @@ fn check_operators(
     operators: &RawDocument,
     whole: &RawDocument,
     edition: Edition,
+    syntax: Syntax,
 ) -> Result<(), CommandError> {
+    let is_extended = syntax == Syntax::Extended;
+    let is_literal = |value| !is_pattern(value) && Tests(value).operators().is_none();
     for element in operators {
         let (name, value) = element.map_err(DocumentError::from)?;
         let allowed = match name.as_str() {
             "$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$type" => true,
-            "$in" => value.as_array().is_some_and(|values| {
-                let mut values = values.into_iter().flatten();
-                values.all(|value| !matches!(value, RawBsonRef::RegularExpression(_)))
+            "$in" => value
+                .as_array()
+                .is_some_and(|values| is_extended || !values.into_iter().flatten().any(is_pattern)),
+            "$all" if is_extended => value.as_array().is_some_and(|values| {
+                !values.is_empty() && values.into_iter().flatten().all(is_literal)
             }),
             "$exists" => is_plain_true(value),
             name if GEOSPATIAL.contains(&name) => edition >= Edition::Third,
@@ -199,12 +259,6 @@ fn check_operators(
         }
     }
     Ok(())
-}
-
-/// Whether the condition on a field begins with an operator. Any other document is a literal.
-fn has_operators(condition: &RawDocument) -> bool {
-    let first = raw::elements(condition).next();
-    first.is_some_and(|it| it.name.starts_with('$'))
 }
 
 /// Whether apply accepts `value` as the operand of `$exists`.
@@ -232,7 +286,10 @@ pub(super) fn with_plain_exists(conditions: &RawDocument) -> RawDocumentBuf {
                 });
                 rewritten.append(name, RawBsonRef::Array(&clauses.collect::<RawArrayBuf>()));
             }
-            (path, RawBsonRef::Document(operators)) if has_operators(operators) => {
+            (path, value)
+                if path != "$comment"
+                    && let Some(operators) = Tests(value).operators() =>
+            {
                 rewritten.open_document(path);
                 for operator in raw::elements(operators) {
                     let value = operator.value();
@@ -253,6 +310,6 @@ pub(super) fn with_plain_exists(conditions: &RawDocument) -> RawDocumentBuf {
 fn not_supported(conditions: &RawDocument) -> CommandError {
     cannot_create(format!(
         "Expression not supported in partial index: {}",
-        describe(conditions)
+        display::document(conditions)
     ))
 }

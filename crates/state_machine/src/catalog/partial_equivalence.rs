@@ -73,7 +73,7 @@ fn conditions(filter: &RawDocument) -> BTreeSet<Condition<'_>> {
                         .map(|(name, operand)| test(path, name, operand)),
                 );
             }
-            // Validation rejects these.
+            // A comment is no condition, and validation rejects the others.
             Clause::Expression(_) | Clause::Comment(_) | Clause::Operator(..) => {}
         }
     }
@@ -84,7 +84,9 @@ fn test<'a>(path: &'a str, operator: &'a str, operand: RawBsonRef<'_>) -> Condit
     let operands = match (operator, operand) {
         // Only a true operand is valid.
         ("$exists", _) => BTreeSet::new(),
-        ("$in" | "$type", RawBsonRef::Array(values)) => raw::members(values).map(id_key).collect(),
+        ("$all" | "$in" | "$type", RawBsonRef::Array(values)) => {
+            raw::members(values).map(id_key).collect()
+        }
         _ => BTreeSet::from([id_key(operand)]),
     };
     Condition::Test {

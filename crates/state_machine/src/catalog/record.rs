@@ -48,7 +48,8 @@ const VERSION_OF_COLLATIONS: u8 = 9;
 const VERSION_OF_ENTRY_TYPES: u8 = 10;
 /// Used for a time series with an index that has entries per series.
 const VERSION_OF_SERIES_INDEXES: u8 = 11;
-/// Used for a collection with an index that has [`StoredTypes::ValuesAndArrays`].
+/// Used for a collection with an index that has [`StoredTypes::ValuesAndArrays`], or a partial
+/// filter of feature level 11, which older readers would ignore.
 const VERSION_OF_ARRAY_TYPES: u8 = 12;
 
 /// Introduces an index's optional `Shadow`, which is encoded before the index state.
@@ -189,7 +190,12 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose readers maintain `index` correctly.
 fn version_for(index: &IndexEntry) -> u8 {
-    if index.types == StoredTypes::ValuesAndArrays {
+    if index.types == StoredTypes::ValuesAndArrays
+        || index
+            .partial
+            .as_ref()
+            .is_some_and(PartialFilter::is_extended)
+    {
         return VERSION_OF_ARRAY_TYPES;
     }
     if index.per_series.is_some() {

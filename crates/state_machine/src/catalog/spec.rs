@@ -10,14 +10,14 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::key_encoding::Direction;
 use document::path::Path;
 use document::text::StopWords;
-use document::{Collation, Edition};
+use document::{Collation, Edition, display};
 
 use super::{
     Attachment, CollectionEntry, IndexEntry, IndexKind, IndexState, Namespace, PartialFilter,
     collation, expiry, geo, kind, partial, shadow, text, wildcard,
 };
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 use crate::limits::INDEX_FIELDS_MAX;
 
 /// MongoDB options that parsing rejects with an explicit error, except for the geospatial options
@@ -124,7 +124,10 @@ pub(crate) fn parse_index_spec(
     // commands without encoding them, so the check is repeated here.
     if edition < Edition::Third && format_of(spec) >= 6 {
         return Err(CommandError::NotSupported {
-            what: format!("below feature level 7, the index {}", describe(spec)),
+            what: format!(
+                "below feature level 7, the index {}",
+                display::document(spec)
+            ),
         });
     }
     let mut key = None;
@@ -176,7 +179,7 @@ pub(crate) fn parse_index_spec(
                 return Err(CommandError::InvalidIndexSpecificationOption {
                     message: format!(
                         "The field '{option}' is not valid for an index specification. Specification: {}",
-                        describe(spec)
+                        display::document(spec)
                     ),
                 });
             }
@@ -248,7 +251,7 @@ pub(crate) fn parse_index_spec(
 fn missing(field: &str, spec: &RawDocument) -> CommandError {
     document::DocumentError::failed_to_parse(format!(
         "The '{field}' field is a required property of an index specification, but is missing: {}",
-        describe(spec)
+        display::document(spec)
     ))
     .into()
 }
@@ -477,7 +480,7 @@ impl IndexRequest {
             return Err(cannot_create(format!(
                 "Index type 'text' does not support collation: {}; specify {{locale: \"simple\"}} \
                  if the collection has a default collation",
-                describe(collation.document())
+                display::document(collation.document())
             )));
         }
         geo::check_collation(&self.kind, self.collation.as_ref())?;
@@ -533,8 +536,8 @@ impl IndexRequest {
                         message: format!(
                             "An equivalent index already exists with the same name but different options. Requested \
                              index: {}, existing index: {}",
-                            describe(&self.spec()),
-                            describe(&index.spec)
+                            display::document(&self.spec()),
+                            display::document(&index.spec)
                         ),
                     });
                 }
@@ -545,8 +548,8 @@ impl IndexRequest {
                             "An existing index has the same name as the requested index. When index names are not \
                              specified, they are auto generated and can cause conflicts. Please refer to our \
                              documentation. Requested index: {}, existing index: {}",
-                            describe(&self.spec()),
-                            describe(&index.spec)
+                            display::document(&self.spec()),
+                            display::document(&index.spec)
                         ),
                     });
                 }
@@ -588,10 +591,8 @@ pub(crate) fn duplicate_key(
     values: &[RawBsonRef<'_>],
 ) -> CommandError {
     let mut key_value = RawDocumentBuf::new();
-    for ((path, _), value) in index.fields.iter().zip(values) {
-        if let Ok(name) = CString::try_from(path.as_str()) {
-            key_value.append(name, *value);
-        }
+    for ((name, _), value) in index.key.iter().flatten().zip(values) {
+        key_value.append(name, *value);
     }
     CommandError::DuplicateKey {
         namespace: namespace.clone(),

@@ -3,12 +3,12 @@
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::number::Numeric;
-use document::{DocumentError, Edition};
+use document::{DocumentError, Edition, display};
 
 use super::spec::{IndexRequest, is_known_option, parse_index_spec};
 use super::{geo, partial};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 
 /// The options that a specification of the `_id` index may have.
 const ID_INDEX_OPTIONS: &[&str] = &["key", "name", "ns", "v", "collation"];
@@ -135,7 +135,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
         Some(option) => Err(CommandError::InvalidIndexSpecificationOption {
             message: format!(
                 "The field '{option}' is not valid for an _id index specification. Specification: {}",
-                describe(spec)
+                display::document(spec)
             ),
         }),
     }
@@ -145,7 +145,9 @@ fn check_name(request: &IndexRequest, spec: &RawDocument) -> Result<(), CommandE
     let message = match request.name.as_str() {
         "_id_" if !request.is_id() => format!(
             "The index name '_id_' is reserved for the _id index, which must have key pattern {{_id: 1}}, found {}",
-            spec.get_document("key").map(describe).unwrap_or_default()
+            spec.get_document("key")
+                .map(display::document)
+                .unwrap_or_default()
         ),
         // `dropIndexes` uses this name for all indexes.
         "*" => "The index name '*' is not valid.".to_owned(),
@@ -170,7 +172,7 @@ fn check_version(spec: &RawDocument) -> Result<(), CommandError> {
         true => Ok(()),
         false => Err(cannot_create(format!(
             "Invalid index specification {}; cannot create an index with v={version}",
-            describe(spec)
+            display::document(spec)
         ))),
     }
 }

@@ -10,8 +10,7 @@ use storage_engine::{Engine, MemoryEngine};
 
 use super::{
     Attachment, Catalog, CollectionCounts, CountsChange, IndexEntry, IndexState, Namespace,
-    describe, encode_collection, encode_counts, encode_next_ids, load, new_collection,
-    parse_index_spec,
+    encode_collection, encode_counts, encode_next_ids, load, new_collection, parse_index_spec,
 };
 use crate::keyspace;
 
@@ -142,15 +141,6 @@ fn counters_saturate_at_zero() {
             documents: 0,
             bytes: 6
         }
-    );
-}
-
-#[test]
-fn messages_show_documents_in_the_shells_notation() {
-    let document = doc! { "a": 1, "b": "x\"y", "c": { "d": 2.0 }, "e": null, "f": [1, "z"] };
-    assert_eq!(
-        describe(&raw(document)),
-        r#"{ a: 1, b: "x\"y", c: { d: 2.0 }, e: null, f: [1, "z"] }"#
     );
 }
 

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use bson::raw::{CString, cstr};
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
-use document::key_encoding::{self, Direction};
+use document::key_encoding::{self, Direction, ValueType};
 use document::path::{KeySet, LongKeyBudget, Path, each_index_tuple};
 use document::text::{Language, Stemming, StopWords, TextRules, TextVersion, key_of};
-use document::{DocumentError, Edition};
+use document::{DocumentError, Edition, display, raw};
 
 use super::{CollectionEntry, IndexEntry, IndexKind, IndexRequest};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 use crate::limits::KEY_BYTES_MAX;
 
 /// The key pattern value of a text field.
@@ -208,6 +208,30 @@ impl TextIndex {
         &self.options
     }
 
+    /// The values in `key`, one of the keys of `document` in a unique index, in the order of the key
+    /// pattern.
+    pub(crate) fn values_of_key(
+        &self,
+        index: &IndexEntry,
+        key: &[u8],
+        document: &RawDocument,
+    ) -> Option<Vec<RawBson>> {
+        let (before, rest) = index.fields.split_at(self.terms_at);
+        let key = key.get(encoded(document, before).ok()?.len()..)?;
+        let first_length = |key| key_encoding::skip(key, Direction::Ascending);
+        let (term, key) = key.split_at(first_length(key)?);
+        let term = key_encoding::exact(term, Direction::Ascending)?;
+        let (score, mut buffer) = (&key[..first_length(key)?], Vec::new());
+        let double = Some(ValueType::Double);
+        let score = key_encoding::decode(score, Direction::Ascending, double, &mut buffer)??;
+
+        let stored = |(path, _): &(Path, _)| path.get(document).map_or(RawBson::Null, raw::owned);
+        let mut values: Vec<RawBson> = before.iter().map(stored).collect();
+        values.extend([term, raw::owned(score)]);
+        values.extend(rest.iter().skip(1).map(stored));
+        Some(values)
+    }
+
     /// The sorted keys of a document, and whether there are several. In a unique index a term's
     /// score is part of its key, as in MongoDB, so two documents may contain the same term if its
     /// scores differ.
@@ -300,7 +324,7 @@ impl Fields {
                 RawBsonRef::String(TEXT) if ended => {
                     return Err(cannot_create(format!(
                         "'text' fields in index must all be adjacent: {}",
-                        describe(pattern)
+                        display::document(pattern)
                     )));
                 }
                 RawBsonRef::String(TEXT) => {
@@ -317,7 +341,7 @@ impl Fields {
                 RawBsonRef::String(_) => {
                     return Err(cannot_create(format!(
                         "Can't use more than one index plugin for a single index: {}",
-                        describe(pattern)
+                        display::document(pattern)
                     )));
                 }
                 value => {
@@ -461,8 +485,8 @@ pub(super) fn check_only_one(
             message: format!(
                 "An equivalent index already exists with a different name and options. Requested index: {}, existing \
                  index: {}",
-                describe(shown),
-                describe(&existing.spec)
+                display::document(shown),
+                display::document(&existing.spec)
             ),
         });
     }

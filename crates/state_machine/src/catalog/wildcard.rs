@@ -18,11 +18,11 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path};
-use document::{Collation, DocumentError, raw};
+use document::{Collation, DocumentError, display, raw};
 
 use super::{IndexEntry, IndexKind, path_prefixes};
 use crate::CommandError;
-use crate::error::{cannot_create, describe};
+use crate::error::cannot_create;
 use crate::limits::KEY_BYTES_MAX;
 
 /// The set of paths that a wildcard index covers.
@@ -376,7 +376,7 @@ fn below(above: &str, name: &str) -> String {
 fn projection_error(projection: &RawDocument) -> CommandError {
     DocumentError::bad_value(format!(
         "'{PROJECTION}' cannot mix inclusion and exclusion (except for _id): {}",
-        describe(projection)
+        display::document(projection)
     ))
     .into()
 }

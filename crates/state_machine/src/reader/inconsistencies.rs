@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use bson::{Bson, RawDocument};
+use bson::RawDocument;
+use document::display;
 use document::validate::{self, REQUEST_NESTING_MAX};
 use storage_engine::StorageFault;
 
@@ -24,8 +25,7 @@ fn name(place: String, of_kind: &str, places: &mut Vec<String>) {
 
 fn id_of(document: &RawDocument) -> String {
     let id = document.get("_id").ok().flatten();
-    let id = id.and_then(|id| Bson::try_from(id).ok());
-    id.map_or("(without _id)".to_owned(), |id| id.to_string())
+    id.map_or("(without _id)".to_owned(), display::value)
 }
 
 /// Adds a message to `places` about a document that lacks an entry in an index.

@@ -149,8 +149,8 @@ fn check_boundaries(
                     "The 'boundaries' option to $bucket must be sorted, but elements {index} and {} are not in ascending \
                      order ({} is not less than {}).",
                     index + 1,
-                    display::value(pair[0].as_raw_bson_ref()),
-                    display::value(pair[1].as_raw_bson_ref())
+                    display::computed(pair[0].as_raw_bson_ref()),
+                    display::computed(pair[1].as_raw_bson_ref())
                 ),
             );
         }

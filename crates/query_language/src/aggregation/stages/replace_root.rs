@@ -63,7 +63,7 @@ pub(super) fn parse_with(
 
 fn shown(row: &RawDocument, is_carried: bool) -> String {
     let detached = is_carried.then(|| metadata::detach(row));
-    display::document(detached.as_deref().unwrap_or(row))
+    display::computed(detached.as_deref().unwrap_or(row).into())
 }
 
 impl RunStage for ReplaceRoot {
@@ -78,7 +78,7 @@ impl RunStage for ReplaceRoot {
                     format!(
                         "'newRoot' expression must evaluate to an object, but resulting value was: {}. Type of \
                          resulting value: '{}'. Input document: {}",
-                        other.map_or("MISSING".to_owned(), display::value),
+                        other.map_or("MISSING".to_owned(), display::computed),
                         other.map_or("missing", |value| display::type_name(value.element_type())),
                         shown(&document, is_carried)
                     ),

@@ -263,7 +263,7 @@ fn zip(defaults: &[Option<Value<'_>>], inputs: &[Option<Value<'_>>]) -> Computat
                         "$zip found a non-array expression in input: {}",
                         input
                             .as_ref()
-                            .map_or("missing".to_owned(), |v| display::value(v.as_ref()))
+                            .map_or("missing".to_owned(), |v| display::computed(v.as_ref()))
                     ),
                 );
             }
@@ -303,7 +303,7 @@ pub(crate) fn positive_n(value: RawBsonRef<'_>) -> Result<usize, DocumentError> 
             5_787_902,
             format!(
                 "Value for 'n' must be of integral type, but found {}",
-                display::value(value)
+                display::computed(value)
             ),
         );
     };
@@ -312,7 +312,7 @@ pub(crate) fn positive_n(value: RawBsonRef<'_>) -> Result<usize, DocumentError> 
             5_787_903,
             format!(
                 "Value for 'n' must be of integral type, but found {}",
-                display::value(value)
+                display::computed(value)
             ),
         );
     };

@@ -52,7 +52,7 @@ impl Format {
                 format!(
                     "$convert requires that 'format' be a string, found: {} with value {}",
                     display::type_name(value.element_type()),
-                    display::value(value)
+                    display::computed(value)
                 ),
             );
         };

@@ -34,7 +34,7 @@ pub(super) fn coerce_to_text(
             Ok(text.to_owned())
         }
         RawBsonRef::Double(double) if !operands.is_legacy() => Ok(if double.is_finite() {
-            number_text::general(double, Some(6))
+            document::number::general_format(double, Some(6))
         } else {
             double.to_string().to_ascii_lowercase()
         }),
@@ -72,7 +72,7 @@ pub(super) fn text_of(
         RawBsonRef::Int32(integer) => integer.to_string(),
         RawBsonRef::Int64(integer) => integer.to_string(),
         RawBsonRef::Double(double) if double.is_finite() => {
-            number_text::general(double, is_legacy.then_some(16))
+            document::number::general_format(double, is_legacy.then_some(16))
         }
         RawBsonRef::Double(double) => double.to_string().replace("inf", "Infinity"),
         RawBsonRef::Decimal128(decimal) => decimal.to_string(),
@@ -214,7 +214,7 @@ fn parse_subtype(value: RawBsonRef<'_>) -> Result<BinarySubtype, DocumentError> 
         code,
         format!(
             "In $convert, 'subtype' {problem}: {}",
-            display::value(value)
+            display::computed(value)
         ),
     )
 }
@@ -456,7 +456,7 @@ fn integer(value: RawBsonRef<'_>, target: ElementType) -> Result<Option<RawBson>
     let overflow = || {
         failure(format!(
             "Conversion would overflow target type in $convert with no onError value: {}",
-            display::value(value)
+            display::computed(value)
         ))
     };
     let whole = match (value, Numeric::of(value)) {
@@ -540,7 +540,7 @@ fn double(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, Doc
                 if double.is_infinite() && was_finite || underflows && !is_legacy {
                     return failure(format!(
                         "Conversion would overflow target type in $convert with no onError value: {}",
-                        display::value(value)
+                        display::computed(value)
                     ));
                 }
                 double

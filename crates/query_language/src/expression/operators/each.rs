@@ -188,7 +188,7 @@ impl Filter {
                 327_391,
                 format!(
                     "$filter: limit must be represented as a 32-bit integral value: {}",
-                    display::value(value)
+                    display::computed(value)
                 ),
             );
         };

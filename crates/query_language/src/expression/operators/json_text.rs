@@ -4,7 +4,6 @@ use std::fmt::{self, Write};
 
 use bson::RawArrayBuf;
 use bson::raw::{RawBson, RawBsonRef};
-use document::extended_json::pointer_parts;
 use document::number::Numeric;
 use document::raw::{self, DocumentWriter};
 use document::{DocumentError, Edition, display};
@@ -27,21 +26,12 @@ pub(super) fn text(value: RawBsonRef<'_>) -> Result<String, DocumentError> {
         }
         RawBsonRef::Symbol(text) | RawBsonRef::JavaScriptCode(text) => text.to_owned(),
         RawBsonRef::Binary(binary) => Format::Auto.encode(binary).or_else(conversion_failure)?,
-        RawBsonRef::RegularExpression(it) => format!("/{}/{}", it.pattern, it.options),
-        RawBsonRef::Timestamp(it) => format!("Timestamp({}, {})", it.time, it.increment),
-        RawBsonRef::MinKey => "MinKey".to_owned(),
-        RawBsonRef::MaxKey => "MaxKey".to_owned(),
-        RawBsonRef::JavaScriptCodeWithScope(it) => {
-            format!(
-                "CodeWScope(\"{}\", {})",
-                it.code,
-                display::document(it.scope)
-            )
-        }
-        RawBsonRef::DbPointer(_) => {
-            let (namespace, id) = pointer_parts(value);
-            format!("DBRef(\"{namespace}\", {id})")
-        }
+        RawBsonRef::RegularExpression(_)
+        | RawBsonRef::Timestamp(_)
+        | RawBsonRef::MinKey
+        | RawBsonRef::MaxKey
+        | RawBsonRef::JavaScriptCodeWithScope(_)
+        | RawBsonRef::DbPointer(_) => display::computed(value),
         _ => text_of(value, Edition::CURRENT)?.unwrap_or_else(|| "null".to_owned()),
     })
 }

@@ -1,44 +1,10 @@
-//! Formats doubles, and parses doubles and decimals, as MongoDB's conversions do.
+//! Parses doubles and decimals as MongoDB's conversions do.
 
 use bson::Decimal128;
 use document::number::decimal;
 use document::order::Decimal;
 
 const OUT_OF_RANGE: &str = "Out of range";
-
-/// The format of C's `%g` for a finite double: `digits` significant digits, or by default the fewest
-/// that identify the double.
-pub(super) fn general(double: f64, digits: Option<usize>) -> String {
-    let scientific = match digits {
-        Some(digits) => format!("{:.*e}", digits - 1, double),
-        None => format!("{double:e}"),
-    };
-    let (mantissa, exponent) = scientific
-        .split_once('e')
-        .expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an integer");
-    let stripped = |digits: &str| {
-        if digits.contains('.') {
-            digits
-                .trim_end_matches('0')
-                .trim_end_matches('.')
-                .to_owned()
-        } else {
-            digits.to_owned()
-        }
-    };
-    if !(-4..digits.unwrap_or(16) as i32).contains(&exponent) {
-        return format!("{}e{exponent:+03}", stripped(mantissa));
-    }
-    match digits {
-        Some(digits) => stripped(&format!(
-            "{:.*}",
-            (digits as i32 - 1 - exponent) as usize,
-            double
-        )),
-        None => double.to_string(),
-    }
-}
 
 /// Parses the whole text like C's `strtod`, except that overflow and underflow are errors.
 pub(super) fn parse_double(text: &str) -> Result<f64, &'static str> {

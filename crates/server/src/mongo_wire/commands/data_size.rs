@@ -171,12 +171,16 @@ fn narrow(
         names.collect::<Result<Vec<String>, Failure>>()
     };
     let pattern = pattern.filter(|it| !it.is_empty());
-    let wanted = names(pattern.unwrap_or(min))?;
+    let model = pattern.unwrap_or(min);
+    let wanted = names(model)?;
     for bound in [min, max] {
         if names(bound)? != wanted {
             return Err(Failure::new(
                 Code::Location(16634),
-                format!("the fields of a bound do not match the key pattern: {wanted:?}"),
+                format!(
+                    "the fields of a bound do not match the key pattern: {}",
+                    document::display::document(model)
+                ),
             ));
         }
     }

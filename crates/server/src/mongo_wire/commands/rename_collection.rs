@@ -2,7 +2,7 @@
 
 use database::{catalog, values};
 use document::raw::DocumentWriter;
-use state_machine::catalog::validate_namespace;
+use state_machine::catalog::{validate_namespace, validate_renamed};
 use state_machine::limits::NAMESPACE_BYTES_MAX;
 use state_machine::{Command as Replicated, CommandError, Namespace};
 
@@ -108,6 +108,7 @@ fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
 
 /// Rejects a name that no collection can have, whether it is the source or the target.
 fn check_name(namespace: &Namespace) -> Result<(), Failure> {
+    validate_renamed(namespace)?;
     // The collections of users and roles pass here: the write path rejects them with its own error.
     let error = match validate_namespace(namespace) {
         Err(error) if !namespace.is_about_access() => error,

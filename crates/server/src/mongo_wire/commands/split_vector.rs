@@ -8,11 +8,11 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use database::limits::DOCUMENT_BYTES_MAX;
 use database::values;
+use document::display;
 use document::key_encoding::{self, Direction};
 use document::number::Numeric;
 use document::raw::DocumentWriter;
 use query::{FindRequest, Hint};
-use state_machine::catalog::describe;
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, Snapshot};
 
 use super::data_size::{self, MIN_NOT_BELOW_MAX, extended, is_descending};
@@ -65,7 +65,7 @@ impl<'a> Arguments<'a> {
         };
         for bound in range.into_iter().flat_map(<[_; 2]>::from) {
             if !names(bound).eq(names(pattern)) {
-                let (bound, pattern) = (describe(bound), describe(pattern));
+                let (bound, pattern) = (display::document(bound), display::document(pattern));
                 return Err(Failure::new(
                     Code::Location(16634),
                     format!(
@@ -152,7 +152,7 @@ fn scan(
         return Err(CommandError::NotOnView { namespace }.into());
     }
     let Some(index) = index_for(collection, arguments.pattern) else {
-        let pattern = describe(arguments.pattern);
+        let pattern = display::document(arguments.pattern);
         let message = format!("couldn't find index over splitting key {pattern}");
         return Err(Failure::new(Code::IndexNotFound, message));
     };

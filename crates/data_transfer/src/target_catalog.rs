@@ -47,6 +47,20 @@ pub(crate) fn visible(client: &mut Client, database: &str) -> Result<Listing, Tr
     list(client, database, &command)
 }
 
+/// Whether a collection exists. If the user may not ask, the next command has to find out.
+pub(crate) fn exists(client: &mut Client, name: &Namespace) -> Result<bool, TransferError> {
+    let command = rawdoc! {
+        "listCollections": 1,
+        "nameOnly": true,
+        "authorizedCollections": true,
+        "filter": { "name": &*name.collection },
+    };
+    match list(client, &name.database, &command) {
+        Err(TransferError::Client(ClientError::Unauthorized { .. })) => Ok(true),
+        listing => Ok(!listing?.is_empty()),
+    }
+}
+
 /// The full rows of those collections that exist, with one command for each database.
 pub(crate) fn describe(client: &mut Client, names: &[Namespace]) -> Result<Listing, TransferError> {
     let mut by_database: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `DB/COLL.bson` | the concatenated documents |
 //! | `DB/COLL.metadata.json` | options and indexes, in canonical Extended JSON |
+//! | `DB/system.indexes.bson` | the indexes, in dumps that are too old to have metadata |
 //! | `prelude.json` | the versions of server and tool |
 //! | `oplog.bson` | the writes made during the dump |
 //!
@@ -35,6 +36,11 @@ pub(super) const METADATA: &str = ".metadata.json";
 /// The files of a dump directory that belong to no collection.
 pub(super) const PRELUDE: &str = "prelude.json";
 pub(super) const OPLOG: &str = "oplog";
+
+/// The collection of stored JavaScript functions.
+pub(super) const FUNCTIONS: &str = "system.js";
+/// The collection in which MongoDB before 3.0 listed the indexes of a database.
+pub(super) const OLD_INDEXES: &str = "system.indexes";
 
 /// The collections of users, roles and the auth schema version.
 pub(super) const USERS: &str = "system.users";

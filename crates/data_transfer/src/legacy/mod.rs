@@ -21,6 +21,7 @@ const INDEX_FLAGS: [&str; 4] = ["background", "hidden", "sparse", "unique"];
 const OBSOLETE_OPTIONS: &str = "$nExtents autoIndex create flags fsync j noPadding \
     recordPreImages safe strict temp usePowerOf2Sizes w writeConcern wtimeout";
 const EXPIRY: &str = "expireAfterSeconds";
+const SPHERE_VERSION: &str = "2dsphereIndexVersion";
 const ENGINE: &str = "storageEngine";
 
 /// The result of a conversion.
@@ -44,9 +45,18 @@ pub fn convert_index(index: &Document) -> Converted<Option<Document>> {
     }
     convert_expiry(&mut current, &mut changes);
     remove_other_engines(&mut current, &mut changes);
-    let mut kinds = current.get_document("key").into_iter().flatten();
-    let is_omitted = kinds.any(|(_, kind)| kind.as_str() == Some("geoHaystack"))
-        && current.get_bool("unique").ok() != Some(true);
+    if !has_kind(index, "text")
+        && let Some(weights) = current.remove("weights")
+    {
+        changes.push(removal("weights", &weights));
+    }
+    // MongoDB 2.4 had only one version, and did not record it.
+    let is_old = index.get("v").and_then(number).is_some_and(|it| it < 2.0);
+    if is_old && has_kind(index, "2dsphere") && !current.contains_key(SPHERE_VERSION) {
+        current.insert(SPHERE_VERSION, 1);
+    }
+    let is_omitted =
+        has_kind(index, "geoHaystack") && current.get_bool("unique").ok() != Some(true);
     if is_omitted {
         changes = vec![
             "is omitted: only the removed command geoSearch used geoHaystack indexes; create a 2d \
@@ -132,7 +142,7 @@ fn index_option(option: &str, value: &Bson, changes: &mut Vec<String>) -> Option
             Some(Bson::Int32(3))
         }
         // The server converts this version itself.
-        ("2dsphereIndexVersion", _) if number(value) == Some(4.0) => {
+        (SPHERE_VERSION, _) if number(value) == Some(4.0) => {
             changes.push(
                 "becomes 2dsphere version 3, which reads a GeoJSON object whose first field is a \
                  number as a legacy point; put \"type\" first in such objects"
@@ -214,6 +224,11 @@ fn remove_other_engines(described: &mut Document, changes: &mut Vec<String>) {
     if engines.is_empty() {
         described.remove(ENGINE);
     }
+}
+
+fn has_kind(index: &Document, kind: &str) -> bool {
+    let mut key = index.get_document("key").into_iter().flatten();
+    key.any(|(_, value)| value.as_str() == Some(kind))
 }
 
 fn removal(option: &str, value: &Bson) -> String {

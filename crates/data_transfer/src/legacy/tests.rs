@@ -31,6 +31,7 @@ fn a_unique_index_survives_each_conversion_with_one_notice() {
     let options = [
         doc! { "safe": null },
         doc! { "w": 1 },
+        doc! { "weights": { "a": 1 } },
         doc! { "v": 0 },
         doc! { "v": 1 },
         doc! { "v": 4 },

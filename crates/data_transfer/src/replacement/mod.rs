@@ -22,6 +22,7 @@ use requests::failure::Code;
 use state_machine::Namespace;
 
 use crate::TransferError;
+use crate::dump_format::FUNCTIONS;
 use crate::target_catalog::{
     Definition, Listing, about, describe, drop_collection, has_code, ignoring, in_parallel,
     is_disk_full, rename,
@@ -411,6 +412,9 @@ impl<'a> Replacements<'a> {
             let probe = || probes::renames_to_any_name(client, self.run, database);
             if obstacle.is_none() && !*renames_freely.entry(database).or_insert_with(probe) {
                 obstacle = probes::target_obstacle(client, self.run, target)?;
+            }
+            if target.collection == FUNCTIONS {
+                obstacle = Some("no collection can be renamed to system.js");
             }
             if obstacle.is_none() && contents.is_series() {
                 if of_series.is_none() {

@@ -1,6 +1,8 @@
-//! Detects the format of a file from its first bytes, after decompression.
+//! Detects the compression and the format of a file from its first bytes.
 
-use crate::dump_format::MAGIC;
+use std::io::{self, Read};
+
+use crate::dump_format::{Documents, GZIP_MAGIC, MAGIC};
 
 const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
 
@@ -14,6 +16,24 @@ pub(super) enum Content {
     Other(String),
 }
 
+/// Whether the input is compressed. The bytes that were read to decide that are left in `start`.
+///
+/// A BSON file starts with gzip's magic number too if the size of its first document is 35,615
+/// modulo 65,536. The third byte of a gzip file is always 8, and its flags in the fourth would exceed
+/// the size limit. That leaves one size, which is settled by parsing the document.
+pub(super) fn is_gzip(input: &mut dyn Read, start: &mut Vec<u8>) -> io::Result<bool> {
+    const DEFLATE: u8 = 8;
+    const AMBIGUOUS: [u8; 4] = [GZIP_MAGIC[0], GZIP_MAGIC[1], DEFLATE, 0];
+    input.take(4).read_to_end(start)?;
+    if *start != AMBIGUOUS {
+        return Ok(start.starts_with(&AMBIGUOUS[..3]));
+    }
+    let size = u64::from(u32::from_le_bytes(AMBIGUOUS));
+    input.take(size - 4).read_to_end(start)?;
+    Ok(Documents::new(&start[..]).next().is_err())
+}
+
+/// Detects the format of decompressed input.
 pub(super) fn kind_of(start: &[u8]) -> Content {
     let other = |what: &str| Content::Other(what.to_owned());
     let length = start
@@ -50,6 +70,20 @@ pub(super) fn kind_of(start: &[u8]) -> Content {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn documents_that_start_like_gzip_are_not_decompressed() {
+        let detected = |mut bytes: &[u8]| is_gzip(&mut bytes, &mut Vec::new()).expect("in memory");
+        for size in (0..10).map(|high| high << 16 | 0x8b1f) {
+            let document = bson::rawdoc! { "x": "x".repeat(size - 13) }.into_bytes();
+            assert!(document.starts_with(&GZIP_MAGIC) && !detected(&document));
+            let mut compressed = Vec::new();
+            let mut encoder =
+                flate2::read::GzEncoder::new(&document[..], flate2::Compression::none());
+            encoder.read_to_end(&mut compressed).expect("in memory");
+            assert!(detected(&compressed), "{size}");
+        }
+    }
 
     #[test]
     fn the_file_format_is_detected_from_the_contents() {

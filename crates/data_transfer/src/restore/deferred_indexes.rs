@@ -9,14 +9,20 @@ use std::collections::BTreeMap;
 
 use bson::{Bson, Document, doc};
 
+use crate::legacy::convert_index;
+
 /// Index specifications, by database and collection.
 #[derive(Debug, Default)]
-pub(super) struct DeferredIndexes(BTreeMap<(String, String), Vec<Document>>);
+pub(super) struct DeferredIndexes {
+    all: BTreeMap<(String, String), Vec<Document>>,
+    /// The conversions of the oplog's old definitions.
+    pub notices: Vec<String>,
+}
 
 impl DeferredIndexes {
     /// Adds an index, replacing any of the same name.
     pub fn add(&mut self, database: &str, collection: &str, index: Document) {
-        let indexes = self.0.entry(key(database, collection)).or_default();
+        let indexes = self.all.entry(key(database, collection)).or_default();
         indexes.retain(|known| known.get("name") != index.get("name"));
         indexes.push(index);
     }
@@ -34,9 +40,15 @@ impl DeferredIndexes {
                     _ => vec![Bson::Document(command.into_iter().skip(1).collect())],
                 };
                 for index in indexes.iter().filter_map(Bson::as_document) {
+                    let converted = convert_index(index);
+                    let notices = converted.notices.iter();
+                    self.notices
+                        .extend(notices.map(|it| format!("{database}.{target}: {it}")));
+                    let Some(mut index) = converted.current else {
+                        continue;
+                    };
                     // The oplog omits the simple collation, but an index that is created without
                     // one inherits the collection's.
-                    let mut index = index.clone();
                     if !index.contains_key("collation") {
                         index.insert("collation", doc! { "locale": "simple" });
                     }
@@ -46,23 +58,26 @@ impl DeferredIndexes {
             }
             "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => {
                 if let Some(named) = command.get("index") {
-                    let indexes = self.0.entry(collection).or_default();
+                    let indexes = self.all.entry(collection).or_default();
                     indexes.retain(|index| !is_named(index, named));
                 }
             }
             "collMod" => {
-                if let Some(Bson::Document(change)) = command.remove("index") {
-                    self.change(&collection, change);
+                // If only an oplog is restored, the index is on the server already.
+                if let Ok(change) = command.get_document("index")
+                    && self.change(&collection, change.clone())
+                {
+                    command.remove("index");
                 }
             }
-            "drop" => drop(self.0.remove(&collection)),
-            "dropDatabase" => self.0.retain(|(of, _), _| of != database),
+            "drop" => drop(self.all.remove(&collection)),
+            "dropDatabase" => self.all.retain(|(of, _), _| of != database),
             "renameCollection" => {
                 let split = |name: &str| name.split_once('.').map(|(of, name)| key(of, name));
                 let to = command.get_str("to").ok().and_then(split);
                 if let (Some(from), Some(to)) = (split(&target), to) {
-                    let indexes = self.0.remove(&from).unwrap_or_default();
-                    self.0.insert(to, indexes);
+                    let indexes = self.all.remove(&from).unwrap_or_default();
+                    self.all.insert(to, indexes);
                 }
             }
             _ => {}
@@ -72,18 +87,23 @@ impl DeferredIndexes {
 
     /// The database, collection and specification of each index.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, &Document)> {
-        self.0.iter().flat_map(|((database, collection), indexes)| {
-            let indexes = indexes.iter();
-            indexes.map(|index| (database.as_str(), collection.as_str(), index))
-        })
+        self.all
+            .iter()
+            .flat_map(|((database, collection), indexes)| {
+                let indexes = indexes.iter();
+                indexes.map(|index| (database.as_str(), collection.as_str(), index))
+            })
     }
 
-    fn change(&mut self, collection: &(String, String), mut change: Document) {
+    /// Returns whether the list has the index.
+    fn change(&mut self, collection: &(String, String), mut change: Document) -> bool {
         let Some(named) = change.remove("name").or(change.remove("keyPattern")) else {
-            return;
+            return false;
         };
-        let indexes = self.0.get_mut(collection).into_iter().flatten();
+        let mut is_listed = false;
+        let indexes = self.all.get_mut(collection).into_iter().flatten();
         for index in indexes.filter(|index| is_named(index, &named)) {
+            is_listed = true;
             for (option, value) in &change {
                 match (option.as_str(), value) {
                     (_, Bson::Boolean(false)) => index.remove(option),
@@ -95,6 +115,7 @@ impl DeferredIndexes {
                 index.remove("prepareUnique");
             }
         }
+        is_listed
     }
 }
 

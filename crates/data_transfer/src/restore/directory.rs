@@ -8,13 +8,15 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
+use bson::Document;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::options::RestoreOptions;
 use super::source::{Entry, Kind, Source, UNFINISHED, named, reader};
 use crate::TransferError;
 use crate::dump_format::{
-    DOCUMENTS, METADATA, Metadata, OF_DATABASE, OPLOG, PRELUDE, escaped, unescaped,
+    DOCUMENTS, Documents, METADATA, Metadata, OF_DATABASE, OLD_INDEXES, OPLOG, PRELUDE, escaped,
+    unescaped,
 };
 use crate::partial::{self, MIXED_MARKER};
 use crate::progress::TransferProgress;
@@ -30,7 +32,8 @@ pub(super) fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, Trans
     let listed = listed(path)?;
     let has = |name: &str| listed.iter().any(|(found, _)| found == name);
     if has("WiredTiger") {
-        let reason = "this is a mongod data directory; start mongod on it and run mongodump";
+        let reason = "this is a mongod data directory; move its data with cstore migrate \
+                      --from-dbpath DIR --mongod PATH";
         return Err(named(path, reason.to_owned()));
     }
     if has("identity") && has("wal") {
@@ -194,9 +197,13 @@ fn add_database(
             ..Entry::default()
         });
         if plain.ends_with(METADATA) {
-            let metadata = metadata_of(&file, &entry.collection)?;
-            entry.collection = collection_of(stem, Some(&metadata));
-            entry.metadata = Some(metadata);
+            match metadata_of(&file, &entry.collection) {
+                Ok(metadata) => {
+                    entry.collection = collection_of(stem, Some(&metadata));
+                    entry.metadata = Some(metadata);
+                }
+                Err(error) => entry.fault = Some(error.to_string()),
+            }
         } else {
             source.bytes += fs::metadata(&file).map_or(0, |metadata| metadata.len());
             entry.file = Some(file);
@@ -214,8 +221,34 @@ fn add_database(
             (entry.file, entry.has_documents) = (buckets.file, true);
         }
     }
+    if let Some(file) = found.remove(OLD_INDEXES).and_then(|it| it.file) {
+        let mut listed = old_indexes(&file)?;
+        for entry in found.values_mut().filter(|it| it.metadata.is_none()) {
+            entry.metadata = listed.remove(&entry.collection);
+        }
+    }
     source.entries.extend(found.into_values());
     Ok(())
+}
+
+/// Reads `system.indexes.bson` as the metadata of each collection.
+fn old_indexes(file: &Path) -> Result<BTreeMap<String, Metadata>, TransferError> {
+    let mut documents = Documents::new(reader(file, &TransferProgress::hidden())?);
+    let mut listed = BTreeMap::<String, Metadata>::new();
+    while let Some(index) = documents.next().map_err(|it| named(file, it.to_string()))? {
+        let index = Document::try_from(index).map_err(|it| named(file, it.to_string()))?;
+        let Some((_, collection)) = index.get_str("ns").ok().and_then(|it| it.split_once('.'))
+        else {
+            return Err(named(
+                file,
+                format!("the index {index} names no collection"),
+            ));
+        };
+        let metadata = listed.entry(collection.to_owned()).or_default();
+        collection.clone_into(&mut metadata.collection);
+        metadata.indexes.push(index);
+    }
+    Ok(listed)
 }
 
 fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError> {
@@ -252,6 +285,12 @@ pub(super) fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, Tra
             metadata = Some(metadata_of(&beside, &own)?);
         }
     }
+    for ending in ["", ".gz"] {
+        let beside = path.with_file_name(format!("{OLD_INDEXES}{DOCUMENTS}{ending}"));
+        if metadata.is_none() && beside.is_file() {
+            metadata = old_indexes(&beside)?.remove(&own);
+        }
+    }
     if series.is_some() && metadata.is_none() {
         let reason = format!("the buckets of a time series need {stem}{METADATA} beside them");
         return Err(named(path, reason));
@@ -263,6 +302,7 @@ pub(super) fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, Tra
             .clone()
             .unwrap_or_else(|| collection_of(stem, metadata.as_ref())),
         metadata,
+        fault: None,
         file: Some(path.to_owned()),
         has_documents: true,
     };

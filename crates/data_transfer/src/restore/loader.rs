@@ -21,7 +21,9 @@ use crate::replacement::{Contents, InputSize, Replacements, not_atomic};
 use crate::search_indexes::NO_SEARCH_CODES;
 use crate::senders::Senders;
 use crate::supported::raw;
-use crate::target_catalog::{Listing, about, count_measurements, in_parallel, statistics, visible};
+use crate::target_catalog::{
+    Listing, about, count_measurements, exists, in_parallel, statistics, visible,
+};
 
 /// Completing targets stalls the reader, so small ones wait until this much has been read.
 const COMPLETION_INTERVAL_BYTES: usize = 32 << 20;
@@ -97,7 +99,10 @@ impl<'a> Loader<'a> {
         let mut collections = Vec::from_iter(plan.targets.iter().filter(|it| !it.is_view));
         if dump.drop {
             let mut all = BTreeMap::new();
-            for target in collections.iter().filter(|it| !it.holds_accounts()) {
+            let replaced = collections
+                .iter()
+                .filter(|it| dump.replaces(&it.collection));
+            for target in replaced.filter(|it| !it.holds_accounts()) {
                 self.check_missing_documents(target)?;
                 let contents = all
                     .entry(target.namespace())
@@ -120,6 +125,10 @@ impl<'a> Loader<'a> {
             }
             self.replacements
                 .prepare(&mut self.client, all, &self.existing)?;
+        } else if dump.mongo_tool {
+            collections
+                .iter()
+                .try_for_each(|it| self.check_series_is_new(it))?;
         }
         // Deferred accounts get their temporary collections when they are imported.
         collections.retain(|target| !(dump.oplog_replay && target.holds_accounts()));
@@ -366,7 +375,7 @@ impl<'a> Loader<'a> {
         if totals.failed > 0 {
             // If the restore created the collection, a rejected document is lost, not merely
             // present already.
-            let existed = !self.dump.drop && self.existing.contains_key(name);
+            let existed = !self.dump.replaces(&name.collection) && self.existing.contains_key(name);
             self.restored.is_tolerable &= existed && totals.violations == totals.failed;
             let reasons = totals
                 .failures
@@ -379,6 +388,23 @@ impl<'a> Loader<'a> {
             self.restored.documents += totals.written;
         }
         acknowledged.map(|()| totals.written)
+    }
+
+    /// Like mongorestore, refuses to add to a time series, which would store duplicates.
+    fn check_series_is_new(&mut self, target: &Target) -> Result<(), TransferError> {
+        let name = target.namespace();
+        let row = self.existing.get(&name);
+        let is_series = row.is_some_and(|row| matches!(row.get_str("type"), Ok("timeseries")));
+        if !is_series
+            || !target.options.contains_key("timeseries")
+            || count_measurements(&mut self.client, &name)? == Some(0)
+        {
+            return Ok(());
+        }
+        Err(TransferError::Failed(format!(
+            "the time series {name} exists already; nothing was changed. Replace it with --drop, or \
+             add to it with cstore restore"
+        )))
     }
 
     /// Detects an overlapping restore of a time series, which has no unique key to reject it.
@@ -471,6 +497,10 @@ impl oplog::Server for Loader<'_> {
     fn run(&mut self, database: &str, command: &RawDocument) -> Result<(), TransferError> {
         self.client.run(database, command)?;
         Ok(())
+    }
+
+    fn has(&mut self, name: &Namespace) -> Result<bool, TransferError> {
+        exists(&mut self.client, &self.replacements.stored(name))
     }
 
     fn restores(&self, name: &Namespace) -> bool {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bson::Timestamp;
 
 use crate::TransferError;
-use crate::dump_format::{Pattern, Renaming, Selection, archive_path};
+use crate::dump_format::{FUNCTIONS, Pattern, Renaming, Selection, archive_path};
 
 /// The flags of `restore` that apply to a dump.
 #[derive(clap::Args, Debug)]
@@ -39,7 +39,8 @@ pub struct RestoreOptions {
         conflicts_with = "oplog_replay"
     )]
     excluded_prefixes: Vec<String>,
-    /// Rename namespaces that match this pattern; * and $name$ capture text for --ns-to
+    /// Rename namespaces that match this pattern; * and $name$ capture text for --ns-to. The first
+    /// matching pattern applies, or under the name mongorestore the last
     #[arg(long, alias = "nsFrom", value_name = "DB.COLL", requires = "ns_to")]
     ns_from: Vec<Pattern>,
     /// New name for the namespaces matched by --ns-from, for example new_shop.*
@@ -211,6 +212,11 @@ impl RestoreOptions {
                 .any(|prefix| collection.starts_with(prefix))
     }
 
+    /// Whether an existing collection of this name is replaced. mongorestore keeps stored functions.
+    pub(crate) fn replaces(&self, collection: &str) -> bool {
+        self.drop && !(self.mongo_tool && collection == FUNCTIONS)
+    }
+
     /// Whether the first rejected document stops the restore.
     pub(crate) fn stops(&self) -> bool {
         self.stop_on_error || self.maintain_insertion_order
@@ -232,6 +238,12 @@ impl RestoreOptions {
     }
 
     pub(crate) fn renaming(&self) -> Result<Renaming, TransferError> {
-        Renaming::new(&self.ns_from, &self.ns_to).map_err(TransferError::Failed)
+        let (mut from, mut to) = (self.ns_from.clone(), self.ns_to.clone());
+        // In mongorestore, the last matching rule wins.
+        if self.mongo_tool {
+            from.reverse();
+            to.reverse();
+        }
+        Renaming::new(&from, &to).map_err(TransferError::Failed)
     }
 }

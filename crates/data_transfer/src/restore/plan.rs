@@ -125,12 +125,12 @@ impl Plan {
         let (selection, renaming) = (args.selection(), args.renaming()?);
         let mut plan = Plan {
             is_schema: !entries.iter().any(|it| it.has_documents),
+            oplog: oplog_among(entries, args),
             ..Plan::default()
         };
         let mut problems = Vec::new();
         for (place, entry) in entries.iter().enumerate() {
-            if entry.is_oplog() {
-                plan.oplog = Some(place);
+            if plan.oplog == Some(place) {
                 continue;
             }
             let name = entry.name();
@@ -161,6 +161,9 @@ impl Plan {
             }
             if !is_meant(&args.collection, &entry.collection) {
                 continue;
+            }
+            if let Some(fault) = &entry.fault {
+                return Err(TransferError::Failed(fault.clone()));
             }
             if entry.collection.starts_with(BUCKETS_PREFIX) {
                 let problem = "the dump has no metadata for these buckets of a time series";
@@ -247,6 +250,14 @@ impl Plan {
     }
 }
 
+/// The place of the oplog. Incremental backups dump the collection `local.oplog.rs` instead.
+fn oplog_among(entries: &[Entry], args: &RestoreOptions) -> Option<usize> {
+    let is_dumped =
+        |it: &Entry| args.oplog_replay && it.has_documents && it.name() == "local.oplog.rs";
+    let captured = entries.iter().position(Entry::is_oplog);
+    captured.or_else(|| entries.iter().position(is_dumped))
+}
+
 /// Whether an index is built after the documents are restored. An index with `prepareUnique` is
 /// always deferred: it may contain duplicates, but would reject them on insert.
 fn is_deferred(index: &Document, args: &RestoreOptions) -> bool {
@@ -284,11 +295,7 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
 
 /// The reason why a collection is skipped, if any.
 pub(super) fn skip_reason(database: &str, collection: &str) -> Option<&'static str> {
-    match (database, collection) {
-        (_, "system.js") => Some("server-side JavaScript is not supported"),
-        _ if crate::is_server_state(database, collection) => Some("internal to the source server"),
-        _ => None,
-    }
+    crate::is_server_state(database, collection).then_some("internal to the source server")
 }
 
 /// Whether a collection has one member's data, or a cluster's settings or sharding metadata.

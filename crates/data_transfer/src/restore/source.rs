@@ -2,20 +2,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bson::RawDocumentBuf;
 use flate2::bufread::MultiGzDecoder;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
-use super::content::{Content, kind_of};
+use super::content::{Content, is_gzip, kind_of};
 use super::directory::{folder, one_file};
 use super::options::RestoreOptions;
 use crate::TransferError;
-use crate::dump_format::{
-    ArchiveItem, ArchiveReader, Damage, Documents, GZIP_MAGIC, Metadata, OPLOG,
-};
+use crate::dump_format::{ArchiveItem, ArchiveReader, Damage, Documents, Metadata, OPLOG};
 use crate::partial;
 use crate::progress::{CountingReader, TransferProgress};
 
@@ -34,6 +32,8 @@ pub(super) struct Entry {
     pub collection: String,
     /// Options and indexes; `None` if the dump has no metadata for the collection.
     pub metadata: Option<Metadata>,
+    /// Why the metadata file cannot be read, which matters only if the collection is selected.
+    pub fault: Option<String>,
     /// The collection's `.bson` file; `None` in an archive, or if the entry has only metadata.
     pub file: Option<PathBuf>,
     pub has_documents: bool,
@@ -370,15 +370,15 @@ pub(super) fn reader(
     decompressed(Box::new(counted)).map_err(|error| named(path, error.to_string()))
 }
 
-fn decompressed(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
-    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
-    Ok(match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
-        true => Box::new(BufReader::with_capacity(
-            BUFFER_BYTES,
-            MultiGzDecoder::new(input),
-        )),
-        false => Box::new(input),
-    })
+fn decompressed(mut input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+    let mut start = Vec::new();
+    let is_compressed = is_gzip(&mut input, &mut start)?;
+    let input = BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start).chain(input));
+    if !is_compressed {
+        return Ok(Box::new(input));
+    }
+    let input = MultiGzDecoder::new(input);
+    Ok(Box::new(BufReader::with_capacity(BUFFER_BYTES, input)))
 }
 
 /// Opens standard input or a pipe. The input must be an archive, the only format that has all
@@ -399,7 +399,14 @@ fn stream(path: &Path, args: &RestoreOptions) -> Result<Source, TransferError> {
         .take(5)
         .read_to_end(&mut start)
         .map_err(failed)?;
-    let content = kind_of(&start);
+    let content = match kind_of(&start) {
+        // With `--drop`, the output of a failed command would erase the collection.
+        Content::Empty if args.mongo_tool && !args.drop && args.collection.is_some() => {
+            Content::Documents
+        }
+        Content::Empty => return Err(named(name, "the input is empty".to_owned())),
+        content => content,
+    };
     let input: Box<dyn Read> = Box::new(io::Cursor::new(start).chain(input));
     if let (Content::Documents, Some(database), Some(collection)) = (
         content,
@@ -444,7 +451,7 @@ fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String>
             collection: listed.collection.clone(),
             has_documents: !metadata.as_ref().is_some_and(Metadata::is_view),
             metadata,
-            file: None,
+            ..Entry::default()
         });
     }
     Ok(entries)

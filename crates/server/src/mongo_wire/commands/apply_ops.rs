@@ -407,7 +407,7 @@ async fn change_catalog(
                 "a client-specified collection UUID (mongorestore --preserveUUID)",
             ));
         }
-        "create" => (object.to_owned(), Some(Code::NamespaceExists)),
+        "create" => (creation(object)?, Some(Code::NamespaceExists)),
         "drop" | "dropDatabase" | "collMod" | "applyOps" => (object.to_owned(), None),
         "renameCollection" => (renaming(object)?, Some(Code::NamespaceNotFound)),
         "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => {
@@ -440,6 +440,19 @@ async fn change_catalog(
         Err(failure) if Some(failure.code) == done_already => Ok(true),
         Err(failure) => Err(failure),
     }
+}
+
+/// The `create` command for an entry. MongoDB marks the collection that `$out` or `convertToCapped`
+/// fills as `temp`; a later entry renames or drops it.
+fn creation(object: &RawDocument) -> Result<RawDocumentBuf, Failure> {
+    let mut command = RawDocumentBuf::new();
+    for field in object {
+        let (name, value) = field?;
+        if name != "temp" {
+            command.append(name, value);
+        }
+    }
+    Ok(command)
 }
 
 /// The `renameCollection` command for an entry, whose `dropTarget` may be a UUID.

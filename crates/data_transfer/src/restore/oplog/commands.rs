@@ -1,0 +1,229 @@
+//! Replays the oplog's changes of the catalog.
+//!
+//! They run as ordinary commands, because MongoDB allows most of them in `applyOps` only to a user
+//! who has every privilege. The dump may be newer than an entry, so a change that is already in
+//! place is not an error. Index builds are only recorded, and run after the replay.
+
+use bson::{Bson, Document, RawDocument, doc};
+use requests::failure::Code;
+use state_machine::Namespace;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
+
+use super::{Replay, VIEWS, failed, malformed, text};
+use crate::TransferError;
+use crate::legacy::convert_options;
+use crate::restore::time_series::series_of;
+use crate::supported::raw;
+use crate::target_catalog::{about, has_code};
+
+/// Commands without a client-visible effect, which are skipped.
+const SKIPPED: [&str; 5] = [
+    "abortIndexBuild",
+    "dbCheck",
+    "dropIdent",
+    "setMultikeyMetadata",
+    "startIndexBuild",
+];
+
+impl Replay<'_> {
+    /// Applies a command to the accounts, time series and deferred indexes, and runs the part that
+    /// is left for the server.
+    pub(super) fn command(
+        &mut self,
+        database: &str,
+        object: &RawDocument,
+    ) -> Result<(), TransferError> {
+        let mut command = Document::try_from(object).map_err(|_| malformed(object))?;
+        let verb = command.keys().next().cloned();
+        let verb = &*verb.ok_or_else(|| malformed(object))?;
+        let target = text(object, verb);
+        let namespace = match verb {
+            "renameCollection" => target.to_owned(),
+            _ => format!("{database}.{target}"),
+        };
+        if SKIPPED.contains(&verb) || self.skips(&namespace) {
+            return Ok(());
+        }
+        // Each view has operations of its own, except when all are dropped at once.
+        if target == VIEWS {
+            if verb == "drop" {
+                let what = format!("the removal of all views of {database}");
+                self.unapplied.insert(Namespace::new(database, VIEWS), what);
+            }
+            return Ok(());
+        }
+        if let Some(accounts) = self.accounts.of(&namespace) {
+            if matches!(verb, "drop" | "renameCollection") {
+                accounts.clear();
+            }
+            return Ok(());
+        }
+        if let Some(series) = series_of(&namespace) {
+            if verb == "renameCollection" {
+                let to = series_of(text(object, "to")).filter(|to| to.database == series.database);
+                return self.rename_series(&series, &to.ok_or_else(|| malformed(object))?);
+            }
+            let Some(converted) = self.series.follow(series, verb, command) else {
+                self.warn(format!("skipped {verb} on {namespace}: the dump lacks it"));
+                return Ok(());
+            };
+            command = converted;
+        } else if verb == "renameCollection" {
+            return self.rename(object);
+        } else if verb == "dropDatabase" {
+            self.series.drop_database(database);
+            self.empty_series
+                .retain(|it| it.split('.').next() != Some(database));
+        } else if verb == "create" && command.contains_key("timeseries") {
+            self.empty_series.insert(namespace);
+        } else if verb == "drop" {
+            self.empty_series.remove(&namespace);
+        }
+        let left = self.indexes.follow(database, command);
+        left.map_or(Ok(()), |command| self.run_command(database, command))
+    }
+
+    /// Applies a write to `system.views`. `definition` is `None` for a delete.
+    pub(super) fn change_view(
+        &mut self,
+        database: &str,
+        id: &str,
+        definition: Option<&RawDocument>,
+    ) -> Result<(), TransferError> {
+        let view = id.split_once('.').map(|(_, view)| view);
+        let view = view.ok_or_else(|| failed(format!("invalid view name {id:?}")))?;
+        let Some(definition) = definition else {
+            return self.run_command(database, doc! { "drop": view });
+        };
+        // MongoDB presents a time series as a view of its buckets. Here the series has that name.
+        if text(definition, "viewOn").strip_prefix(BUCKETS_PREFIX) == Some(view) {
+            return Ok(());
+        }
+        let mut options = Document::try_from(definition).map_err(|_| malformed(definition))?;
+        options.remove("_id");
+        let mut command = doc! { "create": view };
+        if self.exists(&Namespace::new(database, view))? {
+            options.remove("collation");
+            command = doc! { "collMod": view };
+        }
+        command.extend(options);
+        self.run_command(database, command)
+    }
+
+    /// Applies an insert into `system.indexes`, which is how MongoDB before 3.6 logged a build.
+    pub(super) fn create_old_index(
+        &mut self,
+        database: &str,
+        index: &RawDocument,
+    ) -> Result<(), TransferError> {
+        let (_, collection) = text(index, "ns")
+            .split_once('.')
+            .ok_or_else(|| malformed(index))?;
+        let index = Document::try_from(index).map_err(|_| malformed(index))?;
+        let command = doc! { "createIndexes": collection, "indexes": [index] };
+        self.command(database, &raw(&command)?)
+    }
+
+    fn rename(&mut self, object: &RawDocument) -> Result<(), TransferError> {
+        let name = |field| {
+            let parts = text(object, field).split_once('.');
+            let (database, collection) = parts.ok_or_else(|| malformed(object))?;
+            Ok::<_, TransferError>(Namespace::new(database, collection))
+        };
+        let (from, to) = (name("renameCollection")?, name("to")?);
+        if !self.exists(&from)? {
+            self.lost.extend(self.unapplied.remove(&from));
+            self.warn(format!(
+                "skipped renaming {from} to {to}: the dump lacks it"
+            ));
+            return Ok(());
+        }
+        if self.empty_series.remove(&from.to_string()) {
+            self.empty_series.insert(to.to_string());
+        }
+        // The entry has the UUID of the collection that it replaced. If the dump has the new name
+        // anyway, it was listed after the rename.
+        let replaced = object.get("dropTarget").ok().flatten();
+        let replaces =
+            replaced.is_some_and(|it| it.as_bool() != Some(false)) || self.server.restores(&to);
+        let command = doc! { "renameCollection": from.to_string(), "to": to.to_string(), "dropTarget": replaces };
+        self.indexes.follow(&from.database, command.clone());
+        self.flush()?;
+        self.server.unstage(&|name| *name == from || *name == to)?;
+        self.unapplied.remove(&to);
+        // A retry after a failover finds the collection renamed already.
+        self.run("admin", &from, &command, &[Code::NamespaceNotFound])
+    }
+
+    fn rename_series(&mut self, from: &Namespace, to: &Namespace) -> Result<(), TransferError> {
+        let commands = self.series.rename(from, to);
+        let commands = commands.ok_or_else(|| failed(format!("the dump lacks {from}")))?;
+        let rename = doc! { "renameCollection": from.to_string(), "to": to.to_string() };
+        self.indexes.follow(&to.database, rename);
+        let mut commands = commands.into_iter();
+        commands.try_for_each(|command| self.run_command(&to.database, command))
+    }
+
+    /// Runs a command on one collection or database, in its current form.
+    fn run_command(&mut self, database: &str, mut command: Document) -> Result<(), TransferError> {
+        let (verb, target) = command.iter().next().expect("a command has a name");
+        let name = Namespace::new(database, target.as_str().unwrap_or_default());
+        let verb = verb.clone();
+        command.remove(&verb);
+        self.flush()?;
+        let (verb, done_already): (_, &[Code]) = match verb.as_str() {
+            "create" => {
+                // A later entry renames or drops a temporary collection.
+                command.remove("temp");
+                command.remove("idIndex");
+                ("create", &[Code::NamespaceExists])
+            }
+            "collMod" if !self.exists(&name)? => {
+                self.note_missing(name);
+                return Ok(());
+            }
+            "collMod" => ("collMod", &[Code::IndexNotFound]),
+            "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => (
+                "dropIndexes",
+                &[Code::IndexNotFound, Code::NamespaceNotFound],
+            ),
+            "drop" => {
+                self.server.unstage(&|it| *it == name)?;
+                self.unapplied.remove(&name);
+                ("drop", &[Code::NamespaceNotFound])
+            }
+            "dropDatabase" => {
+                self.server.unstage(&|it| it.database == database)?;
+                self.unapplied.retain(|it, _| it.database != database);
+                return self.run(database, &name, &doc! { "dropDatabase": 1 }, &[]);
+            }
+            other => return Err(failed(format!("{other} on {name} is not supported"))),
+        };
+        let converted = convert_options(&command);
+        for notice in converted.notices {
+            self.warn(format!("{name}: {notice}"));
+        }
+        let stored = Bson::String(self.server.stored(name.clone()).collection);
+        let mut command = doc! { verb: stored };
+        command.extend(converted.current);
+        self.run(database, &name, &command, done_already)
+    }
+
+    fn run(
+        &mut self,
+        database: &str,
+        name: &Namespace,
+        command: &Document,
+        done_already: &[Code],
+    ) -> Result<(), TransferError> {
+        self.existing.clear();
+        match self.server.run(database, &raw(command)?) {
+            Err(TransferError::Client(error))
+                if done_already.iter().any(|it| has_code(&error, *it)) =>
+            {
+                Ok(())
+            }
+            result => result.map_err(|error| about(name, error)),
+        }
+    }
+}

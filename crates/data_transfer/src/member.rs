@@ -213,27 +213,35 @@ impl Member {
         let (mut delivered_bytes, mut delivered_sum) = (0, empty().finalize());
         let (mut read_bytes, mut checksum) = (0, empty());
         let mut has_lost_snapshot = false;
+        let mut batch = Vec::new();
         loop {
-            let repeated_bytes = results.batch.len().min(delivered_bytes - read_bytes);
-            let (repeated, new) = results.batch.split_at(repeated_bytes);
+            std::mem::swap(&mut batch, &mut results.batch);
+            let repeated_bytes = batch.len().min(delivered_bytes - read_bytes);
+            let (repeated, new) = batch.split_at(repeated_bytes);
             checksum.update(repeated);
-            read_bytes += results.batch.len();
+            read_bytes += batch.len();
             if read_bytes >= delivered_bytes && checksum.finalize() != delivered_sum {
                 return Err(changed());
             }
-            if !new.is_empty() {
+            let is_last = results.cursor.id == 0;
+            if is_last || !new.is_empty() {
+                self.outage = None;
+            }
+            let mut deliver = || {
+                if new.is_empty() {
+                    return Ok(());
+                }
                 checksum.update(new);
                 (delivered_bytes, delivered_sum) = (read_bytes, checksum.finalize());
-                self.outage = None;
-                take(new)?;
-            }
-            if results.cursor.id == 0 {
-                self.outage = None;
+                take(new)
+            };
+            if is_last {
+                deliver()?;
                 return (read_bytes == delivered_bytes)
                     .then_some(())
                     .ok_or_else(changed);
             }
-            match self.more(&mut results) {
+            match self.more_during(&mut results, deliver)? {
                 Ok(()) => continue,
                 // `reopen` may do without the snapshot.
                 Err(TransferError::Client(ClientError::Command {
@@ -296,6 +304,26 @@ impl Member {
         let command = rawdoc! { "getMore": cursor.id, "collection": &*cursor.collection };
         let reply = self.run(&cursor.database, command)?;
         self.receive(results, &reply, "nextBatch")
+    }
+
+    /// Fetches the next batch while `work` processes this one. The outer error is that of `work`.
+    fn more_during(
+        &mut self,
+        results: &mut Results,
+        work: impl FnOnce() -> Result<(), TransferError>,
+    ) -> Result<Result<(), TransferError>, TransferError> {
+        let socket = self.connection.as_ref().map(|it| it.socket().try_clone());
+        std::thread::scope(|scope| {
+            let fetching = scope.spawn(|| self.more(results));
+            // After a closed pipe, for example, the fetch is of no use and must not be waited for.
+            let worked = work().inspect_err(|_| {
+                if let Some(Ok(socket)) = &socket {
+                    socket.shutdown(std::net::Shutdown::Both).ok();
+                }
+            });
+            let fetched = fetching.join().expect("a panic aborts the process");
+            worked.map(|()| fetched)
+        })
     }
 
     fn receive(

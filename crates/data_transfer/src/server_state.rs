@@ -14,6 +14,7 @@ pub fn is_server_state(database: &str, collection: &str) -> bool {
             "analyzeShardKeySplitPoints"
             | "external_validation_keys"
             | "image_collection"
+            | "queryShapeRepresentativeQueries"
             | "sampledQueries"
             | "sampledQueriesDiff"
             | "tenantMigrationDonors"

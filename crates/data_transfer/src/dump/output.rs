@@ -119,6 +119,22 @@ fn gzipped(bytes: &[u8]) -> io::Result<Vec<u8>> {
     packer.finish()
 }
 
+/// Lets the disk write the last `count` bytes of a file now, so that the final sync has little to
+/// wait for. On Linux, this advice starts the writes, and keeps the pages because they are dirty.
+#[cfg(target_os = "linux")]
+fn begin_write_back(file: &File, count: u64) {
+    const BYTES_MIN: u64 = 1 << 20;
+    if count >= BYTES_MIN
+        && let Ok(about) = file.metadata()
+    {
+        let start = about.len().saturating_sub(count);
+        rustix::fs::fadvise(file, start, None, rustix::fs::Advice::DontNeed).ok();
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn begin_write_back(_: &File, _: u64) {}
+
 /// An output directory.
 pub(super) struct Folder {
     staging: Staging,
@@ -194,10 +210,11 @@ impl Folder {
         let path = &self.files[place];
         let append = || {
             let mut file = File::options().append(true).open(path)?;
-            match self.gzip {
-                true => file.write_all(&gzipped(documents)?),
-                false => file.write_all(documents),
-            }
+            let packed = self.gzip.then(|| gzipped(documents)).transpose()?;
+            let bytes = packed.as_deref().unwrap_or(documents);
+            file.write_all(bytes)?;
+            begin_write_back(&file, bytes.len() as u64);
+            Ok(())
         };
         append().map_err(|error| named(path, &error))
     }

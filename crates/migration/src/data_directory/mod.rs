@@ -5,6 +5,8 @@
 
 mod copy;
 mod janitor;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, File};
 use std::os::unix::net::UnixStream;

@@ -12,6 +12,15 @@ export PATH=$work/tools/bin:$PATH
 
 build --tag "$IMAGE"
 build --tag "$IMAGE-mongo" --target mongo
+# A stand-in for `mongo:4.4`: the same version of the C library, and the nearest mongod that conda-forge has.
+if ! podman image exists localhost/mongo:4.2; then
+    rm -rf "$work/old"
+    debootstrap --variant=minbase bullseye "$work/old" >/dev/null
+    require_conda "$work/old/opt/mongodb" mongod mongodb=4.2
+    ln -s /opt/mongodb/bin/{mongod,mongo} "$work/old/usr/bin"
+    tar --create --directory "$work/old" --exclude '*.deb' . | podman import --quiet - localhost/mongo:4.2
+    rm -rf "$work/old"
+fi
 podman image prune --force >/dev/null
 
 # The namespace has no route to other machines, and keeps the bridges, firewall rules and published ports off this one.

@@ -75,6 +75,16 @@ shipped_cluster() {
         --eval 'db.items.insertOne({}, {writeConcern: {w: 3}}).acknowledged'
 }
 
+from_an_old_volume() {
+    export OLD_VOLUME=old-data OLD_IMAGE=localhost/mongo:4.2
+    podman run --rm --pull never --volume "$OLD_VOLUME:/data/db" "$OLD_IMAGE" sh -ec '
+        mongod --fork --logpath /tmp/log
+        mongo shop --eval "db.items.insertMany([{}, {}]); db.createUser({user: \"clerk\", pwd: \"old\", roles: [\"read\"]})"
+        mongod --shutdown --dbpath /data/db' >/dev/null
+    compose "$shipped/compose.yaml" --file "$shipped/compose-migrate.yaml" run --rm --no-TTY migrate
+    expect 2 on_host mongodb://clerk:old@localhost/shop --eval 'db.items.countDocuments()'
+}
+
 # A script prepares a keyfile and hands over to the entry point, which runs both kinds of initialization scripts.
 wrapper_and_init_scripts() {
     mkdir -m 755 "$scratch/scripts"
@@ -95,7 +105,7 @@ END
 
 remove_all
 until [ -S "$scratch/podman.sock" ]; do kill -0 "$service" && sleep 0.1; done
-for scenario in replica_set_from_a_health_check shipped_single_member shipped_cluster wrapper_and_init_scripts; do
+for scenario in replica_set_from_a_health_check shipped_single_member shipped_cluster from_an_old_volume wrapper_and_init_scripts; do
     echo "--- $scenario"
     "$scenario"
     remove_all

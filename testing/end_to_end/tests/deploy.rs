@@ -74,6 +74,7 @@ fn images_have_the_version_of_the_program() {
         "container/Containerfile",
         "container/compose.yaml",
         "container/compose-cluster.yaml",
+        "container/compose-migrate.yaml",
     ] {
         let text = read(&format!("deploy/{file}"));
         let tags: Vec<&str> = text.split("cstore:").skip(1).collect();

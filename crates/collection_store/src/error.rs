@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use bson::Document;
+use bson::{Document, RawDocumentBuf};
 use database::ErrorKind;
+use document::display;
 use node::{ExitReason, StartError};
 use state_machine::CommandError;
 
@@ -48,7 +49,10 @@ pub enum Error {
     #[error("the database is closed")]
     Closed,
     /// Another document has the same key in a unique index.
-    #[error("duplicate key {key} in index {index} of collection {collection}")]
+    #[error(
+        "duplicate key {} in index {index} of collection {collection}",
+        shown(key)
+    )]
     DuplicateKey {
         /// The collection's name.
         collection: String,
@@ -107,6 +111,10 @@ impl<T, E: Into<database::Error>> Translate<T> for Result<T, E> {
     fn translate(self) -> Result<T> {
         self.map_err(|error| Error::of_operation(error.into()))
     }
+}
+
+fn shown(key: &Document) -> String {
+    display::document(&RawDocumentBuf::try_from(key).unwrap_or_default())
 }
 
 impl Error {

@@ -9,7 +9,8 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -19,13 +20,16 @@ import plans
 import report
 import servers
 from case import Case, Family
+from commands import run as commands
 from comparison import Comparison, Difference, Kind
-from families import FAMILIES, recent
+from families import FAMILIES, changes, natural_order, recent, transactions
 from replies import errors, fields, members
 from shrinking import shrink
 
 # One seed in this many runs on clustered collections.
 _CLUSTERED_PERIOD = 4
+# These families use transactions or the oplog, so a replica set is their oracle in standalone mode too.
+_REPLICATED = [changes.EVENTS, changes.OPLOG, natural_order.NATURAL_ORDER, transactions.TRANSACTIONS]
 
 
 def seed_range(text: str) -> range:
@@ -38,15 +42,20 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--mongod", required=True, help="path of mongod")
     parser.add_argument("--recent-mongod", help="path of mongod 8.3, the oracle for the features that 8.0 lacks")
     parser.add_argument("--cstore", required=True, help="path of cstore")
+    parser.add_argument("--standalone", action="store_true", help=f"start both as mongod without --replSet, and add {commands.NAME}")
     parser.add_argument("--seeds", type=seed_range, metavar="A..B", help="seeds from A to B - 1 (default: 0..20)")
     parser.add_argument("--seconds", type=float, help="start no seed after this time; without --seeds, use fresh seeds")
-    names = [*(it.name for it in FAMILIES + recent.FAMILIES), plans.NAME, errors.NAME, fields.NAME, members.NAME]
+    names = [*(it.name for it in FAMILIES + recent.FAMILIES), plans.NAME, errors.NAME, fields.NAME, members.NAME, commands.NAME]
     parser.add_argument("--family", action="append", choices=names, help=f"repeatable (default: all but {members.NAME})")
     parser.add_argument("--floor", type=float, default=99.5, help="lowest passing agreement in percent (default: 99.5)")
     parser.add_argument("--shrink", type=int, default=50, metavar="N", help="shrink and print N differences per family and kind")
     arguments = parser.parse_args()
     if not arguments.recent_mongod and any(it.name in (arguments.family or []) for it in recent.FAMILIES):
         parser.error("this family needs --recent-mongod")
+    if commands.NAME in (arguments.family or []) and not arguments.standalone:
+        parser.error("this family needs --standalone")
+    if arguments.standalone and {errors.NAME, fields.NAME} & set(arguments.family or []):
+        parser.error(f"with --standalone, the family {commands.NAME} compares errors and fields")
     if arguments.seeds is None:
         arguments.seeds = range(20) if arguments.seconds is None else range(int(time.time()) * 1000, sys.maxsize)
     return arguments
@@ -87,43 +96,69 @@ class Run:
             report.print_difference(seed, difference)
 
 
+def seeds_in_time(arguments: argparse.Namespace) -> Iterator[int]:
+    began = time.monotonic()
+    for seed in arguments.seeds:
+        yield seed
+        if arguments.seconds is not None and time.monotonic() - began > arguments.seconds:
+            print(f"stopped after seed {seed}")
+            return
+
+
+def start_pair(arguments: argparse.Namespace, directory: Path, stack: ExitStack) -> Comparison:
+    if arguments.standalone:
+        mongod = servers.standalone(arguments.mongod, directory / "standalone", *servers.ORACLE_FLAGS)
+        cstore = servers.standalone(servers.as_mongod(arguments.cstore, directory), directory / "cstore")
+    else:
+        mongod, cstore = servers.mongod(arguments.mongod, directory), servers.cstore(arguments.cstore, directory)
+    return Comparison(stack.enter_context(mongod), stack.enter_context(cstore))
+
+
+def run_checks(arguments: argparse.Namespace, directory: Path, pair: Comparison) -> bool:
+    """Runs the chosen comparisons of plans and replies. Returns whether all passed."""
+    by_default = [plans.NAME, commands.NAME] if arguments.standalone else [plans.NAME, errors.NAME, fields.NAME]
+    chosen, results = arguments.family or by_default, []
+    if plans.NAME in chosen:
+        results.append(plans.compare(pair.mongod, pair.cstore, arguments.seeds.start if arguments.family else 0))
+    results += [it.compare(pair.mongod, pair.cstore) for it in (errors, fields) if it.NAME in chosen]
+    if members.NAME in chosen:
+        results.append(members.compare(arguments.mongod, arguments.cstore, directory))
+    if commands.NAME in chosen:
+        results.append(commands.compare(arguments.mongod, arguments.cstore, directory, seeds_in_time(arguments)))
+    return all(results)
+
+
 def main() -> int:
     arguments = parse_arguments()
     available = FAMILIES + (recent.FAMILIES if arguments.recent_mongod else [])
     families = [it for it in available if not arguments.family or it.name in arguments.family]
     # Unwinding stops the servers and removes their data.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    # Both servers sync their logs, which costs nothing on a RAM disk.
-    with (
-        tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None) as directory,
-        servers.mongod(arguments.mongod, Path(directory)) as mongod,
-        servers.cstore(arguments.cstore, Path(directory)) as cstore,
-        tempfile.TemporaryDirectory(dir=directory) as recent_directory,
-        servers.mongod(arguments.recent_mongod, Path(recent_directory)) if arguments.recent_mongod else nullcontext() as recent_mongod,
-    ):
-        print(f"MongoDB {mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
-        compares_plans = not arguments.family or plans.NAME in arguments.family
-        plans_seed = arguments.seeds.start if arguments.family else 0
-        are_plans_good = not compares_plans or plans.compare(mongod, cstore, plans_seed)
-        replies = [it.compare(mongod, cstore) for it in (errors, fields) if not arguments.family or it.NAME in arguments.family]
-        if members.NAME in (arguments.family or []):
-            replies.append(members.compare(arguments.mongod, arguments.cstore, Path(directory)))
-        are_checks_good = are_plans_good and all(replies)
+    with ExitStack() as stack:
+        # Both servers sync their logs, which costs nothing on a RAM disk.
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm" if Path("/dev/shm").is_dir() else None)))
+        pair = start_pair(arguments, directory, stack)
+        print(f"MongoDB {pair.mongod.require({'buildInfo': 1})['version']}, first seed {arguments.seeds.start}\n", flush=True)
+        are_checks_good = run_checks(arguments, directory, pair)
         if not families:
             return 0 if are_checks_good else 1
-        second = Comparison(recent_mongod, cstore) if recent_mongod else None
-        runs = {"8.0": Run(Comparison(mongod, cstore), arguments.shrink, second)}
+
+        def beside_replica_set(program: str) -> Comparison:
+            return Comparison(stack.enter_context(servers.mongod(program, Path(tempfile.mkdtemp(dir=directory)))), pair.cstore)
+
+        second = beside_replica_set(arguments.recent_mongod) if arguments.recent_mongod else None
+        runs = {"8.0": Run(pair, arguments.shrink, second)}
+        oracles: dict[str, str] = {}
         if second:
             runs["8.3"] = Run(second, arguments.shrink)
-        began = time.monotonic()
-        for seed in arguments.seeds:
+            oracles |= {it.name: "8.3" for it in recent.FAMILIES}
+        if arguments.standalone and any(it in families for it in _REPLICATED):
+            runs["8.0 as a replica set"] = Run(beside_replica_set(arguments.mongod), arguments.shrink, second)
+            oracles |= {it.name: "8.0 as a replica set" for it in _REPLICATED}
+        for seed in seeds_in_time(arguments):
             for family in families:
-                run = runs["8.3" if family in recent.FAMILIES else "8.0"]
                 for case in family.generate(Random(f"{family.name} {seed}")):
-                    run.check(seed, family, replace(case, is_clustered=seed % _CLUSTERED_PERIOD == 1))
-            if arguments.seconds is not None and time.monotonic() - began > arguments.seconds:
-                print(f"stopped after seed {seed}")
-                break
+                    runs[oracles.get(family.name, "8.0")].check(seed, family, replace(case, is_clustered=seed % _CLUSTERED_PERIOD == 1))
     passed = are_checks_good
     for version, run in runs.items():
         if total := run.report.total():

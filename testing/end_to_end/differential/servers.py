@@ -14,7 +14,9 @@ from connection import Connection
 from values import Document
 
 DATABASE = "differential"
-_MONGOD_FLAGS = ["--quiet", "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100"]
+_MONGOD_FLAGS = ["--quiet", "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100", "--setParameter=diagnosticDataCollectionEnabled=false"]
+# For the comparison of query results, which switches mongod's optimizer off and on.
+ORACLE_FLAGS = ["--setParameter=enableTestCommands=1", "--setParameter=internalQueryDisablePlanCache=true"]
 
 
 @dataclass(frozen=True)
@@ -100,8 +102,7 @@ def _connected(process: harness.Server, field: str = "isWritablePrimary") -> Ite
 @contextmanager
 def mongod(program: str, directory: Path) -> Iterator[Server]:
     """A replica set of one member, because transactions and change streams need one."""
-    parameters = ("enableTestCommands=1", "diagnosticDataCollectionEnabled=false", "internalQueryDisablePlanCache=true")
-    with harness.mongod(program, directory / "mongod", *_MONGOD_FLAGS, *(f"--setParameter={it}" for it in parameters)) as process:
+    with harness.mongod(program, directory / "mongod", *_MONGOD_FLAGS, *ORACLE_FLAGS) as process:
         harness.initiate(process)
         with _connected(process) as server:
             # The implicit default, a majority, waits for the journal after every write.
@@ -112,6 +113,21 @@ def mongod(program: str, directory: Path) -> Iterator[Server]:
 @contextmanager
 def cstore(program: str, directory: Path) -> Iterator[Server]:
     with harness.cstore(program, directory / "cstore") as process, _connected(process) as server:
+        yield server
+
+
+def as_mongod(program: str, directory: Path) -> str:
+    """A link to cstore, through which it takes mongod's flags."""
+    link = directory / "mongod-cstore"
+    if not link.exists():
+        link.symlink_to(Path(program).resolve())
+    return str(link)
+
+
+@contextmanager
+def standalone(program: str, directory: Path, *flags: str) -> Iterator[Server]:
+    """A server without --replSet. `program` takes mongod's flags."""
+    with harness.mongod(program, directory, *_MONGOD_FLAGS, *flags, replica_set=None) as process, _connected(process) as server:
         yield server
 
 

@@ -74,7 +74,7 @@ _COMMANDS: dict[str, Document] = {
 }
 
 
-def _differences(theirs: Any, ours: Any, path: str) -> Iterator[tuple[str, str | None]]:
+def differing_fields(theirs: Any, ours: Any, path: str) -> Iterator[tuple[str, str | None]]:
     """Yields the path of each field that differs, and how; None if cstore lacks it."""
     if isinstance(theirs, dict) and isinstance(ours, dict):
         # cstore plans the branches of an `$or` without a stage for it.
@@ -82,7 +82,7 @@ def _differences(theirs: Any, ours: Any, path: str) -> Iterator[tuple[str, str |
             theirs = theirs["inputStage"]
         for name, value in theirs.items():
             if name in ours:
-                yield from _differences(value, ours[name], f"{path}.{name}")
+                yield from differing_fields(value, ours[name], f"{path}.{name}")
             elif not name.endswith(" (repeated)"):
                 yield f"{path}.{name}", None
     elif type(theirs) is not type(ours):
@@ -92,9 +92,14 @@ def _differences(theirs: Any, ours: Any, path: str) -> Iterator[tuple[str, str |
         yield path, f"{type(theirs).__name__} in MongoDB, {type(ours).__name__} in cstore"
     elif isinstance(theirs, list):
         for their_element, our_element in zip(theirs, ours):
-            yield from _differences(their_element, our_element, path)
+            yield from differing_fields(their_element, our_element, path)
     elif path.endswith(".stage") and theirs != ours:
         yield path, f"{theirs} in MongoDB, {ours} in cstore"
+
+
+def is_listed(field: str, description: str | None) -> bool:
+    """Whether omitted.py allows this difference. `field` is "LABEL: PATH"."""
+    return any(re.fullmatch(it.pattern, field) for it in (OTHER_FIELDS if description else OTHER_FIELDS + OMITTED_FIELDS))
 
 
 class Tally:
@@ -104,10 +109,9 @@ class Tally:
     def check(self, label: str, command: Document, database: str, mongod: Server, cstore: Server) -> None:
         self._replies += 1
         theirs, ours = (server.require(command, database) for server in (mongod, cstore))
-        for path, description in dict(_differences(theirs, ours, "")).items():
+        for path, description in dict(differing_fields(theirs, ours, "")).items():
             field = f"{label}: {path[1:]}"
-            listed = OTHER_FIELDS if description else OTHER_FIELDS + OMITTED_FIELDS
-            if any(re.fullmatch(it.pattern, field) for it in listed):
+            if is_listed(field, description):
                 self._listed += 1
             else:
                 self._failures += 1

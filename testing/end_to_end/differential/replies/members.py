@@ -46,9 +46,8 @@ def compare(mongod: str, cstore: str, directory: Path) -> bool:
     theirs, ours = directory / "their_members", directory / "our_members"
     theirs.mkdir()
     ours.mkdir()
-    (ours / "mongod").symlink_to(Path(cstore).resolve())
     tally = Tally()
-    with _replica_set(mongod, theirs) as their_members, _replica_set(str(ours / "mongod"), ours) as our_members:
+    with _replica_set(mongod, theirs) as their_members, _replica_set(servers.as_mongod(cstore, ours), ours) as our_members:
         for role, their_member, our_member in zip(("primary", "secondary"), their_members, our_members):
             tally.check_member(role, their_member, our_member)
     return tally.finish(NAME)

@@ -12,6 +12,7 @@ use crate::program_log::ProgramLog;
 
 const LISTENING_ON: i32 = 23015;
 const WAITING_FOR_CONNECTIONS: i32 = 23016;
+const STARTUP_COMPLETE: i32 = 8423403;
 
 /// The settings of mongod mode that `cstore serve` does not have.
 #[derive(Debug)]
@@ -56,7 +57,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Logs "Listening on" and "Waiting for connections", on the first call only.
+    /// Logs "Listening on", "Waiting for connections" and "mongod startup complete", on the first
+    /// call only.
     fn announce(&self, log: &ProgramLog) {
         self.once.call_once(|| {
             let line = |text| Notice::new(Severity::Info, Part::Network, text);
@@ -68,6 +70,8 @@ impl Readiness {
                 .with("port", u64::from(self.port))
                 .with("ssl", if self.has_tls { "on" } else { "off" });
             log.write_event(WAITING_FOR_CONNECTIONS, &waiting);
+            let complete = Notice::new(Severity::Info, Part::Control, "mongod startup complete");
+            log.write_event(STARTUP_COMPLETE, &complete);
             (self.then)();
         });
     }

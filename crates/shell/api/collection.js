@@ -432,6 +432,9 @@ export class Collection {
   validate(options = false) {
     return this.runCommand('validate', typeof options === 'object' ? options : { full: options });
   }
+  reIndex() {
+    return this.runCommand('reIndex');
+  }
   /** @param {any} [options] */
   stats(options) {
     const { scale, indexDetails, indexDetailsKey, indexDetailsName } = typeof options === 'number' ? { scale: options } : (options ?? {});
@@ -475,7 +478,7 @@ lacks(
   Collection.prototype,
   'db.collection.',
   `analyzeShardKey checkMetadataConsistency compactStructuredEncryptionData configureQueryAnalyzer
-  getShardDistribution getShardLocation getShardVersion mapReduce reIndex`,
+  getShardDistribution getShardLocation getShardVersion mapReduce`,
 );
 
 /** @type {(options: any, multi?: boolean) => Doc} */

@@ -155,6 +155,7 @@ Object.assign(
     tojsononeline,
     printjsononeline: (/** @type {any} */ value) => print(tojsononeline(value)),
     cat: (/** @type {string} */ file) => scope.fs.readFileSync(file, 'utf8'),
+    fileExists: (/** @type {string} */ file) => scope.fs.existsSync(file),
     hex_md5: (/** @type {string} */ text) => __host.md5(text).toHex(),
     pwd: () => __host.cwd(),
     hostname: () => __host.hostname(),

@@ -197,6 +197,12 @@ const environment = new Proxy(variables, {
   },
 });
 
+/** @type {(earlier?: number[]) => number[]} A monotonic time as seconds and nanoseconds, or the time since `earlier`. */
+function hrtime([seconds, nanoseconds] = [0, 0]) {
+  const elapsed = Math.round(performance.now() * 1e6) - seconds * 1e9 - nanoseconds;
+  return [Math.floor(elapsed / 1e9), elapsed % 1e9];
+}
+
 /** @type {Doc} */
 const process = strict('process', {
   env: __host.legacy ? variables : environment,
@@ -204,6 +210,7 @@ const process = strict('process', {
   argv: __host.argv,
   exitCode: undefined,
   exit: quit,
+  hrtime,
   cwd: () => __host.cwd(),
   stdout: { write: (/** @type {any} */ text) => (__host.write(String(text)), true) },
   stderr: { write: (/** @type {any} */ text) => (__host.write(String(text), true), true) },

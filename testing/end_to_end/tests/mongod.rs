@@ -1,5 +1,7 @@
 //! Processes started as mongod, through a link with that name, the way tools and scripts do.
 
+mod launchers;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::TcpListener;

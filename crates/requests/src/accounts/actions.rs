@@ -1,6 +1,6 @@
 //! Privilege actions, with MongoDB's names, and sets of them.
 
-use crate::failure::{Code, Failure};
+use crate::failure::Failure;
 
 /// Every action that a role can grant. Includes actions for unsupported features, so that roles can
 /// be imported from other clusters.
@@ -193,10 +193,7 @@ impl Actions {
                 return Ok(Actions::ALL);
             }
             let place = place_of(name).ok_or_else(|| {
-                Failure::new(
-                    Code::FailedToParse,
-                    format!("Unrecognized action privilege string: {name}"),
-                )
+                Failure::bad_value(format!("Unknown action type in privilege set: '{name}'"))
             })?;
             actions.0[place / 64] |= 1 << (place % 64);
         }

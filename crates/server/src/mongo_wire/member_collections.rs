@@ -127,6 +127,10 @@ pub(crate) fn rows(
         let Some(size) = size(server, database, name) else {
             continue;
         };
+        // Scripts take this collection as the sign of a replica set.
+        if name == CONFIGURATION && replica_set::is_standalone(server) {
+            continue;
+        }
         let mut row = DocumentWriter::new();
         row.string("name", name);
         row.string("type", "collection");

@@ -1,9 +1,10 @@
 //! The data directory (`--dbpath`). It is checked and locked before anything is written, including
 //! the log file.
 //!
-//! mongod mode adds two files to a data directory. `mongod.lock` is locked while the server runs
-//! and holds its process ID, as scripts expect. [`node::SHARED_MARKER`] makes the node accept
-//! unrelated files in the directory, and records the peer port so that it survives restarts.
+//! mongod mode adds three entries to a data directory. `mongod.lock` is locked while the server
+//! runs and holds its process ID, as scripts expect. [`node::SHARED_MARKER`] makes the node accept
+//! unrelated files in the directory, and records the peer port so that it survives restarts. An
+//! empty `journal/` shows entry point scripts that the directory is initialized.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -18,6 +19,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::error::Error;
 
 const LOCK: &str = "mongod.lock";
+/// Of the names that scripts look for, the only one that no release takes for MongoDB's data. It is
+/// a directory because mongod crashes on a file of this name.
+const JOURNAL: &str = "journal";
 const LOCK_POLL_PERIOD: Duration = Duration::from_millis(20);
 
 /// A data directory that this process has locked.
@@ -56,6 +60,11 @@ impl DataDirectory {
             path: path.to_owned(),
             lock: ManuallyDrop::new(lock),
         })
+    }
+
+    /// Creates `journal/`. Best effort, because a full disk must not prevent a restart.
+    pub fn mark_used(&self) {
+        let _ = std::fs::create_dir(self.path.join(JOURNAL));
     }
 
     /// The recorded peer port, if it was recorded for the client port `port`.

@@ -21,6 +21,7 @@ mod help;
 mod network;
 mod own_options;
 mod parameters;
+mod repair;
 mod security;
 mod table;
 #[cfg(test)]
@@ -30,7 +31,7 @@ pub(crate) mod yaml;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -44,8 +45,8 @@ use node::{Notice, Part, Severity};
 use server::{Levels, LogFormat, ProgramLog};
 use translate::Translation;
 
-use crate::serve;
 use crate::serve::initdb::Initialization;
+use crate::serve::{self, ServeOptions};
 
 /// The systemd units of MongoDB's packages set this to keep the server in the foreground.
 const NO_FORK: &str = "MONGODB_CONFIG_OVERRIDE_NOFORK";
@@ -112,20 +113,21 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     if given.is_on("outputConfig") {
         return Ok(print(&help::yaml(&given.document(), 0)));
     }
+    if given.is_on("repair") {
+        let path = translate::db_path(&given);
+        let _locked = DataDirectory::claim(&path)?;
+        repair::check(&path, &translation.options)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let is_mongo_image = is_mongo_image(variable);
     exposure::decide(&given, is_mongo_image, &mut translation.options);
     let plan = network::Plan::resolve(&given, &translation.options)?;
     if given.is_on("processManagement.fork") && variable(NO_FORK).as_deref() != Some("1") {
-        let Some(log_file) = &translation.options.log_file else {
-            return Err(Error::usage(
-                given.name("processManagement.fork"),
-                "requires --logpath",
-            ));
-        };
+        let log_file = log_file_of_daemon(&given, &mut translation.options)?;
         if !daemon::is_child() {
             return daemon::fork(arguments, &config);
         }
-        translation.mongod.readiness.then = daemon::detach(log_file);
+        translation.mongod.readiness.then = daemon::detach(&log_file);
     }
     // Open the admin port in a container, even one whose entry point was replaced: the image's
     // health check needs the port.
@@ -151,6 +153,18 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
         }
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Chooses the log file for `--fork`, which has no standard output. `--syslog` is not supported, but
+/// packages start mongod with it, so it selects a file in the data directory.
+fn log_file_of_daemon(given: &Given, options: &mut ServeOptions) -> Result<PathBuf, Error> {
+    if given.text("systemLog.destination") == Some("syslog") {
+        options.log_file = Some(translate::db_path(given).join("mongod.log"));
+        options.log_rotate_at_start = false;
+    }
+    let fork = given.name("processManagement.fork");
+    let missing = || Error::usage(fork, "requires --logpath or --syslog");
+    options.log_file.clone().ok_or_else(missing)
 }
 
 /// Merges the sources of options. Flags override the environment, which overrides the configuration
@@ -197,6 +211,7 @@ fn serve(
     if let Some(path) = given.text("processManagement.pidFilePath") {
         daemon::write_pid_file(path)?;
     }
+    directory.mark_used();
     let notices = settings.log.notices();
     if !ignored.is_empty() {
         let names = ignored.join(", ");

@@ -127,8 +127,9 @@ pub(super) static ROWS: &[Row] = &[
     row("dbpath", "storage.dbPath", Text, Mapped("Data directory, which must exist [default: /data/db]")),
     row("storageEngine", "storage.engine", Text, Mapped("wiredTiger; ephemeralForTest and mmapv1 are ignored")),
     row("wiredTigerCacheSizeGB", "storage.wiredTiger.engineConfig.cacheSizeGB", Float, Mapped("Size of the block cache")),
-    row("journal=true nojournal=false dur=true nodur=false", "storage.journal.enabled", Bool, Only(&["true"], "every write is always logged and synced")),
-    // Ignoring these intervals is safe: writes are always synced before they are acknowledged.
+    // These can only ask for less durability: writes are always synced before they are acknowledged.
+    row("journal=true dur=true", "storage.journal.enabled", Bool, Satisfied),
+    row("nojournal=true nodur=true", "nojournal", Bool, Ignored),
     row("journalCommitInterval", "storage.journal.commitIntervalMs", Int, Ignored),
     row("syncdelay", "storage.syncPeriodSecs", Float, Ignored),
     row("directoryperdb=true", "storage.directoryPerDB", Bool, Ignored),
@@ -155,7 +156,7 @@ pub(super) static ROWS: &[Row] = &[
     row("noIndexBuildRetry=false", "storage.indexBuildRetry", Bool, Ignored),
     row("upgrade=true", "upgrade", Bool, never("data formats are upgraded automatically")),
     row("upgradeBackCompat=true downgradeBackCompat=true", "upgradeBackCompat", Bool, never("use --hold-feature-level")),
-    row("repair=true", "repair", Bool, RECOVERY),
+    row("repair=true", "repair", Bool, Mapped("Check --dbpath for corruption and exit; never discards data")),
     row("repairpath", "storage.repairPath", Text, Ignored),
     row("restore=true", "restore", Bool, RECOVERY),
     row("queryableBackupMode=true", "storage.queryableBackupMode", Bool, never("there is no read-only mode")),
@@ -244,7 +245,7 @@ pub(super) static ROWS: &[Row] = &[
     row("logpath", "systemLog.path", Text, Mapped("Log file [default: standard output]")),
     row("logappend=true", "systemLog.logAppend", Bool, Mapped("Append to an existing log file instead of renaming it")),
     row("logRotate", "systemLog.logRotate", Text, Mapped("rename or reopen")),
-    row("syslog=syslog", "systemLog.destination", Text, Mapped("Ignored: the log goes to standard output")),
+    row("syslog=syslog", "systemLog.destination", Text, Mapped("Ignored: the log goes to standard output, or with --fork to mongod.log in --dbpath")),
     row("verbose?v v?v", "systemLog.verbosity", Int, Mapped("Log more; also -v to -vvvvv")),
     // In mongod, `--quiet` hides connection events. This server logs them only with `-v` anyway.
     row("quiet=true", "systemLog.quiet", Bool, Satisfied),

@@ -469,7 +469,7 @@ fn mistakes_are_named() {
             "line 3: a second YAML document",
         ),
         ("", "net:\n  port: 1\n ipv6: true", "line 3: invalid YAML"),
-        ("", "storage.journal.enabled: false", "is not supported"),
+        ("", "storage.queryableBackupMode: true", "is not supported"),
         ("", "cstore:\n  data_dir: d", "use --dbpath"),
         ("", "just text", "expected YAML"),
         ("", &"{a: ".repeat(100), "nested too deeply"),

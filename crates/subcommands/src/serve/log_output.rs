@@ -12,7 +12,7 @@ use super::options::{LogFormatOption, LogRotation, ServeOptions};
 use super::settings::SettingsError;
 
 /// Opens the server log.
-pub(super) fn server_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, SettingsError> {
+pub(crate) fn server_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, SettingsError> {
     let format = match options.log_format {
         LogFormatOption::Text => LogFormat::Text,
         LogFormatOption::Json => LogFormat::Json,

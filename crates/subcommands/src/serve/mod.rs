@@ -26,6 +26,7 @@ pub(crate) use backup::{Period, Retention};
 use initdb::{InitdbError, Initialization};
 pub(crate) use listeners::{Sockets, bind_tcp};
 pub(crate) use log_dir::check_owner as check_log_owner;
+pub(crate) use log_output::server_log;
 use node::{Bootstrapped, Notice, Part, Severity};
 pub(crate) use options::{
     LogFormatOption, LogRotation, ServeFlags, ServeOptions, TlsMode, Topology, parse_switch,

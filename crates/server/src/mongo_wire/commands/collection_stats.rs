@@ -183,6 +183,16 @@ fn write_storage(
         fields.push_string(&index.name);
     }
     fields.close();
+    // Scripts that report on storage list the indexes from this section, whose sizes are unscaled.
+    fields.open_document("indexDetails");
+    for (index, bytes) in names.iter().zip(&sizes) {
+        fields.open_document(&index.name);
+        fields.open_document("block-manager");
+        write_count(fields, "file size in bytes", *bytes);
+        fields.close();
+        fields.close();
+    }
+    fields.close();
     fields.open_document("indexSizes");
     for (index, bytes) in names.iter().zip(&sizes) {
         write_count(fields, &index.name, bytes / scale);

@@ -17,6 +17,7 @@ use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections::is_oplog;
+use crate::mongo_wire::replica_set::is_standalone;
 use crate::mongo_wire::server::Server;
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
@@ -25,6 +26,8 @@ use crate::security::{Needs, actions};
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 const ESTIMATE_POLL_PERIOD: Duration = Duration::from_millis(2);
 const ESTIMATE_POLLS_MAX: u32 = 1_000;
+/// MongoDB's default of `freeSpaceTargetMB`, which applies to a standalone server without `force`.
+const STANDALONE_TARGET_BYTES: u64 = 20 << 20;
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -46,8 +49,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let namespace = Namespace::new(request.database, request.collection()?);
         let force = request.boolean("force")?;
         let only_estimate = request.boolean("dryRun")?;
-        let free_space_target_bytes = free_space_target_bytes(request)?;
-        if server.database.view().is_primary() && !force {
+        let mut free_space_target_bytes = free_space_target_bytes(request)?;
+        if is_standalone(server) && !force {
+            // Maintenance scripts compact every collection in turn, which must not rewrite all data
+            // each time.
+            free_space_target_bytes.get_or_insert(STANDALONE_TARGET_BYTES);
+        } else if server.database.view().is_primary() && !force {
             return Err(Failure::new(
                 Code::IllegalOperation,
                 "compact slows down other operations and this member is the primary: run it on a \

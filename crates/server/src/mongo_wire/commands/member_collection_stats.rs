@@ -90,6 +90,8 @@ fn write(size: &MemberCollectionSize, scale: u64, fields: &mut DocumentWriter) {
         write_count(fields, "maxSize", bytes_max / scale);
     }
     fields.i32("nindexes", 0);
+    fields.open_document("indexDetails");
+    fields.close();
     fields.open_document("indexSizes");
     fields.close();
     fields.i32("totalIndexSize", 0);

@@ -38,6 +38,7 @@ mod drop_database;
 mod drop_indexes;
 mod explain;
 mod explain_reply;
+mod features;
 mod file_md5;
 mod find;
 mod find_and_modify;
@@ -52,6 +53,7 @@ pub(crate) mod hello;
 mod host_info;
 mod insert;
 mod insert_buckets;
+mod invalidate_user_cache;
 mod kill_cursors;
 mod kill_op;
 mod list_collections;
@@ -65,6 +67,7 @@ mod merge_authz_collections;
 mod ping;
 mod plan_cache;
 mod profile;
+mod re_index;
 mod rename_collection;
 mod repl_set_freeze;
 mod repl_set_get_config;
@@ -192,6 +195,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &drop_database::COMMAND,
     &drop_indexes::COMMAND,
     &explain::COMMAND,
+    &features::COMMAND,
     &file_md5::COMMAND,
     &fsync::COMMAND,
     &fsync::UNLOCK,
@@ -200,6 +204,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &get_log::COMMAND,
     &get_parameter::COMMAND,
     &host_info::COMMAND,
+    &invalidate_user_cache::COMMAND,
     &kill_op::COMMAND,
     &log_rotate::COMMAND,
     &merge_authz_collections::COMMAND,
@@ -212,6 +217,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &plan_cache::LIST_FILTERS,
     &plan_cache::CLEAR_FILTERS,
     &profile::COMMAND,
+    &re_index::COMMAND,
     &rename_collection::COMMAND,
     &repl_set_freeze::COMMAND,
     &repl_set_get_config::COMMAND,

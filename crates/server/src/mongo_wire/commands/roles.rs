@@ -126,12 +126,16 @@ fn named(request: &Request<'_>) -> Result<RoleName, Failure> {
         "" => return Err(Failure::bad_value("Role name must not be empty")),
         role => RoleName::new(role, request.database),
     };
-    match name.is_built_in() {
-        true => Err(invalid(format!(
-            "{name} is a built-in role and cannot be modified"
-        ))),
-        false => Ok(name),
+    if !name.is_built_in() {
+        return Ok(name);
     }
+    let text = format!("{name} is a built-in role and cannot be modified");
+    // MongoDB's updateRole looks only among the stored roles.
+    let code = match request.name {
+        "updateRole" => Code::RoleNotFound,
+        _ => Code::BadValue,
+    };
+    Err(Failure::new(code, text))
 }
 
 fn invalid(text: String) -> Failure {
@@ -174,6 +178,9 @@ fn on_changed_privileges(role: &RoleName, privileges: &[Privilege], actions: Act
 /// databases.
 fn check(snapshot: &Snapshot, name: &RoleName, record: &RoleRecord) -> Result<(), Failure> {
     for role in &record.roles {
+        if role == name {
+            return Err(invalid(format!("Cannot grant role {name} to itself.")));
+        }
         role.check(snapshot)?;
         if name.database != DATABASE && role.database != name.database {
             return Err(invalid(format!(

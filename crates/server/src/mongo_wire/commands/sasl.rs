@@ -16,6 +16,7 @@ use crate::security::users::EXTERNAL;
 pub(super) static START: Command = Command {
     threads: Threads::Exempt,
     has_secrets: true,
+    in_api_1: true,
     ..Command::lenient(
         "saslStart",
         "start SASL authentication",
@@ -26,6 +27,7 @@ pub(super) static START: Command = Command {
 pub(super) static CONTINUE: Command = Command {
     threads: Threads::Exempt,
     has_secrets: true,
+    in_api_1: true,
     ..Command::lenient(
         "saslContinue",
         "continue SASL authentication",
@@ -33,12 +35,15 @@ pub(super) static CONTINUE: Command = Command {
         sasl_continue,
     )
 };
-pub(super) static AUTHENTICATE: Command = Command::lenient(
-    "authenticate",
-    "authenticate with an X.509 certificate",
-    Needs::Nothing,
-    authenticate,
-);
+pub(super) static AUTHENTICATE: Command = Command {
+    in_api_1: true,
+    ..Command::lenient(
+        "authenticate",
+        "authenticate with an X.509 certificate",
+        Needs::Nothing,
+        authenticate,
+    )
+};
 pub(super) static LOGOUT: Command = Command::lenient("logout", "log out", Needs::Nothing, logout);
 
 fn start<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {

@@ -159,11 +159,11 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         if is_first && users::ever_existed(&change.snapshot) {
             return Err(unauthorized("createUser", request));
         }
+        check_roles(&change, &roles)?;
         if name.find(&change.snapshot)?.is_some() {
             let text = format!("User \"{name}\" already exists");
             return Err(Failure::new(Code::Location(51003), text));
         }
-        check_roles(&change, &roles)?;
         let user = User {
             name,
             id: users::new_id(),

@@ -1,9 +1,11 @@
 //! `validate`: checks that a collection's indexes match its documents. Reads the whole collection.
 
+use std::sync::Arc;
+
 use database::Caller;
 use document::raw::DocumentWriter;
 use node::scan_on_idle_cores;
-use state_machine::{CollectionEntry, CommandError, IndexVerification, Namespace};
+use state_machine::{CollectionEntry, CommandError, IndexVerification, Namespace, Snapshot};
 
 use super::count::write_count;
 use super::{Command, CommandFuture};
@@ -12,19 +14,15 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
+use crate::mongo_wire::replica_set::is_standalone;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        // These options have no effect: validation never blocks writes, and is always complete.
-        known: &["full", "background", "scandata"],
-        refused: &[
-            "repair",
-            "metadata",
-            "checkBSONConformance",
-            "enforceFastCount",
-        ],
+        // The first three have no effect: validation never blocks writes, and is always complete.
+        known: &["full", "background", "scandata", "repair"],
+        refused: &["metadata", "checkBSONConformance", "enforceFastCount"],
     }),
     access: Access::Read,
     ..Command::new(
@@ -39,6 +37,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
         let namespace = Namespace::new(request.database, request.collection()?);
+        let is_repair = request.boolean("repair")?;
+        if is_repair && !is_standalone(invocation.server) {
+            return Err(Failure::not_supported("option 'repair' of 'validate'"));
+        }
         let snapshot = read_point::snapshot(invocation).await?;
         if snapshot.catalog().is_view(&namespace) {
             return Err(CommandError::NotOnView { namespace }.into());
@@ -47,12 +49,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             let message = format!("Collection '{namespace}' does not exist to validate.");
             return Err(Failure::new(Code::NamespaceNotFound, message));
         };
-        let report = |done, total| invocation.session.operation.set_progress(done, total);
-        let found = long(true, || {
-            let bytes = snapshot.bytes_to_inspect([collection], true)?;
-            snapshot.inspect(collection, true, &scan_on_idle_cores(bytes, &report))
-        })?
-        .found;
+        let found = verify(invocation, &snapshot, collection)?;
         let mut fields = DocumentWriter::new();
         fields.string("ns", &namespace.to_string());
         fields.uuid("uuid", &collection.uuid);
@@ -70,9 +67,26 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.close();
         fields.open_array("warnings");
+        if is_repair && !found.is_sound() {
+            fields.push_string("nothing was repaired: drop each faulty index, and create it again");
+        }
         fields.close();
         Ok(fields.into())
     })
+}
+
+/// Compares a collection's indexes with its documents, and reports the progress to `currentOp`.
+pub(super) fn verify(
+    invocation: &Invocation<'_>,
+    snapshot: &Snapshot,
+    collection: &Arc<CollectionEntry>,
+) -> Result<IndexVerification, Failure> {
+    let report = |done, total| invocation.session.operation.set_progress(done, total);
+    let inspection = long(true, || {
+        let bytes = snapshot.bytes_to_inspect([collection], true)?;
+        snapshot.inspect(collection, true, &scan_on_idle_cores(bytes, &report))
+    })?;
+    Ok(inspection.found)
 }
 
 /// Writes `keysPerIndex` and `indexDetails`. In a clustered collection the documents themselves are

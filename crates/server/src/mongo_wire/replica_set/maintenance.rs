@@ -27,6 +27,8 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 /// The ids of mongod's log messages for state transitions.
 const STATE_TRANSITION: i32 = 21358;
 const PRIMARY_COMPLETE: i32 = 21331;
+const NO_CONFIG: i32 = 21313;
+const CONFIG_IN_USE: i32 = 21392;
 
 /// Warns once if a replica set configuration overrides flags that this member was started with.
 pub(crate) fn warn_of_overridden_flags(server: &Server) {
@@ -140,6 +142,11 @@ pub(crate) async fn log_transitions(server: Arc<Server>) {
     let log = &server.diagnostics.log;
     let line = |text| Notice::new(Severity::Info, Part::Replication, text);
     let mut views = server.database.topology().subscribe();
+    if server.database.topology().is_uninitiated() {
+        // Meteor initiates the set only after this line.
+        let text = "Did not find local replica set configuration document at startup";
+        log.write_event(NO_CONFIG, &line(text));
+    }
     let mut old = "STARTUP";
     loop {
         let kind = views.borrow_and_update().kind;
@@ -152,6 +159,9 @@ pub(crate) async fn log_transitions(server: Arc<Server>) {
             Kind::Removed => "REMOVED",
         };
         if new != old {
+            if old == "STARTUP" {
+                log.write_event(CONFIG_IN_USE, &line("New replica set config in use"));
+            }
             let transition = line("Replica set state transition");
             log.write_event(
                 STATE_TRANSITION,

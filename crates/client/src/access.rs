@@ -24,6 +24,10 @@ pub struct Access {
     pub on_outage: fn(&str),
     /// The options that choose a member to read from.
     pub reads: ReadOptions,
+    /// For the writes that have none of their own.
+    pub(crate) write_concern: Option<RawDocumentBuf>,
+    /// Replaces the connect timeout that a caller asks for.
+    pub(crate) connect_timeout: Option<Duration>,
     credentials: Option<Arc<Credentials>>,
     tls: Option<ClientTls>,
 }
@@ -61,6 +65,8 @@ impl Access {
             patience,
             on_outage: |_| {},
             reads: uri.reads.clone(),
+            write_concern: uri.write_concern.clone(),
+            connect_timeout: uri.connect_timeout,
             credentials: credentials.map(Arc::new),
             tls,
         })
@@ -91,7 +97,7 @@ impl Access {
         Connection::open(
             address,
             self.encryption(address)?,
-            connect_timeout,
+            self.connect_timeout.unwrap_or(connect_timeout),
             reply_timeout,
         )
     }

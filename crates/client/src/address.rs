@@ -1,33 +1,29 @@
 //! Parses connection strings as drivers do ("Connection String Spec" and "Driver Authentication" of
 //! mongodb/specifications):
-//! `mongodb://[USER[:PASSWORD]@]HOST:PORT[,HOST:PORT…][/database][?options]`. Options that this
-//! client does not use are ignored.
+//! `mongodb://[USER[:PASSWORD]@]HOST:PORT[,HOST:PORT…][/database][?options]`. `uri_options`
+//! lists the options.
 //!
 //! The string may contain a password, so errors quote only hosts and option names.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
+use bson::RawDocumentBuf;
 use percent_encoding::percent_decode_str;
 use tls::ClientOptions;
 use wire_protocol::scram::Mechanism as ScramMechanism;
 
 use super::password::Password;
 use super::read_preference::ReadOptions;
+use super::uri_options::{IgnoredOption, Mechanism, Options};
 
 const PORT_DEFAULT: u16 = 27017;
 /// The default authentication database.
 const SOURCE_DEFAULT: &str = "admin";
 /// The authentication database of users that do not authenticate with a password.
 const SOURCE_EXTERNAL: &str = "$external";
-/// Pairs of options that control the same setting, and must agree if both are given.
-const OVERLAPPING: [(&str, &str); 3] = [
-    ("tls", "ssl"),
-    ("tlsInsecure", "tlsAllowInvalidCertificates"),
-    ("tlsInsecure", "tlsAllowInvalidHostnames"),
-];
 
 /// A parsed connection string.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct ConnectionString {
     /// `HOST:PORT` of each seed.
     pub hosts: Vec<String>,
@@ -41,6 +37,14 @@ pub struct ConnectionString {
     pub tls: Option<ClientOptions>,
     /// The options that choose a member to read from.
     pub reads: ReadOptions,
+    /// The write concern that `w`, `journal` and `wTimeoutMS` describe.
+    pub write_concern: Option<RawDocumentBuf>,
+    /// `connectTimeoutMS`.
+    pub connect_timeout: Option<Duration>,
+    /// `serverSelectionTimeoutMS`.
+    pub selection_timeout: Option<Duration>,
+    /// The options that the program must report as ignored.
+    pub ignored: Vec<IgnoredOption>,
 }
 
 /// The user and authentication method of a connection string.
@@ -135,10 +139,14 @@ impl std::str::FromStr for ConnectionString {
         Ok(ConnectionString {
             hosts,
             database,
+            write_concern: options.write_concern(),
             replica_set: options.replica_set,
             login,
             tls,
             reads: options.reads,
+            connect_timeout: options.connect_timeout,
+            selection_timeout: options.selection_timeout,
+            ignored: options.ignored,
         })
     }
 }
@@ -171,72 +179,7 @@ impl UserInfo {
     }
 }
 
-/// The options that this client uses.
-#[derive(Default)]
-struct Options {
-    replica_set: Option<String>,
-    source: Option<String>,
-    mechanism: Option<Mechanism>,
-    tls: Option<bool>,
-    files: ClientOptions,
-    reads: ReadOptions,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mechanism {
-    Scram(ScramMechanism),
-    X509,
-}
-
 impl Options {
-    fn parse(text: &str) -> Result<Options, ConnectionStringError> {
-        let mut options = Options::default();
-        let mut values = BTreeMap::new();
-        for option in text.split('&') {
-            let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let key = name.to_ascii_lowercase();
-            options
-                .reads
-                .take(&key, decoded(value).unwrap_or_else(|| value.to_owned()));
-            let is_used = options.take(&key, value)?;
-            let previous = values.insert(key, decoded(value));
-            if is_used && previous.is_some_and(|previous| previous != decoded(value)) {
-                return Err(ConnectionStringError::Repeated(name.to_owned()));
-            }
-        }
-        let value = |name: &str| values.get(&name.to_ascii_lowercase());
-        for (first, second) in OVERLAPPING {
-            if value(first).zip(value(second)).is_some_and(|(a, b)| a != b) {
-                return Err(ConnectionStringError::Conflict(first, second));
-            }
-        }
-        Ok(options)
-    }
-
-    /// Parses and stores one option. Returns `false` for an option that this client ignores.
-    fn take(&mut self, name: &str, value: &str) -> Result<bool, ConnectionStringError> {
-        match name {
-            "replicaset" => self.replica_set = Some(text("replicaSet", value)?),
-            "authsource" => self.source = Some(text("authSource", value)?),
-            "authmechanism" => self.mechanism = Some(mechanism(value)?),
-            "tls" | "ssl" => self.tls = Some(boolean("tls", value)?),
-            "tlscafile" => self.files.ca_file = Some(text("tlsCAFile", value)?.into()),
-            "tlscertificatekeyfile" => {
-                let file = text("tlsCertificateKeyFile", value)?;
-                self.files.certificate_key_file = Some(file.into());
-            }
-            "tlsallowinvalidcertificates" => {
-                self.files.allow_invalid_certificates =
-                    boolean("tlsAllowInvalidCertificates", value)?;
-            }
-            "tlsallowinvalidhostnames" => {
-                self.files.allow_invalid_hostnames = boolean("tlsAllowInvalidHostnames", value)?;
-            }
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-
     fn login(
         &self,
         user_info: Option<UserInfo>,
@@ -284,51 +227,10 @@ impl Options {
             user: user_info.map(|it| it.user),
         })
     }
-
-    /// The TLS options, or `None` if TLS is disabled. A TLS file option, or a `tlsAllowInvalid…`
-    /// option set to true, implies `tls=true`.
-    fn tls(&self) -> Result<Option<ClientOptions>, ConnectionStringError> {
-        let named = self.files != ClientOptions::default();
-        match self.tls {
-            Some(false) if named => Err(ConnectionStringError::Option {
-                name: "tls",
-                expected: "the other TLS options require tls=true",
-            }),
-            Some(true) => Ok(Some(self.files.clone())),
-            None if named => Ok(Some(self.files.clone())),
-            Some(false) | None => Ok(None),
-        }
-    }
-}
-
-fn text(name: &'static str, value: &str) -> Result<String, ConnectionStringError> {
-    let expected = "the value is empty or contains a % that is not encoded as %25";
-    decoded(value)
-        .filter(|value| !value.is_empty())
-        .ok_or(ConnectionStringError::Option { name, expected })
-}
-
-fn boolean(name: &'static str, value: &str) -> Result<bool, ConnectionStringError> {
-    let expected = "expected true or false";
-    value
-        .parse()
-        .map_err(|_| ConnectionStringError::Option { name, expected })
-}
-
-fn mechanism(value: &str) -> Result<Mechanism, ConnectionStringError> {
-    match decoded(value).as_deref().unwrap_or_default() {
-        "SCRAM-SHA-1" => Ok(Mechanism::Scram(ScramMechanism::Sha1)),
-        "SCRAM-SHA-256" => Ok(Mechanism::Scram(ScramMechanism::Sha256)),
-        "MONGODB-X509" => Ok(Mechanism::X509),
-        _ => Err(ConnectionStringError::Option {
-            name: "authMechanism",
-            expected: "expected SCRAM-SHA-256, SCRAM-SHA-1 or MONGODB-X509",
-        }),
-    }
 }
 
 /// Percent-decodes `text`. `None` if an escape or the resulting UTF-8 is invalid.
-fn decoded(text: &str) -> Option<String> {
+pub(crate) fn decoded(text: &str) -> Option<String> {
     let sound = text.split('%').skip(1).all(|after| {
         let code = after.as_bytes().first_chunk::<2>();
         code.is_some_and(|code| code.iter().all(u8::is_ascii_hexdigit))

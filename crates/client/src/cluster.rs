@@ -16,6 +16,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// replicating the command, so the outcome is unknown.
 const OUTCOME_UNKNOWN: i32 = 11602;
 
+/// The code with which a server without retryable writes rejects a transaction number.
+const ILLEGAL_OPERATION: i32 = 20;
+
 /// Runs commands on the primary.
 pub struct Client {
     seeds: BTreeSet<String>,
@@ -26,6 +29,7 @@ pub struct Client {
     leaves_hung_primary: bool,
     session: RawDocumentBuf,
     transaction_number: i64,
+    has_retryable_writes: bool,
 }
 
 impl Client {
@@ -41,6 +45,7 @@ impl Client {
             leaves_hung_primary: true,
             session: rawdoc! { "id": bson::Binary::from(bson::Uuid::new()) },
             transaction_number: 0,
+            has_retryable_writes: true,
         }
     }
 
@@ -284,18 +289,40 @@ impl Client {
     }
 
     /// Runs a retryable write with an optional batch. The server recognizes a retry by its session
-    /// and transaction number.
+    /// and transaction number. A standalone MongoDB cannot, so it gets each write only once.
     pub fn write(
         &mut self,
         database: &str,
         command: &RawDocument,
         sequence: Option<(&str, &[RawDocumentBuf])>,
     ) -> Result<RawDocumentBuf, ClientError> {
-        self.transaction_number += 1;
         let mut command = command.to_owned();
-        command.append(bson::raw::cstr!("lsid"), self.session.clone());
-        command.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
-        self.run_with_retries(database, &command, sequence, |_| {})
+        if let Some(concern) = &self.access.write_concern
+            && command.get_document("writeConcern").is_err()
+        {
+            command.append(bson::raw::cstr!("writeConcern"), concern.clone());
+        }
+        if self.has_retryable_writes {
+            self.transaction_number += 1;
+            let mut numbered = command.clone();
+            numbered.append(bson::raw::cstr!("lsid"), self.session.clone());
+            numbered.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
+            match self.run_with_retries(database, &numbered, sequence, |_| {}) {
+                // The code has other uses, so "Retryable Writes" prescribes this test of the text.
+                Err(ClientError::Command {
+                    code: ILLEGAL_OPERATION,
+                    message,
+                    ..
+                }) if message.starts_with("Transaction numbers") => {
+                    self.has_retryable_writes = false;
+                }
+                decided => return decided,
+            }
+        }
+        let outcome = self.primary()?.run_batch(database, command, sequence);
+        self.primary
+            .take_if(|_| matches!(outcome, Err(ClientError::Network { .. })));
+        outcome
     }
 
     fn run_with_retries(

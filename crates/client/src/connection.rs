@@ -11,7 +11,7 @@ use super::log_in::LogIn;
 use super::role_advice::role_for;
 use super::stream::{Encryption, Stream};
 use super::watched_socket::Check;
-use super::{Access, ClientError, message, reply_error, socket};
+use super::{Access, COMMAND_NOT_FOUND, ClientError, message, reply_error, socket};
 
 /// MongoDB's error code for a missing privilege.
 const UNAUTHORIZED: i32 = 13;
@@ -142,9 +142,21 @@ impl Connection {
                 role: role_for(&command, database),
                 message,
             }),
+            Some(ClientError::Command {
+                code: COMMAND_NOT_FOUND,
+                ..
+            }) if command.get_i32("hello").is_ok() => self.legacy_hello(),
             Some(error) => Err(error),
             None => Ok(reply),
         }
+    }
+
+    /// The reply to `hello`, from a server that only has `isMaster`, such as MongoDB before 4.2.10.
+    fn legacy_hello(&mut self) -> Result<RawDocumentBuf, ClientError> {
+        let mut reply = self.run("admin", rawdoc! { "isMaster": 1 })?;
+        let is_primary = reply.get_bool("ismaster").unwrap_or(false);
+        reply.append(bson::raw::cstr!("isWritablePrimary"), is_primary);
+        Ok(reply)
     }
 
     /// Appends `$db` to a command, sends it and returns the reply, even if the command failed.

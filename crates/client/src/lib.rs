@@ -7,6 +7,8 @@
 //! Every connection uses the TLS options and credentials of the connection string ([`Access`]). No
 //! error contains a password.
 //!
+//! It also speaks to MongoDB from 3.6: standalone servers, replica sets and mongos.
+//!
 //! Unlike a driver, it has no connection pool, compression or background topology monitoring.
 #![forbid(unsafe_code)]
 
@@ -25,6 +27,7 @@ mod role_advice;
 mod socket;
 mod staggered;
 mod stream;
+mod uri_options;
 mod watched_socket;
 
 #[cfg(test)]
@@ -42,6 +45,7 @@ pub use read_preference::{ReadMode, ReadOptions, ReadPreference};
 pub use socket::connect_timeout;
 pub use staggered::Staggered;
 pub use stream::Encryption;
+pub use uri_options::IgnoredOption;
 
 use bson::RawDocument;
 
@@ -164,6 +168,7 @@ impl ClientError {
     }
 }
 
+const COMMAND_NOT_FOUND: i32 = 59;
 /// The code with which a server sheds load.
 const EXCEEDED_TIME_LIMIT: i32 = 262;
 

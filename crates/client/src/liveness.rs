@@ -40,7 +40,9 @@ pub fn abandon_if_hung(
         return Ok(());
     }
     let peer = connection.socket().peer_addr().ok();
-    let access = access.clone();
+    let mut access = access.clone();
+    // The user's timeout must not change how long a member may be silent.
+    access.connect_timeout = None;
     let hello = hello.to_owned();
     connection.watch(Box::new(move || {
         if !is_silent(&access, &address, peer) {

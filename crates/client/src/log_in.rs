@@ -12,11 +12,10 @@ use wire_protocol::scram::Mechanism;
 use wire_protocol::scram::client::{CachedKeys, FinalMessage, FirstMessage, ScramError};
 
 use super::password::Password;
-use super::{ClientError, integer};
+use super::{COMMAND_NOT_FOUND, ClientError, integer};
 
 const NONCE_BYTES: usize = 24;
 const AUTHENTICATION_FAILED: i32 = 18;
-const COMMAND_NOT_FOUND: i32 = 59;
 
 /// A user and its means of authentication.
 pub enum Credentials {
@@ -121,7 +120,7 @@ pub struct LogIn {
 
 /// The state of an authentication exchange, named after the last message that the client sent.
 enum Stage {
-    /// A `hello` that asks for the user's mechanisms.
+    /// An `isMaster` that asks for the user's mechanisms. Unlike `hello`, every server has it.
     Offers,
     First(FirstMessage),
     Final(FinalMessage),
@@ -152,7 +151,7 @@ impl LogIn {
                     let user = format!("{source}.{user}");
                     (
                         Stage::Offers,
-                        rawdoc! { "hello": 1, "saslSupportedMechs": user },
+                        rawdoc! { "isMaster": 1, "saslSupportedMechs": user },
                     )
                 }
             },
@@ -235,7 +234,7 @@ fn payload(reply: &RawDocument) -> Result<&[u8], ScramError> {
 }
 
 /// The strongest mechanism that the server lists for the user. Defaults to SCRAM-SHA-1 if the
-/// server lists none, as it does for an unknown user.
+/// server lists none, as it does for an unknown user, and MongoDB 3.6 for every user.
 fn strongest_mechanism(hello: &RawDocument) -> Mechanism {
     let offered = hello.get_array("saslSupportedMechs");
     let strong = offered.is_ok_and(|offered| {

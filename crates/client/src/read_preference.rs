@@ -8,25 +8,16 @@ use bson::RawDocument;
 /// The read options of a connection string. They are validated only by commands that use them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    mode: Option<String>,
-    tag_sets: Vec<String>,
-    staleness_seconds_max: Option<String>,
+    pub(crate) mode: Option<String>,
+    pub(crate) tag_sets: Vec<String>,
+    pub(crate) staleness_seconds_max: Option<String>,
+    /// `readConcernLevel`.
+    pub concern_level: Option<String>,
     /// `directConnection=true`.
     pub is_direct: bool,
 }
 
 impl ReadOptions {
-    /// Stores an option if its lowercase `name` is that of a read option.
-    pub(crate) fn take(&mut self, name: &str, value: String) {
-        match name {
-            "readpreference" => self.mode = Some(value),
-            "readpreferencetags" => self.tag_sets.push(value),
-            "maxstalenessseconds" => self.staleness_seconds_max = Some(value),
-            "directconnection" => self.is_direct = value == "true",
-            _ => {}
-        }
-    }
-
     /// The preference that results from these options and a `flag`, whose parts take precedence.
     pub fn resolve(
         &self,
@@ -119,6 +110,7 @@ impl ReadPreference {
     /// Whether no member can be preferable to the one that sent this `hello` reply.
     pub(crate) fn is_ideal(&self, hello: &RawDocument) -> bool {
         match self.mode {
+            _ if is_outside_replica_set(hello) => true,
             ReadMode::Primary | ReadMode::PrimaryPreferred => is_primary(hello),
             _ => {
                 self.staleness_seconds_max.is_none()
@@ -130,6 +122,9 @@ impl ReadPreference {
 
     /// The position of the best member, given the `hello` replies of all reachable ones.
     pub(crate) fn choose(&self, hellos: &[&RawDocument]) -> Option<usize> {
+        if let Some(only) = hellos.iter().position(|it| is_outside_replica_set(it)) {
+            return Some(only);
+        }
         let newest_ms = hellos.iter().filter_map(|it| last_write_ms(it)).max();
         let is_fresh = |hello| match (self.staleness_seconds_max, newest_ms, last_write_ms(hello)) {
             (Some(limit @ 1..), Some(newest), Some(own)) => {
@@ -184,6 +179,11 @@ impl fmt::Display for ReadPreference {
 
 fn is_primary(hello: &RawDocument) -> bool {
     hello.get_bool("isWritablePrimary").unwrap_or(false)
+}
+
+/// A standalone server or a mongos, which suits every preference.
+fn is_outside_replica_set(hello: &RawDocument) -> bool {
+    is_primary(hello) && hello.get_str("setName").is_err() && hello.get_array("hosts").is_err()
 }
 
 fn has_tags(hello: &RawDocument, set: &[(String, String)]) -> bool {

@@ -99,7 +99,8 @@ impl Link {
     pub fn open(address: Address) -> Result<Link, LinkError> {
         let uri = address.to_string().parse::<ConnectionString>();
         let uri = uri.map_err(|error| LinkError::Address(error.to_string()))?;
-        let patience = timeout(&address, "serverSelectionTimeoutMS").unwrap_or(TIMEOUT_DEFAULT);
+        report_ignored_options(&uri);
+        let patience = uri.selection_timeout.unwrap_or(TIMEOUT_DEFAULT);
         let access = Access::new(&uri, patience, |_| password::of_login().map(Password::new))?;
         let is_direct = match address.option("directConnection").as_deref() {
             Some("true") if uri.hosts.len() > 1 => {
@@ -253,6 +254,19 @@ fn connect_directly(address: &Address, access: &Access) -> Result<Connection, Cl
     connection.log_in(access)?;
     connection.set_reply_timeout(reply_timeout(address))?;
     Ok(connection)
+}
+
+/// Warns of each option once, although `db.auth` opens the link again.
+fn report_ignored_options(uri: &ConnectionString) {
+    static REPORTED: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+    let mut reported = REPORTED.lock().expect("printing does not panic");
+    // Unlike the other tools, the shell honours `socketTimeoutMS`.
+    for option in uri.ignored.iter().filter(|it| it.name != "socketTimeoutMS") {
+        if !reported.contains(&option.name) {
+            reported.push(option.name.clone());
+            print_error(option);
+        }
+    }
 }
 
 fn timeout(address: &Address, option: &str) -> Option<Duration> {

@@ -104,7 +104,7 @@ impl Session {
         let name = command.into_iter().flatten().next().expect("a command").0;
         self.server.commands.lock().push(name.to_string());
         match name.as_str() {
-            "hello" => self.hello(command),
+            "hello" | "isMaster" => self.hello(command),
             "saslStart" => self.begin(command),
             "saslContinue" => self.sasl_continue(command),
             "authenticate" => {

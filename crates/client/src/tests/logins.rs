@@ -69,7 +69,7 @@ fn later_connections_skip_mechanism_negotiation() {
             .expect("let in");
     }
     let login = ["saslStart", "saslContinue", "count"];
-    let expected = [&["hello", "hello"], &login[..], &["hello"], &login].concat();
+    let expected = [&["hello", "isMaster"], &login[..], &["hello"], &login].concat();
     assert_eq!(*server.commands.lock(), expected);
 }
 

@@ -15,6 +15,8 @@ mod addresses;
 mod guarded_server;
 mod hung_members;
 mod logins;
+mod other_servers;
+mod uri_options;
 
 pub(crate) use guarded_server::{Certificates, GuardedServer};
 
@@ -272,7 +274,7 @@ fn reads_go_to_the_member_that_the_connection_string_prefers() {
         let written = bson::DateTime::from_millis(seconds * 1000);
         let hello = bson::doc! {
             role: true, "tags": { "zone": zone, "disk": "ssd" }, "passives": hosts,
-            "lastWrite": { "lastWriteDate": written }, "ok": 1.0,
+            "lastWrite": { "lastWriteDate": written }, "setName": "cstore", "ok": 1.0,
         };
         serve(move |_| RawDocumentBuf::try_from(&hello).ok())
     };

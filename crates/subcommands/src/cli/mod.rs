@@ -108,6 +108,8 @@ enum Command {
     Man(Deferred<manual::ManArgs>),
 }
 
+const WAIT_SECONDS_DEFAULT: u64 = 30;
+
 /// The connection flags of a subcommand.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClusterArgs {
@@ -118,7 +120,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
     /// Time limit for finding a primary and for retrying after a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS_DEFAULT, value_parser = seconds)]
     pub wait: u64,
 }
 
@@ -144,7 +146,11 @@ impl ClusterArgs {
                 )));
             }
         }
-        let patience = Duration::from_secs(self.wait);
+        uri_parser::report_ignored_options(&self.uri);
+        let patience = match self.uri.selection_timeout {
+            Some(timeout) if self.wait == WAIT_SECONDS_DEFAULT => timeout,
+            _ => Duration::from_secs(self.wait),
+        };
         let file = self.password_file.as_deref();
         Access::new(&self.uri, patience, |user| password::of_login(user, file))
     }
@@ -234,7 +240,7 @@ pub fn main() -> ExitCode {
         Command::Import(Deferred(args)) => transfer::import(&args),
         Command::Export(Deferred(args)) => transfer::export(&args),
         Command::Dump(Deferred(args)) => transfer::dump(*args),
-        Command::Migrate(Deferred(args)) => migrate::run(&args),
+        Command::Migrate(Deferred(args)) => migrate::run(*args),
         Command::Bench(Deferred(args)) => bench::run(&args),
         Command::Backup(Deferred(args)) => backup::run(&args),
         Command::Restore(Deferred(args)) => restore::run(&args),

@@ -1,6 +1,8 @@
-//! Keeps connection strings, which may contain a password, out of clap's error messages.
+//! Keeps connection strings, which may contain a password, out of clap's error messages, and
+//! reports their ignored options.
 
 use std::ffi::OsStr;
+use std::sync::Once;
 
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
@@ -28,6 +30,16 @@ impl TypedValueParser for UriParser {
         text.parse()
             .map_err(|error: ConnectionStringError| refused(error.to_string()))
     }
+}
+
+/// Warns once per run, however often the subcommand connects.
+pub(super) fn report_ignored_options(uri: &ConnectionString) {
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| {
+        for option in &uri.ignored {
+            crate::stderr::line(format_args!("cstore: {option}"));
+        }
+    });
 }
 
 /// Exits with clap's error, after redacting the credentials of any connection string in it.

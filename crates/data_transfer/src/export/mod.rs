@@ -2,8 +2,11 @@
 //!
 //! The documents are read in batches from one snapshot. The output file gets its final name only
 //! when it is complete and synced, so a failed export leaves an existing file unchanged.
+//!
+//! Under the name mongoexport, JSON and CSV are written as by that tool (`mongoexport`).
 
 mod format;
+mod mongoexport;
 mod options;
 mod output;
 #[cfg(feature = "parquet")]
@@ -40,25 +43,27 @@ pub fn run(
 ) -> Result<u64, TransferError> {
     let fields = args.field_names()?;
     check_format(args, &fields, warn)?;
-    let find = find(args, &fields)?;
+    let mut find = find(args, &fields)?;
     let remote = Remote::of(args.out.as_deref(), args.s3_credentials_file.as_deref())?;
-    let mut member = Member::choose(
-        &connect()?,
-        args.read_preference.as_ref(),
-        ReadMode::Primary,
-    )?;
-    if args.assert_exists {
-        let filter = rawdoc! { "listCollections": 1, "filter": { "name": &*args.collection }, "nameOnly": true };
-        if member
-            .with_retries(|it| it.all(database, filter.clone()))?
-            .is_empty()
-        {
-            let place = format!("{database}.{}", args.collection);
-            return Err(TransferError::Failed(format!(
-                "collection {place} does not exist"
-            )));
-        }
+    let access = connect()?;
+    if let Some(level) = &access.reads.concern_level {
+        find.append(cstr!("readConcern"), rawdoc! { "level": level.as_str() });
     }
+    let mut member = Member::choose(&access, args.read_preference.as_ref(), ReadMode::Primary)?;
+    let filter =
+        rawdoc! { "listCollections": 1, "filter": { "name": &*args.collection }, "nameOnly": true };
+    let mut is_absent = || {
+        let listed = member.with_retries(|it| it.all(database, filter.clone()));
+        listed.map(|listed| listed.is_empty())
+    };
+    if args.assert_exists && is_absent()? {
+        let place = format!("{database}.{}", args.collection);
+        return Err(TransferError::Failed(format!(
+            "collection {place} does not exist"
+        )));
+    }
+    // A user who may read the collection but not list it still gets the export.
+    let is_missing = args.is_mongoexport() && is_absent().unwrap_or(false);
     let is_filtered = find.get("filter").ok().flatten().is_some();
     let total = match (is_filtered, args.limit) {
         (_, Some(limit)) => Some(u64::from(limit)),
@@ -90,6 +95,10 @@ pub fn run(
             None => Output::create(args.out.as_deref())?,
         };
         *is_stream = output.is_stream();
+        if is_missing {
+            // MongoDB's tool then writes neither a header nor brackets.
+            return output.finish().map(|()| (0, Vec::new()));
+        }
         if *is_stream {
             member.wait_if_hung()?;
         }
@@ -125,6 +134,7 @@ fn write(
     let written = match args.format {
         #[cfg(feature = "parquet")]
         Format::Parquet => parquet::write(documents, &mut output),
+        _ if args.is_mongoexport() => write_as_mongoexport(documents, args, &fields, &mut output),
         _ => write_text(documents, Writer::new(args, fields), &mut output),
     };
     progress.finish();
@@ -154,7 +164,7 @@ impl Documents<'_> {
             self.progress.at_least(count);
             Ok(())
         };
-        self.member.drain(self.results, |_| Ok(()), take_all)?;
+        self.member.drain(self.results, take_all)?;
         Ok(count)
     }
 }
@@ -188,9 +198,7 @@ fn write_text(
 ) -> Result<(u64, Vec<String>), TransferError> {
     writer.begin(output).map_err(TransferError::Output)?;
     let count = documents.for_each(|raw, number| {
-        let document = Document::try_from(raw).map_err(|error| {
-            TransferError::Failed(format!("document {number} is not valid BSON: {error}"))
-        })?;
+        let document = Document::try_from(raw).map_err(|it| invalid_document(number, &it))?;
         let written = writer.write(document, output);
         written.map_err(TransferError::Output)
     })?;
@@ -203,6 +211,31 @@ fn write_text(
         ));
     }
     Ok((count, notices))
+}
+
+/// Returns the number of documents, and no notices.
+fn write_as_mongoexport(
+    documents: Documents<'_>,
+    args: &ExportOptions,
+    fields: &[String],
+    output: &mut Output,
+) -> Result<(u64, Vec<String>), TransferError> {
+    let mut writer = mongoexport::Writer::new(args, fields);
+    writer.begin(output).map_err(TransferError::Output)?;
+    let count = documents.for_each(|raw, number| {
+        writer
+            .write(raw, output)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => invalid_document(number, &error),
+                _ => TransferError::Output(error),
+            })
+    })?;
+    writer.end(output).map_err(TransferError::Output)?;
+    Ok((count, Vec::new()))
+}
+
+fn invalid_document(number: u64, error: &dyn std::fmt::Display) -> TransferError {
+    TransferError::Failed(format!("document {number} is not valid BSON: {error}"))
 }
 
 /// Builds the `find` command.
@@ -229,7 +262,7 @@ fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, Trans
     if !fields.is_empty() {
         command.append(
             cstr!("projection"),
-            raw(&projection(fields, args.format), "--fields")?,
+            raw(&projection(fields, args), "--fields")?,
         );
     }
     for (name, given) in [(cstr!("skip"), args.skip), (cstr!("limit"), args.limit)] {
@@ -244,11 +277,17 @@ fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, Trans
 }
 
 /// The projection for the selected fields.
-fn projection(fields: &[String], format: Format) -> Document {
+fn projection(fields: &[String], args: &ExportOptions) -> Document {
+    let format = args.format;
     // A projection cannot select an array index, so CSV and TSV fetch the whole top-level field.
-    let sent = |field: &String| match format {
-        Format::Json | Format::Parquet => field.clone(),
-        Format::Csv | Format::Tsv => field.split('.').next().unwrap_or(field).to_owned(),
+    // MongoDB's tool does so for JSON too, and knows the positional operator.
+    let sent = |field: &String| {
+        let is_whole = match args.is_mongoexport() {
+            true => !field.ends_with(".$"),
+            false => format.is_table(),
+        };
+        let top = field.split_once('.').filter(|_| is_whole);
+        top.map_or(field.as_str(), |(top, _)| top).to_owned()
     };
     let sent: Vec<String> = fields.iter().map(sent).collect();
     let mut projection = Document::new();

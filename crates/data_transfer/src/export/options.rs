@@ -139,6 +139,12 @@ impl ExportOptions {
         ])
     }
 
+    /// Whether this is a command line of MongoDB's tool, whose output is then reproduced.
+    pub(crate) fn is_mongoexport(&self) -> bool {
+        let is_known = matches!(self.format, Format::Json | Format::Csv);
+        self.mongo_tool && is_known && self.delimiter.is_none()
+    }
+
     /// The selected fields.
     pub(crate) fn field_names(&self) -> Result<Vec<String>, TransferError> {
         let names: Vec<String> = match &self.field_file {
@@ -148,7 +154,14 @@ impl ExportOptions {
             }
             None => self.fields.clone(),
         };
-        let names = names.iter().map(|name| name.trim());
+        let keeps_spaces = self.is_mongoexport();
+        let names = names.iter().map(|name| {
+            if keeps_spaces {
+                name.as_str()
+            } else {
+                name.trim()
+            }
+        });
         Ok(names
             .filter(|name| !name.is_empty())
             .map(str::to_owned)

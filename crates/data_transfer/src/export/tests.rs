@@ -302,3 +302,35 @@ fn a_replaced_file_keeps_its_mode_but_an_archive_is_always_private() {
         );
     }
 }
+
+/// The expected texts are the output of MongoDB's tool.
+#[test]
+fn mongoexport_writes_the_notation_of_mongodbs_tool() {
+    let id = bson::oid::ObjectId::from_bytes([0x5f; 12]);
+    let time = bson::DateTime::from_millis(1_500);
+    let document = bson::rawdoc! { "_id": id, "x": 1_234_567.0, "t": "=1", "a": [time, 1.0, {}] };
+    let hex = id.to_hex();
+    for (flags, expected) in [
+        (
+            &["--jsonArray"][..],
+            format!(
+                "[{{\"_id\":{{\"$oid\":\"{hex}\"}},\"x\":1.234567E+06,\"t\":\"=1\",\
+                 \"a\":[{{\"$date\":\"1970-01-01T00:00:01.5Z\"}},1.0,{{}}]}}]\n"
+            ),
+        ),
+        (
+            &["--type=csv", "-f", "_id,x,t,a.0,a.1,b"],
+            format!(
+                "_id,x,t,a.0,a.1,b\nObjectId({hex}),1.234567e+06,=1,1970-01-01T00:00:01.500Z,1,\n"
+            ),
+        ),
+    ] {
+        let args = args(&[flags, &["--mongo-tool"]].concat());
+        let fields = args.field_names().expect("names");
+        let (mut writer, mut out) = (mongoexport::Writer::new(&args, &fields), Vec::new());
+        writer.begin(&mut out).expect("memory");
+        writer.write(&document, &mut out).expect("memory");
+        writer.end(&mut out).expect("memory");
+        assert_eq!(String::from_utf8(out).expect("text"), expected);
+    }
+}

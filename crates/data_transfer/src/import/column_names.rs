@@ -1,8 +1,9 @@
 //! Turns the column names of a CSV or TSV file into field paths, and checks that the paths do not
-//! conflict.
+//! conflict. Builds documents from them.
 
 use std::collections::BTreeSet;
 
+use bson::{Bson, Document};
 use document::validate::NESTING_MAX;
 
 use super::csv_records::COLUMNS_MAX;
@@ -61,7 +62,7 @@ pub(super) fn paths(names: &[String], array_indexes: bool) -> Result<Vec<Vec<Str
 }
 
 /// Whether a path component is an array index.
-pub(super) fn is_index(name: &str) -> bool {
+fn is_index(name: &str) -> bool {
     name == "0"
         || (!name.starts_with('0')
             && !name.is_empty()
@@ -89,4 +90,38 @@ fn check_indexes(paths: &BTreeSet<&[String]>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Sets the field at `path`, which must not be empty.
+pub(super) fn set(document: &mut Document, path: &[String], value: Bson) {
+    let (first, rest) = path.split_first().expect("named columns only");
+    if rest.is_empty() {
+        document.insert(first, value);
+        return;
+    }
+    let inner = document
+        .entry(first.clone())
+        .or_insert_with(|| Bson::Document(Document::new()));
+    if let Bson::Document(inner) = inner {
+        set(inner, rest, value);
+    }
+}
+
+/// Converts subdocuments whose field names are all array indexes to arrays. Returns whether a gap
+/// in the indexes was closed.
+pub(super) fn with_arrays(document: &mut Document) -> bool {
+    let mut has_gap = false;
+    for (_, value) in document.iter_mut() {
+        if let Bson::Document(inner) = value {
+            has_gap |= with_arrays(inner);
+            if !inner.is_empty() && inner.keys().all(|name| is_index(name)) {
+                let mut members = Vec::from_iter(std::mem::take(inner));
+                members.sort_by_key(|(name, _)| name.parse::<usize>().ok());
+                let last = members.last().and_then(|(name, _)| name.parse().ok());
+                has_gap |= last != Some(members.len() - 1);
+                *value = Bson::Array(members.into_iter().map(|(_, member)| member).collect());
+            }
+        }
+    }
+    has_gap
 }

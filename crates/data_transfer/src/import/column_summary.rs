@@ -9,6 +9,7 @@ use super::inference::{Look, Notation};
 
 const NUMBERS: &[Look] = &[
     Look::Integer,
+    Look::Plus,
     Look::DecimalPoint,
     Look::Ambiguous,
     Look::Scientific,
@@ -20,7 +21,10 @@ const COMMA_GROUPS: &[Look] = &[Look::CommaGroupsAndPoint, Look::CommaGroups];
 
 /// The first example of each kind of value in one column, formatted for use in messages.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ColumnSummary(Vec<(Look, String)>);
+pub(super) struct ColumnSummary {
+    examples: Vec<(Look, String)>,
+    has_negative_number: bool,
+}
 
 /// The decimal separator that the values of the whole file suggest.
 #[derive(Clone, Copy)]
@@ -44,8 +48,8 @@ pub(super) struct Decision {
 impl Separator {
     /// Infers the separator from the columns of a file that was read without `--decimal-comma`.
     pub fn of<'a>(columns: impl Iterator<Item = &'a ColumnSummary> + Clone, delimiter: u8) -> Self {
-        let others = [Look::Text, Look::Code, Look::CommaGroups];
-        let numeric = columns.filter(|it| it.example(&others).is_none());
+        let others = [Look::Text, Look::CommaGroups];
+        let numeric = columns.filter(|it| it.example(&others).is_none() && it.code().is_none());
         let any = |look| numeric.clone().any(|column| column.has(look));
         let has_point = any(Look::DecimalPoint) || any(Look::CommaGroupsAndPoint);
         if any(Look::ThousandsAndComma) && !has_point {
@@ -69,9 +73,11 @@ impl Separator {
 impl ColumnSummary {
     /// Records a non-empty value, if it is the first of its kind in the column.
     pub fn note(&mut self, look: Look, text: &str, line: u64) {
+        self.has_negative_number |= text.starts_with('-') && look != Look::Text;
         if !self.has(look) {
             let text: String = text.chars().take(40).collect();
-            self.0.push((look, format!("{text:?} in line {line}")));
+            self.examples
+                .push((look, format!("{text:?} in line {line}")));
         }
     }
 
@@ -80,8 +86,25 @@ impl ColumnSummary {
     }
 
     fn example(&self, looks: &[Look]) -> Option<&str> {
-        let found = self.0.iter().find(|(look, _)| looks.contains(look));
+        let found = self.examples.iter().find(|(look, _)| looks.contains(look));
         found.map(|(_, example)| example.as_str())
+    }
+
+    /// An example of a code, if the column has one.
+    fn code(&self) -> Option<&str> {
+        let phone = self.example(&[Look::Plus]);
+        let phone = phone.filter(|_| !self.has_negative_number);
+        self.example(&[Look::Code]).or(phone)
+    }
+
+    /// What the column was taken for, if a value is not stored as the number or text that it looks
+    /// like.
+    pub fn guess(&self, is_text: bool) -> Option<String> {
+        if is_text {
+            let example = self.code().or(self.example(&[Look::Text]))?;
+            return Some(format!("only text (because of {example})"));
+        }
+        self.has(Look::Boolean).then(|| "booleans".to_owned())
     }
 
     /// Decides how to read the column called `name`.
@@ -89,7 +112,7 @@ impl ColumnSummary {
         let notation = separator.notation();
         let may_be_code = self.has(Look::Scientific)
             || (notation.decimal_comma && (self.has(Look::Thousands) || self.has(Look::Ambiguous)));
-        let (is_text, notice) = if self.has(Look::Code) || (may_be_code && self.has(Look::Text)) {
+        let (is_text, notice) = if self.code().is_some() || (may_be_code && self.has(Look::Text)) {
             (true, None)
         } else if let Some((is_text, notice)) = self.comma_groups(notation) {
             (is_text, Some(notice))

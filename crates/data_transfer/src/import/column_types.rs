@@ -3,8 +3,9 @@
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
 
-use super::date_layout::DateLayout;
-use super::inference::{Notation, comma_notation, infer};
+use super::date_layout::{DateLayout, Fit};
+use super::inference::{Notation, comma_notation, infer_alone};
+use super::mongoimport;
 
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,13 +118,11 @@ impl ColumnType {
     pub fn read(&self, text: &str, notation: Notation) -> Option<Bson> {
         let trimmed = text.trim();
         let pointed = match notation.decimal_comma {
-            // Inference treats a leading plus as a phone number, but here the type is given.
-            true => comma_notation(trimmed.strip_prefix('+').unwrap_or(trimmed))
-                .map_or_else(|| trimmed.replace(',', "."), |it| it.1),
+            true => comma_notation(trimmed).map_or_else(|| trimmed.replace(',', "."), |it| it.1),
             false => trimmed.to_owned(),
         };
         match self {
-            ColumnType::Auto => Some(infer(text, notation).1),
+            ColumnType::Auto => Some(infer_alone(text, notation)),
             ColumnType::Text => Some(Bson::String(text.to_owned())),
             ColumnType::Boolean => match trimmed.to_ascii_lowercase().as_str() {
                 "true" | "1" => Some(Bson::Boolean(true)),
@@ -133,8 +132,10 @@ impl ColumnType {
             ColumnType::Int32 => pointed.parse().ok().map(Bson::Int32),
             ColumnType::Int64 => pointed.parse().ok().map(Bson::Int64),
             ColumnType::Double => pointed.parse().ok().map(Bson::Double),
+            // The library reads text without digits, even an empty one, as 0.
+            ColumnType::Decimal if pointed.parse::<f64>().is_err() => None,
             ColumnType::Decimal => pointed.parse().ok().map(Bson::Decimal128),
-            ColumnType::Date(layout) => layout.read(trimmed).map(Bson::DateTime),
+            ColumnType::Date(layout) => layout.read(trimmed, Fit::Loose).map(Bson::DateTime),
             ColumnType::Binary(written) => written.read(trimmed).map(|bytes| {
                 let subtype = BinarySubtype::Generic;
                 Bson::Binary(Binary { subtype, bytes })
@@ -142,8 +143,32 @@ impl ColumnType {
         }
     }
 
-    /// The type's name in error messages.
-    pub fn name(&self) -> &'static str {
+    /// Like `read`, by mongoimport's rules, which allow no padding.
+    pub fn read_exactly(&self, text: &str) -> Option<Bson> {
+        match self {
+            ColumnType::Double => mongoimport::double(text).map(Bson::Double),
+            ColumnType::Date(layout) => layout.read(text, Fit::Exact).map(Bson::DateTime),
+            ColumnType::Binary(BinaryText::Base32) if !text.len().is_multiple_of(8) => None,
+            _ if text.trim() != text => None,
+            _ => self.read(text, Notation::default()),
+        }
+    }
+
+    /// The error for a value of the column `path` that does not have this type.
+    pub fn mismatch(&self, path: &[String], text: &str) -> String {
+        let (column, name) = (path.join("."), self.name());
+        let hint = if text.is_empty() {
+            ", or --ignore-blanks to omit empty ones"
+        } else {
+            ""
+        };
+        format!(
+            "column {column:?}: {text:?} is not a valid {name}; use --parse-grace to handle such \
+             values{hint}"
+        )
+    }
+
+    fn name(&self) -> &'static str {
         match self {
             ColumnType::Auto => "value",
             ColumnType::Text => "string",

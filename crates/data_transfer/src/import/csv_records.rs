@@ -10,7 +10,7 @@ use super::position::Position;
 
 /// The size limit of a record: twice that of a document, because hexadecimal doubles the size of
 /// binary values, plus a margin.
-const RECORD_BYTES_MAX: usize = 33 << 20;
+pub(super) const RECORD_BYTES_MAX: usize = 33 << 20;
 /// The maximum number of values in one line, and of path components in all column names together.
 pub(super) const COLUMNS_MAX: usize = 1_000_000;
 

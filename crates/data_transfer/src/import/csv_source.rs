@@ -5,13 +5,13 @@
 use std::borrow::Cow;
 use std::io::BufRead;
 
-use bson::{Bson, Document};
+use bson::Document;
 
-use super::column_names::{self, is_index};
+use super::column_names::{self, set, with_arrays};
 use super::column_summary::{ColumnSummary, Separator};
 use super::column_types::{self, ColumnType};
 use super::csv_records::{Dialect, Quotes, Record, Records};
-use super::inference::{Notation, infer};
+use super::inference::{Notation, infer, infer_alone};
 use super::position::Position;
 use super::{Format, ImportOptions, ParseGrace, SourceError, Take, delimiter, quoted_rows};
 use crate::formula;
@@ -38,6 +38,8 @@ pub(super) struct CsvSource<'a> {
     formula_line: Option<u64>,
     /// The first line at which `--parse-grace` skips something, and how often it does.
     skipped: Option<(u64, u64)>,
+    /// What the first pass has inferred, apart from the notices.
+    guesses: Vec<String>,
 }
 
 impl<'a> CsvSource<'a> {
@@ -52,6 +54,7 @@ impl<'a> CsvSource<'a> {
             notation: given_notation(args),
             formula_line: None,
             skipped: None,
+            guesses: Vec::new(),
         })
     }
 
@@ -105,10 +108,19 @@ impl<'a> CsvSource<'a> {
         Ok(notices)
     }
 
+    /// What the first pass has inferred and not reported.
+    pub fn guesses(&self) -> Vec<String> {
+        self.guesses.clone()
+    }
+
     /// Sets the number notation and the column types for the second pass, and returns notices for
     /// the user.
     fn decide(&mut self, columns: &mut [Column], delimiter: u8) -> Vec<String> {
         let mut notices = Vec::new();
+        if self.args.delimiter.is_none() && delimiter != if self.tabs { b'\t' } else { b',' } {
+            let delimiter = char::from(delimiter);
+            self.guesses.push(format!("the delimiter {delimiter:?}"));
+        }
         let separator = match self.args.decimal_comma {
             true => Separator::Comma,
             false => Separator::of(columns.iter().map(|column| &column.sight), delimiter),
@@ -129,16 +141,15 @@ impl<'a> CsvSource<'a> {
                  lines; use --raw-formulas to keep it"
             )
         }));
-        notices.extend(self.skipped.map(|(line, count)| {
-            let what = if self.args.parse_grace == ParseGrace::SkipRow {
-                "row"
-            } else {
-                "value"
-            };
-            format!("line {line}: --parse-grace skips a {what}; {count} in total")
-        }));
+        notices.extend(self.skipped.map(|it| self.args.parse_grace.notice(it)));
         for column in columns.iter_mut().filter(|it| it.kind == ColumnType::Auto) {
             let decision = column.sight.decide(&column.path.join("."), separator);
+            if decision.notice.is_none() {
+                let guess = column.sight.guess(decision.is_text);
+                let name = column.path.join(".");
+                self.guesses
+                    .extend(guess.map(|it| format!("{it} in column {name:?}")));
+            }
             notices.extend(decision.notice);
             if decision.is_text {
                 column.kind = ColumnType::Text;
@@ -279,7 +290,7 @@ impl<'a> CsvSource<'a> {
                 }
                 given => match (given.read(text, notation), self.args.parse_grace) {
                     (Some(value), _) => value,
-                    (None, ParseGrace::AutoCast) => infer(text, notation).1,
+                    (None, ParseGrace::AutoCast) => infer_alone(text, notation),
                     (None, grace @ (ParseGrace::SkipField | ParseGrace::SkipRow)) => {
                         self.skipped.get_or_insert((line, 0)).1 += 1;
                         if grace == ParseGrace::SkipRow {
@@ -288,17 +299,8 @@ impl<'a> CsvSource<'a> {
                         continue;
                     }
                     (None, ParseGrace::Stop) => {
-                        return Err(SourceError::Input(format!(
-                            "line {line}: column {:?}: {text:?} is not a valid {}; use \
-                             --parse-grace to handle such values{}",
-                            column.path.join("."),
-                            given.name(),
-                            if text.is_empty() {
-                                ", or --ignore-blanks to omit empty ones"
-                            } else {
-                                ""
-                            }
-                        )));
+                        let reason = given.mismatch(&column.path, text);
+                        return Err(SourceError::Input(format!("line {line}: {reason}")));
                     }
                 },
             };
@@ -352,32 +354,4 @@ fn next(records: &mut Records<'_, impl BufRead>, record: &mut Record) -> Result<
         }
     }
     Ok(false)
-}
-
-fn set(document: &mut Document, path: &[String], value: Bson) {
-    let (first, rest) = path.split_first().expect("named columns only");
-    if rest.is_empty() {
-        document.insert(first, value);
-        return;
-    }
-    let inner = document
-        .entry(first.clone())
-        .or_insert_with(|| Bson::Document(Document::new()));
-    if let Bson::Document(inner) = inner {
-        set(inner, rest, value);
-    }
-}
-
-/// Converts subdocuments whose field names are all array indexes to arrays.
-fn with_arrays(document: &mut Document) {
-    for (_, value) in document.iter_mut() {
-        if let Bson::Document(inner) = value {
-            with_arrays(inner);
-            if !inner.is_empty() && inner.keys().all(|name| is_index(name)) {
-                let mut members = Vec::from_iter(std::mem::take(inner));
-                members.sort_by_key(|(name, _)| name.parse::<usize>().ok());
-                *value = Bson::Array(members.into_iter().map(|(_, member)| member).collect());
-            }
-        }
-    }
 }

@@ -1,110 +1,128 @@
 //! Date layouts in three syntaxes: Go's, which mongoimport uses (`2006-01-02 15:04`), Microsoft's
-//! (`yyyy-MM-dd HH:mm`) and Oracle's (`YYYY-MM-DD HH24:MI`).
+//! (`yyyy-MM-dd HH:mm`) and Oracle's (`YYYY-MM-DD HH24:MI`). The last two are translated to Go's.
 
 use bson::DateTime;
 use jiff::civil;
-use jiff::fmt::strtime;
 use jiff::fmt::temporal::Pieces;
-use jiff::tz::Offset;
 
-/// A date layout, translated to a `strptime` format.
+use Part::{Day, DayOfYear, Hour, Hour12, Minute, Month, Second, ShortYear, Year};
+use Token::{Fixed, Fraction, Literal, Meridiem, MonthName, Number, Offset, Weekday, ZoneName};
+
+/// A date layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DateLayout(String);
+pub(super) struct DateLayout(Vec<Token>);
 
-/// Layout tokens and their `strptime` directives. The first match wins, so longer tokens come
-/// first.
-type Words = &'static [(&'static str, &'static str)];
+/// How closely a date must follow its layout.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    /// As in mongoimport, which also takes a missing year as 0, and any zone name as UTC.
+    Exact,
+    /// Padding, spaces, fractions and case may differ, but the day and the zone must be certain.
+    Loose,
+}
 
-const GO: Words = &[
-    ("January", "%B"),
-    ("Jan", "%b"),
-    ("Monday", "%A"),
-    ("Mon", "%a"),
-    ("2006", "%Y"),
-    ("-07:00", "%:z"),
-    ("Z07:00", "%:z"),
-    ("-0700", "%z"),
-    ("Z0700", "%z"),
-    (".000000", "%.f"),
-    (".000", "%.f"),
-    (".999", "%.f"),
-    ("01", "%m"),
-    ("02", "%d"),
-    ("_2", "%e"),
-    ("03", "%I"),
-    ("04", "%M"),
-    ("05", "%S"),
-    ("06", "%y"),
-    ("15", "%H"),
-    ("PM", "%p"),
-    ("pm", "%p"),
-    ("1", "%m"),
-    ("2", "%d"),
-    ("3", "%I"),
-    ("4", "%M"),
-    ("5", "%S"),
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    Year,
+    ShortYear,
+    Month,
+    Day,
+    DayOfYear,
+    Hour,
+    Hour12,
+    Minute,
+    Second,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Token {
+    Literal(char),
+    /// One or two digits.
+    Number(Part),
+    /// This many digits.
+    Fixed(Part, usize),
+    /// The name, cut to this length.
+    MonthName(usize),
+    Weekday(usize),
+    /// The words for before and after noon.
+    Meridiem([&'static str; 2]),
+    /// The fraction of a second, with its number of digits if it is required.
+    Fraction(Option<usize>),
+    /// The token's text, which shows whether `Z`, colons, minutes and seconds are expected.
+    Offset(&'static str),
+    ZoneName,
+}
+
+/// The first match wins, so longer words come first.
+#[rustfmt::skip]
+const GO: &[(&str, Token)] = &[
+    ("January", MonthName(9)), ("Jan", MonthName(3)), ("Monday", Weekday(9)), ("Mon", Weekday(3)),
+    ("2006", Fixed(Year, 4)), ("06", Fixed(ShortYear, 2)), ("002", Fixed(DayOfYear, 3)),
+    ("01", Fixed(Month, 2)), ("02", Fixed(Day, 2)), ("03", Fixed(Hour12, 2)),
+    ("04", Fixed(Minute, 2)), ("05", Fixed(Second, 2)), ("15", Number(Hour)), ("1", Number(Month)),
+    ("_2", Number(Day)), ("2", Number(Day)), ("3", Number(Hour12)), ("4", Number(Minute)),
+    ("5", Number(Second)), ("PM", Meridiem(["AM", "PM"])), ("pm", Meridiem(["am", "pm"])),
+    ("MST", ZoneName),
 ];
-const MICROSOFT: Words = &[
-    ("yyyy", "%Y"),
-    ("yy", "%y"),
-    ("MMMM", "%B"),
-    ("MMM", "%b"),
-    ("MM", "%m"),
-    ("M", "%m"),
-    ("dddd", "%A"),
-    ("ddd", "%a"),
-    ("dd", "%d"),
-    ("d", "%d"),
-    ("HH", "%H"),
-    ("H", "%H"),
-    ("hh", "%I"),
-    ("h", "%I"),
-    ("mm", "%M"),
-    ("m", "%M"),
-    ("ss", "%S"),
-    ("s", "%S"),
-    (".fff", "%.f"),
-    ("tt", "%p"),
-    ("zzz", "%:z"),
+const OFFSETS: [&str; 8] = [
+    "-07:00:00",
+    "Z07:00:00",
+    "-07:00",
+    "Z07:00",
+    "-0700",
+    "Z0700",
+    "-07",
+    "Z07",
 ];
-const ORACLE: Words = &[
-    ("YYYY", "%Y"),
-    ("YY", "%y"),
-    ("MONTH", "%B"),
-    ("MON", "%b"),
-    ("MM", "%m"),
-    ("MI", "%M"),
-    ("DAY", "%A"),
-    ("DD", "%d"),
-    ("DY", "%a"),
-    ("HH24", "%H"),
-    ("HH12", "%I"),
-    ("HH", "%I"),
-    ("SS", "%S"),
-    (".FF", "%.f"),
-    ("AM", "%p"),
-    ("PM", "%p"),
-    ("TZH:TZM", "%:z"),
+#[rustfmt::skip]
+const MICROSOFT: &[(&str, &str)] = &[
+    ("yyyy", "2006"), ("yyy", "2006"), ("yy", "06"), ("MMMM", "January"), ("MMM", "Jan"),
+    ("MM", "01"), ("M", "1"), ("dddd", "Monday"), ("ddd", "Mon"), ("dd", "02"), ("d", "2"),
+    ("HH", "15"), ("H", "15"), ("hh", "03"), ("h", "3"), ("mm", "04"), ("m", "4"), ("ss", "05"),
+    ("s", "5"), (".fff", ".999"), ("tt", "PM"), ("zzz", "-07:00"), ("zz", "-07"),
 ];
+#[rustfmt::skip]
+const ORACLE: &[(&str, &str)] = &[
+    ("YYYY", "2006"), ("YY", "06"), ("MONTH", "January"), ("MON", "Jan"), ("MM", "01"),
+    ("DAY", "Monday"), ("DY", "Mon"), ("DD", "02"), ("HH24", "15"), ("HH12", "03"), ("HH", "03"),
+    ("MI", "04"), ("SS", "05"), (".FF", ".999"), ("AM", "PM"), ("TZH:TZM", "-07:00"),
+    ("TZH", "-07"), ("TZD", "MST"),
+];
+const MONTHS: &str =
+    "January February March April May June July August September October November December";
+const WEEKDAYS: &str = "Monday Tuesday Wednesday Thursday Friday Saturday Sunday";
 
 impl DateLayout {
     pub fn go(layout: &str) -> Result<DateLayout, String> {
-        translated(layout, GO, "2006-01-02 15:04:05")
+        tokenized(layout).ok_or_else(|| invalid(layout, "2006-01-02 15:04:05"))
     }
 
     pub fn microsoft(layout: &str) -> Result<DateLayout, String> {
-        translated(layout, MICROSOFT, "yyyy-MM-dd HH:mm:ss")
+        tokenized(&translated(layout, MICROSOFT))
+            .ok_or_else(|| invalid(layout, "yyyy-MM-dd HH:mm:ss"))
     }
 
     pub fn oracle(layout: &str) -> Result<DateLayout, String> {
-        translated(layout, ORACLE, "YYYY-MM-DD HH24:MI:SS")
+        tokenized(&translated(&layout.to_ascii_uppercase(), ORACLE))
+            .ok_or_else(|| invalid(layout, "YYYY-MM-DD HH24:MI:SS"))
     }
 
     /// Parses a date. The zone defaults to UTC, and the time to midnight.
-    pub fn read(&self, text: &str) -> Option<DateTime> {
-        let parts = strtime::parse(&self.0, text).ok()?;
-        let offset = parts.offset().unwrap_or(Offset::UTC);
-        instant(parts.to_datetime().ok()?, offset)
+    pub fn read(&self, text: &str, fit: Fit) -> Option<DateTime> {
+        let mut reader = Reader {
+            rest: text,
+            is_loose: fit == Fit::Loose,
+            ..Reader::default()
+        };
+        for (at, token) in self.0.iter().enumerate() {
+            reader.take(*token)?;
+            // Seconds may have a fraction even if the layout shows none.
+            let is_second = matches!(token, Number(Second) | Fixed(Second, _));
+            if is_second && !matches!(self.0.get(at + 1), Some(Fraction(_))) {
+                reader.take(Fraction(None))?;
+            }
+        }
+        reader.finish()
     }
 }
 
@@ -112,38 +130,186 @@ impl DateLayout {
 pub(super) fn iso_8601(text: &str) -> Option<DateTime> {
     let parts = Pieces::parse(text).ok()?;
     let local = parts.date().to_datetime(parts.time()?);
-    instant(local, parts.to_numeric_offset()?)
+    instant(local, parts.to_numeric_offset()?.seconds())
 }
 
 /// Converts a local time and its offset to a BSON date. Uses civil time arithmetic, because
 /// `jiff`'s timestamps end a day before the year 9999 does, and many data sets use the last second
 /// of that year to mean "never".
-fn instant(local: civil::DateTime, offset: Offset) -> Option<DateTime> {
+fn instant(local: civil::DateTime, offset_seconds: i32) -> Option<DateTime> {
     let epoch = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
-    let elapsed = local.duration_since(epoch).as_millis();
-    let milliseconds = i64::try_from(elapsed).ok()? - i64::from(offset.seconds()) * 1000;
+    // Rounds down also before 1970, so that the digits of the milliseconds stay as written.
+    let elapsed = local.duration_since(epoch).as_nanos().div_euclid(1_000_000);
+    let milliseconds = i64::try_from(elapsed).ok()? - i64::from(offset_seconds) * 1000;
     Some(DateTime::from_millis(milliseconds))
 }
 
-fn translated(layout: &str, words: Words, example: &str) -> Result<DateLayout, String> {
-    let (mut format, mut rest, mut found) = (String::new(), layout, false);
-    while let Some(first) = rest.chars().next() {
-        if let Some((word, directive)) = words.iter().find(|(word, _)| rest.starts_with(word)) {
-            format.push_str(directive);
-            rest = &rest[word.len()..];
-            found = true;
-        } else {
-            if first == '%' {
-                format.push('%');
-            }
-            format.push(first);
-            rest = &rest[first.len_utf8()..];
-        }
+fn invalid(layout: &str, example: &str) -> String {
+    format!("invalid date layout {layout:?}; expected a layout such as {example:?}")
+}
+
+fn translated(mut layout: &str, words: &[(&str, &str)]) -> String {
+    let mut go = String::new();
+    while let Some(first) = layout.chars().next() {
+        let other = &layout[..first.len_utf8()];
+        let found = words.iter().find(|(word, _)| layout.starts_with(word));
+        let (word, replacement) = found.copied().unwrap_or((other, other));
+        go.push_str(replacement);
+        layout = &layout[word.len()..];
     }
-    match found {
-        true => Ok(DateLayout(format)),
-        false => Err(format!(
-            "invalid date layout {layout:?}; expected a layout such as {example:?}"
-        )),
+    go
+}
+
+/// `None` if the layout consists of literal text.
+fn tokenized(mut layout: &str) -> Option<DateLayout> {
+    let mut tokens = Vec::new();
+    while let Some(first) = layout.chars().next() {
+        let offsets = OFFSETS.iter().map(|word| (*word, Offset(word)));
+        let mut words = GO.iter().copied().chain(offsets);
+        let word = words.find(|it| layout.starts_with(it.0) && !layout.starts_with("_2006"));
+        let (length, token) = fraction_token(layout)
+            .or(word.map(|(word, token)| (word.len(), token)))
+            .unwrap_or((first.len_utf8(), Literal(first)));
+        tokens.push(token);
+        layout = &layout[length..];
+    }
+    let has_part = tokens.iter().any(|token| !matches!(token, Literal(_)));
+    has_part.then_some(DateLayout(tokens))
+}
+
+/// Recognizes `.000` or `.999`, of any length, and returns that length too.
+fn fraction_token(layout: &str) -> Option<(usize, Token)> {
+    let digits = leading_digits(layout.strip_prefix(['.', ','])?, usize::MAX);
+    let consists_of = |digit| !digits.is_empty() && digits.bytes().all(|it| it == digit);
+    let required = consists_of(b'0').then_some(digits.len());
+    (required.is_some() || consists_of(b'9')).then_some((1 + digits.len(), Fraction(required)))
+}
+
+fn leading_digits(text: &str, limit: usize) -> &str {
+    let digits = text.bytes().take(limit).take_while(u8::is_ascii_digit);
+    &text[..digits.count()]
+}
+
+/// The unread text of a date, and what has been read.
+#[derive(Default)]
+struct Reader<'a> {
+    rest: &'a str,
+    is_loose: bool,
+    /// By `Part`.
+    parts: [Option<i16>; Second as usize + 1],
+    is_afternoon: Option<bool>,
+    nanoseconds: i32,
+    offset_seconds: i32,
+}
+
+impl Reader<'_> {
+    fn take(&mut self, token: Token) -> Option<()> {
+        match token {
+            Literal(' ') => {
+                let rest = self.rest.trim_start();
+                let is_missing = rest.len() == self.rest.len() && !rest.is_empty();
+                self.rest = (self.is_loose || !is_missing).then_some(rest)?;
+            }
+            Literal(character) => self.word(character.encode_utf8(&mut [0; 4]), self.is_loose)?,
+            Number(part) => self.part(part, 1, 2)?,
+            Fixed(part, width) => self.part(part, if self.is_loose { 1 } else { width }, width)?,
+            MonthName(length) => self.parts[Month as usize] = Some(self.name(MONTHS, length)?),
+            Weekday(length) => self.name(WEEKDAYS, length).map(drop)?,
+            Meridiem(words) => {
+                let is_loose = self.is_loose;
+                let found = words
+                    .iter()
+                    .position(|it| self.word(it, is_loose).is_some());
+                self.is_afternoon = Some(found? == 1);
+            }
+            Fraction(required) => self.fraction(required.filter(|_| !self.is_loose))?,
+            Offset(layout) => self.offset(layout)?,
+            ZoneName => {
+                let length = self.rest.bytes().take_while(u8::is_ascii_uppercase).count();
+                let (name, rest) = self.rest.split_at(length);
+                let is_unknown = !self.is_loose && matches!(length, 3..=5);
+                self.rest = (matches!(name, "UTC" | "GMT") || is_unknown).then_some(rest)?;
+            }
+        }
+        Some(())
+    }
+
+    fn word(&mut self, word: &str, ignores_case: bool) -> Option<()> {
+        let (found, rest) = self.rest.split_at_checked(word.len())?;
+        let is_equal = found == word || (ignores_case && found.eq_ignore_ascii_case(word));
+        is_equal.then(|| self.rest = rest)
+    }
+
+    /// Reads one of `names`, and returns its number from 1.
+    fn name(&mut self, names: &str, length: usize) -> Option<i16> {
+        let mut names = (1..).zip(names.split(' '));
+        let found = names.find(|(_, it)| self.word(it.get(..length).unwrap_or(it), true).is_some());
+        found.map(|(number, _)| number)
+    }
+
+    fn number(&mut self, digits_min: usize, digits_max: usize) -> Option<i16> {
+        let digits = leading_digits(self.rest, digits_max);
+        self.rest = &self.rest[digits.len()..];
+        digits.parse().ok().filter(|_| digits.len() >= digits_min)
+    }
+
+    fn part(&mut self, part: Part, digits_min: usize, digits_max: usize) -> Option<()> {
+        if self.is_loose || (part, digits_min) == (Day, 1) {
+            self.rest = self.rest.trim_start();
+        }
+        self.parts[part as usize] = Some(self.number(digits_min, digits_max)?);
+        Some(())
+    }
+
+    fn fraction(&mut self, required: Option<usize>) -> Option<()> {
+        let after = self.rest.strip_prefix(['.', ',']).unwrap_or_default();
+        let digits = leading_digits(after, required.unwrap_or(usize::MAX));
+        if !digits.is_empty() {
+            self.nanoseconds = format!("{digits:0<9.9}").parse().ok()?;
+            self.rest = &after[digits.len()..];
+        }
+        required.is_none_or(|it| it == digits.len()).then_some(())
+    }
+
+    fn offset(&mut self, layout: &str) -> Option<()> {
+        if (self.is_loose || layout.starts_with('Z')) && self.word("Z", false).is_some() {
+            return Some(());
+        }
+        let sign = if self.rest.starts_with('-') { -1 } else { 1 };
+        self.rest = self.rest.strip_prefix(['+', '-'])?;
+        let count = layout.bytes().filter(u8::is_ascii_digit).count() / 2;
+        for (unit, limit) in [(3600, 24), (60, 60), (1, 60)].into_iter().take(count) {
+            if unit < 3600 && layout.contains(':') {
+                self.word(":", false)?;
+            }
+            let number = self.number(2, 2).filter(|number| *number <= limit)?;
+            self.offset_seconds += sign * unit * i32::from(number);
+        }
+        Some(())
+    }
+
+    fn finish(self) -> Option<DateTime> {
+        let get = |part: Part| self.parts[part as usize];
+        let small = |part, default| i8::try_from(get(part).unwrap_or(default)).ok();
+        let year = get(Year).or(get(ShortYear).map(|it| it + if it < 69 { 2000 } else { 1900 }));
+        let has_day = get(DayOfYear).or(get(Month).and(get(Day))).is_some();
+        let is_certain = year.is_some() && has_day;
+        if !self.rest.is_empty() || (self.is_loose && !is_certain) || get(Hour12) > Some(12) {
+            return None;
+        }
+        let mut date =
+            civil::Date::new(year.unwrap_or(0), small(Month, 1)?, small(Day, 1)?).ok()?;
+        if let Some(day) = get(DayOfYear) {
+            date = date.with().day_of_year(day).build().ok()?;
+        }
+        let hour = match (small(Hour, get(Hour12).unwrap_or(0))?, self.is_afternoon) {
+            (hour @ ..12, Some(true)) => hour + 12,
+            (12, Some(false)) => 0,
+            (hour, _) => hour,
+        };
+        // BSON has no leap seconds.
+        let second = small(Second, 0)? - i8::from(self.is_loose && get(Second) == Some(60));
+        let time = civil::Time::new(hour, small(Minute, 0)?, second, self.nanoseconds).ok()?;
+        instant(date.to_datetime(time), self.offset_seconds)
     }
 }

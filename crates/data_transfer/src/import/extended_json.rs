@@ -15,7 +15,33 @@ pub(crate) struct Json(pub Bson);
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Json, D::Error> {
-        Reader::new(Lenient).deserialize(deserializer).map(Json)
+        Reader::new(Lenient::<true>)
+            .deserialize(deserializer)
+            .map(Json)
+    }
+}
+
+/// Like [`Json`], but as in mongoimport, `{"$regex": …}` and `{"$type": …, "$binary": …}` stay
+/// documents. A stored query filter thus survives an export and import.
+pub(super) struct JsonVersion2(Bson);
+
+impl<'de> Deserialize<'de> for JsonVersion2 {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<JsonVersion2, D::Error> {
+        Reader::new(Lenient::<false>)
+            .deserialize(deserializer)
+            .map(JsonVersion2)
+    }
+}
+
+impl From<Json> for Bson {
+    fn from(json: Json) -> Bson {
+        json.0
+    }
+}
+
+impl From<JsonVersion2> for Bson {
+    fn from(json: JsonVersion2) -> Bson {
+        json.0
     }
 }
 
@@ -30,9 +56,9 @@ impl Json {
 }
 
 #[derive(Clone, Copy)]
-struct Lenient;
+struct Lenient<const ALL_LEGACY_FORMS: bool>;
 
-impl Dialect for Lenient {
+impl<const ALL_LEGACY_FORMS: bool> Dialect for Lenient<ALL_LEGACY_FORMS> {
     fn beyond_i64(value: u64) -> Bson {
         Bson::Double(value as f64)
     }
@@ -53,6 +79,10 @@ impl Dialect for Lenient {
                 return Err(A::Error::custom(reason));
             }
             document.insert(name, value);
+        }
+        let is_operator = |name: &String| matches!(&**name, "$regex" | "$options" | "$type");
+        if !ALL_LEGACY_FORMS && document.keys().next().is_some_and(is_operator) {
+            return Ok(Bson::Document(document));
         }
         typed(document).map_err(A::Error::custom)
     }

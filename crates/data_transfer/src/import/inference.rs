@@ -5,6 +5,9 @@
 
 use bson::Bson;
 
+/// The length of the shortest phone number after its country code.
+const PHONE_DIGITS_MIN: usize = 7;
+
 /// The syntactic class of one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Look {
@@ -20,9 +23,10 @@ pub(super) enum Look {
     ThousandsAndComma,
     /// `12e5`: a number, or a code that happens to have one letter.
     Scientific,
-    /// `08001`, `+49`, or an integer beyond 64 bits: converting it to a number would lose
-    /// information.
+    /// `08001`, or an integer beyond 64 bits: converting it to a number would lose information.
     Code,
+    /// `+49` or `+1.5551234567`: a phone number, or a signed number if its column has negative ones.
+    Plus,
     /// `2,5`: a number if the comma is the decimal separator.
     DecimalComma,
     /// `1,200,000`: a number with commas between thousands, or a list. Never read as a number.
@@ -36,6 +40,14 @@ pub(super) enum Look {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Notation {
     pub decimal_comma: bool,
+}
+
+/// The inferred value of a cell whose column says nothing about it.
+pub(super) fn infer_alone(text: &str, notation: Notation) -> Bson {
+    match infer(text, notation) {
+        (Look::Plus, _) => Bson::String(text.to_owned()),
+        (_, value) => value,
+    }
 }
 
 /// Classifies `text` and converts it to the inferred type.
@@ -78,7 +90,7 @@ fn comma_groups(text: &str) -> Option<Look> {
 /// plain notation: `1.234,5` becomes `1234.5`.
 pub(super) fn comma_notation(text: &str) -> Option<(Look, String)> {
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (whole, fraction) = match unsigned.split_once(',') {
         Some((whole, fraction)) => (whole, Some(fraction)),
         None => (unsigned, None),
@@ -136,20 +148,29 @@ fn number(text: &str) -> Option<(Look, Bson)> {
         return None;
     }
     let code = Some((Look::Code, Bson::Null));
-    if text.starts_with('+') || (whole.len() > 1 && whole.starts_with('0')) {
+    if whole.len() > 1 && whole.starts_with('0') {
         return code;
     }
+    let may_be_phone = text.starts_with('+')
+        && exponent.is_none()
+        && fraction.is_none_or(|fraction| fraction.len() >= PHONE_DIGITS_MIN);
     if fraction.is_none() && exponent.is_none() {
         return match text.parse::<i64>() {
             Ok(number) => {
                 let short = i32::try_from(number).map(Bson::Int32);
-                Some((Look::Integer, short.unwrap_or(Bson::Int64(number))))
+                let look = if may_be_phone {
+                    Look::Plus
+                } else {
+                    Look::Integer
+                };
+                Some((look, short.unwrap_or(Bson::Int64(number))))
             }
             Err(_) => code,
         };
     }
     let number = text.parse::<f64>().ok().filter(|it| it.is_finite())?;
     let look = match fraction {
+        _ if may_be_phone => Look::Plus,
         None => Look::Scientific,
         Some(_) => Look::DecimalPoint,
     };

@@ -108,6 +108,12 @@ impl Input {
             && matches!(&end, b"\0PAR1" | b"\0PARE")
     }
 
+    /// Whether the input starts like text, and not like UTF-16.
+    pub fn is_utf_8(&self) -> bool {
+        let text = self.text(None, &TransferProgress::hidden());
+        text.is_ok_and(|text| text.encoding() == encoding_rs::UTF_8)
+    }
+
     /// Rewinds the file and returns a reader of its decoded text.
     pub fn text(
         &self,

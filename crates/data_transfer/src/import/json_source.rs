@@ -4,23 +4,27 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::io::{self, BufRead, Read};
+use std::marker::PhantomData;
 
 use bson::Bson;
-use serde::de::{Deserializer, SeqAccess, Visitor};
+use serde::de::{DeserializeOwned, Deserializer, SeqAccess, Visitor};
 
 use super::extended_json::Json;
 use super::position::Position;
 use super::{SourceError, Take};
 
-/// Passes each document to `take`, and returns warnings for the user.
-pub(super) fn read(input: &mut impl BufRead, take: Take<'_>) -> Result<Vec<String>, SourceError> {
+/// Passes each document to `take`, and returns warnings for the user. `T` is the dialect.
+pub(super) fn read<T: DeserializeOwned + Into<Bson>>(
+    input: &mut impl BufRead,
+    take: Take<'_>,
+) -> Result<Vec<String>, SourceError> {
     let is_array = first_byte(input)? == Some(b'[');
     let watch = RefCell::new(Watch::new());
     let input = WatchedReader {
         input,
         watch: &watch,
     };
-    let mut take = |Json(value): Json| {
+    let mut take = |value: Bson| {
         let located = |reason: String| {
             let line = watch.borrow().at.line;
             SourceError::Input(format!("document ending on line {line}: {reason}"))
@@ -34,26 +38,29 @@ pub(super) fn read(input: &mut impl BufRead, take: Take<'_>) -> Result<Vec<Strin
         }
     };
     match is_array {
-        true => read_array(input, &mut take)?,
+        true => read_array::<T>(input, &mut take)?,
         false => {
-            for value in
-                Json::parser(serde_json::Deserializer::from_reader(input)).into_iter::<Json>()
+            for value in Json::parser(serde_json::Deserializer::from_reader(input)).into_iter::<T>()
             {
-                take(value.map_err(|error| malformed(&error))?)?;
+                take(value.map_err(|error| malformed(&error))?.into())?;
             }
         }
     }
     Ok(watch.into_inner().warning().into_iter().collect())
 }
 
-type TakeJson<'a> = &'a mut dyn FnMut(Json) -> Result<(), SourceError>;
+type TakeJson<'a> = &'a mut dyn FnMut(Bson) -> Result<(), SourceError>;
 
-fn read_array(input: impl Read, take: TakeJson<'_>) -> Result<(), SourceError> {
+fn read_array<T: DeserializeOwned + Into<Bson>>(
+    input: impl Read,
+    take: TakeJson<'_>,
+) -> Result<(), SourceError> {
     let mut failure = None;
     let mut deserializer = Json::parser(serde_json::Deserializer::from_reader(input));
     let read = deserializer.deserialize_seq(Elements {
         take,
         failure: &mut failure,
+        dialect: PhantomData::<T>,
     });
     if let Some(failure) = failure {
         return Err(failure);
@@ -64,12 +71,13 @@ fn read_array(input: impl Read, take: TakeJson<'_>) -> Result<(), SourceError> {
 
 /// A visitor that passes each array element to `take` as soon as it is parsed. The first failure
 /// stops the parser.
-struct Elements<'a, 'b> {
+struct Elements<'a, 'b, T> {
     take: TakeJson<'a>,
     failure: &'b mut Option<SourceError>,
+    dialect: PhantomData<T>,
 }
 
-impl<'de> Visitor<'de> for Elements<'_, '_> {
+impl<'de, T: DeserializeOwned + Into<Bson>> Visitor<'de> for Elements<'_, '_, T> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -77,8 +85,8 @@ impl<'de> Visitor<'de> for Elements<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
-        while let Some(value) = elements.next_element::<Json>()? {
-            if let Err(failure) = (self.take)(value) {
+        while let Some(value) = elements.next_element::<T>()? {
+            if let Err(failure) = (self.take)(value.into()) {
                 *self.failure = Some(failure);
                 return Err(serde::de::Error::custom("ended"));
             }

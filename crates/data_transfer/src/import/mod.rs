@@ -6,6 +6,8 @@
 //! connections. A batch is retried after a failover and takes effect once. Documents that the
 //! server rejects are counted and the first few are shown; the others are written. With `--drop`, an
 //! existing collection is replaced only by an import that succeeds (`crate::replacement`).
+//!
+//! Under the name mongoimport, the input is read by that tool's rules (`mongoimport`).
 
 mod column_names;
 mod column_summary;
@@ -16,9 +18,11 @@ mod date_layout;
 mod delimiter;
 mod document_size;
 mod extended_json;
+mod file;
 mod inference;
 mod input;
 mod json_source;
+mod mongoimport;
 mod options;
 #[cfg(feature = "parquet")]
 mod parquet_directory;
@@ -38,7 +42,7 @@ mod tests;
 pub(crate) use {document_size::lower_bound, tests::read_back};
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -48,12 +52,12 @@ use client::Client;
 use state_machine::Namespace;
 
 use crate::progress::TransferProgress;
-use crate::replacement::{Contents, InputSize, Replacements, Settings};
+use crate::replacement::{Contents, Replacements, Settings};
 use crate::senders::{Destination, Senders};
 use crate::target_catalog::{drop_collection, visible};
 use crate::{Connect, TransferError};
-use csv_source::CsvSource;
 pub(crate) use extended_json::Json;
+use file::File;
 use input::Input;
 pub use options::ImportOptions;
 use options::{Format, Mode, ParseGrace};
@@ -130,16 +134,14 @@ pub fn run(
     }
     let progress = TransferProgress::new(Some(2 * input.length), args.quiet).logged(args.quiet);
     progress.say("checking");
-    let mut size = InputSize::default();
-    let checked = File::new(args, &input, &progress).and_then(|mut file| {
-        let warnings =
-            file.read(&mut |document| check(&document).map(|raw| size.add(raw.as_bytes())))?;
-        Ok((file, warnings))
-    });
-    let (mut file, warnings) = named(checked, args.file()).inspect_err(|_| progress.finish())?;
-    for warning in warnings {
+    let checked = File::validate(args, &input, &progress);
+    let mut file = named(checked, args.file()).inspect_err(|_| progress.finish())?;
+    let guesses = (!file.guesses.is_empty() && !args.quiet)
+        .then(|| format!("detected {}", file.guesses.join("; ")));
+    for warning in file.warnings.iter().chain(&guesses) {
         progress.aside(|| warn(&format!("{}: {warning}", input::name(args.file()))));
     }
+    let size = file.size.clone();
     progress.say("sending");
     let started = Instant::now();
     client.primary()?;
@@ -219,7 +221,7 @@ fn send(
     let destination = Destination::new(
         &stored.database,
         statements.command(&stored.collection),
-        statements.ordered,
+        statements.stops,
         connections,
     );
     let mut batcher = Batcher {
@@ -238,130 +240,12 @@ fn send(
     let done = Imported {
         documents: totals.written,
         rejected: totals.failed,
-        is_tolerable: !statements.ordered && totals.violations == totals.failed,
+        is_tolerable: !statements.stops && totals.violations == totals.failed,
         errors: totals.failures,
         interruption: named(sent, args.file()).and(flushed).err(),
         ..Imported::default()
     };
     (done, acknowledged)
-}
-
-/// The input and its format. Its documents can be read repeatedly.
-struct File<'a> {
-    args: &'a ImportOptions,
-    input: &'a Input,
-    progress: &'a TransferProgress,
-    parser: Parser<'a>,
-}
-
-/// The parser for the input's format. Only CSV and TSV keep state between passes.
-enum Parser<'a> {
-    Json,
-    Table(Box<CsvSource<'a>>),
-    #[cfg(feature = "parquet")]
-    Parquet,
-}
-
-impl<'a> File<'a> {
-    fn new(
-        args: &'a ImportOptions,
-        input: &'a Input,
-        progress: &'a TransferProgress,
-    ) -> Result<File<'a>, SourceError> {
-        let format = args.format.or_else(|| format_of_file(args, input));
-        if format == Some(Format::Parquet) {
-            args.check_parquet().map_err(SourceError::Input)?;
-        }
-        let parser = match format {
-            #[cfg(feature = "parquet")]
-            Some(Format::Parquet) => Parser::Parquet,
-            _ => text_parser(args, input, format)?,
-        };
-        Ok(File {
-            args,
-            input,
-            progress,
-            parser,
-        })
-    }
-
-    /// Passes each document to `take`, and returns warnings for the user.
-    fn read(&mut self, take: Take<'_>) -> Result<Vec<String>, SourceError> {
-        let text = || self.input.text(self.args.encoding, self.progress);
-        match &mut self.parser {
-            Parser::Json if self.args.legacy => {
-                json_source::read(&mut ShellSyntax::new(text()?), take)
-            }
-            Parser::Json => json_source::read(&mut text()?, take),
-            Parser::Table(table) => table.read(&mut text()?, take),
-            #[cfg(feature = "parquet")]
-            Parser::Parquet => parquet_source::read(self.args, self.input, self.progress, take),
-        }
-    }
-}
-
-/// Prepares to read JSON, CSV or TSV, and checks the size of JSON documents.
-fn text_parser<'a>(
-    args: &'a ImportOptions,
-    input: &Input,
-    format: Option<Format>,
-) -> Result<Parser<'a>, SourceError> {
-    let mut text = input.text(args.encoding, &TransferProgress::hidden())?;
-    let start = text.fill_buf()?;
-    if args.drop && start.trim_ascii().is_empty() {
-        // A failed export can leave an empty file, which must not wipe out the collection.
-        let reason = "the input is empty; the collection was not dropped";
-        return Err(SourceError::Input(reason.to_owned()));
-    }
-    match format.map_or_else(|| format_of_text(args, start), Ok)? {
-        Format::Json if args.legacy => document_size::check(&mut ShellSyntax::new(text))?,
-        Format::Json => document_size::check(&mut text)?,
-        table => {
-            let source = CsvSource::new(args, table == Format::Tsv)?;
-            return Ok(Parser::Table(Box::new(source)));
-        }
-    }
-    Ok(Parser::Json)
-}
-
-/// Detects the format from the file extension or a magic number.
-fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
-    let ending = args.file().and_then(Path::extension);
-    let ending = ending
-        .and_then(|ending| ending.to_str())
-        .map(str::to_ascii_lowercase);
-    match ending.as_deref() {
-        #[cfg(feature = "parquet")]
-        _ if input.directory.is_some() => Some(Format::Parquet),
-        _ if input.is_complete_parquet() => Some(Format::Parquet),
-        Some("csv") => Some(Format::Csv),
-        Some("tsv" | "tab") => Some(Format::Tsv),
-        Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
-        // The extension `.parquet` is ignored, because a text file may have it. A leading magic
-        // number alone is ignored if a flag implies CSV, because a header line may start with it.
-        _ => (input.looks_like_parquet() && !args.implies_csv()).then_some(Format::Parquet),
-    }
-}
-
-/// Detects the format from the flags and the first character.
-fn format_of_text(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
-    match start.trim_ascii_start().first() {
-        _ if args.implies_csv() => Ok(Format::Csv),
-        Some(b'{' | b'[') => Ok(Format::Json),
-        None => Ok(Format::Json),
-        _ if args.json_array => Ok(Format::Json),
-        _ => Err(SourceError::Input(
-            "cannot detect the input format; specify it with --type".to_owned(),
-        )),
-    }
-}
-
-/// Checks that a document is valid for storage in any collection, and returns it as BSON.
-fn check(document: &Document) -> Result<RawDocumentBuf, SourceError> {
-    let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
-    let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
-    document::validate::document(&raw).map_err(|error| invalid(error.to_string()))?;
-    Ok(raw)
 }
 
 /// Adds the file name to input errors.
@@ -425,9 +309,13 @@ fn collection(args: &ImportOptions) -> Result<String, TransferError> {
         return Ok(collection.clone());
     }
     let name = args.file().and_then(Path::file_name);
-    let name = name
-        .and_then(|name| name.to_str())
-        .and_then(|name| name.split('.').next());
+    let name = name.and_then(|name| name.to_str()).map(|name| {
+        let parts = match args.mongo_tool {
+            true => name.rsplit_once('.'),
+            false => name.split_once('.'),
+        };
+        parts.map_or(name, |(stem, _)| stem)
+    });
     name.filter(|name| !name.is_empty() && *name != "-")
         .map(str::to_owned)
         .ok_or_else(|| {

@@ -164,6 +164,18 @@ pub(crate) enum ParseGrace {
     Stop,
 }
 
+impl ParseGrace {
+    /// The notice about what was skipped, from the first line and the count.
+    pub(crate) fn notice(self, (line, count): (u64, u64)) -> String {
+        let what = if self == ParseGrace::SkipRow {
+            "row"
+        } else {
+            "value"
+        };
+        format!("line {line}: --parse-grace skips a {what}; {count} in total")
+    }
+}
+
 /// How an imported document affects an existing document with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
@@ -185,18 +197,42 @@ impl ImportOptions {
 
     /// The user-specified column names, with their types if they have any.
     pub(crate) fn field_names(&self) -> Result<Vec<String>, String> {
+        let names = self.untrimmed_field_names()?;
+        let names = names.iter().map(|name| name.trim().to_owned());
+        let is_listed = self.field_file.is_none();
+        Ok(names.filter(|name| is_listed || !name.is_empty()).collect())
+    }
+
+    pub(crate) fn untrimmed_field_names(&self) -> Result<Vec<String>, String> {
         if let Some(path) = &self.field_file {
             let text = std::fs::read_to_string(path);
             let text = text.map_err(|error| format!("--field-file {}: {error}", path.display()))?;
-            let names = text.lines().map(str::trim).filter(|name| !name.is_empty());
-            return Ok(names.map(str::to_owned).collect());
+            return Ok(text.lines().map(str::to_owned).collect());
         }
-        let cut = |given: &String| match self.columns_have_types {
+        let cut = |given: &String| match self.columns_have_types || self.is_mongoimport_table() {
             true => column_types::split(given),
             false => given.split(',').map(str::to_owned).collect(),
         };
-        let names = self.fields.iter().flat_map(cut);
-        Ok(names.map(|name| name.trim().to_owned()).collect())
+        Ok(self.fields.iter().flat_map(cut).collect())
+    }
+
+    /// Whether this is a command line with which MongoDB's tool reads CSV or TSV.
+    pub(crate) fn is_mongoimport_table(&self) -> bool {
+        let has_names = !self.fields.is_empty() || self.field_file.is_some();
+        self.mongo_tool
+            && matches!(self.format, Some(Format::Csv | Format::Tsv))
+            && self.headerline != has_names
+            && self.encoding.is_none()
+            && !self.has_own_table_flags()
+    }
+
+    /// Whether a flag for CSV or TSV is given that MongoDB's tool lacks.
+    pub(crate) fn has_own_table_flags(&self) -> bool {
+        self.delimiter.is_some()
+            || self.skip_lines > 0
+            || self.no_quotes
+            || self.decimal_comma
+            || self.no_type_inference
     }
 
     /// Checks that Parquet input is available and that the other flags apply to it.

@@ -25,6 +25,7 @@ const CONSTRUCTORS: &[(&str, Template)] = &[
     ("NumberInt", &[r#"{"$numberInt":"#, "}"]),
     ("NumberLong", &[r#"{"$numberLong":"#, "}"]),
     ("ObjectId", &[r#"{"$oid":"#, "}"]),
+    ("RegExp", &[r#"{"$regex":"#, r#","$options":"#, "}"]),
     ("Timestamp", &[r#"{"$timestamp":{"t":"#, r#","i":"#, "}}"]),
     ("UUID", &[r#"{"$uuid":"#, "}"]),
 ];

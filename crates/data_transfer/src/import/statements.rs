@@ -14,8 +14,11 @@ pub(super) struct Statements {
     mode: Mode,
     /// The fields that identify the stored document to match.
     fields: Vec<String>,
-    /// Whether the first rejected document stops the import.
-    pub ordered: bool,
+    /// Whether the first rejected document stops its batch.
+    ordered: bool,
+    /// Whether no batch follows one with a rejected document.
+    pub stops: bool,
+    is_mongo_tool: bool,
     bypass_validation: bool,
     write_concern: Option<RawDocumentBuf>,
 }
@@ -40,13 +43,22 @@ impl Statements {
             None if given => Mode::Upsert,
             None => Mode::Insert,
         };
+        // In MongoDB's tool, the modes that match documents imply --maintainInsertionOrder, and
+        // --stopOnError alone lets the batch finish.
+        let ordered = args.maintain_insertion_order
+            || match args.mongo_tool {
+                true => mode != Mode::Insert,
+                false => args.stop_on_error,
+            };
         Ok(Statements {
             mode,
             fields: match given {
                 true => args.upsert_fields.clone(),
                 false => vec!["_id".to_owned()],
             },
-            ordered: args.stop_on_error || args.maintain_insertion_order,
+            ordered,
+            stops: ordered || args.stop_on_error,
+            is_mongo_tool: args.mongo_tool,
             bypass_validation: args.bypass_document_validation,
             write_concern: args.write_concern.clone(),
         })
@@ -55,7 +67,7 @@ impl Statements {
     /// Whether statements must be sent in order, because the import is ordered or because two
     /// statements may match the same document.
     pub fn is_sequential(&self) -> bool {
-        self.ordered || self.mode != Mode::Insert
+        self.stops || self.mode != Mode::Insert
     }
 
     /// The action for the summary message.
@@ -95,11 +107,18 @@ impl Statements {
         let mut any = false;
         for field in &self.fields {
             let value = at(&document, field);
-            any |= value.is_some();
+            any |= value.is_some_and(|it| !self.is_mongo_tool || *it != Bson::Null);
             selector.insert(field, value.cloned().unwrap_or(Bson::Null));
         }
         if !any && self.mode == Mode::Delete {
             return Ok(None);
+        }
+        if !any && self.is_mongo_tool {
+            // MongoDB's tool inserts it, so an existing `_id` is an error. This filter never matches.
+            let insert =
+                doc! { "q": { "_id": { "$in": [] } }, "u": with_id(document), "upsert": true };
+            let raw = RawDocumentBuf::try_from(&insert)?;
+            return Ok(Some(Statement { raw, key: None }));
         }
         let (selector, document) = match any {
             true => (selector, document),

@@ -52,6 +52,8 @@ pub(super) struct Text<R> {
     text_to: usize,
     /// The position at the end of the decoded text.
     end: Position,
+    /// If set, each invalid byte becomes U+FFFD instead of an error, and is counted here.
+    pub replaced: Option<u64>,
 }
 
 impl<R: Read> Text<R> {
@@ -80,7 +82,12 @@ impl<R: Read> Text<R> {
             text_from: 0,
             text_to: 0,
             end: Position::START,
+            replaced: None,
         })
+    }
+
+    pub fn encoding(&self) -> &'static Encoding {
+        self.decoder.encoding()
     }
 
     fn decode_more(&mut self) -> io::Result<()> {
@@ -95,7 +102,7 @@ impl<R: Read> Text<R> {
             let raw = &self.raw[self.raw_from..];
             let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(
                 raw,
-                &mut self.text,
+                &mut self.text[..BUFFER_BYTES],
                 self.source_ended,
             );
             self.raw_from += read;
@@ -104,6 +111,13 @@ impl<R: Read> Text<R> {
             match result {
                 DecoderResult::InputEmpty => self.decoder_ended = self.source_ended,
                 DecoderResult::OutputFull => {}
+                DecoderResult::Malformed(length, _) if self.replaced.is_some() => {
+                    let marks = "\u{fffd}".repeat(length.into());
+                    self.text_to += marks.len();
+                    self.text.resize(self.text.len().max(self.text_to), 0);
+                    self.text[written..self.text_to].copy_from_slice(marks.as_bytes());
+                    self.replaced = self.replaced.map(|count| count + u64::from(length));
+                }
                 DecoderResult::Malformed(length, after) => {
                     let at = self.raw_from.checked_sub(usize::from(length + after));
                     return Err(self.malformed(at.and_then(|at| self.raw.get(at)).copied()));

@@ -3,9 +3,10 @@
 use std::io::{BufReader, Read};
 
 use super::*;
+use crate::import::csv_source::CsvSource;
 
 /// A reader that yields `start`, and then repeats `filler` forever.
-fn endless(start: &'static str, filler: &str) -> impl BufRead {
+fn endless(start: &'static str, filler: &str) -> impl io::BufRead {
     struct Cycle(Vec<u8>, usize);
     impl Read for Cycle {
         fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -2,6 +2,7 @@
 
 mod json;
 mod limits;
+mod mongoimport;
 mod notations;
 #[cfg(feature = "parquet")]
 mod parquet;
@@ -48,14 +49,13 @@ fn import_path(path: &Path, flags: &[&str]) -> Outcome {
     let read = || {
         let input = Input::open(&args).map_err(SourceError::Sending)?;
         let hidden = TransferProgress::hidden();
-        let mut file = File::new(&args, &input, &hidden)?;
-        let warnings = file.read(&mut |document| check(&document).map(drop))?;
+        let mut file = File::validate(&args, &input, &hidden)?;
         let mut documents = Vec::new();
         file.read(&mut |document| {
             documents.push(document);
             Ok(())
         })?;
-        Ok((documents, warnings))
+        Ok((documents, file.warnings))
     };
     read().map_err(|error| match error {
         SourceError::Input(reason) => reason,

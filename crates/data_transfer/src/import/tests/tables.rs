@@ -63,7 +63,7 @@ fn literal_quotes_in_tsv_never_merge_rows_unnoticed() {
         ] {
             for flag in ["--mongo-tool", "--no-quotes"] {
                 assert_eq!(
-                    documents("x", text.as_bytes(), &["--type=tsv", flag]),
+                    documents("x", text.as_bytes(), &["--type=tsv", "--headerline", flag]),
                     expected
                 );
             }
@@ -71,7 +71,11 @@ fn literal_quotes_in_tsv_never_merge_rows_unnoticed() {
             assert!(matches!(rows, Ok(3) | Err(_)), "{text}");
         }
     }
-    let one_column = documents("x", b"t\na,b\nc,d\n", &["--type=tsv", "--mongo-tool"]);
+    let one_column = documents(
+        "x",
+        b"t\na,b\nc,d\n",
+        &["--type=tsv", "--headerline", "--mongo-tool"],
+    );
     assert_eq!(one_column, [doc! { "t": "a,b" }, doc! { "t": "c,d" }]);
     let stated = documents(
         "x",
@@ -116,7 +120,7 @@ fn numeric_notations_are_inferred_and_lookalikes_stay_text() {
         "",
         "-",
         "007",
-        "+1",
+        "+01",
         "5.",
         ".",
         "1.2.3",

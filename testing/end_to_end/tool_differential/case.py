@@ -37,7 +37,9 @@ class Trial:
             timeout=TOOL_SECONDS_MAX,
             start_new_session=True,
         )
-        self.log.append(f"$ {tool} {' '.join(map(str, arguments))}\n{done.stderr.decode(errors='replace')[-600:]}")
+        if done.returncode:
+            self.server.wait_for_tools()
+        self.log.append(f"$ {tool} {' '.join(map(str, arguments))}\n{done.stderr.decode(errors='replace')[-4000:]}")
         return done
 
 

@@ -14,12 +14,27 @@ from random import Random
 
 import bson
 
+import dumps
+import dumps_legacy
+import dumps_oplog
+import exports
+import imports
 from case import TOOLS, Case, Difference, Family, Trial
 from harness import Document
 from intended import RULES
 from servers import Server, serving
 
-FAMILIES: dict[str, Family] = {}
+FAMILIES: dict[str, Family] = {
+    "json": imports.json_files,
+    "tables": imports.tables,
+    "write_modes": imports.write_modes,
+    "exports": exports.exports,
+    "connections": exports.connections,
+    "dump": dumps.dump,
+    "restore": dumps.restore,
+    "old_definitions": dumps_legacy.old_definitions,
+    "oplog": dumps_oplog.oplog,
+}
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 
 

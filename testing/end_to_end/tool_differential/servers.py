@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+import bson
 from bson import CodecOptions
 from bson.raw_bson import RawBSONDocument
 
@@ -38,13 +39,21 @@ class Server:
     def databases(self) -> list[str]:
         return sorted(set(self.client.list_database_names()).difference(INTERNAL))
 
+    def wait_for_tools(self) -> None:
+        """MongoDB's tools can exit on an error while the server still executes their last write."""
+        stages: list[Document] = [
+            {"$currentOp": {"allUsers": True, "idleConnections": True}},
+            {"$match": {"appName": {"$in": ["mongoimport", "mongorestore"]}}},
+        ]
+        harness.wait_for("the end of the tools' connections", lambda: not list(self.client.admin.aggregate(stages)))
+
     def reset(self) -> None:
         for database in self.databases():
             self.client.drop_database(database)
 
     def documents(self, database: str, collection: str) -> list[bytes]:
         """The stored bytes, in natural order."""
-        return [bytes(it.raw) for it in self.client[database].get_collection(collection, _RAW).find()]
+        return [bson.encode(it) for it in self.client[database].get_collection(collection, _RAW).find()]
 
     def contents(self) -> Document:
         """The type, options, indexes and sorted documents of every collection outside the internal databases."""
@@ -64,7 +73,7 @@ class Server:
 @contextmanager
 def serving(name: str, mongod: Path, directory: Path) -> Iterator[Server]:
     """`mongod` is MongoDB's server, or a link of that name to cstore."""
-    flags = ("--keyFile", harness.key_file(directory), *(_MONGOD_FLAGS if name == "mongod" else ()))
+    flags = (f"--keyFile={harness.key_file(directory)}", *(_MONGOD_FLAGS if name == "mongod" else ()))
     with harness.mongod(mongod, directory / name, *flags) as process:
         harness.initiate(process)
         process.wait_until()

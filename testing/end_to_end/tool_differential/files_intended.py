@@ -1,0 +1,101 @@
+"""The intended differences of mongoimport and mongoexport, which intended.py includes."""
+
+from collections.abc import Callable
+from typing import Any
+
+import bson
+
+from case import Difference, Rule
+
+_MANUAL = "reference/import_export.md"
+_CODEC: bson.CodecOptions[Any] = bson.CodecOptions(datetime_conversion=bson.DatetimeConversion.DATETIME_MS)
+_NOTICES = ("MongoDB's tool cannot use", "JSON array around the documents", "omits an array element")
+
+
+def _rule(reason: str, quote: str, codes: tuple[int, int], matches: Callable[[Difference], bool]) -> Rule:
+    """`codes` are the exit code of MongoDB's tool on MongoDB, and that of the trial."""
+
+    def applies(difference: Difference) -> bool:
+        found = difference.expected.get("exit code"), difference.actual.get("exit code")
+        return difference.family in ("json", "tables", "write_modes") and found == codes and matches(difference)
+
+    return Rule(reason, _MANUAL, quote, applies)
+
+
+def _says(difference: Difference, *texts: str) -> bool:
+    return difference.trial.maker == "cstore" and any(text in entry for text in texts for entry in difference.trial.log)
+
+
+def _stored(observed: dict[str, Any]) -> list[bytes]:
+    return [it for name, documents in observed.items() if name not in ("exit code", "indexes") for it in documents]
+
+
+def _is_rejected(difference: Difference, text: str) -> bool:
+    return _says(difference, text) and not _stored(difference.actual)
+
+
+def _stores_no_part(difference: Difference) -> bool:
+    # How much MongoDB's tool has sent before it fails depends on its threads.
+    return difference.family != "write_modes" and (difference.trial.maker == "MongoDB" or not _stored(difference.actual))
+
+
+def _keeps_old_collection(difference: Difference) -> bool:
+    return _says(difference, "was not replaced and is unchanged") and all(b"old\0" in it for it in _stored(difference.actual))
+
+
+def _with_nulls(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _with_nulls(it) for name, it in value.items()} or None
+    return [_with_nulls(it) for it in value] if isinstance(value, list) else value
+
+
+def _keeps_empty_objects(difference: Difference) -> bool:
+    def normalized(observed: dict[str, Any]) -> list[bytes]:
+        return [bson.encode(_with_nulls(bson.decode(it, _CODEC))) for it in _stored(observed)]
+
+    is_possible = difference.trial.maker == "cstore" and {"legacy", "empty object"} <= difference.case.traits
+    return is_possible and normalized(difference.expected) == normalized(difference.actual)
+
+
+def _keeps_last_line(difference: Difference) -> bool:
+    is_possible = difference.trial.maker == "cstore" and {"tsv", "no last line ending"} <= difference.case.traits
+    return is_possible and _stored(difference.actual)[:-1] == _stored(difference.expected)
+
+
+RULES = [
+    _rule("an invalid file changes nothing", "An invalid file changes nothing", (1, 1), _stores_no_part),
+    _rule("a failed --drop keeps the old collection", "only when the new one is complete", (1, 1), _keeps_old_collection),
+    _rule(
+        "input that MongoDB's tool rejects is read by our own rules",
+        "it is read by the rules of `cstore import`, with a notice",
+        (1, 0),
+        lambda it: _says(it, *_NOTICES),
+    ),
+    _rule(
+        "an input without documents is no error",
+        "An input without documents is not an error",
+        (1, 0),
+        lambda it: "empty" in it.case.traits and _says(it, "0 documents imported"),
+    ),
+    _rule("the last line of TSV is imported", "a last TSV line without a line ending", (0, 0), _keeps_last_line),
+    _rule("--legacy keeps empty objects", "with `--legacy`, an empty object", (0, 0), _keeps_empty_objects),
+    _rule(
+        "duplicate fields are rejected",
+        "duplicate fields in JSON",
+        (0, 1),
+        lambda it: "duplicate field" in it.case.traits and _is_rejected(it, "duplicate field"),
+    ),
+    _rule(
+        "invalid UTF-8 is not stored",
+        "invalid UTF-8 in JSON or TSV",
+        (0, 1),
+        lambda it: {"tsv", "legacy encoding"} <= it.case.traits
+        and (it.trial.server.name == "cstore" or _is_rejected(it, "not valid UTF-8")),
+    ),
+    _rule(
+        "an upsert always needs the privilege to update",
+        "need the privilege to update",
+        (0, 1),
+        lambda it: "restore" in it.case.traits and _says(it, "lacks the role readWrite"),
+    ),
+]

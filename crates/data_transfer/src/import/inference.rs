@@ -25,7 +25,7 @@ pub(super) enum Look {
     Scientific,
     /// `08001`, or an integer beyond 64 bits: converting it to a number would lose information.
     Code,
-    /// `+49` or `+1.5551234567`: a phone number, or a signed number if its column has negative ones.
+    /// `+49` or `+1.5551234567`: a phone number, or a signed number beside negative ones.
     Plus,
     /// `2,5`: a number if the comma is the decimal separator.
     DecimalComma,

@@ -114,7 +114,7 @@ impl Statements {
             return Ok(None);
         }
         if !any && self.is_mongo_tool {
-            // MongoDB's tool inserts it, so an existing `_id` is an error. This filter never matches.
+            // MongoDB's tool inserts it, so an existing `_id` is an error. The filter is false.
             let insert =
                 doc! { "q": { "_id": { "$in": [] } }, "u": with_id(document), "upsert": true };
             let raw = RawDocumentBuf::try_from(&insert)?;

@@ -93,6 +93,8 @@ fn a_table_that_mongoimport_cannot_read_is_read_as_by_cstore_import() {
 
 #[test]
 fn text_without_digits_is_not_a_decimal() {
+    let json = br#"{"a": {"$numberDecimal": ""}}"#;
+    refused("x", json, &[], &["$numberDecimal"]);
     for text in [
         "a.decimal(),b.auto()\n,1\n",
         "a.decimal()\n-\n",

@@ -346,6 +346,37 @@ async fn dump_oplog(client: &Client) -> tempfile::TempDir {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_dump_gets_its_unique_index_and_a_dumped_oplog() {
+    let cluster = Cluster::start(1).await;
+    let dump = tempfile::tempdir().expect("a directory");
+    let index =
+        doc! { "v": 1, "ns": "d.c", "name": "k", "key": { "a": true }, "unique": 1, "safe": true };
+    // MongoDB 4.2 logged this while `a` was still an object.
+    let change = doc! { "$v": 1, "$set": { "a.b": 5, "z": 2 } };
+    let update = doc! { "op": "u", "ns": "d.c", "o2": { "_id": 1 }, "o": change };
+    for (file, content) in [
+        ("d/c.bson", doc! { "_id": 1, "a": 1 }),
+        ("d/system.indexes.bson", index),
+        ("local/oplog.rs.bson", update),
+    ] {
+        let path = dump.path().join(file);
+        std::fs::create_dir_all(path.parent().expect("a database")).expect("writable");
+        std::fs::write(path, content.to_vec().expect("valid")).expect("writable");
+    }
+    cluster
+        .cstore(&["restore", "--oplogReplay", text(dump.path())])
+        .await;
+    let restored = cluster.client().await.database("d").collection("c");
+    let found = restored.find_one(doc! {}).await.expect("readable");
+    assert_eq!(found, Some(doc! { "_id": 1, "a": 1, "z": 2 }));
+    let error = restored
+        .insert_one(doc! { "a": 1 })
+        .await
+        .expect_err("a duplicate");
+    assert!(error.to_string().contains("E11000"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_indexes_of_an_oplog_keep_their_collations() {
     let cluster = Cluster::start(1).await;
     let client = cluster.client().await;

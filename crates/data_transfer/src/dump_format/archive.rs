@@ -224,7 +224,12 @@ impl ArchiveWriter {
     /// Writes the end marker of the collection at index `place`.
     pub fn end(&mut self, place: usize, out: &mut impl Write) -> io::Result<()> {
         let checksum = std::mem::replace(&mut self.checksums[place], Checksum::new(CRC));
-        self.name(place, Some(checksum.finalize()), out)?;
+        let checksum = checksum.finalize();
+        // mongorestore cannot replay an oplog that has no block, even if it is empty.
+        if checksum == 0 && self.entries[place].database.is_empty() {
+            self.piece(place, &[], out)?;
+        }
+        self.name(place, Some(checksum), out)?;
         out.write_all(&TERMINATOR.to_le_bytes())
     }
 

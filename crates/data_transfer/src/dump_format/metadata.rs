@@ -34,8 +34,9 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
+    /// `mongodump --viewsAsCollections` keeps the type `view`, but omits the definition.
     pub fn is_view(&self) -> bool {
-        self.kind == "view" || self.options.contains_key("viewOn")
+        self.options.contains_key("viewOn")
     }
 
     /// Removes the `version` field from collations, because a server with another collation version

@@ -50,6 +50,12 @@ pub(super) fn folder(path: &Path, args: &RestoreOptions) -> Result<Source, Trans
             args.check_drop(own.as_deref().unwrap_or_default())?;
         }
         let database = args.database_for_directory().or(own).unwrap_or_default();
+        if args.database_for_directory().is_none() {
+            let path = path.display();
+            source.guess = Some(format!(
+                "reading {path} as the database {database}; --db names another"
+            ));
+        }
         add_database(&mut source, path, &database, args.gzip)?;
         return Ok(source);
     }

@@ -58,6 +58,7 @@ pub fn run(
     if let Some(file) = &dump.oplog_file {
         source.set_oplog(file)?;
     }
+    source.guess.iter().for_each(|guess| warn(guess));
     for (path, reason) in &source.skipped {
         warn(&format!("skipped {}, which {reason}", path.display()));
     }
@@ -388,6 +389,11 @@ impl Steps<'_> {
         replayed.warnings.iter().for_each(|line| warn(line));
         for what in &replayed.missing {
             warn(&format!("could not restore {what}"));
+        }
+        if replayed.is_mismatched && dump.drop && !dump.skip_unsupported {
+            let reason =
+                "the oplog does not fit the dump; use --skip-unsupported to restore the rest";
+            return Err(TransferError::Failed(reason.to_owned()));
         }
         loader.restored.is_incomplete = !replayed.missing.is_empty() && !dump.skip_unsupported;
         progress.say("restoring time series");

@@ -93,6 +93,8 @@ pub(super) struct Source {
     pub parallel_files: usize,
     /// The files and directories that are ignored, each with a clause that says why.
     pub skipped: Vec<(PathBuf, &'static str)>,
+    /// What was assumed about the layout without a flag that says so.
+    pub guess: Option<String>,
 }
 
 pub(super) enum Kind {
@@ -118,6 +120,7 @@ impl Source {
             bytes: 0,
             parallel_files: 1,
             skipped: Vec::new(),
+            guess: None,
         }
     }
 

@@ -25,6 +25,9 @@ const SKIPPED: [&str; 5] = [
     "startIndexBuild",
 ];
 
+/// The prefix of this server's collation versions.
+const OWN_COLLATION_VERSIONS: &str = "icu4x-";
+
 impl Replay<'_> {
     /// Applies a command to the accounts, time series and deferred indexes, and runs the part that
     /// is left for the server.
@@ -34,6 +37,7 @@ impl Replay<'_> {
         object: &RawDocument,
     ) -> Result<(), TransferError> {
         let mut command = Document::try_from(object).map_err(|_| malformed(object))?;
+        remove_foreign_versions(&mut command);
         let verb = command.keys().next().cloned();
         let verb = &*verb.ok_or_else(|| malformed(object))?;
         let target = text(object, verb);
@@ -101,6 +105,7 @@ impl Replay<'_> {
         }
         let mut options = Document::try_from(definition).map_err(|_| malformed(definition))?;
         options.remove("_id");
+        remove_foreign_versions(&mut options);
         let mut command = doc! { "create": view };
         if self.exists(&Namespace::new(database, view))? {
             options.remove("collation");
@@ -224,6 +229,27 @@ impl Replay<'_> {
                 Ok(())
             }
             result => result.map_err(|error| about(name, error)),
+        }
+    }
+}
+
+/// Removes the version of MongoDB's collation library, which differs between its builds, from a
+/// command and its indexes. This server's versions are kept, because they select an order.
+fn remove_foreign_versions(described: &mut Document) {
+    for (field, value) in described.iter_mut() {
+        match (field.as_str(), value) {
+            ("collation", Bson::Document(collation)) => {
+                let version = collation.get_str("version").unwrap_or_default();
+                if !version.starts_with(OWN_COLLATION_VERSIONS) {
+                    document::collation::make_portable(collation);
+                }
+            }
+            ("originalSpec", Bson::Document(index)) => remove_foreign_versions(index),
+            ("indexes", Bson::Array(indexes)) => {
+                let indexes = indexes.iter_mut().filter_map(Bson::as_document_mut);
+                indexes.for_each(remove_foreign_versions);
+            }
+            _ => {}
         }
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct Replayed {
     pub warnings: Vec<String>,
     /// Data that the source had, but that the dump does not allow restoring.
     pub missing: Vec<String>,
+    /// Whether changes to a collection are among them, so that the oplog does not fit the dump.
+    pub is_mismatched: bool,
 }
 
 /// Applies the oplog entries in a file.
@@ -77,11 +79,13 @@ pub(super) fn replay(
             "the measurements of {name}: the oplog of Collection Store omits them; use cstore dump"
         )
     });
+    let is_mismatched = !(replay.lost.is_empty() && replay.unapplied.is_empty());
     let missing = missing
         .chain(replay.lost)
         .chain(replay.unapplied.into_values());
     Ok(Replayed {
         entries: applied,
+        is_mismatched,
         warnings: warnings.chain(replay.indexes.notices.drain(..)).collect(),
         missing: missing.chain(replay.accounts.missing()).collect(),
     })

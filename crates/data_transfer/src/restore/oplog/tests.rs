@@ -165,3 +165,10 @@ fn an_index_that_is_not_deferred_is_changed_on_the_server() {
     let change = rawdoc! { "collMod": "c", "index": { "name": "k", "unique": true } };
     assert!(applied(&[command(change)])[0].contains("unique"));
 }
+
+#[test]
+fn the_collation_version_of_another_build_is_removed() {
+    let create = rawdoc! { "create": "c", "collation": { "locale": "de", "version": "58.2" } };
+    let sent = r#"{ "create": "c", "collation": { "locale": "de" } }"#;
+    assert_eq!(applied(&[command(create)]), [sent]);
+}

@@ -5,7 +5,7 @@
 //! replaces an existing document with the same `_id`, so entries are idempotent.
 
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
-use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
+use bson::{RawArrayBuf, RawBson, RawDocumentBuf, rawdoc};
 use database::values;
 use document::raw::DocumentWriter;
 use state_machine::Namespace;
@@ -307,9 +307,29 @@ fn is_same_id(failure: &Failure) -> bool {
 
 async fn update(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Result<bool, Failure> {
     let filter = by_id(operation, operation.selector.unwrap_or(operation.object))?;
-    let mut statement = rawdoc! { "q": filter, "upsert": operation.upsert };
-    statement.append(cstr!("u"), oplog::update_of(operation.object)?);
-    write_update(invocation, operation, statement).await
+    let run = async |update: RawBson| {
+        let statement = rawdoc! { "q": filter.clone(), "upsert": operation.upsert, "u": update };
+        match write_update(invocation, operation, statement).await {
+            Err(failure) if failure.code == Code::PathNotViable => Ok(None),
+            result => result.map(Some),
+        }
+    };
+    if let Some(is_found) = run(oplog::update_of(operation.object)?).await? {
+        return Ok(is_found);
+    }
+    // MongoDB before 5.0 logs `$set` and `$unset`. If the document is newer than the entry, a path
+    // may lead through a scalar. As in MongoDB, only that path is skipped; a later entry covers it.
+    for section in operation.object {
+        let (operator, paths) = section?;
+        for field in paths.as_document().into_iter().flatten() {
+            let (path, value) = field?;
+            let (mut change, mut update) = (RawDocumentBuf::new(), RawDocumentBuf::new());
+            change.append(path, value);
+            update.append(operator, change);
+            run(update.into()).await?;
+        }
+    }
+    Ok(true)
 }
 
 async fn write_update(

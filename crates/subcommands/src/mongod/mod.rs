@@ -155,8 +155,8 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Chooses the log file for `--fork`, which has no standard output. `--syslog` is not supported, but
-/// packages start mongod with it, so it selects a file in the data directory.
+/// Chooses the log file for `--fork`, which has no standard output. `--syslog` is not supported,
+/// but packages start mongod with it, so it selects a file in the data directory.
 fn log_file_of_daemon(given: &Given, options: &mut ServeOptions) -> Result<PathBuf, Error> {
     if given.text("systemLog.destination") == Some("syslog") {
         options.log_file = Some(translate::db_path(given).join("mongod.log"));

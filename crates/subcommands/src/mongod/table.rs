@@ -127,7 +127,7 @@ pub(super) static ROWS: &[Row] = &[
     row("dbpath", "storage.dbPath", Text, Mapped("Data directory, which must exist [default: /data/db]")),
     row("storageEngine", "storage.engine", Text, Mapped("wiredTiger; ephemeralForTest and mmapv1 are ignored")),
     row("wiredTigerCacheSizeGB", "storage.wiredTiger.engineConfig.cacheSizeGB", Float, Mapped("Size of the block cache")),
-    // These can only ask for less durability: writes are always synced before they are acknowledged.
+    // These cannot add durability: writes are always synced before they are acknowledged.
     row("journal=true dur=true", "storage.journal.enabled", Bool, Satisfied),
     row("nojournal=true nodur=true", "nojournal", Bool, Ignored),
     row("journalCommitInterval", "storage.journal.commitIntervalMs", Int, Ignored),

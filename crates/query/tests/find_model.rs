@@ -238,13 +238,6 @@ fn filter(focus: Focus) -> BoxedStrategy<Document> {
     .boxed()
 }
 
-fn starts_with_a() -> bson::Regex {
-    bson::Regex {
-        pattern: bson::raw::cstr!("^a").into(),
-        options: bson::raw::cstr!("").into(),
-    }
-}
-
 /// Generates a `partialFilterExpression`.
 fn partial_filter(focus: Focus) -> impl Strategy<Value = Document> {
     let comparison = prop_oneof![Just("$gt"), Just("$gte"), Just("$lt"), Just("$lte")];
@@ -254,7 +247,6 @@ fn partial_filter(focus: Focus) -> impl Strategy<Value = Document> {
         1 => scalar(),
         2 => prop::collection::vec(0..4i32, 1..3).prop_map(|list| bson!({ "$all": list })),
         1 => prop::collection::vec(value(), 1..3).prop_map(|list| bson!({ "$all": list })),
-        1 => scalar().prop_map(|value| bson!({ "$in": [value, starts_with_a()] })),
     ];
     prop::collection::vec((path(focus), condition), 1..3).prop_map(|conditions| {
         conditions

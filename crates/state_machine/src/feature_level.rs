@@ -70,5 +70,5 @@ pub const FEATURE_LEVEL_RECENT_SYNTAX: u32 = 10;
 pub const FEATURE_LEVEL_ARRAY_TYPES: u32 = 11;
 /// Clients may create `system.js`, and every other [`crate::Namespace::is_client_system_collection`].
 pub const FEATURE_LEVEL_SCRIPTS: u32 = 11;
-/// Partial filters may use `$all`, `$comment`, DBRefs, and regular expressions in `$in`.
+/// Partial filters may use `$all`, `$comment` and DBRefs.
 pub const FEATURE_LEVEL_PARTIAL_FILTERS: u32 = 11;

@@ -258,7 +258,6 @@ fn scripts_and_extended_partial_filters_need_feature_level_11() {
             options: raw(doc! {}),
         },
         partial(doc! { "t": { "$all": [1, 2] } }),
-        partial(doc! { "t": { "$in": [pattern("^a")] } }),
         partial(doc! { "t": { "$ref": "c", "$id": 1 } }),
         partial(doc! { "t": { "x": 1, "$ne": 2 } }),
         partial(doc! { "$or": [{ "t": 1, "$comment": "why" }] }),
@@ -282,42 +281,20 @@ fn scripts_and_extended_partial_filters_need_feature_level_11() {
     }
 }
 
-fn pattern(text: &str) -> Bson {
-    Bson::RegularExpression(bson::Regex {
-        pattern: text.try_into().expect("no NUL"),
-        options: bson::raw::cstr!("").into(),
-    })
-}
-
 #[test]
-fn the_patterns_of_a_partial_filter_are_stored_and_have_a_work_limit() {
-    let index = |patterns: Vec<Bson>| {
-        let options = doc! { "partialFilterExpression": { "t": { "$in": patterns } } };
-        create_index(doc! { "a": 1 }, "a", options)
+fn no_partial_filter_has_a_regular_expression() {
+    let pattern = bson::Regex {
+        pattern: bson::raw::cstr!("^a").into(),
+        options: bson::raw::cstr!("").into(),
     };
-    let mut host = Host::new();
-    let mut apply = |command: Command| {
-        let (position, bytes) = (host.machine.applied().index + 1, command.encode_for(11));
-        host.machine
-            .apply(position, 1, &bytes.expect("the newest level"))
-            .expect("no fault")
-    };
-    let large = (0..1_000).map(|it| pattern(&format!("\\p{{L}}{{100}}{it}")));
-    assert!(matches!(apply(index(large.collect())), Reply::Failed(_)));
-    assert!(!matches!(
-        apply(index(vec![pattern("a[ab]{5000}c")])),
-        Reply::Failed(_)
-    ));
-    assert_eq!(
-        host.one(insert(doc! { "_id": 1, "t": "a" })),
-        StatementResult::Inserted
-    );
-    host.rotate();
-
-    let mut reopened = Host::on(host.durable_copy());
-    assert!(is_refused(
-        &reopened.one(insert(doc! { "_id": 2, "t": "a".repeat(2 << 20) }))
-    ));
+    for operator in ["$in", "$all"] {
+        let options = doc! { "partialFilterExpression": { "t": { operator: [pattern.clone()] } } };
+        let bytes = create_index(doc! { "a": 1 }, "a", options).encode_for(11);
+        let mut host = Host::new();
+        let position = host.machine.applied().index + 1;
+        let reply = (host.machine).apply(position, 1, &bytes.expect("the newest level"));
+        assert!(matches!(reply, Ok(Reply::Failed(_))), "{operator}");
+    }
 }
 
 #[test]

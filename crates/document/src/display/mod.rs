@@ -4,7 +4,8 @@
 //! and shortens long strings. [`computed`] is the one for the result of an expression. Neither
 //! escapes anything, so the text cannot be parsed back.
 //!
-//! The text may change in any release: no error is stored, replicated or part of a checksum. The
+//! No error is stored, replicated or part of a checksum. But `$toString` returns the computed
+//! notation of rare types, including the scope of a function, so the text must stay MongoDB's. The
 //! input may be malformed BSON, because `validate` prints corrupt documents.
 
 #[cfg(test)]

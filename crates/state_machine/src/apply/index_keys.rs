@@ -369,7 +369,7 @@ fn charge_partial_filter(budget: &Budget, index: &IndexEntry, document: &RawDocu
 /// skipped for small filters and documents.
 fn is_metered(partial: &PartialFilter, document: &RawDocument) -> bool {
     let product = partial.document().as_bytes().len() as u64 * document.as_bytes().len() as u64;
-    partial.is_expensive() || product > UNMETERED_PRODUCT_MAX
+    partial.is_geospatial() || product > UNMETERED_PRODUCT_MAX
 }
 
 fn entry_bytes(keys: &[Vec<u8>], id_bytes: usize) -> usize {

@@ -46,7 +46,7 @@ pub(super) fn new_indexes(
         && filters.any(PartialFilter::is_extended)
     {
         return Err(cannot_create(
-            "a partial filter with $all, $comment, a DBRef or a regular expression needs feature level 11",
+            "a partial filter with $all, $comment or a DBRef needs feature level 11",
         ));
     }
     Ok(())

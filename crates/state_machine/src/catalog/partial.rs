@@ -10,7 +10,6 @@
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
-use document::work::{self, Limits};
 use document::{Collation, DocumentError, Edition, display, order};
 use query_language::Context;
 use query_language::filter::syntax::{Clause, Tests, any_clause};
@@ -39,7 +38,6 @@ pub struct PartialFilter {
     document: RawDocumentBuf,
     filter: Filter,
     is_geospatial: bool,
-    has_patterns: bool,
     syntax: Syntax,
 }
 
@@ -48,7 +46,7 @@ pub struct PartialFilter {
 enum Syntax {
     /// Below feature level 11. It is frozen, because it decides which old log entries fail.
     Original,
-    /// Adds `$all`, `$comment`, regular expressions in `$in`, and `$` names that are no operators.
+    /// Adds `$all`, `$comment`, and `$` names that are no operators.
     Extended,
 }
 
@@ -76,7 +74,6 @@ impl PartialFilter {
             filter: frozen_filter(document, None)?,
             document: document.to_owned(),
             is_geospatial: is_geospatial(document),
-            has_patterns: has_patterns(document),
             syntax,
         })
     }
@@ -111,15 +108,10 @@ impl PartialFilter {
         &self.document
     }
 
-    /// Whether the filter has a geospatial condition.
+    /// Whether the filter has a geospatial condition. Evaluating one validates the document's
+    /// geometries, which can cost much more than reading them.
     pub(crate) fn is_geospatial(&self) -> bool {
         self.is_geospatial
-    }
-
-    /// Whether an evaluation can cost much more than reading the filter and the document, because
-    /// it validates geometries or searches for regular expressions.
-    pub(crate) fn is_expensive(&self) -> bool {
-        self.is_geospatial || self.has_patterns
     }
 
     /// Whether the filter needs feature level 11.
@@ -158,24 +150,11 @@ fn frozen_filter(
     let context = Context::none()
         .in_edition(Edition::LAST_FROZEN)
         .with_collation(collation.cloned());
-    let parse = || outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)));
-    if !has_patterns(conditions) {
-        return parse();
-    }
-    // Apply compiles the patterns, and cannot be interrupted.
-    work::metered(Limits::for_input(0), parse).0?
+    outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)))
 }
 
-fn has_patterns(conditions: &RawDocument) -> bool {
-    any_clause(conditions, &|clause| match clause {
-        Clause::Field(_, tests) => tests.iter().any(|test| match test {
-            ("$in", RawBsonRef::Array(values)) => raw::members(values).any(is_pattern),
-            _ => false,
-        }),
-        _ => false,
-    })
-}
-
+/// MongoDB allows a regular expression in `$in`. Its meaning would depend on the Unicode tables of
+/// a library, and apply could not be interrupted while it backtracks.
 fn is_pattern(value: RawBsonRef<'_>) -> bool {
     matches!(value, RawBsonRef::RegularExpression(_))
 }
@@ -246,7 +225,7 @@ fn check_operators(
             "$eq" | "$gt" | "$gte" | "$lt" | "$lte" | "$type" => true,
             "$in" => value
                 .as_array()
-                .is_some_and(|values| is_extended || !values.into_iter().flatten().any(is_pattern)),
+                .is_some_and(|values| !values.into_iter().flatten().any(is_pattern)),
             "$all" if is_extended => value.as_array().is_some_and(|values| {
                 !values.is_empty() && values.into_iter().flatten().all(is_literal)
             }),

@@ -113,10 +113,12 @@ impl Member {
         mut command: RawDocumentBuf,
     ) -> Result<RawDocumentBuf, TransferError> {
         if self.preference.mode != ReadMode::Primary || self.access.reads.is_direct {
-            command.append(
-                cstr!("$readPreference"),
-                rawdoc! { "mode": "secondaryPreferred" },
-            );
+            // Either mode lets a secondary answer, but a mongos chooses its members by it.
+            let mode = match self.preference.mode {
+                ReadMode::Primary | ReadMode::PrimaryPreferred => "primaryPreferred",
+                _ => "secondaryPreferred",
+            };
+            command.append(cstr!("$readPreference"), rawdoc! { "mode": mode });
         }
         let mut connection = match self.connection.take() {
             Some(connection) => connection,

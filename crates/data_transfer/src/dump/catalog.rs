@@ -1,5 +1,7 @@
 //! Lists the collections and views to dump, with their options and indexes.
 
+use std::collections::BTreeMap;
+
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{ClientError, integer};
 use state_machine::Namespace;
@@ -22,6 +24,8 @@ pub(super) struct Collection {
     /// Options and indexes; `None` for the collections that `--dumpDbUsersAndRoles` adds.
     pub metadata: Option<Metadata>,
     pub source: Option<Source>,
+    /// Whether it was dropped or renamed before its indexes could be listed.
+    pub is_gone: bool,
 }
 
 /// The source of a collection's documents. Views have none.
@@ -36,6 +40,12 @@ impl Collection {
     /// What listings are sorted by.
     pub fn key(&self) -> (&str, &str) {
         (&self.database, &self.name)
+    }
+
+    /// The UUID, unless this is the scratch collection of a `$out`, which is meant to be renamed.
+    pub fn lasting_uuid(&self) -> Option<&str> {
+        let metadata = self.metadata.as_ref()?;
+        (metadata.uuid.as_deref()).filter(|_| !metadata.options.contains_key("temp"))
     }
 }
 
@@ -77,10 +87,8 @@ pub(super) fn read(
                 ));
                 continue;
             }
-            let Some(metadata) = metadata(member, &database, &row, args.views_as_collections)?
-            else {
-                continue;
-            };
+            let mut metadata = metadata(&row, args.views_as_collections);
+            let is_gone = !is_view && !add_indexes(member, &database, &mut metadata)?;
             found.push(Collection {
                 source: (!is_view || args.views_as_collections).then(|| Source {
                     database: database.clone(),
@@ -90,6 +98,7 @@ pub(super) fn read(
                 database: database.clone(),
                 name: name.to_owned(),
                 metadata: Some(metadata),
+                is_gone,
             });
         }
         if args.dump_db_users_and_roles && database != ADMIN {
@@ -223,6 +232,7 @@ fn access_of(database: &str, name: &str) -> Collection {
         database: database.to_owned(),
         name: format!("{OF_DATABASE}{name}"),
         metadata: None,
+        is_gone: false,
         source: Some(Source {
             database: ADMIN.to_owned(),
             collection: name.to_owned(),
@@ -231,14 +241,8 @@ fn access_of(database: &str, name: &str) -> Collection {
     }
 }
 
-/// Reads the options and indexes for a row of `listCollections`; `None` if the collection has been
-/// dropped since it was listed.
-fn metadata(
-    member: &mut Member,
-    database: &str,
-    row: &Document,
-    views_as_collections: bool,
-) -> Result<Option<Metadata>, TransferError> {
+/// The metadata for a row of `listCollections`, without indexes.
+fn metadata(row: &Document, views_as_collections: bool) -> Metadata {
     let name = row.get_str("name").unwrap_or_default();
     let mut metadata = Metadata {
         collection: name.to_owned(),
@@ -256,20 +260,26 @@ fn metadata(
             _ => None,
         },
     };
-    if metadata.is_view() {
-        if views_as_collections {
-            metadata.kind = "collection".to_owned();
-            metadata.options.remove("viewOn");
-            metadata.options.remove("pipeline");
-        }
-        return Ok(Some(metadata));
+    if metadata.is_view() && views_as_collections {
+        metadata.kind = "collection".to_owned();
+        metadata.options.remove("viewOn");
+        metadata.options.remove("pipeline");
     }
-    let indexes = match member.all(database, rawdoc! { "listIndexes": name }) {
+    metadata
+}
+
+/// Returns whether the collection still exists.
+fn add_indexes(
+    member: &mut Member,
+    database: &str,
+    metadata: &mut Metadata,
+) -> Result<bool, TransferError> {
+    let indexes = match member.all(database, rawdoc! { "listIndexes": &*metadata.collection }) {
         Ok(indexes) => indexes,
         Err(TransferError::Client(ClientError::Command {
             code: NAMESPACE_NOT_FOUND,
             ..
-        })) => return Ok(None),
+        })) => return Ok(false),
         Err(error) => return Err(error),
     };
     metadata.indexes = indexes
@@ -277,7 +287,20 @@ fn metadata(
         .map(|it| decoded(it))
         .collect::<Result<_, _>>()?;
     metadata.remove_collation_versions();
-    Ok(Some(metadata))
+    Ok(true)
+}
+
+/// The name of each collection of a database, by UUID.
+pub(super) fn names_by_uuid(
+    member: &mut Member,
+    database: &str,
+) -> Result<BTreeMap<String, String>, TransferError> {
+    let mut names = BTreeMap::new();
+    for row in member.all(database, rawdoc! { "listCollections": 1 })? {
+        let listed = metadata(&decoded(&row)?, false);
+        names.extend(listed.uuid.map(|uuid| (uuid, listed.collection)));
+    }
+    Ok(names)
 }
 
 /// The approximate size of a collection's documents in bytes; 0 if it is unknown.

@@ -28,10 +28,12 @@ pub(super) struct Dump<'a> {
 }
 
 /// The amount that one pass over the collections has read.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Amount {
     pub bytes: u64,
     pub documents: u64,
+    /// The indexes of the collections that had no documents.
+    pub empty: Vec<usize>,
 }
 
 struct Pass {
@@ -75,7 +77,7 @@ impl<'a> Dump<'a> {
             .into_iter()
             .try_for_each(|place| copy(origin, place))?;
         self.in_parallel(origin, &rest, &copy)?;
-        Ok(*pass.amount.lock())
+        Ok(pass.amount.lock().clone())
     }
 
     /// Reads all documents again, and returns the names of the collections that differ from their
@@ -163,7 +165,9 @@ impl<'a> Dump<'a> {
                 )),
                 other => other,
             };
+            let mut is_empty = true;
             let take = |batch: &[u8]| {
+                is_empty = false;
                 output.documents(place, batch)?;
                 if let Some(sums) = &self.sums {
                     add_hashes(&mut sums[place].lock(), batch);
@@ -172,6 +176,7 @@ impl<'a> Dump<'a> {
                 Ok(())
             };
             self.read(member, source, take).map_err(broke_off)?;
+            pass.amount.lock().empty.extend(is_empty.then_some(place));
         }
         match (output, &collection.source) {
             // A view has no documents file.

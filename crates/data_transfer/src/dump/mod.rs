@@ -9,6 +9,7 @@
 
 mod catalog;
 mod copy;
+mod listings;
 mod oplog;
 mod options;
 mod output;
@@ -21,7 +22,6 @@ use client::ReadMode;
 
 use crate::member::Member;
 use crate::{Connect, TransferError};
-use catalog::Collection;
 use copy::Dump;
 pub use options::DumpOptions;
 use output::Output;
@@ -55,8 +55,13 @@ pub fn run(
     warn: &dyn Fn(&str),
 ) -> Result<Dumped, TransferError> {
     let preference = args.read_preference.as_ref();
-    let mut member = Member::choose(&connect()?, preference, ReadMode::SecondaryPreferred)?;
+    let access = connect()?;
+    let mut member = Member::choose(&access, preference, ReadMode::SecondaryPreferred)?;
     let server = Server::ask(&mut member)?;
+    // Unlike our followers, MongoDB's secondaries can lack acknowledged writes.
+    if server.is_foreign {
+        member = Member::choose(&access, preference, ReadMode::PrimaryPreferred)?;
+    }
     member.with_restarts(warn, |member, is_stream| {
         attempt(member, &server, args, is_stream, warn)
     })
@@ -107,14 +112,27 @@ fn attempt(
     }
     let may_compare = args.compares() && (server.is_foreign || early_reason.is_some());
     let dump = Dump::new(member, &collections, &reader, args, may_compare);
-    let amount = dump.copy(member, &output)?;
+    let amount = dump
+        .copy(member, &output)
+        .map_err(|error| match (error, why_no_snapshot()) {
+            (TransferError::Interrupted(cause), Some(reason)) if *is_stream => {
+                TransferError::Interrupted(format!("{cause}, and {reason}; dump to a file instead"))
+            }
+            (error, _) => error,
+        })?;
     (dumped.bytes, dumped.documents) = (amount.bytes, amount.documents);
+    if server.is_foreign {
+        let empty = amount.empty.iter().map(|place| &collections[*place]);
+        listings::check_empty(member, empty, warn)?;
+    }
 
     let exceptions = reader.exceptions();
     if args.oplog && !matches!(output, Output::Standard) {
         let place = output.begin_oplog()?;
         if let Some(need) = why_no_snapshot().or(exceptions.first().map(String::as_str)) {
-            oplog_start(need)?.copy(member, |batch| output.documents(place, batch))?;
+            oplog_start(need)?
+                .not_after(reader.time())
+                .copy(member, |batch| output.documents(place, batch))?;
             if !args.mongo_tool {
                 warn(&format!("{need}; restore the dump with --oplogReplay"));
             }
@@ -126,8 +144,8 @@ fn attempt(
         }
         if let Some(changed) = dump.compare(member)? {
             let (now, _) = member.with_retries(|it| catalog::read(it, args))?;
-            let all = changed.into_iter().chain(redefined(&collections, &now));
-            dumped.changed = Some(all.collect());
+            let redefined = listings::differences(&collections, &now).into_iter();
+            dumped.changed = Some(redefined.map(|(name, _)| name).chain(changed).collect());
         }
     } else {
         exceptions.iter().for_each(|warning| warn(warning));
@@ -163,18 +181,4 @@ fn warn_of_writers(reason: &str, args: &DumpOptions, warn: &dyn Fn(&str)) {
             "{reason}, so the dump is consistent only if all writers are stopped; {check}"
         ));
     }
-}
-
-/// The namespaces in which two listings differ.
-fn redefined(before: &[Collection], after: &[Collection]) -> Vec<String> {
-    let mut names = Vec::new();
-    for (these, those) in [(before, after), (after, before)] {
-        for collection in these {
-            let found = those.binary_search_by_key(&collection.key(), Collection::key);
-            if !found.is_ok_and(|place| those[place] == *collection) {
-                names.push(format!("{}.{}", collection.database, collection.name));
-            }
-        }
-    }
-    names
 }

@@ -49,6 +49,11 @@ impl Start {
         )))
     }
 
+    /// Covers the writes after a snapshot too, which lags if a majority does.
+    pub fn not_after(self, snapshot: Option<Timestamp>) -> Start {
+        Start(snapshot.map_or(self.0, |time| time.min(self.0)))
+    }
+
     /// Passes the entries from this time until now to `take`.
     pub fn copy(
         self,

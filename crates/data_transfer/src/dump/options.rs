@@ -81,7 +81,7 @@ pub struct DumpOptions {
     )]
     pub(crate) dump_db_users_and_roles: bool,
     /// Read preference: a mode, or {mode: "secondary", tagSets: [{zone: "a"}]} [default: that of
-    /// the connection string, or secondaryPreferred]
+    /// the connection string, or secondaryPreferred; with MongoDB, primaryPreferred]
     #[arg(long, alias = "readPreference", value_name = "WHICH", value_parser = crate::flag_values::read_preference)]
     pub(crate) read_preference: Option<client::ReadPreference>,
     /// Number of collections to dump in parallel

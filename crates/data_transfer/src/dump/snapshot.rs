@@ -13,6 +13,7 @@ use client::ClientError;
 use parking_lot::Mutex;
 
 use super::catalog::{self, Collection, Source};
+use super::listings::{self, has_renames};
 use super::options::DumpOptions;
 use crate::TransferError;
 use crate::member::{Member, Results, SNAPSHOT_TOO_OLD};
@@ -82,11 +83,16 @@ impl<'a> Reader<'a> {
             }
             let before = collections;
             (collections, warnings) = catalog::read(member, args)?;
-            let may_differ = attempt == ATTEMPTS_MAX
-                || attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
-            if before == collections || may_differ {
-                warnings.extend(unite(before, &mut collections));
+            let may_differ = attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
+            if may_differ || before == collections && collections.iter().all(|it| !it.is_gone) {
+                warnings.extend(listings::unite(before, &mut collections));
                 break snapshot;
+            } else if attempt == ATTEMPTS_MAX {
+                return Err(TransferError::Failed(
+                    "cannot take a consistent snapshot because collections keep being renamed; \
+                     retry later, or exclude them with --exclude-collection"
+                        .to_owned(),
+                ));
             }
         };
         warnings.iter().for_each(|warning| warn(warning));
@@ -104,6 +110,10 @@ impl<'a> Reader<'a> {
             Ok(_) => self.server.has_discarded_snapshot().then_some(DISCARDED),
             Err(reason) => Some(reason),
         }
+    }
+
+    pub fn time(&self) -> Option<Timestamp> {
+        Some(self.snapshot.as_ref().ok()?.time)
     }
 
     /// A warning for each collection that was left out of a snapshot that the others were read from.
@@ -161,7 +171,9 @@ fn take(
     let is_capped = |it: &&Collection| {
         (it.metadata.as_ref()).is_some_and(|it| it.options.contains_key("capped"))
     };
-    let readable = collections.iter().filter(|it| it.source.is_some());
+    let readable = collections
+        .iter()
+        .filter(|it| it.source.is_some() && !it.is_gone);
     let anchor = readable
         .min_by_key(is_capped)
         .and_then(|it| it.source.clone());
@@ -219,7 +231,9 @@ fn open(
     let mut lasting = find.clone();
     lasting.append(cstr!("noCursorTimeout"), true);
     match member.open(&source.database, lasting) {
-        Err(error) if rejection(&error).is_some() => member.open(&source.database, find),
+        Err(error) if rejection(&error).is_some_and(|(code, _)| code != SNAPSHOT_TOO_OLD) => {
+            member.open(&source.database, find)
+        }
         opened => opened,
     }
 }
@@ -234,106 +248,5 @@ fn rejection(error: &TransferError) -> Option<(i32, &str)> {
             ..
         }) => Some((*code, message)),
         _ => None,
-    }
-}
-
-/// Whether a collection has another name in the second listing. In between, it may have had a third
-/// name, which neither listing has. The scratch collection of a `$out` does not count.
-fn has_renames(before: &[Collection], after: &[Collection]) -> bool {
-    fn uuid(collection: &Collection) -> Option<&str> {
-        let metadata = collection.metadata.as_ref()?;
-        (metadata.uuid.as_deref()).filter(|_| !metadata.options.contains_key("temp"))
-    }
-    let names: BTreeMap<_, _> = (before.iter())
-        .filter_map(|it| Some((uuid(it)?, it.key())))
-        .collect();
-    after.iter().any(|it| {
-        let earlier = uuid(it).and_then(|uuid| names.get(uuid));
-        earlier.is_some_and(|name| *name != it.key())
-    })
-}
-
-/// Adds the collections that only the earlier listing has, because the snapshot may have them too.
-/// Returns a warning for each collection in which the listings differ.
-fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec<String> {
-    let position = |all: &[Collection], wanted: &Collection| {
-        all.binary_search_by_key(&wanted.key(), Collection::key)
-    };
-    let warning = |it: &Collection, what: &str| format!("{}.{} was {what}", it.database, it.name);
-    let maybe = "while the dump began; it is dumped as empty if the snapshot lacks it";
-    let mut warnings = Vec::new();
-    for collection in after.iter() {
-        match position(&before, collection) {
-            Ok(found) if before[found] == *collection => {}
-            Ok(_) => warnings.push(warning(
-                collection,
-                "redefined while the dump began; its options and indexes may be newer than its documents",
-            )),
-            Err(_) => warnings.push(warning(collection, &format!("created {maybe}"))),
-        }
-    }
-    for collection in before {
-        if let Err(place) = position(after, &collection) {
-            warnings.push(warning(&collection, &format!("dropped or renamed {maybe}")));
-            after.insert(place, collection);
-        }
-    }
-    warnings
-}
-
-#[cfg(test)]
-mod tests {
-    use bson::doc;
-
-    use super::*;
-    use crate::dump_format::Metadata;
-
-    fn listing(rows: &[(&str, &str)]) -> Vec<Collection> {
-        let collection = |&(name, uuid): &(&str, &str)| Collection {
-            database: "d".to_owned(),
-            name: name.to_owned(),
-            metadata: Some(Metadata {
-                collection: name.to_owned(),
-                kind: "collection".to_owned(),
-                options: if name == "tmp" {
-                    doc! { "temp": true }
-                } else {
-                    doc! {}
-                },
-                indexes: Vec::new(),
-                search_indexes: Vec::new(),
-                uuid: Some(uuid.to_owned()),
-            }),
-            source: None,
-        };
-        rows.iter().map(collection).collect()
-    }
-
-    #[test]
-    fn differing_listings_give_every_name_that_the_snapshot_may_have() {
-        let before = listing(&[("a", "1"), ("gone", "2"), ("out", "3"), ("tmp", "4")]);
-        let mut after = listing(&[("a", "1"), ("new", "5"), ("out", "4")]);
-        assert!(!has_renames(&before, &after));
-        assert!(has_renames(&before, &listing(&[("b", "1")])));
-        let warnings = unite(before, &mut after);
-        let all = [
-            ("a", "1"),
-            ("gone", "2"),
-            ("new", "5"),
-            ("out", "4"),
-            ("tmp", "4"),
-        ];
-        assert_eq!(after, listing(&all));
-        let starts: Vec<_> = warnings
-            .iter()
-            .filter_map(|it| it.split(" while").next())
-            .collect();
-        let expected = [
-            "d.new was created",
-            "d.out was redefined",
-            "d.gone was dropped or renamed",
-            "d.tmp was dropped or renamed",
-        ];
-        assert_eq!(starts, expected);
     }
 }

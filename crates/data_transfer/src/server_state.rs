@@ -22,7 +22,7 @@ pub fn is_server_state(database: &str, collection: &str) -> bool {
             | "transactions",
         ) => true,
         ("local", name) if name.starts_with("replset.") => true,
-        (_, name) => name.starts_with("system.") && name != "system.js",
+        (_, name) => name.starts_with("system.") && name != state_machine::SCRIPTS_COLLECTION,
     }
 }
 

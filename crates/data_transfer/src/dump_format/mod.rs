@@ -38,7 +38,7 @@ pub(super) const PRELUDE: &str = "prelude.json";
 pub(super) const OPLOG: &str = "oplog";
 
 /// The collection of stored JavaScript functions.
-pub(super) const FUNCTIONS: &str = "system.js";
+pub(super) const FUNCTIONS: &str = state_machine::SCRIPTS_COLLECTION;
 /// The collection in which MongoDB before 3.0 listed the indexes of a database.
 pub(super) const OLD_INDEXES: &str = "system.indexes";
 

@@ -507,6 +507,10 @@ impl oplog::Server for Loader<'_> {
         self.unread.contains_key(name)
     }
 
+    fn lacks_scripts(&self) -> bool {
+        self.plan.lacks_scripts
+    }
+
     fn stored(&self, name: Namespace) -> Namespace {
         self.replacements.stored(&name)
     }

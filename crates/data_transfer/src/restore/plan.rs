@@ -1,8 +1,9 @@
 //! The restore plan: decides how to handle each part of a dump before anything is changed.
 
 use bson::{Bson, Document};
-use client::Client;
+use client::{Client, ClientError};
 use requests::DryRunCollection;
+use requests::failure::Code;
 use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 use state_machine::catalog::validate_namespace;
@@ -14,6 +15,7 @@ use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
 use crate::supported::{Supported, raw};
 use crate::target_catalog::Definition;
+use crate::target_catalog::exists;
 
 const ADMIN: &str = "admin";
 /// The temporary collections from which the server merges users and roles, as in mongorestore.
@@ -88,7 +90,12 @@ pub(super) struct Plan {
     pub left_out: Vec<String>,
     /// The old definitions that were converted.
     pub notices: Vec<String>,
+    /// Whether the server cannot store `system.js`.
+    pub lacks_scripts: bool,
 }
+
+/// Why `system.js` is skipped.
+pub(super) const NO_SCRIPTS: &str = "storing functions needs feature level 11";
 
 impl Plan {
     /// The number of the target for the entry at `place`.
@@ -116,6 +123,32 @@ impl Plan {
                     .into_iter()
                     .for_each(document::collation::make_portable);
             }
+        }
+        Ok(())
+    }
+
+    /// Leaves out `system.js` if the server rejects that name. The role `restore` may not ask for the
+    /// feature level, so this tries to create one.
+    pub fn omit_unstorable_scripts(&mut self, client: &mut Client) -> Result<(), TransferError> {
+        let is_scripts = |target: &Target| target.namespace().holds_scripts();
+        let Some(first) = self.targets.iter().find(|it| is_scripts(it)) else {
+            return Ok(());
+        };
+        if exists(client, &first.namespace())? {
+            return Ok(());
+        }
+        let (database, name) = (&first.database, first.collection.as_str());
+        match client.run(database, &bson::rawdoc! { "create": name }) {
+            // The restore creates it with its options. MongoDB may refuse the drop.
+            Ok(_) => drop(client.run(database, &bson::rawdoc! { "drop": name })),
+            Err(ClientError::Command { code, .. }) if code == Code::InvalidNamespace.number() => {
+                self.lacks_scripts = true;
+                let omitted = self.targets.extract_if(.., |it| is_scripts(it));
+                self.left_out
+                    .extend(omitted.map(|it| format!("{}: {NO_SCRIPTS}", it.name())));
+            }
+            // The restore meets any other error again.
+            Err(_) => {}
         }
         Ok(())
     }

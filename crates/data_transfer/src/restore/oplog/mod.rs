@@ -21,7 +21,7 @@ use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::deferred_accounts::DeferredAccounts;
 use super::deferred_indexes::DeferredIndexes;
-use super::plan::skip_reason;
+use super::plan::{NO_SCRIPTS, skip_reason};
 use super::time_series::{TimeSeries, series_of};
 use crate::TransferError;
 use crate::dump_format::{Documents, OLD_INDEXES, ROLES, USERS};
@@ -100,6 +100,11 @@ pub(super) trait Server {
 
     /// Whether the dump's collection of this name is being restored.
     fn restores(&self, name: &Namespace) -> bool;
+
+    /// Whether the server cannot store `system.js`.
+    fn lacks_scripts(&self) -> bool {
+        false
+    }
 
     /// The collection that takes the operations on `name`: its staging collection, if it has one.
     fn stored(&self, name: Namespace) -> Namespace;
@@ -299,6 +304,9 @@ impl<'a> Replay<'a> {
                 (!is_restored).then_some("internal to the source cluster")
             }
             Some((_, VIEWS | OLD_INDEXES)) => None,
+            Some((_, state_machine::SCRIPTS_COLLECTION)) if self.server.lacks_scripts() => {
+                Some(NO_SCRIPTS)
+            }
             Some((database, name)) => {
                 skip_reason(database, name.trim_start_matches(BUCKETS_PREFIX))
             }

@@ -52,7 +52,7 @@ impl Report {
         }
         report.find_scripts(source)?;
         match &source.obstacle {
-            Some(_) if source.directory_notes.is_some() => {}
+            Some(_) if source.directory.is_some() => {}
             Some(obstacle) => report.notes.push(format!(
                 "{obstacle}, so all its writers must be stopped before the copy; a comparison \
                  checks that they were"
@@ -66,6 +66,13 @@ impl Report {
         if source.can_follow() && source.wire_version < EXPANDED_EVENTS_WIRE_VERSION {
             let note = "before MongoDB 6.0, changes to indexes, options and views have no events; they are polled";
             report.notes.push(note.to_owned());
+        }
+        if source.directory.as_ref().is_some_and(|it| it.is_shard) {
+            report.unsupported.push(
+                "the other shards: the directory has only a part of a sharded cluster's data, and \
+                 may have orphaned documents; migrate the cluster through its mongos"
+                    .to_owned(),
+            );
         }
         report.unsupported.extend_from_slice(&accounts.unsupported);
         report.notes.extend_from_slice(&accounts.notes);
@@ -168,7 +175,7 @@ fn describe(source: &Deployment<'_>) -> Result<String> {
         Err(_) => format!("MongoDB {}", build.get_str("version").unwrap_or_default()),
     };
     Ok(match (source.topology, &source.address.replica_set) {
-        _ if source.directory_notes.is_some() => {
+        _ if source.directory.is_some() => {
             format!("{product}, on a copy of the data directory")
         }
         (_, Some(name)) => format!("{product}, replica set {name}"),

@@ -77,15 +77,16 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
             let pool = access.map(Pool::new);
             pool.iter().try_for_each(check_target)?;
             let start = || PrivateServer::start(directory, &progress);
-            let server = with_heartbeat([&|| progress.emit()], start)?;
+            let mut server = with_heartbeat([&|| progress.emit()], start)?;
             progress.enter(Phase::Starting);
             let driver = server.driver()?;
             let mut source = Deployment::new(driver, selection, options.retry_for(), &progress)?;
-            source.directory_notes = Some(server.notes.clone());
-            match &pool {
+            source.directory = Some(server.findings.clone());
+            let result = match &pool {
                 None => dry_run(&source, options, &progress).map(|()| None),
                 Some(pool) => migrate(source, pool, options, &progress).map(Some),
-            }
+            };
+            result.map_err(|error| server.explain(error))
         }
     }
 }
@@ -140,7 +141,7 @@ fn migrate(
     let migration = Migration {
         source: &source,
         target: &Cluster::new(pool, &lease, progress),
-        progress: progress,
+        progress,
         options,
         patterns,
     };

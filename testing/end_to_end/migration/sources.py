@@ -157,6 +157,7 @@ class Sources:
         if has_snapshots:
             self.lost_snapshot(uri, source)
         self.dump_with_oplog(uri, source)
+        self.rename_during_a_dump(uri, source)
         with self.target() as target:
             with application.Writer(source):
                 running = self.migrate("--from", uri, "--uri", target.uri, "--quiet-period=0")
@@ -172,17 +173,16 @@ class Sources:
         self.member_directory(server, source, data)
 
     def lost_snapshot(self, uri: str, source: Client) -> None:
-        for commands, skip in (["find"], 3), (["getMore"], 0):
-            failure = {"failCommands": commands, "errorCode": 239, "namespace": "shop.orders"}
-            # Each cursor is tried with and without a timeout.
-            source.admin.command("configureFailPoint", "failCommand", mode={"times": 2 if skip else 1}, data=failure)
-            source.shop.a_first.insert_one({})
-            self.dump_and_restore(uri, source, says="the source discarded the snapshot" if skip else "")
+        # A lost cursor is reopened in the snapshot, if that still exists.
+        for command, says in ("find", "the source discarded the snapshot"), ("getMore", ""):
+            failure = {"failCommands": [command], "errorCode": 239, "namespace": "shop.orders"}
+            source.admin.command("configureFailPoint", "failCommand", mode={"times": 1}, data=failure)
+            self.dump_and_restore(uri, source, says=says)
         source.admin.command("configureFailPoint", "failCommand", mode="off")
 
     def dump_with_oplog(self, uri: str, source: Client) -> None:
         """The dump stalls on a full pipe after it has begun, so the writes happen during it."""
-        with subprocess.Popen([self.cstore, "dump", "--uri", uri, "--oplog", "--archive"], stdout=subprocess.PIPE) as dump:
+        with subprocess.Popen([self.cstore, "dump", "--uri", uri, "--oplog", "--archive", "--quiet"], stdout=subprocess.PIPE) as dump:
             assert dump.stdout
             content = dump.stdout.read(20_000)
             count = source.shop.orders.count_documents({})
@@ -198,6 +198,19 @@ class Sources:
                 self.assert_equal(source, target, natural_order=False)
             else:
                 assert self.version >= (8, 0) and client.shop.orders.count_documents({}) == count
+
+    def rename_during_a_dump(self, uri: str, source: Client) -> None:
+        """The small collection is read last. A dump that succeeds must have its document."""
+        source.shop.small.insert_one({"_id": "in the renamed collection"})
+        command = [self.cstore, "dump", "--uri", uri, "--db=shop", "--archive", "-j1", "--no-verify"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as dump:
+            assert dump.stdout and dump.stderr
+            content = dump.stdout.read(20_000)
+            source.shop.small.rename("moved")
+            content += dump.stdout.read()
+            errors = dump.stderr.read()
+        assert b"in the renamed collection" in content if dump.returncode == 0 else b"was renamed to moved" in errors, errors
+        source.shop.moved.drop()
 
     def without_change_streams(self, uri: str, source: Client) -> None:
         failure = {"failCommands": ["aggregate"], "errorCode": 115}
@@ -217,8 +230,23 @@ class Sources:
             server.spawn()
             server.wait_until()
             self.assert_equal(source, target, natural_order=False)
+        # A checkpoint, without which a standalone server would not even show the users.
+        source.shop.get_collection("people", write_concern=WriteConcern("majority")).insert_one({"mail": "last"})
+        source.admin.command("fsync")
+        source.shop.get_collection("people", write_concern=WriteConcern(j=True)).update_one({"_id": 1}, {"$set": {"writer": "member"}})
         server.kill()
-        self.say("a killed member's directory: the last write was recovered")
+        without_set = [it for it in server.arguments if it not in ("--replSet", "rs")]
+        server.spawn(without_set)
+        server.wait_until()
+        source.shop.people.update_one({"_id": 1}, {"$set": {"writer": "standalone"}})
+        server.stop()
+        with self.target() as target:
+            self.run(0, "migrate", *flags, "--uri", target.uri, says="belongs to a member")
+            server.spawn()
+            server.wait_until()
+            self.assert_equal(source, target, natural_order=False)
+        server.kill()
+        self.say("a member's directory: the last write was recovered, also after a time as a standalone")
 
     def sharded(self) -> None:
         noops = "--setParameter=periodicNoopIntervalSecs=1"

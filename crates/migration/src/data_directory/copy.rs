@@ -10,6 +10,7 @@ use crate::{Error, Result};
 
 /// Entries of the top level that hold no data.
 const SKIPPED: [&str; 2] = ["diagnostic.data", "lost+found"];
+const CATALOG_FILES: [&str; 3] = ["WiredTiger", "WiredTiger.wt", "_mdb_catalog.wt"];
 /// MongoDB nests its files three levels deep; more than this means a cycle of symbolic links.
 const DEPTH_MAX: usize = 16;
 /// The progress is updated after this many bytes.
@@ -38,11 +39,10 @@ impl Original {
         }
         fs::read_dir(&path).map_err(|error| failed(&path, error))?;
         // Without this check, mongod would create an empty database, which would migrate as equal.
-        if !["WiredTiger", "local.ns", "local/local.ns"]
-            .iter()
-            .any(|it| path.join(it).exists())
-        {
-            let reason = "this is not a MongoDB data directory: it has no file named WiredTiger";
+        let has = |name: &&str| path.join(name).exists();
+        let is_mmap = ["local.ns", "local/local.ns"].iter().any(has);
+        if let Some(missing) = CATALOG_FILES.iter().find(|it| !has(it) && !is_mmap) {
+            let reason = format!("this is not a MongoDB data directory: it has no file {missing}");
             return Err(failed(&path, reason));
         }
         let mut original = Original {
@@ -81,7 +81,7 @@ impl Original {
     }
 
     pub fn copy_to(self, target: &Path, progress: &Progress<'_>) -> Result<()> {
-        progress.update(|status| status.bytes_total = self.bytes);
+        progress.update(|status| (status.bytes, status.bytes_total) = (0, self.bytes));
         progress.enter(Phase::CopyingFiles);
         let explain = |name: &Path, error: io::Error| match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Failed(format!(

@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use bson::{RawDocumentBuf, rawdoc};
@@ -27,6 +27,7 @@ use janitor::Janitor;
 const REPLAY_OPLOG: &str = "recoverFromOplogAsStandalone";
 /// The length of a socket's path that Linux and macOS both accept.
 const SOCKET_PATH_BYTES_MAX: usize = 103;
+const LOG: &str = "mongod.log";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The flags that name a data directory as the source.
@@ -46,33 +47,41 @@ pub(crate) struct PrivateServer {
     janitor: Janitor,
     work: PathBuf,
     socket: PathBuf,
-    /// What the user should know about the directory.
-    pub notes: Vec<String>,
+    pub findings: Findings,
+}
+
+/// What the user should know about the directory.
+#[derive(Clone, Default)]
+pub(crate) struct Findings {
+    /// The writes that the directory of a replica set member may lack.
+    pub note: Option<String>,
+    pub is_shard: bool,
+}
+
+/// What became of the directory's oplog.
+enum Replay {
+    Done,
+    /// mongod exited with these errors, as it does if there is nothing to replay.
+    Refused(String),
+    /// The member last ran as a standalone server. Its oplog would undo the writes of that time.
+    Outdated,
 }
 
 impl PrivateServer {
     pub fn start(directory: DataDirectory<'_>, progress: &Progress<'_>) -> Result<PrivateServer> {
         check_program(directory.mongod)?;
-        let original = copy::Original::open(directory.path, directory.work_dir)?;
-        let work = private_directory(directory.work_dir)?;
-        let mut socket = work.join("mongod.sock");
-        let mut owned = vec![work.clone()];
-        if socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
-            owned.push(private_directory(Path::new("/tmp"))?);
-            socket = owned[1].join("mongod.sock");
-        }
-        let mut server = PrivateServer {
-            process: None,
-            janitor: Janitor::start(&owned).map_err(|error| failed(Path::new("sh"), error))?,
-            work,
-            socket,
-            notes: Vec::new(),
+        let mut server = PrivateServer::on_copy(directory, progress)?;
+        // Only a server can tell what the directory holds.
+        let replay = match server.launch(directory.mongod, true)? {
+            Err(errors) => Replay::Refused(errors),
+            Ok(()) if server.was_member().map_err(|it| server.explain(it))? => Replay::Done,
+            Ok(()) => {
+                drop(server);
+                server = PrivateServer::on_copy(directory, progress)?;
+                Replay::Outdated
+            }
         };
-        original.copy_to(&server.work.join("data"), progress)?;
-        progress.enter(Phase::StartingMongod);
-        // Only the server can tell whether there is an oplog to replay, and it exits if not.
-        let refusal = server.launch(directory.mongod, true)?.err();
-        if refusal.is_some() {
+        if !matches!(replay, Replay::Done) {
             server.launch(directory.mongod, false)?.map_err(|errors| {
                 Error::Failed(format!(
                     "{} cannot open a copy of {}; use the mongod version that last ran on it:\n{errors}",
@@ -81,8 +90,51 @@ impl PrivateServer {
                 ))
             })?;
         }
-        server.notes = server.examine(refusal.as_deref())?;
+        server.findings = server.examine(&replay).map_err(|it| server.explain(it))?;
         Ok(server)
+    }
+
+    fn on_copy(directory: DataDirectory<'_>, progress: &Progress<'_>) -> Result<PrivateServer> {
+        let original = copy::Original::open(directory.path, directory.work_dir)?;
+        let work = private_directory(directory.work_dir)?;
+        let mut socket = work.join("mongod.sock");
+        let mut owned = vec![work.clone()];
+        // A comma would separate two addresses in `--bind_ip`.
+        let path = socket.as_os_str().as_encoded_bytes();
+        if path.len() > SOCKET_PATH_BYTES_MAX || path.contains(&b',') {
+            owned.push(private_directory(Path::new("/tmp"))?);
+            socket = owned[1].join("mongod.sock");
+        }
+        let server = PrivateServer {
+            process: None,
+            janitor: Janitor::start(&owned).map_err(|error| failed(Path::new("sh"), error))?,
+            work,
+            socket,
+            findings: Findings::default(),
+        };
+        original.copy_to(&server.work.join("data"), progress)?;
+        progress.enter(Phase::StartingMongod);
+        Ok(server)
+    }
+
+    /// Adds the server's last words to an error, if it has exited.
+    pub fn explain(&mut self, error: Error) -> Error {
+        let has_stopped = UnixStream::connect(&self.socket).is_err();
+        match self
+            .process
+            .as_mut()
+            .filter(|_| has_stopped)
+            .and_then(|it| it.try_wait().ok()?)
+        {
+            Some(status) => Error::Failed(format!("{error}\n{}", self.last_words(status))),
+            None => error,
+        }
+    }
+
+    fn last_words(&mut self, status: ExitStatus) -> String {
+        self.janitor.watch(None);
+        let log = fs::read(self.work.join(LOG)).unwrap_or_default();
+        format!("{}\n({status})", errors_of(&String::from_utf8_lossy(&log)))
     }
 
     pub fn driver(&self) -> Result<Driver> {
@@ -91,7 +143,7 @@ impl PrivateServer {
 
     /// Starts mongod and waits for its recovery. The inner error is what it logged before it exited.
     fn launch(&mut self, program: &Path, replays_oplog: bool) -> Result<Result<(), String>> {
-        let (data, log) = (self.work.join("data"), self.work.join("mongod.log"));
+        let (data, log) = (self.work.join("data"), self.work.join(LOG));
         let output = File::create(&log).map_err(|error| failed(&log, error))?;
         let mut command = Command::new(program);
         command
@@ -113,10 +165,7 @@ impl PrivateServer {
         self.janitor.watch(Some(process.id()));
         loop {
             if let Some(status) = process.try_wait().map_err(|error| failed(program, error))? {
-                self.janitor.watch(None);
-                let log = fs::read(&log).unwrap_or_default();
-                let errors = errors_of(&String::from_utf8_lossy(&log));
-                return Ok(Err(format!("{errors}\n({status})")));
+                return Ok(Err(self.last_words(status)));
             }
             // The socket can exist before the recovery ends, or fails.
             if UnixStream::connect(&self.socket).is_ok()
@@ -130,39 +179,67 @@ impl PrivateServer {
         }
     }
 
-    /// Fails if the server may lack writes that the directory has, and returns notes on what the
-    /// directory itself may lack. `refusal` is why the oplog was not replayed.
-    fn examine(&self, refusal: Option<&str>) -> Result<Vec<String>> {
+    /// Whether the last server on the original was started as a member of a replica set.
+    fn was_member(&self) -> Result<bool> {
+        let ours = self.work.join("data").display().to_string();
+        let last = rawdoc! {
+            "find": "startup_log",
+            "filter": { "cmdLine.storage.dbPath": { "$ne": ours } },
+            "sort": { "$natural": -1 },
+            "limit": 1,
+        };
+        let is_member = |start: RawDocumentBuf| {
+            let flags = start
+                .get_document("cmdLine")
+                .and_then(|it| it.get_document("replication"));
+            flags.is_ok_and(|it| {
+                ["replSet", "replSetName"]
+                    .iter()
+                    .any(|name| it.get_str(name).is_ok())
+            })
+        };
+        Ok(self
+            .driver()?
+            .all("local", last)?
+            .pop()
+            .is_none_or(is_member))
+    }
+
+    /// Fails if the server may lack writes that the directory has.
+    fn examine(&self, replay: &Replay) -> Result<Findings> {
         let driver = self.driver()?;
-        let mut notes = Vec::new();
-        let set = driver.all("local", rawdoc! { "find": "system.replset" })?;
-        if let Some(name) = set.first().and_then(|it| it.get_str("_id").ok()) {
-            let replay = match refusal {
-                None => "its oplog was replayed",
-                // The collections have all writes then: the last server was a standalone or had no
-                // majority reads, or is so old that it lacks the parameter.
-                Some(errors) if errors.contains(REPLAY_OPLOG) => "mongod found no oplog to replay",
-                Some(errors) => {
-                    return Err(Error::Failed(format!(
-                        "mongod cannot replay the oplog of the replica set {name}, without which \
-                         the latest writes would be missing:\n{errors}"
-                    )));
-                }
-            };
-            notes.push(format!(
-                "the directory belongs to a member of the replica set {name}, and {replay}; it has \
-                 all acknowledged writes only if that member was the last primary"
-            ));
-        }
         let identity = rawdoc! { "find": "system.version", "filter": { "_id": "shardIdentity" } };
-        if !driver.all("admin", identity)?.is_empty() {
-            notes.push(
-                "the directory belongs to one shard, so it has only a part of the cluster's data, \
-                 and may have orphaned documents; migrate a sharded cluster through its mongos"
-                    .to_owned(),
-            );
-        }
-        Ok(notes)
+        let mut findings = Findings {
+            note: None,
+            is_shard: !driver.all("admin", identity)?.is_empty(),
+        };
+        let set = driver.all("local", rawdoc! { "find": "system.replset" })?;
+        let Some(name) = set.first().and_then(|it| it.get_str("_id").ok()) else {
+            return Ok(findings);
+        };
+        const STANDALONE: &str = "last ran as a standalone server, so its oplog is not replayed, \
+                                  and writes that the standalone server did not show are not copied";
+        let outcome = match replay {
+            Replay::Done => "its oplog was replayed",
+            Replay::Outdated => STANDALONE,
+            // The collections have all writes then: the last server was a standalone or had no
+            // majority reads, or is so old that it lacks the parameter.
+            Replay::Refused(errors) if errors.contains(REPLAY_OPLOG) => {
+                "mongod found no oplog to replay"
+            }
+            Replay::Refused(_) if !self.was_member()? => STANDALONE,
+            Replay::Refused(errors) => {
+                return Err(Error::Failed(format!(
+                    "mongod cannot replay the oplog of the replica set {name}, without which the \
+                     latest writes would be missing:\n{errors}"
+                )));
+            }
+        };
+        findings.note = Some(format!(
+            "the directory belongs to a member of the replica set {name}, and {outcome}; it may lack \
+             acknowledged writes unless that member was the last primary"
+        ));
+        Ok(findings)
     }
 }
 

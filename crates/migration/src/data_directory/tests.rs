@@ -15,7 +15,9 @@ impl Setting {
         for name in ["data", "work"] {
             fs::create_dir(setting.path(name)).expect("writable");
         }
-        fs::write(setting.path("data/WiredTiger"), "WiredTiger").expect("writable");
+        for name in ["WiredTiger", "WiredTiger.wt", "_mdb_catalog.wt"] {
+            fs::write(setting.path("data").join(name), name).expect("writable");
+        }
         fs::write(setting.path("mongod"), format!("#!/bin/sh\n{script}\n")).expect("writable");
         fs::set_permissions(setting.path("mongod"), fs::Permissions::from_mode(0o755))
             .expect("ours");
@@ -72,7 +74,7 @@ fn a_failed_start_is_explained_and_changes_nothing() {
     lock.lock().expect("free");
     assert!(setting.error("work").contains("a mongod is running"));
 
-    fs::remove_file(setting.path("data/WiredTiger")).expect("ours");
+    fs::remove_file(setting.path("data/_mdb_catalog.wt")).expect("ours");
     assert!(
         setting
             .error("work")

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use state_machine::Namespace;
 
 use crate::change::{Id, Position, Time};
+use crate::data_directory::Findings;
 use crate::definition::{Definition, Shape};
 use crate::endpoints::{Found, ReadAt, Scan, Scope, Source, Stream, Visitor};
 use crate::progress::Progress;
@@ -60,8 +61,8 @@ pub(crate) struct Deployment<'a> {
     pub obstacle: Option<String>,
     /// Whether the target can store `system.js`.
     pub copies_scripts: bool,
-    /// The notes on a data directory; `None` for a running deployment.
-    pub directory_notes: Option<Vec<String>>,
+    /// `None` for a running deployment.
+    pub directory: Option<Findings>,
     pub address: Address,
     /// The primary's `topologyVersion.processId`, used to detect that the target is the same
     /// server.
@@ -127,7 +128,7 @@ impl<'a> Deployment<'a> {
             wire_version: client::integer(&hello, "maxWireVersion").unwrap_or(0),
             obstacle: None,
             copies_scripts: true,
-            directory_notes: None,
+            directory: None,
             address,
             process: process.ok(),
             retry_for,

@@ -14,7 +14,7 @@ impl Deployment<'_> {
     /// One note for each omission. Call it after listing the collections.
     pub fn omissions(&self) -> Result<Vec<String>> {
         let mut notes: Vec<String> = self.unlisted_search.lock().values().cloned().collect();
-        notes.extend(self.directory_notes.iter().flatten().cloned());
+        notes.extend(self.directory.iter().filter_map(|it| it.note.clone()));
         let reserved = SERVER_DATABASES.into_iter().chain(["admin"]);
         for database in reserved.filter(|name| self.may_select(name)) {
             let list = rawdoc! { "listCollections": 1, "nameOnly": true };

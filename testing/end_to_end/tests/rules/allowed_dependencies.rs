@@ -220,6 +220,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "document",
             "requests",
             "state_machine",
+            "wire_protocol",
         ],
     ),
     ("load_generator", &["client"]),

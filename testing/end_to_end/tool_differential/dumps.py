@@ -64,6 +64,9 @@ def dump(random: Random) -> Case:
             collection.create(server)
         if has_accounts:
             add_accounts(server)
+        # The oplog of MongoDB's mongodump repeats the last write before the dump, and its mongorestore cannot replay every kind.
+        if "--oplog" in flags:
+            server.client[DATABASE][data[0].name].insert_one({"_id": 99, "n": 99})
         done = trial.run("mongodump", server.uri(role), *flags)
         server.reset()
         remove_accounts(server)

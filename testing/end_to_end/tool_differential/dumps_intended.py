@@ -59,7 +59,7 @@ RULES = [
         "the replay reaches the source's state where MongoDB's tool does not",
         DUMPS,
         "Unlike MongoDB's tool, it also replays",
-        lambda it: is_ours(it, "oplog"),
+        lambda it: it.family == "oplog" and it.actual.get("is the source's state", False),
     ),
     Rule(
         "applyOps neither upserts nor moves a collection aside",
@@ -109,6 +109,18 @@ RULES = [
         TOOLS,
         "`--nsFrom` matches the name of a time series, not that of its buckets",
         lambda it: is_ours(it, "restore") and "--nsFrom=$db$.$name$" in it.case.traits and concerns_only(it, "readings"),
+    ),
+    Rule(
+        "a dry run reads the documents",
+        TOOLS,
+        "`mongorestore --dryRun` reads all documents, and fails if the dump is corrupt",
+        lambda it: is_ours(it, "restore") and {"--dryRun", "truncated"} <= it.case.traits and refuses(it, "truncated"),
+    ),
+    Rule(
+        "a dump from a snapshot does not read the oplog",
+        TOOLS,
+        "`mongodump --oplog` needs no privilege on the oplog if it reads a snapshot",
+        lambda it: is_ours(it, "dump") and "--oplog" in it.case.traits and not it.case.traits & {"root", "backup"} and codes(it) == (1, 0),
     ),
     Rule(
         "--noOptionsRestore keeps views",

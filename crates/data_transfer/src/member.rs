@@ -53,6 +53,8 @@ pub(crate) struct Results {
     batch: Vec<u8>,
     /// The cluster time of a snapshot read.
     pub time: Option<Timestamp>,
+    /// Whether the query can be reopened without its snapshot, should that be lost.
+    pub has_fallback: bool,
 }
 
 impl Member {
@@ -153,6 +155,7 @@ impl Member {
             },
             batch: Vec::new(),
             time: described.get_timestamp("atClusterTime").ok(),
+            has_fallback: false,
         };
         self.receive(&mut results, &reply, "firstBatch")?;
         Ok(results)
@@ -245,11 +248,11 @@ impl Member {
             }
             match self.more_during(&mut results, deliver)? {
                 Ok(()) => continue,
-                // `reopen` may do without the snapshot.
                 Err(TransferError::Client(ClientError::Command {
                     code: SNAPSHOT_TOO_OLD | SNAPSHOT_UNAVAILABLE,
                     ..
-                })) if !std::mem::replace(&mut has_lost_snapshot, true) => {}
+                })) if results.has_fallback && !std::mem::replace(&mut has_lost_snapshot, true) => {
+                }
                 Err(error) => self.recover(error)?,
             }
             results = self.with_retries(&mut reopen)?;

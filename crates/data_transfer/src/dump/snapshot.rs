@@ -141,8 +141,12 @@ impl<'a> Reader<'a> {
             return open_current(member, source);
         };
         let error = match open(member, source, find(source, at(Some(snapshot.time)))) {
+            Ok(mut results) => {
+                results.has_fallback = self.server.is_foreign;
+                return Ok(results);
+            }
             Err(error) if self.server.is_foreign => error,
-            decided => return decided,
+            Err(error) => return Err(error),
         };
         match rejection(&error) {
             Some((SNAPSHOT_TOO_OLD, _)) => {

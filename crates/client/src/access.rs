@@ -9,6 +9,7 @@ use tls::{ClientOptions, ClientTls, TlsError};
 
 use super::address::Login;
 use super::log_in::{Credentials, Learned};
+use super::write_concern::ImplicitConcern;
 use super::{ClientError, Connection, ConnectionString, Encryption, Password, ReadOptions};
 
 /// Connection settings for a cluster. Clones share the cached SCRAM mechanism and keys.
@@ -20,14 +21,15 @@ pub struct Access {
     pub replica_set: Option<String>,
     /// The timeout for finding a primary, and for retrying commands.
     pub patience: Duration,
-    /// Receives an occasional line while a command is being retried.
+    /// Receives an occasional line while a command is being retried, also with a weaker write
+    /// concern.
     pub on_outage: fn(&str),
     /// The options that choose a member to read from.
     pub reads: ReadOptions,
     /// For the writes that have none of their own.
-    pub(crate) write_concern: Option<RawDocumentBuf>,
+    pub(crate) write_concern: ImplicitConcern,
     /// Replaces the connect timeout that a caller asks for.
-    pub(crate) connect_timeout: Option<Duration>,
+    pub connect_timeout: Option<Duration>,
     credentials: Option<Arc<Credentials>>,
     tls: Option<ClientTls>,
 }
@@ -65,11 +67,17 @@ impl Access {
             patience,
             on_outage: |_| {},
             reads: uri.reads.clone(),
-            write_concern: uri.write_concern.clone(),
+            write_concern: ImplicitConcern::new(uri.write_concern.clone()),
             connect_timeout: uri.connect_timeout,
             credentials: credentials.map(Arc::new),
             tls,
         })
+    }
+
+    /// Makes writes to MongoDB wait for a majority, as its tools do, unless the connection string
+    /// or the write has a write concern.
+    pub fn default_to_majority(&self) {
+        self.write_concern.default_to_majority();
     }
 
     /// The credentials, if authentication is configured.

@@ -296,18 +296,25 @@ impl Client {
         command: &RawDocument,
         sequence: Option<(&str, &[RawDocumentBuf])>,
     ) -> Result<RawDocumentBuf, ClientError> {
-        let mut command = command.to_owned();
-        if let Some(concern) = &self.access.write_concern
-            && command.get_document("writeConcern").is_err()
+        let implicit = self.access.write_concern.clone();
+        let mut with_concern = command.to_owned();
+        let mut has_implicit = false;
+        if command.get_document("writeConcern").is_err()
+            && let Some(concern) =
+                implicit.next(|| self.run("admin", &rawdoc! { "buildInfo": 1 }))?
         {
-            command.append(bson::raw::cstr!("writeConcern"), concern.clone());
+            with_concern.append(bson::raw::cstr!("writeConcern"), concern);
+            has_implicit = true;
         }
         if self.has_retryable_writes {
             self.transaction_number += 1;
-            let mut numbered = command.clone();
-            numbered.append(bson::raw::cstr!("lsid"), self.session.clone());
-            numbered.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
-            match self.run_with_retries(database, &numbered, sequence, |_| {}) {
+            match self.run_numbered(database, &with_concern, sequence) {
+                // With the same number, the server returns the result that it has stored.
+                Err(error)
+                    if has_implicit && implicit.give_up_after(&error, self.access.on_outage) =>
+                {
+                    return self.run_numbered(database, command, sequence);
+                }
                 // The code has other uses, so "Retryable Writes" prescribes this test of the text.
                 Err(ClientError::Command {
                     code: ILLEGAL_OPERATION,
@@ -319,10 +326,23 @@ impl Client {
                 decided => return decided,
             }
         }
-        let outcome = self.primary()?.run_batch(database, command, sequence);
+        let outcome = self.primary()?.run_batch(database, with_concern, sequence);
         self.primary
             .take_if(|_| matches!(outcome, Err(ClientError::Network { .. })));
         outcome
+    }
+
+    /// Runs a write with the current transaction number.
+    fn run_numbered(
+        &mut self,
+        database: &str,
+        command: &RawDocument,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        let mut numbered = command.to_owned();
+        numbered.append(bson::raw::cstr!("lsid"), self.session.clone());
+        numbered.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
+        self.run_with_retries(database, &numbered, sequence, |_| {})
     }
 
     fn run_with_retries(

@@ -29,6 +29,7 @@ mod staggered;
 mod stream;
 mod uri_options;
 mod watched_socket;
+mod write_concern;
 
 #[cfg(test)]
 mod tests;

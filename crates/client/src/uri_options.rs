@@ -49,10 +49,10 @@ pub(crate) const OPTIONS: &[(&str, Treatment)] = &[
     ("readPreference", Optional(|to, it| set(&mut to.reads.mode, Ok(Some(lenient(it)))))),
     ("readPreferenceTags", Optional(add_tag_set)),
     ("maxStalenessSeconds", Optional(|to, it| set(&mut to.reads.staleness_seconds_max, Ok(Some(lenient(it)))))),
-    ("readConcernLevel", Optional(|to, it| set(&mut to.reads.concern_level, text(it).map(Some)))),
+    ("readConcernLevel", Optional(|to, it| set(&mut to.reads.concern_level, read_concern(it).map(Some)))),
     ("w", Optional(|to, it| to.concern("w", acknowledgements(it)))),
     ("journal", Optional(|to, it| to.concern("j", boolean(it)))),
-    ("wTimeoutMS", Optional(|to, it| to.concern("wtimeout", milliseconds(it).map(i64::from)))),
+    ("wTimeoutMS", Optional(|to, it| to.concern("wtimeout", write_timeout(it)))),
     ("connectTimeoutMS", Optional(|to, it| set(&mut to.connect_timeout, timeout(it)))),
     ("serverSelectionTimeoutMS", Optional(|to, it| set(&mut to.selection_timeout, timeout(it)))),
     // A label in the server's log.
@@ -98,6 +98,12 @@ const OVERLAPPING: [(&str, &str); 3] = [
     ("tlsInsecure", "tlsAllowInvalidHostnames"),
 ];
 
+/// Parts of the names of the options whose values are secret, in lower case.
+const SECRET_OPTIONS: [&str; 2] = ["password", "authmechanismproperties"];
+
+/// The largest `w` that a server accepts.
+const MEMBERS_MAX: i32 = 50;
+
 /// An option that has no effect, of which the user must be told. It never holds the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IgnoredOption {
@@ -140,12 +146,20 @@ impl Options {
     pub fn parse(text: &str) -> Result<Options, ConnectionStringError> {
         let mut options = Options::default();
         let mut values = BTreeMap::new();
+        // Text before an @, or after an option with a secret, may be the rest of an unescaped one.
+        let mut may_be_secret = text.contains('@');
         for option in text.split('&').filter(|option| !option.is_empty()) {
             let (given, value) = option.split_once('=').unwrap_or((option, ""));
+            let is_name = given != option && given.bytes().all(|it| it.is_ascii_alphanumeric());
+            let shown = if is_name && !may_be_secret {
+                given
+            } else {
+                "…"
+            };
+            let lowercase = option.to_ascii_lowercase();
+            may_be_secret |= SECRET_OPTIONS.iter().any(|it| lowercase.contains(it));
             let known = OPTIONS.iter().find(|it| it.0.eq_ignore_ascii_case(given));
             let Some((name, treatment)) = known else {
-                // Text before an @ may be the end of an unescaped password.
-                let shown = if text.contains('@') { "…" } else { given };
                 options.ignore(shown, "it is unknown");
                 continue;
             };
@@ -252,14 +266,25 @@ fn timeout(value: &str) -> Result<Option<Duration>, &'static str> {
     Ok(Some(timeout).filter(|timeout| !timeout.is_zero()))
 }
 
+/// The value of `wTimeoutMS`, which servers limit to 31 bits.
+fn write_timeout(value: &str) -> Result<i32, &'static str> {
+    i32::try_from(milliseconds(value)?).map_err(|_| "expected at most 2147483647 milliseconds")
+}
+
 /// The value of `w`.
 fn acknowledgements(value: &str) -> Result<bson::Bson, &'static str> {
     match value.parse::<i32>() {
-        Ok(..0) => Err("expected majority, a tag or a number of members"),
         // Retries and the count of rejected documents need acknowledgements.
-        Ok(count) => Ok(count.max(1).into()),
+        Ok(count @ 0..=MEMBERS_MAX) => Ok(count.max(1).into()),
+        Ok(_) => Err("expected majority, a tag or a number of members up to 50"),
         Err(_) => Ok(text(value)?.into()),
     }
+}
+
+fn read_concern(value: &str) -> Result<String, &'static str> {
+    let levels = ["local", "available", "majority", "linearizable", "snapshot"];
+    let level = decoded(value).filter(|level| levels.contains(&level.as_str()));
+    level.ok_or("expected local, available, majority, linearizable or snapshot")
 }
 
 fn mechanism(value: &str) -> Result<Mechanism, &'static str> {

@@ -239,11 +239,8 @@ fn kill_operations(access: &Access, host: &str, id: &ConnectionId) -> Result<(),
 }
 
 fn connect_directly(address: &Address, access: &Access) -> Result<Connection, ClientError> {
-    let (host, timeout) = (
-        &access.hosts[0],
-        timeout(address, "connectTimeoutMS").unwrap_or(TIMEOUT_DEFAULT),
-    );
-    let mut connection = access.connect(host, timeout, timeout)?;
+    let timeout = access.connect_timeout.unwrap_or(TIMEOUT_DEFAULT);
+    let mut connection = access.connect(&access.hosts[0], timeout, timeout)?;
     let name = address.option("appName");
     let metadata = rawdoc! {
         "application": { "name": name.as_deref().unwrap_or("cstore shell") },
@@ -269,11 +266,10 @@ fn report_ignored_options(uri: &ConnectionString) {
     }
 }
 
-fn timeout(address: &Address, option: &str) -> Option<Duration> {
-    let milliseconds = address.option(option)?.parse::<u32>().ok()?;
-    (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
-}
-
 fn reply_timeout(address: &Address) -> Duration {
-    timeout(address, "socketTimeoutMS").unwrap_or(Duration::MAX)
+    let given = address.option("socketTimeoutMS");
+    match given.and_then(|it| it.parse::<u32>().ok()) {
+        None | Some(0) => Duration::MAX,
+        Some(milliseconds) => Duration::from_millis(milliseconds.into()),
+    }
 }

@@ -63,7 +63,7 @@ pub(super) fn start_for_dev(uri: &str, port: u16) -> Result<String, CliError> {
             .parse()
             .expect("`cstore dev` builds a valid connection string"),
         password_file: None,
-        wait: DEV_WAIT_SECONDS,
+        wait: Some(DEV_WAIT_SECONDS),
     };
     start(Settings::loopback(port), &cluster).or_else(|_| start(Settings::loopback(0), &cluster))
 }

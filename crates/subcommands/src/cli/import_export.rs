@@ -90,6 +90,7 @@ impl ConnectionArgs {
         let access_of = |cluster: &ClusterArgs| {
             let mut access = cluster.access()?;
             access.on_outage = warn;
+            access.default_to_majority();
             Ok::<_, CliError>(access)
         };
         let mut cluster = self.cluster()?;

@@ -94,7 +94,7 @@ pub(crate) fn run(mut args: MigrateArgs) -> Result<ExitCode, CliError> {
     let environment = Environment {
         source,
         source_password: &|user| password::of_source(user, file).map_err(failed),
-        patience: Duration::from_secs(args.target.cluster()?.wait),
+        patience: args.target.cluster()?.patience(),
         target: &|| args.target.access().map_err(failed),
         notify: &|notice| output.show(&notice),
     };

@@ -108,7 +108,7 @@ enum Command {
     Man(Deferred<manual::ManArgs>),
 }
 
-const WAIT_SECONDS_DEFAULT: u64 = 30;
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 
 /// The connection flags of a subcommand.
 #[derive(Args, Clone, Debug)]
@@ -119,9 +119,9 @@ pub(crate) struct ClusterArgs {
     /// Read the password from this file [default: $CSTORE_PASSWORD, or prompt]
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Time limit for finding a primary and for retrying after a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_SECONDS_DEFAULT, value_parser = seconds)]
-    pub wait: u64,
+    /// Time limit for finding a primary and for retrying after a failover [default: 30]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    pub wait: Option<u64>,
 }
 
 impl ClusterArgs {
@@ -147,12 +147,17 @@ impl ClusterArgs {
             }
         }
         uri_parser::report_ignored_options(&self.uri);
-        let patience = match self.uri.selection_timeout {
-            Some(timeout) if self.wait == WAIT_SECONDS_DEFAULT => timeout,
-            _ => Duration::from_secs(self.wait),
-        };
         let file = self.password_file.as_deref();
-        Access::new(&self.uri, patience, |user| password::of_login(user, file))
+        Access::new(&self.uri, self.patience(), |user| {
+            password::of_login(user, file)
+        })
+    }
+
+    /// The time limit of an outage. `serverSelectionTimeoutMS` can only lengthen the default,
+    /// because an application's short limit would end a long transfer at the first failover.
+    fn patience(&self) -> Duration {
+        let default = WAIT_DEFAULT.max(self.uri.selection_timeout.unwrap_or_default());
+        self.wait.map_or(default, Duration::from_secs)
     }
 
     fn client(&self) -> Result<Client, CliError> {
@@ -378,6 +383,24 @@ mod tests {
             };
             let error = status::run(&args).expect_err("not sound").to_string();
             assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_connection_string_only_lengthens_the_default_of_wait() {
+        for (milliseconds, wait, seconds) in [
+            (1_000, None, 30),
+            (90_000, None, 90),
+            (90_000, Some(30), 30),
+            (1_000, Some(5), 5),
+        ] {
+            let uri = format!("mongodb://h/?serverSelectionTimeoutMS={milliseconds}");
+            let args = ClusterArgs {
+                uri: uri.parse().expect("valid"),
+                password_file: None,
+                wait,
+            };
+            assert_eq!(args.patience().as_secs(), seconds);
         }
     }
 

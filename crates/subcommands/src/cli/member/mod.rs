@@ -89,7 +89,7 @@ impl Conversation {
         Ok(Conversation {
             client: Client::new(&access).with_reply_timeout(REPLY_TIMEOUT),
             access,
-            patience: Duration::from_secs(args.cluster.wait),
+            patience: args.cluster.patience(),
             json: args.json,
         })
     }

@@ -23,6 +23,8 @@ const COMMA_GROUPS: &[Look] = &[Look::CommaGroupsAndPoint, Look::CommaGroups];
 #[derive(Clone, Debug, Default)]
 pub(super) struct ColumnSummary {
     examples: Vec<(Look, String)>,
+    /// The same for the values that start with `+`.
+    plus_examples: Vec<(Look, String)>,
     has_negative_number: bool,
 }
 
@@ -73,11 +75,16 @@ impl Separator {
 impl ColumnSummary {
     /// Records a non-empty value, if it is the first of its kind in the column.
     pub fn note(&mut self, look: Look, text: &str, line: u64) {
-        self.has_negative_number |= text.starts_with('-') && look != Look::Text;
-        if !self.has(look) {
-            let text: String = text.chars().take(40).collect();
-            self.examples
-                .push((look, format!("{text:?} in line {line}")));
+        self.has_negative_number |= text.starts_with('-') && NUMBERS.contains(&look);
+        let add = |examples: &mut Vec<(Look, String)>| {
+            if examples.iter().all(|(known, _)| *known != look) {
+                let text: String = text.chars().take(40).collect();
+                examples.push((look, format!("{text:?} in line {line}")));
+            }
+        };
+        add(&mut self.examples);
+        if text.starts_with('+') {
+            add(&mut self.plus_examples);
         }
     }
 
@@ -105,6 +112,17 @@ impl ColumnSummary {
             return Some(format!("only text (because of {example})"));
         }
         self.has(Look::Boolean).then(|| "booleans".to_owned())
+    }
+
+    /// Returns a notice if values lose their `+`, given that the column does not stay text.
+    pub fn plus_notice(&self, name: &str, notation: Notation) -> Option<String> {
+        let (_, example) = self.plus_examples.iter().find(|(look, _)| {
+            NUMBERS.contains(look) || (notation.decimal_comma && COMMA_NUMBERS.contains(look))
+        })?;
+        Some(format!(
+            "column {name:?} has values with a plus sign ({example}), which are imported as \
+             numbers; to keep them as text, use --columns-have-types"
+        ))
     }
 
     /// Decides how to read the column called `name`.

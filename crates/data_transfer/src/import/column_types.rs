@@ -74,6 +74,13 @@ pub(super) fn split(columns: &str) -> Vec<String> {
     parts
 }
 
+/// Whether `text` has the syntax of a decimal. The BSON library reads text without digits, even an
+/// empty one, as 0.
+pub(super) fn is_decimal(text: &str) -> bool {
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    text.parse::<f64>().is_ok() || unsigned.eq_ignore_ascii_case("sNaN")
+}
+
 fn unescaped(argument: &str) -> String {
     let mut plain = String::new();
     let mut characters = argument.chars();
@@ -132,8 +139,7 @@ impl ColumnType {
             ColumnType::Int32 => pointed.parse().ok().map(Bson::Int32),
             ColumnType::Int64 => pointed.parse().ok().map(Bson::Int64),
             ColumnType::Double => pointed.parse().ok().map(Bson::Double),
-            // The library reads text without digits, even an empty one, as 0.
-            ColumnType::Decimal if pointed.parse::<f64>().is_err() => None,
+            ColumnType::Decimal if !is_decimal(&pointed) => None,
             ColumnType::Decimal => pointed.parse().ok().map(Bson::Decimal128),
             ColumnType::Date(layout) => layout.read(trimmed, Fit::Loose).map(Bson::DateTime),
             ColumnType::Binary(written) => written.read(trimmed).map(|bytes| {

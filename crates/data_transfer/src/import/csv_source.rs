@@ -143,16 +143,18 @@ impl<'a> CsvSource<'a> {
         }));
         notices.extend(self.skipped.map(|it| self.args.parse_grace.notice(it)));
         for column in columns.iter_mut().filter(|it| it.kind == ColumnType::Auto) {
-            let decision = column.sight.decide(&column.path.join("."), separator);
+            let name = column.path.join(".");
+            let decision = column.sight.decide(&name, separator);
             if decision.notice.is_none() {
                 let guess = column.sight.guess(decision.is_text);
-                let name = column.path.join(".");
                 self.guesses
                     .extend(guess.map(|it| format!("{it} in column {name:?}")));
             }
             notices.extend(decision.notice);
             if decision.is_text {
                 column.kind = ColumnType::Text;
+            } else {
+                notices.extend(column.sight.plus_notice(&name, self.notation));
             }
         }
         notices

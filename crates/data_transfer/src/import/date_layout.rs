@@ -1,5 +1,6 @@
 //! Date layouts in three syntaxes: Go's, which mongoimport uses (`2006-01-02 15:04`), Microsoft's
-//! (`yyyy-MM-dd HH:mm`) and Oracle's (`YYYY-MM-DD HH24:MI`). The last two are translated to Go's.
+//! (`yyyy-MM-dd HH:mm`) and Oracle's (`YYYY-MM-DD HH24:MI`). mongoimport translates the last
+//! two to Go's as text, so that Go's words keep their meaning in them.
 
 use bson::DateTime;
 use jiff::civil;
@@ -10,7 +11,12 @@ use Token::{Fixed, Fraction, Literal, Meridiem, MonthName, Number, Offset, Weekd
 
 /// A date layout.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct DateLayout(Vec<Token>);
+pub(super) struct DateLayout {
+    /// As mongoimport understands the layout.
+    translated: Vec<Token>,
+    /// With only the words of the layout's own syntax, and all else as literal text.
+    direct: Vec<Token>,
+}
 
 /// How closely a date must follow its layout.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -18,6 +24,7 @@ pub(super) enum Fit {
     /// As in mongoimport, which also takes a missing year as 0, and any zone name as UTC.
     Exact,
     /// Padding, spaces, fractions and case may differ, but the day and the zone must be certain.
+    /// A year may have a sign, and an offset may have seconds.
     Loose,
 }
 
@@ -86,7 +93,7 @@ const ORACLE: &[(&str, &str)] = &[
     ("YYYY", "2006"), ("YY", "06"), ("MONTH", "January"), ("MON", "Jan"), ("MM", "01"),
     ("DAY", "Monday"), ("DY", "Mon"), ("DD", "02"), ("HH24", "15"), ("HH12", "03"), ("HH", "03"),
     ("MI", "04"), ("SS", "05"), (".FF", ".999"), ("AM", "PM"), ("TZH:TZM", "-07:00"),
-    ("TZH", "-07"), ("TZD", "MST"),
+    ("TZH", "-07"), ("TZD", "MST"), ("PM", "PM"), ("am", "PM"), ("pm", "PM"),
 ];
 const MONTHS: &str =
     "January February March April May June July August September October November December";
@@ -94,35 +101,44 @@ const WEEKDAYS: &str = "Monday Tuesday Wednesday Thursday Friday Saturday Sunday
 
 impl DateLayout {
     pub fn go(layout: &str) -> Result<DateLayout, String> {
-        tokenized(layout).ok_or_else(|| invalid(layout, "2006-01-02 15:04:05"))
+        DateLayout::new(tokenized(layout), tokenized(layout))
+            .ok_or_else(|| invalid(layout, "2006-01-02 15:04:05"))
     }
 
     pub fn microsoft(layout: &str) -> Result<DateLayout, String> {
-        tokenized(&translated(layout, MICROSOFT))
+        DateLayout::new(translated(layout, MICROSOFT), direct(layout, MICROSOFT))
             .ok_or_else(|| invalid(layout, "yyyy-MM-dd HH:mm:ss"))
     }
 
     pub fn oracle(layout: &str) -> Result<DateLayout, String> {
-        tokenized(&translated(&layout.to_ascii_uppercase(), ORACLE))
+        let translated = translated(&layout.to_ascii_uppercase(), ORACLE);
+        DateLayout::new(translated, direct(layout, ORACLE))
             .ok_or_else(|| invalid(layout, "YYYY-MM-DD HH24:MI:SS"))
+    }
+
+    /// `None` if the layout consists of literal text.
+    fn new(translated: Vec<Token>, direct: Vec<Token>) -> Option<DateLayout> {
+        let has_part = translated.iter().any(|token| !matches!(token, Literal(_)));
+        has_part.then_some(DateLayout { translated, direct })
     }
 
     /// Parses a date. The zone defaults to UTC, and the time to midnight.
     pub fn read(&self, text: &str, fit: Fit) -> Option<DateTime> {
-        let mut reader = Reader {
-            rest: text,
-            is_loose: fit == Fit::Loose,
-            ..Reader::default()
-        };
-        for (at, token) in self.0.iter().enumerate() {
-            reader.take(*token)?;
-            // Seconds may have a fraction even if the layout shows none.
-            let is_second = matches!(token, Number(Second) | Fixed(Second, _));
-            if is_second && !matches!(self.0.get(at + 1), Some(Fraction(_))) {
-                reader.take(Fraction(None))?;
-            }
+        let as_translated = || read(&self.translated, text, fit);
+        match fit {
+            Fit::Exact => as_translated(),
+            Fit::Loose => read(&self.direct, text, fit).or_else(as_translated),
         }
-        reader.finish()
+    }
+}
+
+impl Token {
+    /// The part of a date that the token gives in digits.
+    fn part(&self) -> Option<Part> {
+        match self {
+            Number(part) | Fixed(part, _) => Some(*part),
+            _ => None,
+        }
     }
 }
 
@@ -148,20 +164,40 @@ fn invalid(layout: &str, example: &str) -> String {
     format!("invalid date layout {layout:?}; expected a layout such as {example:?}")
 }
 
-fn translated(mut layout: &str, words: &[(&str, &str)]) -> String {
-    let mut go = String::new();
-    while let Some(first) = layout.chars().next() {
-        let other = &layout[..first.len_utf8()];
+/// Splits a layout into `words` and other characters. A word comes with its equivalent in Go.
+fn pieces<'a>(
+    mut layout: &'a str,
+    words: &'a [(&'a str, &'a str)],
+) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
+    std::iter::from_fn(move || {
         let found = words.iter().find(|(word, _)| layout.starts_with(word));
-        let (word, replacement) = found.copied().unwrap_or((other, other));
-        go.push_str(replacement);
-        layout = &layout[word.len()..];
-    }
-    go
+        let other = layout.chars().next()?.len_utf8();
+        let (piece, rest) = layout.split_at(found.map_or(other, |(word, _)| word.len()));
+        layout = rest;
+        Some((piece, found.map(|(_, go)| *go)))
+    })
 }
 
-/// `None` if the layout consists of literal text.
-fn tokenized(mut layout: &str) -> Option<DateLayout> {
+fn direct(layout: &str, words: &[(&str, &str)]) -> Vec<Token> {
+    let tokens = pieces(layout, words)
+        .flat_map(|(piece, go)| go.map_or_else(|| piece.chars().map(Literal).collect(), tokenized));
+    tokens.collect()
+}
+
+fn translated(layout: &str, words: &[(&str, &str)]) -> Vec<Token> {
+    let go = pieces(layout, words).map(|(piece, go)| go.unwrap_or(piece));
+    let tokens = tokenized(&go.collect::<String>());
+    // Literal digits, as in `yyyy-MM-dd 12:00`, must not overwrite the month and the day.
+    let mut seen = [false; Second as usize + 1];
+    let mut parts = tokens.iter().filter_map(Token::part);
+    if parts.any(|part| std::mem::replace(&mut seen[part as usize], true)) {
+        return direct(layout, words);
+    }
+    tokens
+}
+
+/// The tokens of a layout in Go's syntax.
+fn tokenized(mut layout: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     while let Some(first) = layout.chars().next() {
         let offsets = OFFSETS.iter().map(|word| (*word, Offset(word)));
@@ -173,8 +209,7 @@ fn tokenized(mut layout: &str) -> Option<DateLayout> {
         tokens.push(token);
         layout = &layout[length..];
     }
-    let has_part = tokens.iter().any(|token| !matches!(token, Literal(_)));
-    has_part.then_some(DateLayout(tokens))
+    tokens
 }
 
 /// Recognizes `.000` or `.999`, of any length, and returns that length too.
@@ -190,11 +225,54 @@ fn leading_digits(text: &str, limit: usize) -> &str {
     &text[..digits.count()]
 }
 
+fn read(tokens: &[Token], text: &str, fit: Fit) -> Option<DateTime> {
+    let mut reader = Reader {
+        rest: text,
+        is_loose: fit == Fit::Loose,
+        ..Reader::default()
+    };
+    for (at, token) in tokens.iter().enumerate() {
+        reader.take(*token)?;
+        reader.follows_digits = token.part().is_some();
+        // Seconds may have a fraction even if the layout shows none.
+        let shows_fraction = match tokens.get(at + 1) {
+            Some(Literal('.' | ',')) => reader.is_loose,
+            next => matches!(next, Some(Fraction(_))),
+        };
+        if token.part() == Some(Second) && !shows_fraction {
+            reader.take(Fraction(None))?;
+        }
+    }
+    reader.finish()
+}
+
+/// The length of the zone name that mongoimport finds at the start of `text`. It ignores the zone,
+/// even the hours of `GMT+3`.
+fn zone_name_length(text: &str) -> Option<usize> {
+    let hours_length = |text: &str| {
+        let digits = leading_digits(text.strip_prefix(['+', '-'])?, usize::MAX);
+        (digits.parse::<u8>().ok()? < 24).then_some(1 + digits.len())
+    };
+    if let Some(rest) = text.strip_prefix("GMT") {
+        return Some(3 + hours_length(rest).unwrap_or(0));
+    }
+    match text.bytes().take_while(u8::is_ascii_uppercase).count() {
+        _ if text.starts_with("UTC") => Some(3),
+        _ if matches!(text.get(..4), Some("ChST" | "MeST" | "WITA")) => Some(4),
+        0 if text.len() >= 3 => hours_length(text),
+        3 => Some(3),
+        length @ (4 | 5) => text[..length].ends_with('T').then_some(length),
+        _ => None,
+    }
+}
+
 /// The unread text of a date, and what has been read.
 #[derive(Default)]
 struct Reader<'a> {
     rest: &'a str,
     is_loose: bool,
+    /// Whether the previous token was a number.
+    follows_digits: bool,
     /// By `Part`.
     parts: [Option<i16>; Second as usize + 1],
     is_afternoon: Option<bool>,
@@ -212,7 +290,13 @@ impl Reader<'_> {
             }
             Literal(character) => self.word(character.encode_utf8(&mut [0; 4]), self.is_loose)?,
             Number(part) => self.part(part, 1, 2)?,
-            Fixed(part, width) => self.part(part, if self.is_loose { 1 } else { width }, width)?,
+            Fixed(Year, _) if self.is_loose => self.loose_year()?,
+            Fixed(part, width) => {
+                // Without separators, a missing digit leaves the date open: `2020112`.
+                let is_joined = self.follows_digits && !self.rest.starts_with(' ');
+                let needs_padding = !self.is_loose || is_joined;
+                self.part(part, if needs_padding { width } else { 1 }, width)?;
+            }
             MonthName(length) => self.parts[Month as usize] = Some(self.name(MONTHS, length)?),
             Weekday(length) => self.name(WEEKDAYS, length).map(drop)?,
             Meridiem(words) => {
@@ -224,12 +308,11 @@ impl Reader<'_> {
             }
             Fraction(required) => self.fraction(required.filter(|_| !self.is_loose))?,
             Offset(layout) => self.offset(layout)?,
-            ZoneName => {
-                let length = self.rest.bytes().take_while(u8::is_ascii_uppercase).count();
-                let (name, rest) = self.rest.split_at(length);
-                let is_unknown = !self.is_loose && matches!(length, 3..=5);
-                self.rest = (matches!(name, "UTC" | "GMT") || is_unknown).then_some(rest)?;
+            ZoneName if self.is_loose => {
+                self.word("UTC", false)
+                    .or_else(|| self.word("GMT", false))?;
             }
+            ZoneName => self.rest = &self.rest[zone_name_length(self.rest)?..],
         }
         Some(())
     }
@@ -261,6 +344,21 @@ impl Reader<'_> {
         Some(())
     }
 
+    /// Without a sign, one or two digits abbreviate a year of an unknown century, and are rejected.
+    fn loose_year(&mut self) -> Option<()> {
+        self.rest = self.rest.trim_start();
+        let sign = self.sign();
+        let year = self.number(if sign.is_some() { 1 } else { 3 }, 4)?;
+        self.parts[Year as usize] = Some(sign.unwrap_or(1) * year);
+        Some(())
+    }
+
+    fn sign(&mut self) -> Option<i16> {
+        let sign = if self.rest.starts_with('-') { -1 } else { 1 };
+        self.rest = self.rest.strip_prefix(['+', '-'])?;
+        Some(sign)
+    }
+
     fn fraction(&mut self, required: Option<usize>) -> Option<()> {
         let after = self.rest.strip_prefix(['.', ',']).unwrap_or_default();
         let digits = leading_digits(after, required.unwrap_or(usize::MAX));
@@ -275,10 +373,22 @@ impl Reader<'_> {
         if (self.is_loose || layout.starts_with('Z')) && self.word("Z", false).is_some() {
             return Some(());
         }
-        let sign = if self.rest.starts_with('-') { -1 } else { 1 };
-        self.rest = self.rest.strip_prefix(['+', '-'])?;
-        let count = layout.bytes().filter(u8::is_ascii_digit).count() / 2;
-        for (unit, limit) in [(3600, 24), (60, 60), (1, 60)].into_iter().take(count) {
+        let sign = i32::from(self.sign()?);
+        let mut count = layout.bytes().filter(u8::is_ascii_digit).count() / 2;
+        let seconds_at = if layout.contains(':') { 6 } else { 4 };
+        let has_seconds = self
+            .rest
+            .as_bytes()
+            .get(..seconds_at + 2)
+            .is_some_and(|it| it.iter().all(|byte| matches!(byte, b'0'..=b'9' | b':')));
+        if self.is_loose && count == 2 && has_seconds {
+            count = 3;
+        }
+        let hours_max = 24 + i16::from(self.is_loose);
+        for (unit, limit) in [(3600, hours_max), (60, 60), (1, 60)]
+            .into_iter()
+            .take(count)
+        {
             if unit < 3600 && layout.contains(':') {
                 self.word(":", false)?;
             }

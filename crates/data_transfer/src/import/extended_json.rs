@@ -151,8 +151,9 @@ fn hint(name: &str) -> &'static str {
 /// The value of a wrapper that holds a string, or in the legacy form a number.
 fn scalar(key: &str, content: &Bson) -> Option<Bson> {
     Some(match (key, content) {
-        // The library reads text without digits, even an empty one, as 0.
-        ("$numberDecimal", Bson::String(text)) if text.parse::<f64>().is_err() => return None,
+        ("$numberDecimal", Bson::String(text)) if !super::column_types::is_decimal(text) => {
+            return None;
+        }
         (_, Bson::String(text)) => extended_json::from_text(key, text)?.try_into().ok()?,
         ("$numberInt", _) => Bson::Int32(integer(content)?.try_into().ok()?),
         ("$numberLong", _) => Bson::Int64(integer(content)?),

@@ -66,16 +66,18 @@ impl<'a> File<'a> {
             Ok::<_, SourceError>(file)
         };
         let (mut file, obstacle) = match args.is_mongoimport_table().then(|| with(true)) {
-            None => (with(false)?, "these flags".to_owned()),
+            None => (with(false)?, "reject these flags".to_owned()),
+            // A value that misses its declared type can be a symptom of another delimiter or of
+            // quoting. If it is not, the second reader rejects it too, unless it is unambiguous.
             Some(Err(SourceError::Input(reason))) => match with(false) {
-                Ok(file) => (file, format!("this input ({reason})")),
+                Ok(file) => (file, format!("reject or misread this input ({reason})")),
                 Err(error) if !input.is_utf_8() => return Err(error),
                 Err(_) => return Err(SourceError::Input(reason)),
             },
             Some(decided) => return decided,
         };
         if args.mongo_tool && matches!(file.parser, Parser::Table(_)) {
-            let notice = format!("read as by cstore import; MongoDB's tool cannot use {obstacle}");
+            let notice = format!("read as by cstore import; MongoDB's tool would {obstacle}");
             file.warnings.insert(0, notice);
         }
         Ok(file)

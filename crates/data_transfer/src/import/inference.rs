@@ -5,7 +5,7 @@
 
 use bson::Bson;
 
-/// The length of the shortest phone number after its country code.
+/// From this many digits, a value that starts with `+` may be a phone number.
 const PHONE_DIGITS_MIN: usize = 7;
 
 /// The syntactic class of one value.
@@ -23,9 +23,10 @@ pub(super) enum Look {
     ThousandsAndComma,
     /// `12e5`: a number, or a code that happens to have one letter.
     Scientific,
-    /// `08001`, or an integer beyond 64 bits: converting it to a number would lose information.
+    /// `08001`, `+49.301230`, or an integer beyond 64 bits: converting it to a number would lose
+    /// information.
     Code,
-    /// `+49` or `+1.5551234567`: a phone number, or a signed number beside negative ones.
+    /// `+49`: a country code, or a signed number beside negative ones.
     Plus,
     /// `2,5`: a number if the comma is the decimal separator.
     DecimalComma,
@@ -148,21 +149,16 @@ fn number(text: &str) -> Option<(Look, Bson)> {
         return None;
     }
     let code = Some((Look::Code, Bson::Null));
-    if whole.len() > 1 && whole.starts_with('0') {
+    let has_plus = text.starts_with('+');
+    let may_be_phone = has_plus && whole.len() + fraction.map_or(0, str::len) >= PHONE_DIGITS_MIN;
+    if may_be_phone || (whole.len() > 1 && whole.starts_with('0')) {
         return code;
     }
-    let may_be_phone = text.starts_with('+')
-        && exponent.is_none()
-        && fraction.is_none_or(|fraction| fraction.len() >= PHONE_DIGITS_MIN);
     if fraction.is_none() && exponent.is_none() {
         return match text.parse::<i64>() {
             Ok(number) => {
                 let short = i32::try_from(number).map(Bson::Int32);
-                let look = if may_be_phone {
-                    Look::Plus
-                } else {
-                    Look::Integer
-                };
+                let look = if has_plus { Look::Plus } else { Look::Integer };
                 Some((look, short.unwrap_or(Bson::Int64(number))))
             }
             Err(_) => code,
@@ -170,7 +166,6 @@ fn number(text: &str) -> Option<(Look, Bson)> {
     }
     let number = text.parse::<f64>().ok().filter(|it| it.is_finite())?;
     let look = match fraction {
-        _ if may_be_phone => Look::Plus,
         None => Look::Scientific,
         Some(_) => Look::DecimalPoint,
     };

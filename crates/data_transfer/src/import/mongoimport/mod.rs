@@ -9,6 +9,7 @@ mod escapes;
 mod numbers;
 mod rows;
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 
 use bson::{Bson, Document};
@@ -46,6 +47,8 @@ pub(super) fn read_table(
 struct Table<'a> {
     args: &'a ImportOptions,
     columns: Vec<(Vec<String>, ColumnType)>,
+    /// The top-level fields of the columns.
+    fields: BTreeSet<String>,
     /// The first line that has more values than there are columns.
     long_line: Option<u64>,
     /// The first line with an omitted array element before another one.
@@ -76,6 +79,7 @@ impl<'a> Table<'a> {
         }
         Ok(Table {
             args,
+            fields: paths.iter().map(|path| path[0].clone()).collect(),
             columns: paths.into_iter().zip(kinds).collect(),
             long_line: None,
             gap_line: None,
@@ -92,7 +96,7 @@ impl<'a> Table<'a> {
             }
             let Some((path, kind)) = self.columns.get(at) else {
                 let name = format!("field{at}");
-                if self.columns.iter().any(|(path, _)| path[0] == name) {
+                if self.fields.contains(&name) {
                     return Err(format!("a surplus value would overwrite column {name:?}"));
                 }
                 self.long_line.get_or_insert(line);

@@ -14,6 +14,8 @@ pub(super) struct Rows<'a, R> {
     line_count: u64,
     /// The size of the current row so far.
     row_bytes: usize,
+    /// Whether a row with any text has been read.
+    has_begun: bool,
     /// The line on which the current row begins.
     pub first_line: u64,
 }
@@ -26,6 +28,7 @@ impl<'a, R: BufRead> Rows<'a, R> {
             line: String::new(),
             line_count: 0,
             row_bytes: 0,
+            has_begun: false,
             first_line: 1,
         }
     }
@@ -34,7 +37,7 @@ impl<'a, R: BufRead> Rows<'a, R> {
     pub fn read(&mut self) -> Result<Option<Vec<String>>, SourceError> {
         loop {
             (self.first_line, self.row_bytes) = (self.line_count + 1, 0);
-            if !self.next_line()? {
+            if !self.next_line(false)? {
                 return Ok(None);
             }
             if self.tabs || !self.line.is_empty() {
@@ -50,10 +53,11 @@ impl<'a, R: BufRead> Rows<'a, R> {
         if cells.len() > COLUMNS_MAX {
             return Err(self.invalid(&format!("there are more than {COLUMNS_MAX} values")));
         }
+        self.has_begun |= !self.line.trim().is_empty();
         Ok(Some(cells))
     }
 
-    fn next_line(&mut self) -> Result<bool, SourceError> {
+    fn next_line(&mut self, is_quoted: bool) -> Result<bool, SourceError> {
         let mut bytes = std::mem::take(&mut self.line).into_bytes();
         bytes.clear();
         let room = (RECORD_BYTES_MAX + 1 - self.row_bytes) as u64;
@@ -67,14 +71,22 @@ impl<'a, R: BufRead> Rows<'a, R> {
         if self.row_bytes > RECORD_BYTES_MAX {
             return Err(self.invalid("the row exceeds the limit of 16 MiB, or has an open quote"));
         }
-        let is_last = bytes.pop_if(|byte| *byte == b'\n').is_none();
+        bytes.pop_if(|byte| *byte == b'\n');
         bytes.pop_if(|byte| *byte == b'\r');
-        if is_last && self.line_count == 1 && bytes.contains(&b'\r') {
-            // MongoDB's tool would take the whole file for its header, and report success.
+        if !self.has_begun && self.has_bare_return(&bytes, is_quoted) {
+            // MongoDB's tool would take many lines for one, such as its header, and report success.
             return Err(self.invalid("the lines end in CR alone"));
         }
         self.line = String::from_utf8(bytes).expect("decoded text, cut at ASCII characters");
         Ok(length > 0)
+    }
+
+    /// Whether a CR outside quotes has text on both sides. `is_quoted` holds at the line's start.
+    fn has_bare_return(&self, line: &[u8], mut is_quoted: bool) -> bool {
+        line.trim_ascii().iter().any(|byte| {
+            is_quoted ^= *byte == b'"' && !self.tabs;
+            *byte == b'\r' && !is_quoted
+        })
     }
 
     fn comma_separated(&mut self) -> Result<Vec<String>, SourceError> {
@@ -115,7 +127,7 @@ impl<'a, R: BufRead> Rows<'a, R> {
             let Some((text, after)) = rest.split_once('"') else {
                 cell.extend([rest, "\n"]);
                 at = 0;
-                if !self.next_line()? {
+                if !self.next_line(true)? {
                     return Err(self.invalid("unterminated quoted value"));
                 }
                 continue;

@@ -81,20 +81,134 @@ fn untidy_input_is_stored_as_by_mongoimport_with_a_warning() {
 fn a_table_that_mongoimport_cannot_read_is_read_as_by_cstore_import() {
     let expected = || doc! { "a": 1, "b": "x" };
     for text in ["\"a\";\"b\"\n1;x\n", "a,b\r1,x\r", "a,b,,\n1,x,,\n"] {
-        assert_noted(text.as_bytes(), CSV, expected(), "cannot use this input");
+        assert_noted(text.as_bytes(), CSV, expected(), "misread this input");
     }
     let wide = Vec::from_iter("a;b\n1;x".encode_utf16().flat_map(u16::to_le_bytes));
     assert_noted(&wide, CSV, expected(), "UTF-16LE");
     let flags = ["--mongo-tool", "--headerline"];
-    assert_noted(b"a,b\n1,x\n", &flags, expected(), "cannot use these flags");
+    assert_noted(b"a,b\n1,x\n", &flags, expected(), "reject these flags");
     refused("x", b"a\n1\n5\" pipe\n", CSV, &["line 3", "--no-quotes"]);
     refused("x", b"a\n\"1\n2\n", CSV, &["line 2", "unterminated"]);
+}
+
+#[test]
+fn a_cr_outside_quotes_in_the_first_row_ends_a_line() {
+    for (flags, delimiter) in [(CSV, ","), (TSV, "\t")] {
+        for start in ["", "\n", "\r\n"] {
+            for end in ["", "\r", "\n", "\r\n", "\r\r\n"] {
+                let text = format!("{start}a,b\r1,2{end}").replace(',', delimiter);
+                assert_noted(text.as_bytes(), flags, doc! { "a": 1, "b": 2 }, "CR alone");
+            }
+        }
+    }
+    assert_noted(b"a\r\"x\ny\"\r", CSV, doc! { "a": "x\ny" }, "CR alone");
+    assert_noted(
+        b"\"a\nb\",c\r1,2\n",
+        CSV,
+        doc! { "a\nb": 1, "c": 2 },
+        "CR alone",
+    );
+    assert_eq!(documents("x", b"\"a\rb\"\n07", CSV), [doc! { "a\rb": 7 }]);
+    assert_eq!(documents("x", b"a\r\r\n07\r\r\n", CSV), [doc! { "a": 7 }]);
+}
+
+#[test]
+fn a_surplus_value_does_not_overwrite_a_column() {
+    refused("x", b"field1.a\n1,2\n", CSV, &["would overwrite"]);
+}
+
+#[test]
+fn an_ambiguous_date_stops_the_import_under_both_names() {
+    for (layout, text) in [
+        ("2006-01-02", "20-1-2"),
+        ("02.01.2006", "1.2.20"),
+        ("20060102", "2020112"),
+        ("2006-01-02 1504", "2020-01-02 130"),
+    ] {
+        let text = format!("a.date({layout}),z.auto()\n{text},008\n");
+        for flags in [CSV, &[]] {
+            let flags = [flags, &["--columnsHaveTypes"]].concat();
+            refused("x", text.as_bytes(), &flags, &["not a valid date"]);
+        }
+    }
+}
+
+#[test]
+fn dates_that_version_0_2_read_are_read_under_both_names() {
+    let midnight = 1_588_377_600_000; // 2020-05-02
+    for (kind, text, expected) in [
+        ("date(2006-01-02)", "2020-5-2", midnight),
+        ("date(2006-01-02)", "+2020-05-02", midnight),
+        ("date(2006-01-02)", "-0044-01-02", -63_555_667_200_000),
+        (
+            "date(2006-01-02 15-07:00)",
+            "2020-05-02 01+01:00:15",
+            midnight - 15_000,
+        ),
+        (
+            "date(2006-01-02 15 -0700)",
+            "2020-05-02 00 -000015",
+            midnight + 15_000,
+        ),
+        ("date_ms(yyyy_M_d)", "2020_5_2", midnight),
+        ("date_ms(yyyy-MM-dd 12:00)", "2020-05-02 12:00", midnight),
+        (
+            "date_ms(yyyy-MM-dd HH+01:00)",
+            "2020-05-02 00+01:00",
+            midnight,
+        ),
+        (
+            "date_ms(yyyy-M-d H:m:s.000Z)",
+            "2020-5-2 0:0:0.000Z",
+            midnight,
+        ),
+        (
+            "date_ms(yyyy-M-d H:m:s.fff)",
+            "2020-5-2 0:0:0.123",
+            midnight + 123,
+        ),
+        (
+            "date_oracle(YYYY-MM-DD MImin)",
+            "2020-05-02 01min",
+            midnight + 60_000,
+        ),
+        (
+            "date_oracle(YYYY_MM_DD HH PM)",
+            "2020_5_2 1 PM",
+            midnight + 13 * 3_600_000,
+        ),
+    ] {
+        let text = format!("d.{kind}\n{text}\n");
+        for flags in [TSV, &["--type=tsv"]] {
+            let flags = [flags, &["--columnsHaveTypes"]].concat();
+            let (documents, _) = import("x", text.as_bytes(), &flags).expect(&text);
+            assert_eq!(
+                documents,
+                [doc! { "d": DateTime::from_millis(expected) }],
+                "{text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn zone_names_are_those_that_mongoimport_accepts() {
+    let layout = DateLayout::go("2006 MST").expect("valid");
+    let read = |zone| layout.read(&format!("1970 {zone}"), Fit::Exact);
+    for zone in "GMT+3 GMT-11 GMT+03 +03 PST ABCT ABCDT WITA ChST".split(' ') {
+        assert_eq!(read(zone), Some(DateTime::from_millis(0)), "{zone}");
+    }
+    for zone in "GMT+24 GMT+0300 GMT+ -0330 +3 UTC+3 ABCD ABCDE GMTT UTCT".split(' ') {
+        assert_eq!(read(zone), None, "{zone}");
+    }
 }
 
 #[test]
 fn text_without_digits_is_not_a_decimal() {
     let json = br#"{"a": {"$numberDecimal": ""}}"#;
     refused("x", json, &[], &["$numberDecimal"]);
+    let signaling = documents("x", br#"{"a": {"$numberDecimal": "sNaN"}}"#, &[]);
+    assert!(matches!(signaling[0].get("a"), Some(Bson::Decimal128(_))));
     for text in [
         "a.decimal(),b.auto()\n,1\n",
         "a.decimal()\n-\n",
@@ -187,12 +301,42 @@ fn the_collection_name_ends_at_the_last_dot() {
 
 #[test]
 fn cstore_import_tells_signed_numbers_from_phone_numbers() {
-    let text = b"a,b,c,d\n+1.5,+5,+49,+1.5551234567\n0.5,-3,1,+49.301234567\n";
-    let expected = [
-        doc! { "a": 1.5, "b": 5, "c": "+49", "d": "+1.5551234567" },
-        doc! { "a": 0.5, "b": -3, "c": "1", "d": "+49.301234567" },
-    ];
-    assert_eq!(documents("x.csv", text, &[]), expected);
+    let column = |cells: [&str; 2], flags: &[&str]| {
+        let text = format!("a\n{}\n", cells.join("\n"));
+        let read = import(
+            "x.csv",
+            text.as_bytes(),
+            &[flags, &["--delimiter=;"]].concat(),
+        );
+        let (documents, warnings) = read.expect("valid");
+        let values = documents.iter().filter_map(|it| it.get("a").cloned());
+        let is_reported = warnings.iter().any(|it| it.contains("plus sign"));
+        (Vec::from_iter(values), is_reported)
+    };
+    for cells in [
+        ["+4930123456", "-1"],
+        ["+4930123456", "-2,5"],
+        ["+49.301230", "-2.25"],
+        ["+1.555123", "0.5"],
+        ["+49", "1"],
+        ["+49", "-2,5"],
+        ["+1,5", "x"],
+    ] {
+        assert_eq!(column(cells, &[]), (cells.map(Bson::from).to_vec(), false));
+    }
+    for (cells, flags, expected) in [
+        (["+1.5", "-2.25"], &[][..], [1.5, -2.25].map(Bson::Double)),
+        (["0.5", "+1.5"], &[], [0.5, 1.5].map(Bson::Double)),
+        (["+5", "-3"], &[], [5, -3].map(Bson::Int32)),
+        (["+1.5", "x"], &[], [Bson::Double(1.5), Bson::from("x")]),
+        (
+            ["+1,5", "2,5"],
+            &["--decimal-comma"],
+            [1.5, 2.5].map(Bson::Double),
+        ),
+    ] {
+        assert_eq!(column(cells, flags), (expected.to_vec(), true));
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use requests::DryRunCollection;
 use state_machine::Namespace;
 
 use crate::TransferError;
-use crate::legacy::{convert_index, convert_options, is_same_index};
+use crate::legacy::{convert_index, convert_options, is_id_index, is_same_index};
 
 /// The accepted part of a collection's or view's definition.
 #[derive(Debug)]
@@ -46,10 +46,7 @@ impl Supported {
             search_indexes: Vec::new(),
             notices: converted.notices,
         };
-        for index in indexes {
-            if index.get_str("name").ok() == Some("_id_") || index.contains_key("clustered") {
-                continue;
-            }
+        for index in indexes.iter().filter(|index| !is_id_index(index)) {
             let converted = convert_index(index);
             supported.notices.extend(converted.notices);
             if let Some(index) = converted.current {

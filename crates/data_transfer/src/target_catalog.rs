@@ -48,11 +48,11 @@ pub(crate) fn visible(client: &mut Client, database: &str) -> Result<Listing, Tr
 }
 
 /// Whether a collection exists. If the user may not ask, the next command has to find out.
+/// `authorizedCollections` would make a hidden collection look like a missing one.
 pub(crate) fn exists(client: &mut Client, name: &Namespace) -> Result<bool, TransferError> {
     let command = rawdoc! {
         "listCollections": 1,
         "nameOnly": true,
-        "authorizedCollections": true,
         "filter": { "name": &*name.collection },
     };
     match list(client, &name.database, &command) {

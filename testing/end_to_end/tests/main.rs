@@ -14,6 +14,7 @@ mod damage;
 mod deploy;
 mod driver;
 mod dumps;
+mod dumps_by_others;
 mod embedded;
 mod encryption;
 mod errors;

@@ -7,19 +7,15 @@
 //! as it is, so that validation reports it.
 
 use bson::{Bson, Document};
+use state_machine::catalog::is_known_option;
 
 #[cfg(test)]
 mod tests;
 
-/// The fields of a current index specification.
-const INDEX_FIELDS: &str = "2dsphereIndexVersion background bits clustered coarsestIndexedLevel \
-    collation default_language expireAfterSeconds finestIndexedLevel hidden key language_override \
-    max min name partialFilterExpression perSeries prepareUnique sparse storageEngine \
-    textIndexVersion unique weights wildcardProjection";
 const INDEX_FLAGS: [&str; 4] = ["background", "hidden", "sparse", "unique"];
 /// Collection options of removed features, and arguments that old drivers sent along.
 const OBSOLETE_OPTIONS: &str = "$nExtents autoIndex create flags fsync j noPadding \
-    recordPreImages safe strict temp usePowerOf2Sizes w writeConcern wtimeout";
+    recordPreImages safe strict usePowerOf2Sizes w writeConcern wtimeout";
 const EXPIRY: &str = "expireAfterSeconds";
 const SPHERE_VERSION: &str = "2dsphereIndexVersion";
 const ENGINE: &str = "storageEngine";
@@ -50,9 +46,7 @@ pub fn convert_index(index: &Document) -> Converted<Option<Document>> {
     {
         changes.push(removal("weights", &weights));
     }
-    // MongoDB 2.4 had only one version, and did not record it.
-    let is_old = index.get("v").and_then(number).is_some_and(|it| it < 2.0);
-    if is_old && has_kind(index, "2dsphere") && !current.contains_key(SPHERE_VERSION) {
+    if is_unversioned_sphere(index) {
         current.insert(SPHERE_VERSION, 1);
     }
     let is_omitted =
@@ -86,6 +80,8 @@ pub fn convert_options(options: &Document) -> Converted<Document> {
             ),
             "capped" if is_capped => drop(current.insert(option, true)),
             "capped" => {}
+            // `$out` marks the collection that it fills, and renames or drops it afterwards.
+            "temp" => {}
             // Without `capped`, `size` only preallocated space.
             "size" | "max" if !is_capped => changes.push(removal(option, value)),
             "validationLevel" | "validationAction" if value.as_str() == Some("") => {}
@@ -103,6 +99,33 @@ pub fn convert_options(options: &Document) -> Converted<Document> {
         notices: notices.collect(),
         current,
     }
+}
+
+/// Whether an index may reject documents after its conversion that it accepted before. For example,
+/// text index version 1 ignored unknown languages.
+pub(crate) fn may_become_stricter(index: &Document) -> bool {
+    let version = |option: &str| index.get(option).and_then(number);
+    version("textIndexVersion") == Some(1.0)
+        || version(SPHERE_VERSION) == Some(4.0)
+        || is_unversioned_sphere(index)
+}
+
+/// Whether an index is of a type whose conversion [`may_become_stricter`].
+pub(crate) fn is_text_or_sphere(index: &Document) -> bool {
+    has_kind(index, "text") || has_kind(index, "2dsphere")
+}
+
+/// Whether this is the `_id` index or the clustered index, which `create` makes.
+pub(crate) fn is_id_index(index: &Document) -> bool {
+    let mut key = index.get_document("key").into_iter().flatten();
+    (index.get_str("name").ok() == Some("_id_") || index.contains_key("clustered"))
+        && key.all(|(path, kind)| path == "_id" && kind.as_str() != Some("hashed"))
+}
+
+/// Whether an index, or a change of one, has a lifetime that current servers cannot store.
+pub(crate) fn has_lifetime_out_of_range(index: &Document) -> bool {
+    let seconds = index.get(EXPIRY).and_then(number);
+    seconds.is_some_and(|it| !(0.0..=f64::from(i32::MAX)).contains(&it.trunc()))
 }
 
 /// Whether two converted indexes differ only in their names and spelling.
@@ -127,6 +150,7 @@ pub(crate) fn is_same_index(left: &Document, right: &Document) -> bool {
 fn index_option(option: &str, value: &Bson, changes: &mut Vec<String>) -> Option<Bson> {
     match (option, value) {
         ("ns", _) => None,
+        ("clustered", _) if !is_true(value) => None,
         ("v", _) => {
             if number(value) != Some(2.0) {
                 changes.push(format!("is converted from index version {value}"));
@@ -150,7 +174,7 @@ fn index_option(option: &str, value: &Bson, changes: &mut Vec<String>) -> Option
             );
             Some(value.clone())
         }
-        _ if is_null(value) || !is_among(INDEX_FIELDS, option) => {
+        _ if is_null(value) || !is_current_option(option) => {
             changes.push(removal(option, value));
             None
         }
@@ -163,6 +187,11 @@ fn index_option(option: &str, value: &Bson, changes: &mut Vec<String>) -> Option
         }
         _ => Some(value.clone()),
     }
+}
+
+/// `perSeries` is this server's own option. Servers still accept the other two, but ignore them.
+fn is_current_option(option: &str) -> bool {
+    option == "perSeries" || (is_known_option(option) && !is_among("bucketSize dropDups", option))
 }
 
 /// Old servers sorted a field in ascending order unless its value was a negative number. A string
@@ -187,26 +216,23 @@ fn converted_key(key: &Document, changes: &mut Vec<String>) -> Document {
     key
 }
 
-/// An invalid lifetime never becomes one that deletes documents.
+/// An invalid lifetime is removed, because even the longest valid one (68 years) could delete
+/// documents that the source kept.
 fn convert_expiry(index: &mut Document, changes: &mut Vec<String>) {
     let Some(value) = index.get(EXPIRY) else {
         return;
     };
     let is_compound = index.get_document("key").is_ok_and(|key| key.len() > 1);
-    match number(value).filter(|_| !is_compound) {
-        None => {
-            changes.push(removal(EXPIRY, value));
-            index.remove(EXPIRY);
-        }
-        Some(seconds) if !(0.0..=f64::from(i32::MAX)).contains(&seconds.trunc()) => {
-            changes.push(format!(
-                "has {EXPIRY}: {value}, which is out of range and becomes {} (68 years)",
-                i32::MAX
-            ));
-            index.insert(EXPIRY, i32::MAX);
-        }
-        Some(_) => {}
+    if is_compound || number(value).is_none() {
+        changes.push(removal(EXPIRY, value));
+    } else if has_lifetime_out_of_range(index) {
+        changes.push(format!(
+            "has {EXPIRY}: {value}, which is out of range and is removed, so no document expires"
+        ));
+    } else {
+        return;
     }
+    index.remove(EXPIRY);
 }
 
 /// Removes the settings of storage engines other than WiredTiger, such as MMAPv1 and DocumentDB.
@@ -224,6 +250,12 @@ fn remove_other_engines(described: &mut Document, changes: &mut Vec<String>) {
     if engines.is_empty() {
         described.remove(ENGINE);
     }
+}
+
+/// MongoDB 2.4 had only one version of 2dsphere indexes, and did not record it.
+fn is_unversioned_sphere(index: &Document) -> bool {
+    let is_old = index.get("v").and_then(number).is_some_and(|it| it < 2.0);
+    is_old && has_kind(index, "2dsphere") && index.get(SPHERE_VERSION).is_none_or(is_null)
 }
 
 fn has_kind(index: &Document, kind: &str) -> bool {

@@ -59,13 +59,27 @@ fn current_definitions_have_no_notice() {
 }
 
 #[test]
+fn the_servers_own_index_option_is_kept() {
+    let index = doc! { "key": { "m.a": 1 }, "name": "k", "perSeries": true };
+    assert_eq!(super::convert_index(&index).current, Some(index));
+}
+
+#[test]
 fn an_invalid_lifetime_deletes_nothing() {
-    for seconds in [-1.0, f64::NAN, 1e12] {
+    for seconds in [
+        -1.0,
+        f64::NAN,
+        2_147_483_648.0,
+        9_999_999_999.0,
+        f64::INFINITY,
+    ] {
         let index = unique_index(doc! { "expireAfterSeconds": seconds });
         let (part, _) = supported(doc! {}, &[index]);
-        let lifetime = part.indexes[0].get("expireAfterSeconds");
-        assert_eq!(lifetime, Some(&Bson::Int32(i32::MAX)));
+        assert!(!part.indexes[0].contains_key("expireAfterSeconds"));
+        assert_eq!(part.notices.len(), 1, "{seconds}");
     }
+    let longest = unique_index(doc! { "expireAfterSeconds": i32::MAX });
+    assert!(supported(doc! {}, &[longest]).0.indexes[0].contains_key("expireAfterSeconds"));
     let compound = unique_index(doc! { "key": { "a": 1, "b": 1 }, "expireAfterSeconds": 1 });
     let (part, _) = supported(doc! {}, &[compound]);
     assert!(!part.indexes[0].contains_key("expireAfterSeconds"));
@@ -82,6 +96,23 @@ fn an_index_without_an_equivalent_is_omitted_only_if_it_is_not_unique() {
     assert!(part.indexes.is_empty() && unsupported.is_empty());
     assert!(part.notices[0].starts_with("the index k is omitted"));
     assert!(haystack(true).1[0].starts_with("the unique index k: "));
+}
+
+#[test]
+fn only_the_index_that_create_makes_is_left_out_silently() {
+    let id = doc! { "_id": 1 };
+    for (extra, expected) in [
+        (doc! { "name": "_id_", "key": &id }, (0, 0)),
+        (doc! { "clustered": true, "key": &id }, (0, 0)),
+        (doc! { "clustered": false }, (1, 0)),
+        (doc! { "clustered": 0 }, (1, 0)),
+        (doc! { "clustered": true }, (0, 1)),
+        (doc! { "name": "_id_" }, (0, 1)),
+        (doc! { "name": "_id_", "key": { "_id": 1, "a": 1 } }, (0, 1)),
+    ] {
+        let (part, unsupported) = supported(doc! {}, &[unique_index(extra.clone())]);
+        assert_eq!((part.indexes.len(), unsupported.len()), expected, "{extra}");
+    }
 }
 
 #[test]

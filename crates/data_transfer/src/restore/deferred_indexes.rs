@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bson::{Bson, Document, doc};
 
-use crate::legacy::convert_index;
+use crate::legacy::{convert_index, has_lifetime_out_of_range};
 
 /// Index specifications, by database and collection.
 #[derive(Debug, Default)]
@@ -114,6 +114,16 @@ impl DeferredIndexes {
             if index.get_bool("unique").unwrap_or(false) {
                 index.remove("prepareUnique");
             }
+            if has_lifetime_out_of_range(index) {
+                let converted = convert_index(index);
+                let (database, name) = collection;
+                let notices = converted.notices.iter();
+                self.notices
+                    .extend(notices.map(|it| format!("{database}.{name}: {it}")));
+                if let Some(current) = converted.current {
+                    *index = current;
+                }
+            }
         }
         is_listed
     }
@@ -135,6 +145,19 @@ fn is_named(index: &Document, named: &Bson) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lifetime_that_the_oplog_makes_too_long_is_removed() {
+        let mut indexes = DeferredIndexes::default();
+        indexes.add("a", "c", doc! { "name": "k", "expireAfterSeconds": 1 });
+        let change = doc! { "name": "k", "expireAfterSeconds": 9_999_999_999_i64 };
+        indexes.follow("a", doc! { "collMod": "c", "index": change });
+        assert_eq!(
+            indexes.iter().collect::<Vec<_>>(),
+            [("a", "c", &doc! { "name": "k" })]
+        );
+        assert_eq!(indexes.notices.len(), 1);
+    }
 
     #[test]
     fn oplog_commands_update_the_deferred_indexes() {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bson::Document;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
@@ -24,6 +24,7 @@ use crate::progress::TransferProgress;
 const AMBIGUOUS: &str = "exists with and without .gz; --gzip decides which is read";
 const LOOSE: &str = "is in no database's directory; restore it separately";
 const NESTED: &str = "is a directory inside that of a database; restore it separately";
+const NAMELESS: &str = "has an index without the field ns; the others are restored";
 const UNKNOWN: &str = "is neither a .bson nor a .metadata.json file";
 
 /// Opens a dump directory, or the directory of one database.
@@ -227,8 +228,10 @@ fn add_database(
             (entry.file, entry.has_documents) = (buckets.file, true);
         }
     }
-    if let Some(file) = found.remove(OLD_INDEXES).and_then(|it| it.file) {
-        let mut listed = old_indexes(&file)?;
+    if let Some(file) = found.remove(OLD_INDEXES).and_then(|it| it.file)
+        && found.values().any(|it| it.metadata.is_none())
+    {
+        let mut listed = old_indexes(&file, &mut source.skipped)?;
         for entry in found.values_mut().filter(|it| it.metadata.is_none()) {
             entry.metadata = listed.remove(&entry.collection);
         }
@@ -238,17 +241,18 @@ fn add_database(
 }
 
 /// Reads `system.indexes.bson` as the metadata of each collection.
-fn old_indexes(file: &Path) -> Result<BTreeMap<String, Metadata>, TransferError> {
+fn old_indexes(
+    file: &Path,
+    skipped: &mut Vec<(PathBuf, &'static str)>,
+) -> Result<BTreeMap<String, Metadata>, TransferError> {
     let mut documents = Documents::new(reader(file, &TransferProgress::hidden())?);
     let mut listed = BTreeMap::<String, Metadata>::new();
     while let Some(index) = documents.next().map_err(|it| named(file, it.to_string()))? {
         let index = Document::try_from(index).map_err(|it| named(file, it.to_string()))?;
         let Some((_, collection)) = index.get_str("ns").ok().and_then(|it| it.split_once('.'))
         else {
-            return Err(named(
-                file,
-                format!("the index {index} names no collection"),
-            ));
+            skipped.push((file.to_owned(), NAMELESS));
+            continue;
         };
         let metadata = listed.entry(collection.to_owned()).or_default();
         collection.clone_into(&mut metadata.collection);
@@ -285,6 +289,7 @@ pub(super) fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, Tra
     };
     let own = unescaped(stem).into_owned();
     let mut metadata = None;
+    let mut skipped = Vec::new();
     for ending in ["", ".gz"] {
         let beside = path.with_file_name(format!("{stem}{METADATA}{ending}"));
         if beside.is_file() {
@@ -294,7 +299,7 @@ pub(super) fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, Tra
     for ending in ["", ".gz"] {
         let beside = path.with_file_name(format!("{OLD_INDEXES}{DOCUMENTS}{ending}"));
         if metadata.is_none() && beside.is_file() {
-            metadata = old_indexes(&beside)?.remove(&own);
+            metadata = old_indexes(&beside, &mut skipped)?.remove(&own);
         }
     }
     if series.is_some() && metadata.is_none() {
@@ -312,5 +317,7 @@ pub(super) fn one_file(path: &Path, args: &RestoreOptions) -> Result<Source, Tra
         file: Some(path.to_owned()),
         has_documents: true,
     };
-    Ok(Source::new(path, vec![entry], Kind::Folder))
+    let mut source = Source::new(path, vec![entry], Kind::Folder);
+    source.skipped = skipped;
+    Ok(source)
 }

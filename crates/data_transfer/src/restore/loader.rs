@@ -8,21 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bson::{Document, RawDocument, RawDocumentBuf, doc, rawdoc};
 use client::{Client, ClientError};
+use requests::failure::Code;
 use state_machine::Namespace;
 
 use super::batches::Batches;
 use super::deferred_indexes::DeferredIndexes;
-use super::plan::{Plan, Target};
+use super::plan::{Plan, Target, refuses_scripts};
 use super::time_series::TimeSeries;
 use super::{RestoreOptions, Restored, oplog, views};
 use crate::TransferError;
+use crate::legacy::is_text_or_sphere;
 use crate::progress::{TransferProgress, Unit};
 use crate::replacement::{Contents, InputSize, Replacements, not_atomic};
 use crate::search_indexes::NO_SEARCH_CODES;
 use crate::senders::Senders;
 use crate::supported::raw;
 use crate::target_catalog::{
-    Listing, about, count_measurements, exists, in_parallel, statistics, visible,
+    Listing, about, count_measurements, exists, has_code, in_parallel, statistics, visible,
 };
 
 /// Completing targets stalls the reader, so small ones wait until this much has been read.
@@ -128,7 +130,7 @@ impl<'a> Loader<'a> {
         } else if dump.mongo_tool {
             collections
                 .iter()
-                .try_for_each(|it| self.check_series_is_new(it))?;
+                .for_each(|it| self.warn_of_existing_series(it));
         }
         // Deferred accounts get their temporary collections when they are imported.
         collections.retain(|target| !(dump.oplog_replay && target.holds_accounts()));
@@ -390,21 +392,16 @@ impl<'a> Loader<'a> {
         acknowledged.map(|()| totals.written)
     }
 
-    /// Like mongorestore, refuses to add to a time series, which would store duplicates.
-    fn check_series_is_new(&mut self, target: &Target) -> Result<(), TransferError> {
+    /// MongoDB's mongorestore refuses to add to a time series, so its users expect no duplicates.
+    fn warn_of_existing_series(&self, target: &Target) {
         let name = target.namespace();
         let row = self.existing.get(&name);
-        let is_series = row.is_some_and(|row| matches!(row.get_str("type"), Ok("timeseries")));
-        if !is_series
-            || !target.options.contains_key("timeseries")
-            || count_measurements(&mut self.client, &name)? == Some(0)
-        {
-            return Ok(());
+        if row.is_some_and(|row| matches!(row.get_str("type"), Ok("timeseries"))) {
+            (self.warn)(&format!(
+                "adding to the existing time series {name}, which does not reject duplicates; \
+                 --drop replaces it"
+            ));
         }
-        Err(TransferError::Failed(format!(
-            "the time series {name} exists already; nothing was changed. Replace it with --drop, or \
-             add to it with cstore restore"
-        )))
     }
 
     /// Detects an overlapping restore of a time series, which has no unique key to reject it.
@@ -439,20 +436,33 @@ impl<'a> Loader<'a> {
         let Err(error) = self.client.run(&name.database, &raw(&command)?) else {
             return Ok(());
         };
-        let ClientError::Command { code, .. } = error else {
-            return Err(error.into());
-        };
         let is_search = verb == "createSearchIndexes";
         let (kind, done) = if is_search {
             ("search index", "created")
         } else {
             ("index", "built")
         };
-        let index = index.get_str("name").unwrap_or_default();
-        let message = format!("{name}: the {kind} {index} was not {done}: {error}");
-        self.restored
-            .refused_indexes
-            .push(self.replacements.reworded(name, &message));
+        let index_name = index.get_str("name").unwrap_or_default();
+        let message = format!("{name}: the {kind} {index_name} was not {done}: {error}");
+        let message = self.replacements.reworded(name, &message);
+        // A converted index turns out to be unsupported if it rejects a document.
+        let is_unsupported = is_text_or_sphere(index)
+            && matches!(
+                error,
+                ClientError::Command {
+                    retryable: false,
+                    ..
+                }
+            )
+            && !has_code(&error, Code::OutOfDiskSpace);
+        if (is_unsupported && self.dump.skip_unsupported) || refuses_scripts(name, &error) {
+            (self.warn)(&message);
+            return Ok(());
+        }
+        let ClientError::Command { code, .. } = error else {
+            return Err(error.into());
+        };
+        self.restored.refused_indexes.push(message);
         // On a server without search, the old collection has no search index either.
         if !(is_search && NO_SEARCH_CODES.contains(&code)) {
             self.flawed.insert(name.clone());
@@ -507,8 +517,19 @@ impl oplog::Server for Loader<'_> {
         self.unread.contains_key(name)
     }
 
-    fn lacks_scripts(&self) -> bool {
-        self.plan.lacks_scripts
+    fn dumped_uuids(&self) -> BTreeMap<String, String> {
+        // The oplog has the UUIDs of buckets, not those of time series.
+        let targets = self.plan.targets.iter();
+        let plain = targets.filter(|it| !it.options.contains_key("timeseries"));
+        plain
+            .filter_map(|it| Some((it.name(), it.uuid.clone()?)))
+            .collect()
+    }
+
+    fn views(&mut self, database: &str) -> Result<Vec<Namespace>, TransferError> {
+        let mut listing = visible(&mut self.client, database)?;
+        listing.retain(|_, row| matches!(row.get_str("type"), Ok("view")));
+        Ok(listing.into_keys().collect())
     }
 
     fn stored(&self, name: Namespace) -> Namespace {

@@ -227,7 +227,7 @@ fn restore(
     let mut client = Client::new(&access);
     client.primary()?;
     plan.adapt_collations(&mut client)?;
-    plan.omit_unstorable_scripts(&mut client)?;
+    plan.create_scripts(&mut client, dump);
     let plan = &*plan;
     let mut cleanup = access::Cleanup(None);
     if plan.targets.iter().any(Target::holds_accounts) {

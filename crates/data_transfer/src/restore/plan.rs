@@ -13,9 +13,9 @@ use super::options::RestoreOptions;
 use super::source::Entry;
 use crate::TransferError;
 use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
+use crate::legacy::may_become_stricter;
 use crate::supported::{Supported, raw};
-use crate::target_catalog::Definition;
-use crate::target_catalog::exists;
+use crate::target_catalog::{Definition, has_code};
 
 const ADMIN: &str = "admin";
 /// The temporary collections from which the server merges users and roles, as in mongorestore.
@@ -31,7 +31,11 @@ pub(super) struct Target {
     pub collection: String,
     pub options: Document,
     pub indexes: Vec<Document>,
+    /// The names of the converted indexes that may reject a document of the dump.
+    pub stricter_indexes: Vec<String>,
     pub search_indexes: Vec<Document>,
+    /// The dumped collection's UUID in hexadecimal.
+    pub uuid: Option<String>,
     pub is_view: bool,
     /// Whether the dump has a file or an archive section for the documents, even an empty one.
     pub has_documents: bool,
@@ -48,7 +52,7 @@ impl Target {
 
     /// The options, and the indexes that are created before the documents.
     pub fn definition(&self, args: &RestoreOptions) -> Definition {
-        let indexes = self.indexes.iter().filter(|it| !is_deferred(it, args));
+        let indexes = self.indexes.iter().filter(|it| !self.is_deferred(it, args));
         Definition {
             options: self.options.clone(),
             indexes: indexes.cloned().collect(),
@@ -57,7 +61,7 @@ impl Target {
 
     /// Adds the indexes that [`Target::definition`] leaves out.
     pub fn defer_indexes(&self, args: &RestoreOptions, deferred: &mut DeferredIndexes) {
-        for index in self.indexes.iter().filter(|it| is_deferred(it, args)) {
+        for index in self.indexes.iter().filter(|it| self.is_deferred(it, args)) {
             deferred.add(&self.database, &self.collection, index.clone());
         }
     }
@@ -66,7 +70,7 @@ impl Target {
     pub fn dry_run(&self) -> Result<DryRunCollection, TransferError> {
         let mut collection =
             DryRunCollection::create(&self.database, &self.collection, &raw(&self.options)?)?;
-        for index in &self.indexes {
+        for index in self.indexes.iter().filter(|it| !self.is_stricter(it)) {
             collection.create_index(&raw(index)?)?;
         }
         Ok(collection)
@@ -75,6 +79,17 @@ impl Target {
     /// Whether this is a temporary collection of users or roles.
     pub fn holds_accounts(&self) -> bool {
         self.database == ADMIN && [NEW_USERS, NEW_ROLES].contains(&&*self.collection)
+    }
+
+    /// Whether an index is built after the documents are restored, so that it rejects none. An
+    /// index with `prepareUnique` may contain duplicates, but would reject them on insert.
+    fn is_deferred(&self, index: &Document, args: &RestoreOptions) -> bool {
+        args.oplog_replay || index.contains_key("prepareUnique") || self.is_stricter(index)
+    }
+
+    fn is_stricter(&self, index: &Document) -> bool {
+        let name = index.get_str("name").unwrap_or_default();
+        self.stricter_indexes.iter().any(|it| it == name)
     }
 }
 
@@ -90,12 +105,20 @@ pub(super) struct Plan {
     pub left_out: Vec<String>,
     /// The old definitions that were converted.
     pub notices: Vec<String>,
-    /// Whether the server cannot store `system.js`.
-    pub lacks_scripts: bool,
 }
 
-/// Why `system.js` is skipped.
-pub(super) const NO_SCRIPTS: &str = "storing functions needs feature level 11";
+/// Whether an error says that `name` is a `system.js` that the server or the user cannot store. A
+/// restore skips it then, because the data does not depend on it.
+pub(super) fn refuses_scripts(name: &Namespace, error: &ClientError) -> bool {
+    const CODES: [Code; 3] = [
+        Code::IllegalOperation,
+        Code::InvalidNamespace,
+        Code::NamespaceNotFound,
+    ];
+    name.holds_scripts()
+        && (matches!(error, ClientError::Unauthorized { .. })
+            || CODES.iter().any(|code| has_code(error, *code)))
+}
 
 impl Plan {
     /// The number of the target for the entry at `place`.
@@ -127,30 +150,26 @@ impl Plan {
         Ok(())
     }
 
-    /// Leaves out `system.js` if the server rejects that name. The role `restore` may not ask for the
-    /// feature level, so this tries to create one.
-    pub fn omit_unstorable_scripts(&mut self, client: &mut Client) -> Result<(), TransferError> {
-        let is_scripts = |target: &Target| target.namespace().holds_scripts();
-        let Some(first) = self.targets.iter().find(|it| is_scripts(it)) else {
-            return Ok(());
-        };
-        if exists(client, &first.namespace())? {
-            return Ok(());
-        }
-        let (database, name) = (&first.database, first.collection.as_str());
-        match client.run(database, &bson::rawdoc! { "create": name }) {
-            // The restore creates it with its options. MongoDB may refuse the drop.
-            Ok(_) => drop(client.run(database, &bson::rawdoc! { "drop": name })),
-            Err(ClientError::Command { code, .. }) if code == Code::InvalidNamespace.number() => {
-                self.lacks_scripts = true;
-                let omitted = self.targets.extract_if(.., |it| is_scripts(it));
-                self.left_out
-                    .extend(omitted.map(|it| format!("{}: {NO_SCRIPTS}", it.name())));
+    /// Creates each `system.js`, and leaves out those that the server refuses.
+    pub fn create_scripts(&mut self, client: &mut Client, args: &RestoreOptions) {
+        self.targets.retain(|target| {
+            let name = target.namespace();
+            if !name.holds_scripts() {
+                return true;
             }
-            // The restore meets any other error again.
-            Err(_) => {}
-        }
-        Ok(())
+            let definition = Definition {
+                indexes: Vec::new(),
+                ..target.definition(args)
+            };
+            match definition.create(client, &name) {
+                Err(TransferError::Client(error)) if refuses_scripts(&name, &error) => {
+                    self.left_out.push(format!("{name}: {error}"));
+                    false
+                }
+                // The restore meets any other error again.
+                _ => true,
+            }
+        });
     }
 
     /// Plans every entry. All unsupported features are reported together in one error.
@@ -245,7 +264,9 @@ impl Plan {
                 collection: collection.to_owned(),
                 options: Document::new(),
                 indexes: Vec::new(),
+                stricter_indexes: Vec::new(),
                 search_indexes: Vec::new(),
+                uuid: None,
                 is_view: entry.is_view(),
                 has_documents: entry.has_documents,
             };
@@ -291,12 +312,6 @@ fn oplog_among(entries: &[Entry], args: &RestoreOptions) -> Option<usize> {
     captured.or_else(|| entries.iter().position(is_dumped))
 }
 
-/// Whether an index is built after the documents are restored. An index with `prepareUnique` is
-/// always deferred: it may contain duplicates, but would reject them on insert.
-fn is_deferred(index: &Document, args: &RestoreOptions) -> bool {
-    args.oplog_replay || index.contains_key("prepareUnique")
-}
-
 /// Maps users and roles to their temporary collections. Returns `None` for any other entry, and
 /// `Some(None)` for skipped users or roles, and for the auth schema version.
 fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
@@ -320,7 +335,9 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
         collection: collection.to_owned(),
         options: Document::new(),
         indexes: Vec::new(),
+        stricter_indexes: Vec::new(),
         search_indexes: Vec::new(),
+        uuid: None,
         is_view: false,
         has_documents: entry.has_documents,
     }))
@@ -381,6 +398,10 @@ fn describe(
     if args.fix_dotted_hash_index {
         indexes.iter_mut().for_each(replace_dotted_hashes);
     }
+    let stricter = indexes.iter().filter(|it| may_become_stricter(it));
+    let names = stricter.map(|it| it.get_str("name").unwrap_or_default().to_owned());
+    target.stricter_indexes = names.collect();
+    target.uuid.clone_from(&metadata.uuid);
     let namespace = target.namespace();
     let supported = Supported::part_of(&namespace, options, &indexes, search_indexes, unsupported)?;
     (target.options, target.indexes) = (supported.options, supported.indexes);

@@ -73,6 +73,7 @@ pub use names::{validate_database_name, validate_namespace, validate_renamed};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
 pub use partial::PartialFilter;
 pub use search_indexes::{SearchIndexEntry, SearchIndexKind};
+pub use spec::is_known_option;
 pub use spec_check::check_index_specs;
 pub use text::TextIndex;
 pub use wildcard::Wildcard;

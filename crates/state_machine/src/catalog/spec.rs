@@ -90,7 +90,7 @@ pub(crate) struct IndexRequest {
 }
 
 /// Whether MongoDB knows an option of this name.
-pub(super) fn is_known_option(name: &str) -> bool {
+pub fn is_known_option(name: &str) -> bool {
     const PLAIN: &[&str] = &[
         "key",
         "name",

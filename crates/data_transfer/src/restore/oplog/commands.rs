@@ -4,14 +4,15 @@
 //! who has every privilege. The dump may be newer than an entry, so a change that is already in
 //! place is not an error. Index builds are only recorded, and run after the replay.
 
-use bson::{Bson, Document, RawDocument, doc};
+use bson::{Bson, Document, RawDocument, doc, rawdoc};
 use requests::failure::Code;
 use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::{Replay, VIEWS, failed, malformed, text};
 use crate::TransferError;
-use crate::legacy::convert_options;
+use crate::legacy::{convert_options, has_lifetime_out_of_range};
+use crate::restore::plan::refuses_scripts;
 use crate::restore::time_series::series_of;
 use crate::supported::raw;
 use crate::target_catalog::{about, has_code};
@@ -48,11 +49,15 @@ impl Replay<'_> {
         if SKIPPED.contains(&verb) || self.skips(&namespace) {
             return Ok(());
         }
+        if verb != "renameCollection" && self.is_outdated(&namespace) {
+            return Ok(());
+        }
         // Each view has operations of its own, except when all are dropped at once.
         if target == VIEWS {
             if verb == "drop" {
-                let what = format!("the removal of all views of {database}");
-                self.unapplied.insert(Namespace::new(database, VIEWS), what);
+                for view in self.server.views(database)? {
+                    self.run_command(database, doc! { "drop": view.collection })?;
+                }
             }
             return Ok(());
         }
@@ -76,6 +81,7 @@ impl Replay<'_> {
             return self.rename(object);
         } else if verb == "dropDatabase" {
             self.series.drop_database(database);
+            self.arrivals.drop_database(database);
             self.empty_series
                 .retain(|it| it.split('.').next() != Some(database));
         } else if verb == "create" && command.contains_key("timeseries") {
@@ -96,6 +102,9 @@ impl Replay<'_> {
     ) -> Result<(), TransferError> {
         let view = id.split_once('.').map(|(_, view)| view);
         let view = view.ok_or_else(|| failed(format!("invalid view name {id:?}")))?;
+        if self.is_outdated(id) {
+            return Ok(());
+        }
         let Some(definition) = definition else {
             return self.run_command(database, doc! { "drop": view });
         };
@@ -106,13 +115,20 @@ impl Replay<'_> {
         let mut options = Document::try_from(definition).map_err(|_| malformed(definition))?;
         options.remove("_id");
         remove_foreign_versions(&mut options);
-        let mut command = doc! { "create": view };
-        if self.exists(&Namespace::new(database, view))? {
-            options.remove("collation");
-            command = doc! { "collMod": view };
+        // The user may not be allowed to list the database, so only `create` tells whether it exists.
+        let mut create = doc! { "create": view };
+        create.extend(options.clone());
+        self.flush()?;
+        self.existing.clear();
+        match self.server.run(database, &raw(&create)?) {
+            Err(TransferError::Client(error)) if has_code(&error, Code::NamespaceExists) => {
+                options.remove("collation");
+                let mut change = doc! { "collMod": view };
+                change.extend(options);
+                self.run_command(database, change)
+            }
+            result => result.map_err(|error| about(&Namespace::new(database, view), error)),
         }
-        command.extend(options);
-        self.run_command(database, command)
     }
 
     /// Applies an insert into `system.indexes`, which is how MongoDB before 3.6 logged a build.
@@ -136,6 +152,23 @@ impl Replay<'_> {
             Ok::<_, TransferError>(Namespace::new(database, collection))
         };
         let (from, to) = (name("renameCollection")?, name("to")?);
+        match (
+            self.is_outdated(&from.to_string()),
+            self.is_outdated(&to.to_string()),
+        ) {
+            (false, false) => {}
+            // The dump has the result, or a later collection, so only the old name has to go.
+            (false, true) => {
+                let drop = rawdoc! { "drop": &*from.collection };
+                return self.command(&from.database, &drop);
+            }
+            // The collection is not in the dump. That does not matter if the oplog goes on to drop it.
+            (true, false) => {
+                self.note_missing(to);
+                return Ok(());
+            }
+            (true, true) => return Ok(()),
+        }
         if !self.exists(&from)? {
             self.lost.extend(self.unapplied.remove(&from));
             self.warn(format!(
@@ -146,18 +179,16 @@ impl Replay<'_> {
         if self.empty_series.remove(&from.to_string()) {
             self.empty_series.insert(to.to_string());
         }
-        // The entry has the UUID of the collection that it replaced. If the dump has the new name
-        // anyway, it was listed after the rename.
+        // The entry has the UUID of the collection that it replaced.
         let replaced = object.get("dropTarget").ok().flatten();
-        let replaces =
-            replaced.is_some_and(|it| it.as_bool() != Some(false)) || self.server.restores(&to);
+        let replaces = replaced.is_some_and(|it| it.as_bool() != Some(false));
         let command = doc! { "renameCollection": from.to_string(), "to": to.to_string(), "dropTarget": replaces };
         self.indexes.follow(&from.database, command.clone());
         self.flush()?;
         self.server.unstage(&|name| *name == from || *name == to)?;
         self.unapplied.remove(&to);
         // A retry after a failover finds the collection renamed already.
-        self.run("admin", &from, &command, &[Code::NamespaceNotFound])
+        self.run("admin", &from, &raw(&command)?, &[Code::NamespaceNotFound])
     }
 
     fn rename_series(&mut self, from: &Namespace, to: &Namespace) -> Result<(), TransferError> {
@@ -178,8 +209,6 @@ impl Replay<'_> {
         self.flush()?;
         let (verb, done_already): (_, &[Code]) = match verb.as_str() {
             "create" => {
-                // A later entry renames or drops a temporary collection.
-                command.remove("temp");
                 command.remove("idIndex");
                 ("create", &[Code::NamespaceExists])
             }
@@ -187,7 +216,16 @@ impl Replay<'_> {
                 self.note_missing(name);
                 return Ok(());
             }
-            "collMod" => ("collMod", &[Code::IndexNotFound]),
+            "collMod" => {
+                // A missing index must not keep the other options from changing.
+                if let Some(index) = command.remove("index") {
+                    self.change_index(&name, index)?;
+                }
+                if command.is_empty() {
+                    return Ok(());
+                }
+                ("collMod", &[])
+            }
             "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => (
                 "dropIndexes",
                 &[Code::IndexNotFound, Code::NamespaceNotFound],
@@ -200,7 +238,7 @@ impl Replay<'_> {
             "dropDatabase" => {
                 self.server.unstage(&|it| it.database == database)?;
                 self.unapplied.retain(|it, _| it.database != database);
-                return self.run(database, &name, &doc! { "dropDatabase": 1 }, &[]);
+                return self.run(database, &name, &rawdoc! { "dropDatabase": 1 }, &[]);
             }
             other => return Err(failed(format!("{other} on {name} is not supported"))),
         };
@@ -211,21 +249,38 @@ impl Replay<'_> {
         let stored = Bson::String(self.server.stored(name.clone()).collection);
         let mut command = doc! { verb: stored };
         command.extend(converted.current);
-        self.run(database, &name, &command, done_already)
+        self.run(database, &name, &raw(&command)?, done_already)
     }
 
-    fn run(
+    /// Changes an index that the server had before the restore.
+    fn change_index(&mut self, name: &Namespace, change: Bson) -> Result<(), TransferError> {
+        if change.as_document().is_some_and(has_lifetime_out_of_range) {
+            self.warn(format!(
+                "{name}: the lifetime in {change} is out of range; the server allows up to 68 years"
+            ));
+        }
+        let stored = self.server.stored(name.clone()).collection;
+        let command = raw(&doc! { "collMod": stored, "index": change })?;
+        self.run(&name.database, name, &command, &[Code::IndexNotFound])
+    }
+
+    /// Runs a command on `name`. The errors in `done_already` mean success.
+    pub(super) fn run(
         &mut self,
         database: &str,
         name: &Namespace,
-        command: &Document,
+        command: &RawDocument,
         done_already: &[Code],
     ) -> Result<(), TransferError> {
         self.existing.clear();
-        match self.server.run(database, &raw(command)?) {
+        match self.server.run(database, command) {
             Err(TransferError::Client(error))
                 if done_already.iter().any(|it| has_code(&error, *it)) =>
             {
+                Ok(())
+            }
+            Err(TransferError::Client(error)) if refuses_scripts(name, &error) => {
+                self.warn(format!("skipped {name}: {error}"));
                 Ok(())
             }
             result => result.map_err(|error| about(name, error)),

@@ -6,13 +6,14 @@
 //! Writes to buckets go to [`TimeSeries`], and those to users and roles to [`DeferredAccounts`].
 //! Every operation that is not applied is reported, except for the source's own bookkeeping.
 
+mod arrivals;
 mod commands;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
-use std::io::{BufReader, Seek};
+use std::io::{BufReader, Read, Seek};
 
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument, cstr};
 use bson::{RawDocumentBuf, rawdoc};
@@ -21,11 +22,12 @@ use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::deferred_accounts::DeferredAccounts;
 use super::deferred_indexes::DeferredIndexes;
-use super::plan::{NO_SCRIPTS, skip_reason};
+use super::plan::skip_reason;
 use super::time_series::{TimeSeries, series_of};
 use crate::TransferError;
 use crate::dump_format::{Documents, OLD_INDEXES, ROLES, USERS};
 use crate::progress::{CountingReader, TransferProgress};
+use arrivals::Arrivals;
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -59,18 +61,21 @@ pub(super) fn replay(
     progress: &TransferProgress,
 ) -> Result<Replayed, TransferError> {
     progress.at_of(0, entries.stream_position().map_err(TransferError::Output)?);
-    entries.rewind().map_err(TransferError::Output)?;
-    let entries = CountingReader::new(entries, progress.clone());
-    let mut documents = Documents::new(BufReader::new(entries));
+    let mut dumped = server.dumped_uuids();
     let mut replay = Replay::new(server, indexes, series, accounts);
+    entries.rewind().map_err(TransferError::Output)?;
+    for_each_entry(&entries, |entry| {
+        replay.arrivals.scan(entry, &mut dumped);
+        Ok(())
+    })?;
+    entries.rewind().map_err(TransferError::Output)?;
     let mut applied = 0;
-    while let Some(entry) = documents
-        .next()
-        .map_err(|damage| failed(damage.to_string()))?
-    {
-        replay.entry(&entry)?;
+    for_each_entry(CountingReader::new(entries, progress.clone()), |entry| {
+        replay.entry(entry)?;
+        replay.arrivals.pass(entry);
         applied += 1;
-    }
+        Ok(())
+    })?;
     replay.flush()?;
     let omissions = replay.omissions.into_iter();
     let warnings = omissions.map(|(what, count)| format!("{what} (oplog operations: {count})"));
@@ -101,10 +106,10 @@ pub(super) trait Server {
     /// Whether the dump's collection of this name is being restored.
     fn restores(&self, name: &Namespace) -> bool;
 
-    /// Whether the server cannot store `system.js`.
-    fn lacks_scripts(&self) -> bool {
-        false
-    }
+    /// The UUIDs of the collections that are being restored, in hexadecimal, by namespace.
+    fn dumped_uuids(&self) -> BTreeMap<String, String>;
+
+    fn views(&mut self, database: &str) -> Result<Vec<Namespace>, TransferError>;
 
     /// The collection that takes the operations on `name`: its staging collection, if it has one.
     fn stored(&self, name: Namespace) -> Namespace;
@@ -118,6 +123,7 @@ struct Replay<'a> {
     indexes: &'a mut DeferredIndexes,
     series: &'a mut TimeSeries,
     accounts: &'a mut DeferredAccounts,
+    arrivals: Arrivals,
     /// The number of operations to which each warning applies.
     omissions: BTreeMap<String, u64>,
     /// The time series that an oplog of Collection Store has created.
@@ -147,6 +153,7 @@ impl<'a> Replay<'a> {
             indexes,
             accounts,
             series,
+            arrivals: Arrivals::default(),
             omissions: BTreeMap::new(),
             empty_series: BTreeSet::new(),
             existing: BTreeMap::new(),
@@ -211,7 +218,7 @@ impl<'a> Replay<'a> {
     /// Applies one operation.
     fn operation(&mut self, operation: &RawDocument) -> Result<(), TransferError> {
         let (kind, namespace) = (text(operation, "op"), text(operation, "ns"));
-        if kind == "n" || (kind != "c" && self.skips(namespace)) {
+        if kind == "n" || (kind != "c" && (self.skips(namespace) || self.is_outdated(namespace))) {
             return Ok(());
         }
         let (database, collection) = namespace.split_once('.').unwrap_or_default();
@@ -245,13 +252,11 @@ impl<'a> Replay<'a> {
             _ => {}
         }
         let name = Namespace::new(database, collection);
-        if !self.exists(&name)? {
-            if kind != "d" {
-                self.note_missing(name);
-            }
+        if kind != "d" && !self.exists(&name)? {
+            self.note_missing(name);
             return Ok(());
         }
-        let stored = self.server.stored(name);
+        let stored = self.server.stored(name.clone());
         // The collection UUID (`ui`) is omitted, because the restored collections have new UUIDs.
         let mut sent = rawdoc! { "op": kind, "ns": stored.to_string() };
         sent.append(cstr!("o"), object);
@@ -260,6 +265,12 @@ impl<'a> Replay<'a> {
             // `b` makes the update an upsert, because the dump lacks a document that was deleted
             // before the scan reached it. A later entry deletes the document again.
             sent.append(cstr!("b"), true);
+        }
+        // It is sent alone, so that the server's refusal affects no other operation.
+        if name.holds_scripts() {
+            self.flush()?;
+            let command = rawdoc! { "applyOps": [sent], "bypassDocumentValidation": true };
+            return self.run("admin", &name, &command, &[]);
         }
         self.send(sent)
     }
@@ -285,6 +296,9 @@ impl<'a> Replay<'a> {
     }
 
     fn note_missing(&mut self, name: Namespace) {
+        if name.holds_scripts() {
+            return self.warn(format!("skipped {name}: the server does not have it"));
+        }
         self.unapplied.entry(name).or_insert_with_key(|name| {
             format!("the oplog's changes to {name}: neither the dump nor the server has it")
         });
@@ -304,9 +318,6 @@ impl<'a> Replay<'a> {
                 (!is_restored).then_some("internal to the source cluster")
             }
             Some((_, VIEWS | OLD_INDEXES)) => None,
-            Some((_, state_machine::SCRIPTS_COLLECTION)) if self.server.lacks_scripts() => {
-                Some(NO_SCRIPTS)
-            }
             Some((database, name)) => {
                 skip_reason(database, name.trim_start_matches(BUCKETS_PREFIX))
             }
@@ -315,6 +326,12 @@ impl<'a> Replay<'a> {
             self.warn(format!("skipped {namespace}: {reason}"));
         }
         reason.is_some()
+    }
+
+    /// Whether an operation concerns a collection that had this name before the dumped one.
+    fn is_outdated(&self, namespace: &str) -> bool {
+        self.arrivals.awaits(namespace)
+            || series_of(namespace).is_some_and(|it| self.arrivals.awaits(&it.to_string()))
     }
 
     /// Not an error: the dump has these writes if they were committed before it read them.
@@ -337,6 +354,17 @@ impl<'a> Replay<'a> {
         let command = rawdoc! { "applyOps": operations, "bypassDocumentValidation": true };
         self.server.run("admin", &command)
     }
+}
+
+fn for_each_entry(
+    input: impl Read,
+    mut visit: impl FnMut(&RawDocument) -> Result<(), TransferError>,
+) -> Result<(), TransferError> {
+    let mut documents = Documents::new(BufReader::new(input));
+    while let Some(entry) = documents.next().map_err(|it| failed(it.to_string()))? {
+        visit(&entry)?;
+    }
+    Ok(())
 }
 
 fn text<'d>(document: &'d RawDocument, field: &str) -> &'d str {

@@ -15,6 +15,14 @@ impl Server for Log {
         false
     }
 
+    fn dumped_uuids(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
+    fn views(&mut self, database: &str) -> Result<Vec<Namespace>, TransferError> {
+        Ok(vec![Namespace::new(database, "view")])
+    }
+
     fn stored(&self, name: Namespace) -> Namespace {
         name
     }
@@ -158,6 +166,20 @@ fn writes_to_a_missing_collection_are_reported_unless_the_oplog_drops_it() {
         assert!(!sent.iter().any(|it| it == "a.missing"));
         assert_eq!(warnings.len(), reports, "{warnings:?}");
     }
+}
+
+#[test]
+fn a_delete_is_sent_even_if_its_collection_seems_to_be_missing() {
+    let delete = rawdoc! { "op": "d", "ns": "a.missing", "o": { "_id": 1 } };
+    assert_eq!(applied(&[delete]), ["a.missing"]);
+}
+
+#[test]
+fn dropping_the_collection_of_views_drops_each_view() {
+    let entries = [command(rawdoc! { "drop": "system.views" })];
+    let (sent, warnings) = replayed(&entries, &mut TimeSeries::new().expect("temporary files"));
+    assert_eq!(sent, [r#"{ "drop": "view" }"#]);
+    assert_eq!(warnings, [""; 0]);
 }
 
 #[test]

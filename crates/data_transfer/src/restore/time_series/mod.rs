@@ -118,7 +118,7 @@ impl TimeSeries {
         body.remove(verb);
         let mut command = doc! { verb: &*name.collection };
         if verb == "create" {
-            for of_buckets in ["validator", "clusteredIndex", "temp"] {
+            for of_buckets in ["validator", "clusteredIndex"] {
                 body.remove(of_buckets);
             }
             self.create(name, Some(body.clone()));

@@ -25,6 +25,8 @@ class Trial:
     programs: dict[str, Path]
     # The command lines and their messages, which are shown with a difference.
     log: list[str] = field(default_factory=list)
+    # Further results by name, with which the rules in intended.py compare the observations.
+    references: Document = field(default_factory=dict)
 
     def run(self, tool: str, *arguments: Argument, feed: bytes = b"", maker: str | None = None) -> subprocess.CompletedProcess[bytes]:
         """Runs a tool in the working directory. `maker` overrides the trial's, for example to read one maker's dump with the other."""

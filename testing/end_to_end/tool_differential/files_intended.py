@@ -9,7 +9,11 @@ from case import Difference, Rule
 
 _MANUAL = "reference/import_export.md"
 _CODEC: bson.CodecOptions[Any] = bson.CodecOptions(datetime_conversion=bson.DatetimeConversion.DATETIME_MS)
-_NOTICES = ("MongoDB's tool cannot use", "JSON array around the documents", "omits an array element")
+_FALLBACK = "read as by cstore import"
+# The traits of tables that MongoDB's tool can reject, and the rules of `cstore import` can read.
+_FOREIGN = {"semicolons", "title", "CR", "UTF-16", "--parseGrace=stop"}
+# The traits of files that both can reject.
+_INVALID = _FOREIGN | {"invalid", "wrong shape", "stray quote", "legacy encoding"}
 
 
 def _rule(reason: str, quote: str, codes: tuple[int, int], matches: Callable[[Difference], bool]) -> Rule:
@@ -35,8 +39,40 @@ def _is_rejected(difference: Difference, text: str) -> bool:
 
 
 def _stores_no_part(difference: Difference) -> bool:
-    # How much MongoDB's tool has sent before it fails depends on its threads.
-    return difference.family != "write_modes" and (difference.trial.maker == "MongoDB" or not _stored(difference.actual))
+    expected, actual = _stored(difference.expected), _stored(difference.actual)
+    if not difference.case.traits & _INVALID:
+        return False
+    if difference.trial.maker == "MongoDB":
+        # How much MongoDB's tool has sent before it fails depends on its threads.
+        return all(first == second for first, second in zip(expected, actual))
+    return not actual and _says(difference, "line ", "column ")
+
+
+def _equals_second_reading(difference: Difference, convert: Callable[[bytes], bytes] = bytes) -> bool:
+    second = difference.trial.references.get("second reading")
+    if second is None or second["exit code"] != difference.actual["exit code"]:
+        return False
+    return [convert(it) for it in _stored(second)] == _stored(difference.actual)
+
+
+def _falls_back(difference: Difference, traits: set[str]) -> bool:
+    is_announced = _says(difference, _FALLBACK) or difference.actual["exit code"] == 1
+    return bool(difference.case.traits & traits) and is_announced and _equals_second_reading(difference)
+
+
+def _closes_array_gaps(difference: Difference) -> bool:
+    def with_array(stored: bytes) -> bytes:
+        document = bson.decode(stored, _CODEC)
+        return bson.encode({name: list(it.values()) if name == "t" else it for name, it in document.items()})
+
+    is_possible = "--useArrayIndexFields" in difference.case.traits and _says(difference, "omits an array element")
+    return is_possible and _equals_second_reading(difference, with_array)
+
+
+def _outlasts_concern(difference: Difference) -> bool:
+    is_possible = difference.family == "connections" and bool(difference.case.traits & {"w=3", "w=nowhere"})
+    expected = difference.expected | {"exit codes": (0, 0)}
+    return is_possible and _says(difference, "the write concern was not met") and difference.actual == expected
 
 
 def _keeps_old_collection(difference: Difference) -> bool:
@@ -69,8 +105,20 @@ RULES = [
         "input that MongoDB's tool rejects is read by our own rules",
         "it is read by the rules of `cstore import`, with a notice",
         (1, 0),
-        lambda it: _says(it, *_NOTICES),
+        lambda it: _falls_back(it, _FOREIGN),
     ),
+    *(
+        _rule("CR and UTF-16 are recognized", "would reject or misread", codes, lambda it: _falls_back(it, {"CR", "UTF-16"}))
+        for codes in ((0, 0), (0, 1))
+    ),
+    _rule(
+        "--jsonArray is corrected",
+        "A wrong or missing `--jsonArray` is corrected",
+        (1, 0),
+        lambda it: "wrong shape" in it.case.traits and _equals_second_reading(it),
+    ),
+    _rule("an array may omit elements", "an array with an omitted element", (1, 0), _closes_array_gaps),
+    Rule("an unmet write concern only warns", "reference/connection_strings.md", "warns once and continues", _outlasts_concern),
     _rule(
         "an input without documents is no error",
         "An input without documents is not an error",
@@ -89,7 +137,8 @@ RULES = [
         "invalid UTF-8 is not stored",
         "invalid UTF-8 in JSON or TSV",
         (0, 1),
-        lambda it: {"tsv", "legacy encoding"} <= it.case.traits
+        lambda it: "tsv" in it.case.traits
+        and bool(it.case.traits & {"legacy encoding", "UTF-16"})
         and (it.trial.server.name == "cstore" or _is_rejected(it, "not valid UTF-8")),
     ),
     _rule(

@@ -39,13 +39,32 @@ _INVALID_JSON = (
 )
 
 
-def _observed(trial: Trial, code: int) -> Document:
+def _observed(trial: Trial, code: int, database: str = DATABASE) -> Document:
     """The exit code, and the documents of each collection in natural order, without generated ids."""
     seen: Document = {"exit code": code}
-    for name in trial.server.client[DATABASE].list_collection_names():
-        stored = trial.server.documents(DATABASE, name)
+    for name in trial.server.client[database].list_collection_names():
+        stored = trial.server.documents(database, name)
         seen[name] = [_GENERATED_ID.sub(rb"\1generated id", it).replace(*_NANS) for it in stored]
     return seen
+
+
+def _second_reading(trial: Trial, flags: Sequence[str], traits: set[str], content: bytes) -> Document | None:
+    """Imports the input in the way that a notice of ours describes, if there was one. The rules compare the results."""
+    log, program = trial.log[-1], "mongoimport"
+    is_foreign = bool(traits & {"CR", "UTF-16"})
+    if trial.maker != "cstore":
+        return None
+    if "JSON array around the documents" in log:
+        flags = [it for it in flags if it != "--jsonArray"] + ["--jsonArray"] * ("--jsonArray" not in flags)
+    elif "omits an array element" in log:
+        flags = [it for it in flags if it != "--useArrayIndexFields"]
+    elif "read as by cstore import" in log or is_foreign:
+        program = str((trial.programs["cstore"] / program).resolve())
+        flags = ["import", *flags, *["--delimiter=tab", "--no-quotes"] * ("tsv" in traits)]
+    else:
+        return None
+    done = trial.run(program, *flags, "--uri", trial.server.uri(), "-d", "second", "-c", "c", feed=content)
+    return _observed(trial, done.returncode, "second")
 
 
 def _file_case(random: Random, content: bytes, extension: str, flags: Sequence[str], traits: set[str]) -> Case:
@@ -55,6 +74,7 @@ def _file_case(random: Random, content: bytes, extension: str, flags: Sequence[s
     def observe(trial: Trial) -> Document:
         (trial.directory / name).write_bytes(content)
         done = trial.run("mongoimport", "--uri", trial.server.uri(), "-d", DATABASE, _IN_ORDER, *flags, *source, feed=content)
+        trial.references["second reading"] = _second_reading(trial, flags, traits, content)
         return _observed(trial, done.returncode)
 
     return Case(f"{content[:1500]!r}", observe, frozenset(traits))
@@ -131,7 +151,10 @@ def tables(random: Random) -> Case:
             f"--parseGrace={random.choice(['autoCast', 'autoCast', 'skipField', 'skipField', 'skipRow', 'stop'])}",
         ]
     rows = [[random.choice([*pool, ""]) for pool in pools] for _ in range(random.choice([0, 1, 8, 25, 25]))]
-    for row in random.sample(rows, len(rows) // 4):
+    flaws = ["semicolons", "title", "stray quote", "legacy encoding", "no last line ending", "CR", "UTF-16"]
+    flaw = random.choice([None] * 10 + flaws)
+    # Only the rules of `cstore import` read the last two, and they reject surplus values.
+    for row in random.sample(rows, 0 if flaw in ("CR", "UTF-16") else len(rows) // 4):
         row[:] = random.choice([row[:-1], [*row, "5"], [*row, "", "x"], [""] * len(row), []])
     has_header = random.random() < 0.7 or names == [""]
     flags += ["--headerline"] if has_header else ["--fields", ",".join(names)]
@@ -140,17 +163,16 @@ def tables(random: Random) -> Case:
         lines = [",".join(_csv_cell(random, it) for it in row) for row in rows]
     else:
         lines = ["\t".join(re.sub("[\t\r\n]", " ", it) for it in row) for row in rows]
-    flaw = random.choice([None] * 10 + ["semicolons", "title", "stray quote", "legacy encoding", "no last line ending"])
     lines = [line.replace(",", ";") for line in lines] if flaw == "semicolons" else lines
     lines = ["Report of 2024", ""] * (flaw == "title") + lines + ['5" pipe'] * (flaw == "stray quote")
     ending = random.choice(["\n", "\r\n"])
-    text = ending.join(lines) + ending * (flaw != "no last line ending")
-    content = (
-        text.encode("windows-1252", "replace")
-        if flaw == "legacy encoding"
-        else text.encode(random.choice(["utf-8", "utf-8-sig"]))
-    )
-    traits = {kind, flaw or "valid", *["empty"] * (not text.strip())}
+    if flaw == "CR":
+        text = "\r".join(lines) + random.choice(["\r", ending])
+    else:
+        text = ending.join(lines) + ending * (flaw != "no last line ending")
+    encodings = {"legacy encoding": ["windows-1252"], "UTF-16": ["utf-16"]}.get(flaw or "", ["utf-8", "utf-8-sig"])
+    content = text.encode(random.choice(encodings), "replace")
+    traits = {kind, flaw or "valid", *["empty"] * (not text.strip()), *flags}
     return _file_case(random, content, kind, flags, traits)
 
 

@@ -12,8 +12,8 @@ _CODEC: bson.CodecOptions[Any] = bson.CodecOptions(datetime_conversion=bson.Date
 _FALLBACK = "read as by cstore import"
 # The traits of tables that MongoDB's tool can reject, and the rules of `cstore import` can read.
 _FOREIGN = {"semicolons", "title", "CR", "UTF-16", "--parseGrace=stop"}
-# The traits of files that both can reject.
-_INVALID = _FOREIGN | {"invalid", "wrong shape", "stray quote", "legacy encoding"}
+# The traits of files that MongoDB's tool can reject.
+_INVALID = _FOREIGN | {"invalid", "wrong shape", "stray quote", "legacy encoding", "--useArrayIndexFields"}
 
 
 def _rule(reason: str, quote: str, codes: tuple[int, int], matches: Callable[[Difference], bool]) -> Rule:

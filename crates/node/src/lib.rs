@@ -162,6 +162,7 @@ pub use startup::bootstrap::{Bootstrapped, bootstrap};
 pub use startup::embedded::EmbeddedNode;
 pub use startup::invitation::Invitation;
 pub use startup::machine::Joiner;
+pub use startup::new_log::is_fresh_log;
 pub use startup::repair::for_space::request_resync;
 pub use startup::repair::is_readmitted;
 pub use startup::start::Platform;

@@ -197,14 +197,17 @@ pub(crate) fn older_log(
 }
 
 /// Whether the WAL is intact and holds every entry from index 1 on.
-pub(crate) fn log_holds_everything<D: Disk>(
-    disk: &D,
-    config: &NodeConfig,
-) -> Result<bool, StartError> {
-    let found = Examination::of(disk.clone(), &log_dir(&config.data_dir))?;
+pub fn log_holds_everything<D: Disk>(found: &Examination<D>) -> bool {
     let group = found.before().remove(&GROUP.0).unwrap_or_default();
     let from_the_first = group.entries.is_some_and(|entries| *entries.start() == 1);
-    Ok(from_the_first && judge(&found, LogIndex(0)).is_ok())
+    from_the_first && found.damage().is_empty() && judge(found, LogIndex(0)).is_ok()
+}
+
+/// Whether startup can drop the corrupt part of the WAL, because the engine has applied it.
+pub fn is_corruption_applied<D: Disk>(found: &Examination<D>, applied: LogIndex) -> bool {
+    let after = found.after().and_then(|mut groups| groups.remove(&GROUP.0));
+    let entries = after.filter(|it| it.end_known).and_then(|it| it.entries);
+    entries.is_some_and(|it| *it.start() <= applied.0 + 1) && judge(found, applied).is_ok()
 }
 
 /// The reason why startup would reject a WAL whose checksums are intact, if any. `applied` is the

@@ -20,8 +20,10 @@ use node::directory::lock::{lock, refuse_unusable, take_directory};
 use node::directory::peers_file::{self, KnownPeers};
 use node::directory::{engine_dirs, markers, small_file};
 use node::recovery::new_history::first_term;
-use node::recovery::{Fit, missing_from_log, reconcile};
-use node::{GROUP, MemberContext, StartError, hex, is_readmitted, reannounced};
+use node::recovery::{
+    Fit, is_corruption_applied, log_holds_everything, missing_from_log, reconcile,
+};
+use node::{GROUP, MemberContext, StartError, hex, is_fresh_log, is_readmitted, reannounced};
 use platform::{Disk, Entropy, OsDisk};
 use state_machine::StateMachine;
 use storage_engine::{Engines, LsmEngines};
@@ -37,10 +39,26 @@ pub struct DirectoryReport {
     pub lines: Vec<String>,
     /// Each corruption and its location; empty if the directory is intact.
     pub damage: Vec<String>,
+    /// Faults of redundant files, which the next start writes again.
+    pub warnings: Vec<String>,
+    /// How the server repairs all of `damage` without loss once it detects it, if it can.
+    pub repair: Option<Repair>,
 }
 
-/// Verifies all checksums of a stopped directory, and that indexes, documents and counts are
-/// consistent. Changes nothing.
+/// A repair that the server performs at startup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Repair {
+    /// The engine is rebuilt from the WAL, which is complete.
+    RebuildEngine,
+    /// The corrupt segments of the WAL are dropped, because the engine has their entries.
+    DropLogPrefix,
+    /// The member is replaced by a copy from the others, if a majority of them agrees.
+    Resync,
+}
+
+/// Verifies the checksums of a stopped directory's WAL, engine, identity and `peers` file, and that
+/// indexes, documents and counts are consistent. It does not read the change history or the search
+/// indexes, and changes nothing. A file that cannot be opened is an error, not corruption.
 pub fn examine_directory<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -65,14 +83,85 @@ fn examine<D: Disk>(
 ) -> Result<DirectoryReport, StartError> {
     let _lock = lock_to_read(disk, data_dir)?;
     let mut report = DirectoryReport::default();
+    let has_others = examine_member(disk, data_dir, &mut report)?;
+    let is_member_sound = report.damage.is_empty();
+    let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
+    describe_log(&found, &mut report);
+
+    let root = engine_root(data_dir);
+    let (mut applied, mut is_engine_corrupt, mut is_inconsistent) = (None, false, false);
+    match open_engine(disk, &root, &mut report) {
+        Ok(Some(machine)) => {
+            let before = report.damage.len();
+            if let Err(fault) = content::examine(&machine, &mut report, progress) {
+                report.damage.push(corruption(fault.into())?);
+            }
+            is_inconsistent = report.damage.len() > before;
+            // An interrupted install leaves the engine ahead of the WAL.
+            let index = LogIndex(machine.applied().index);
+            applied = (!engine_dirs::is_installing(disk, &root, index)?).then_some(index);
+        }
+        Ok(None) => applied = Some(LogIndex(0)),
+        Err(error) => {
+            report.damage.push(corruption(error)?);
+            is_engine_corrupt = true;
+        }
+    }
+    if found.damage().is_empty() {
+        report.damage.extend(missing_from_log(&found, applied));
+    }
+
+    // Startup does not compare indexes with documents, so it repairs no such inconsistency.
+    report.repair = if report.damage.is_empty() || is_inconsistent {
+        None
+    } else if is_member_sound && is_engine_corrupt && log_holds_everything(&found) {
+        Some(Repair::RebuildEngine)
+    } else if is_member_sound && applied.is_some_and(|it| is_corruption_applied(&found, it)) {
+        Some(Repair::DropLogPrefix)
+    } else {
+        has_others.then_some(Repair::Resync)
+    };
+    Ok(report)
+}
+
+/// Describes the corruption that `error` reports. Any other error, such as a denied permission or a
+/// newer format, says nothing about the data and is passed on.
+fn corruption(error: StartError) -> Result<String, StartError> {
+    match &error {
+        StartError::Inconsistent { .. } => Ok(error.to_string()),
+        StartError::Engine(fault) if fault.is_damage() => Ok(error.to_string()),
+        _ => Err(error),
+    }
+}
+
+/// Checks the identity, the `peers` file and the markers. Returns whether startup could resync from
+/// other members.
+fn examine_member<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    report: &mut DirectoryReport,
+) -> Result<bool, StartError> {
+    let mut is_bootstrapped_again = false;
     match Identity::read(disk, data_dir) {
-        Ok(Some(identity)) => report.lines.push(format!(
-            "member {} of cluster {}",
-            identity.node_id,
-            hex(&identity.cluster_id)
-        )),
-        Ok(None) => report.damage.push("no identity file".to_owned()),
-        Err(error) => report.damage.push(error.to_string()),
+        Ok(Some(identity)) => {
+            let cluster = hex(&identity.cluster_id);
+            report
+                .lines
+                .push(format!("member {} of cluster {cluster}", identity.node_id));
+            report
+                .warnings
+                .extend(Identity::faulty_file(disk, data_dir)?);
+        }
+        Ok(None) => {
+            report.damage.push("no identity file".to_owned());
+            is_bootstrapped_again = is_fresh_log(disk, data_dir)?;
+        }
+        Err(error) => report.damage.push(corruption(error)?),
+    }
+    let peers = KnownPeers::load(disk, data_dir)?;
+    if peers.is_none() && small_file::read(disk, &data_dir.join(peers_file::FILE))?.is_some() {
+        let warning = "peers: its checksum does not match; a running member writes it again";
+        report.warnings.push(warning.to_owned());
     }
     if let Some(cause) = markers::marked(disk, data_dir, markers::Marker::Damaged)? {
         report
@@ -84,39 +173,67 @@ fn examine<D: Disk>(
             .damage
             .push(format!("this member has diverged: {cause}"));
     }
-    let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
-    describe_log(&found, &mut report);
-    let root = engine_root(data_dir);
-    let mut applied = None;
-    if let Some(generation) = engine_dirs::current(disk, &root)? {
-        let directory = root.join(generation.to_string());
-        match engines().verify(&directory) {
-            Err(fault) if fault.is_descriptor_shortage() => return Err(fault.into()),
-            Ok(()) => {
-                report
-                    .lines
-                    .push(format!("engine {}: intact", directory.display()));
-                match content::examine(&engines(), &directory, &mut report, progress) {
-                    // An interrupted install leaves the engine ahead of the WAL.
-                    Ok(index) if engine_dirs::is_installing(disk, &root, LogIndex(index))? => {}
-                    Ok(index) => applied = Some(LogIndex(index)),
-                    Err(fault) if fault.is_descriptor_shortage() => return Err(fault.into()),
-                    Err(fault) => report.damage.push(fault.to_string()),
-                }
-            }
-            Err(fault) => report.damage.push(fault.to_string()),
+    let knows_others = peers.is_some_and(|peers| peers.others().next().is_some());
+    Ok(is_readmitted(disk, data_dir)? || (knows_others && !is_bootstrapped_again))
+}
+
+/// Verifies the engine's checksums, and opens it read-only. `None` if no engine was created yet.
+fn open_engine<D: Disk>(
+    disk: &D,
+    root: &Path,
+    report: &mut DirectoryReport,
+) -> Result<Option<StateMachine>, StartError> {
+    let Some(generation) = engine_dirs::current(disk, root)? else {
+        if exists(disk, root)? {
+            engine_dirs::refuse_generations(disk, root)?;
         }
-    } else if let Err(error @ StartError::Inconsistent { .. }) =
-        engine_dirs::refuse_generations(disk, &root)
-    {
-        report.damage.push(error.to_string());
-    } else {
-        applied = Some(LogIndex(0));
+        return Ok(None);
+    };
+    let directory = root.join(generation.to_string());
+    // `CURRENT` has no checksum, and a missing generation would pass as an empty one.
+    if !exists(disk, &directory)? && engine_dirs::refuse_generations(disk, root).is_err() {
+        return Err(StartError::Inconsistent {
+            path: root.to_owned(),
+            what: format!("CURRENT names generation {generation}, but only another one exists"),
+        });
     }
-    if found.damage().is_empty() {
-        report.damage.extend(missing_from_log(&found, applied));
+    engines().verify(&directory)?;
+    report
+        .lines
+        .push(format!("engine {}: intact", directory.display()));
+    Ok(Some(StateMachine::open(
+        engines().open_to_read(&directory)?,
+    )?))
+}
+
+/// Whether startup would initialize the directory as new: it has no identity, no engine and no used
+/// WAL. A crash during the first start leaves such a directory.
+pub fn is_fresh_directory(disk: &OsDisk, data_dir: &Path) -> Result<bool, StartError> {
+    match refuse_unusable(disk, data_dir) {
+        // Whether unrelated files are allowed is the caller's decision.
+        Ok(()) | Err(StartError::Foreign { .. }) => {}
+        Err(error) => return Err(error),
     }
-    Ok(report)
+    let entries = disk.list(data_dir);
+    let entries = entries.map_err(|source| StartError::io("list", data_dir, source))?;
+    if entries.iter().any(|it| layout::tells_of_member(&it.name)) {
+        return Ok(false);
+    }
+    // The engine is created after the identity, so even a corrupt one shows earlier use.
+    let has_no_engine = matches!(engine_dirs::current(disk, &engine_root(data_dir)), Ok(None));
+    Ok(has_no_engine && is_fresh_log(disk, data_dir)?)
+}
+
+/// Makes the next start verify all checksums, and repair what it finds. Otherwise it reads only the
+/// parts of the files that it needs.
+pub fn request_repair(disk: &OsDisk, data_dir: &Path, cause: &str) -> Result<(), StartError> {
+    let _lock = lock_to_read(disk, data_dir)?;
+    markers::mark(disk, data_dir, markers::Marker::Damaged, cause)
+}
+
+fn exists<D: Disk>(disk: &D, path: &Path) -> Result<bool, StartError> {
+    disk.exists(path)
+        .map_err(|source| StartError::io("look for", path, source))
 }
 
 fn describe_log<D: Disk>(found: &Examination<D>, report: &mut DirectoryReport) {
@@ -180,11 +297,7 @@ pub(crate) fn engines() -> LsmEngines {
 fn lock_to_read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<D::Lock>, StartError> {
     refuse_missing(disk, data_dir)?;
     refuse_unusable(disk, data_dir)?;
-    let path = data_dir.join(layout::LOCK);
-    let used = disk
-        .exists(&path)
-        .map_err(|source| StartError::io("look for", &path, source))?;
-    if !used {
+    if !exists(disk, &data_dir.join(layout::LOCK))? {
         return Ok(None);
     }
     match lock(disk, data_dir) {
@@ -198,10 +311,7 @@ fn lock_to_read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<D::Lock>, S
 }
 
 fn refuse_missing<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> {
-    let exists = disk
-        .exists(data_dir)
-        .map_err(|source| StartError::io("look for", data_dir, source))?;
-    if exists {
+    if exists(disk, data_dir)? {
         return Ok(());
     }
     Err(StartError::NotRecovered {
@@ -244,7 +354,7 @@ impl DisasterRecovery {
         }
         let identity = match Identity::read(&disk, data_dir) {
             Ok(identity) => identity.ok_or_else(|| refuse("it has no identity file".to_owned()))?,
-            Err(error) => return Err(refuse(format!("{error}; restore a backup"))),
+            Err(error) => return Err(refuse(format!("{}; restore a backup", corruption(error)?))),
         };
         Ok(DisasterRecovery {
             disk,
@@ -330,18 +440,19 @@ impl DisasterRecovery {
     /// Opens the stored state read-only. A corrupt engine cannot be salvaged.
     fn state(&self) -> Result<StateMachine, String> {
         let root = engine_root(&self.data_dir);
-        let opened = engine_dirs::current(&self.disk, &root)
-            .map_err(|error| error.to_string())
-            .and_then(|generation| {
-                let engines = engines();
-                let directory = root.join(generation.unwrap_or(1).to_string());
-                engines
-                    .verify(&directory)
-                    .and_then(|()| engines.open_to_read(&directory))
-                    .and_then(StateMachine::open)
-                    .map_err(|fault| fault.to_string())
-            });
-        opened.map_err(|what| format!("{what}; that cannot be salvaged: restore a backup"))
+        let opened = engine_dirs::current(&self.disk, &root).and_then(|generation| {
+            let engines = engines();
+            let directory = root.join(generation.unwrap_or(1).to_string());
+            engines
+                .verify(&directory)
+                .and_then(|()| engines.open_to_read(&directory))
+                .and_then(StateMachine::open)
+                .map_err(StartError::from)
+        });
+        opened.map_err(|error| match corruption(error) {
+            Ok(what) => format!("{what}; that cannot be salvaged: restore a backup"),
+            Err(error) => error.to_string(),
+        })
     }
 
     /// Gives the directory a new cluster id. This must happen before the new membership is written,

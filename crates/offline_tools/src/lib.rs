@@ -23,5 +23,6 @@ pub use backup::{
     RestoreDirectory, RestoreError, RestoreStep, RestoreSummary, restore, restore_from,
 };
 pub use disaster_recovery::{
-    AcceptedLosses, DirectoryReport, DisasterRecovery, examine_directory, examine_directory_with,
+    AcceptedLosses, DirectoryReport, DisasterRecovery, Repair, examine_directory,
+    examine_directory_with, is_fresh_directory, request_repair,
 };

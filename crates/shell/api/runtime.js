@@ -197,11 +197,15 @@ const environment = new Proxy(variables, {
   },
 });
 
-/** @type {(earlier?: number[]) => number[]} A monotonic time as seconds and nanoseconds, or the time since `earlier`. */
+const monotonicNanoseconds = () => Math.round(performance.now() * 1e6);
+
+/** A monotonic time as seconds and nanoseconds, or the time since an earlier one. Only the seconds can be negative. */
 function hrtime([seconds, nanoseconds] = [0, 0]) {
-  const elapsed = Math.round(performance.now() * 1e6) - seconds * 1e9 - nanoseconds;
-  return [Math.floor(elapsed / 1e9), elapsed % 1e9];
+  const elapsed = monotonicNanoseconds() - nanoseconds;
+  const whole = Math.floor(elapsed / 1e9);
+  return [whole - seconds, elapsed - whole * 1e9];
 }
+hrtime.bigint = () => BigInt(monotonicNanoseconds());
 
 /** @type {Doc} */
 const process = strict('process', {

@@ -42,6 +42,9 @@ pub struct Identity {
     pub feature_floor: Option<u32>,
 }
 
+/// The fault of one of the two files, and the name of the intact one.
+type ToMend = (String, &'static str);
+
 impl Identity {
     /// Reads the identity of `data_dir`; `None` on a fresh directory. A corrupt or missing file is
     /// restored from the other, with a warning.
@@ -53,9 +56,13 @@ impl Identity {
         let Some((identity, to_mend)) = Self::look(disk, data_dir)? else {
             return Ok(None);
         };
-        if let Some(what) = to_mend {
+        if let Some((what, good)) = to_mend {
             identity.store(disk, data_dir)?;
-            notices.warn(Part::Storage, format!("{}: {what}", data_dir.display()));
+            let shown = data_dir.display();
+            notices.warn(
+                Part::Storage,
+                format!("{shown}: {what}; restored from {good}"),
+            );
         }
         Ok(Some(identity))
     }
@@ -66,11 +73,17 @@ impl Identity {
         Ok(found.map(|(identity, _)| identity))
     }
 
-    /// The identity, and the warning to log if one of its files must be restored.
+    /// Describes the fault of one file that [`Identity::load`] would restore from the other.
+    pub fn faulty_file<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<String>, StartError> {
+        let to_mend = Self::look(disk, data_dir)?.and_then(|(_, to_mend)| to_mend);
+        Ok(to_mend.map(|(what, good)| format!("{what}; the next start restores it from {good}")))
+    }
+
+    /// The identity, and which of its files must be restored.
     fn look<D: Disk>(
         disk: &D,
         data_dir: &Path,
-    ) -> Result<Option<(Identity, Option<String>)>, StartError> {
+    ) -> Result<Option<(Identity, Option<ToMend>)>, StartError> {
         let read = |name: &str| -> Result<Option<Result<Identity, String>>, StartError> {
             let path = data_dir.join(name);
             let Some(text) = small_file::read(disk, &path)? else {
@@ -89,9 +102,8 @@ impl Identity {
             path: data_dir.join(FILE),
             what,
         };
-        let mended = |bad: &str, good: &str, what: &str| {
-            Some(format!("{bad}: {what}; restored from {good}"))
-        };
+        let mended =
+            |bad: &str, good: &'static str, what: &str| Some((format!("{bad}: {what}"), good));
         Ok(Some(match (read(FILE)?, read(COPY)?) {
             (None, None) => return Ok(None),
             (Some(Ok(identity)), Some(Ok(copy))) if identity.is_same_member(&copy) => {

@@ -10,7 +10,7 @@ use crate::directory::{identity, peers_file};
 use crate::error::StartError;
 
 /// The change history, which change streams read.
-pub(crate) const CHANGES: &str = "changes";
+pub const CHANGES: &str = "changes";
 /// The lock file, held by the process that has the directory open.
 pub const LOCK: &str = "LOCK";
 /// The WAL. May be a link to a directory on another disk.

@@ -29,7 +29,7 @@ impl Marker {
 }
 
 /// Writes a marker file with the cause.
-pub(crate) fn mark<D: Disk>(
+pub fn mark<D: Disk>(
     disk: &D,
     data_dir: &Path,
     marker: Marker,

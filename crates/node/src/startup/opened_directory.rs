@@ -11,7 +11,7 @@ use consensus::{LogIndex, Recovered};
 use platform::{Clock, Disk};
 use state_machine::StateMachine;
 use storage_engine::{Callbacks, Engine, Engines};
-use write_ahead_log::WriteAheadLog;
+use write_ahead_log::{Examination, WriteAheadLog};
 
 use crate::change_history::ChangeHistory;
 use crate::config::{INBOX_ITEMS_MAX, NodeConfig};
@@ -232,7 +232,8 @@ fn rebuild_engine<D: Disk>(
         StartError::Inconsistent { path, .. } => path.starts_with(&root),
         _ => false,
     };
-    if !of_engine || !recovery::log_holds_everything(disk, config)? {
+    let log = || Examination::of(disk.clone(), &layout::log_dir(&config.data_dir));
+    if !of_engine || !recovery::log_holds_everything(&log()?) {
         return Ok(false);
     }
     let aside = config

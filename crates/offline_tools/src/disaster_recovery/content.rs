@@ -1,22 +1,17 @@
 //! Checks an engine's consistency: indexes against documents, counts against both, and that all
 //! data is either in the catalog or waiting for reclamation.
 
-use std::path::Path;
-
 use node::scan_on_idle_cores;
 use state_machine::{StateMachine, StorageFault};
-use storage_engine::Engines;
 
 use super::DirectoryReport;
 
-/// Adds the totals and every inconsistency to `report`. Returns the applied index.
+/// Adds the totals and every inconsistency to `report`.
 pub(super) fn examine(
-    engines: &dyn Engines,
-    directory: &Path,
+    machine: &StateMachine,
     report: &mut DirectoryReport,
     progress: &(dyn Fn(u64, u64) + Sync),
-) -> Result<u64, StorageFault> {
-    let machine = StateMachine::open(engines.open_to_read(directory)?)?;
+) -> Result<(), StorageFault> {
     let snapshot = machine.reader().snapshot();
     let bytes = snapshot.bytes_to_inspect(snapshot.catalog().collections(), true)?;
     let scan = scan_on_idle_cores(bytes, progress);
@@ -43,5 +38,5 @@ pub(super) fn examine(
         "state as of entry {}: {collections} collections, {documents} documents, {entries} index entries verified",
         snapshot.as_of()
     ));
-    Ok(machine.applied().index)
+    Ok(())
 }

@@ -153,6 +153,94 @@ fn a_single_member_with_a_corrupt_wal_recovers_the_data_before_the_corruption() 
     assert_eq!(report.damage, Vec::<String>::new());
 }
 
+/// Flips a bit in the first document of a file, or in its first byte.
+fn corrupt(path: &Path) {
+    let mut bytes = std::fs::read(path).expect("readable");
+    let at = bytes.windows(4).position(|it| it == b"xxxx").unwrap_or(0);
+    bytes[at] ^= 1;
+    std::fs::write(path, bytes).expect("writable");
+}
+
+#[test]
+fn the_report_names_the_repair_that_startup_performs() {
+    let (first_segment, table) = ("wal/0000000000000001.wal", "engine/1/tables/0");
+    for (members, files, repair) in [
+        (1, &[table][..], Some(Repair::RebuildEngine)),
+        (1, &["engine/CURRENT"], Some(Repair::RebuildEngine)),
+        (1, &[table, first_segment], None),
+        (1, &[table, "identity", "identity.copy"], None),
+        (3, &[table, first_segment], Some(Repair::Resync)),
+    ] {
+        let (_directories, configs) = stopped(members);
+        let config = &configs[0];
+        for file in files {
+            corrupt(&config.data_dir.join(file));
+        }
+        let report = examine_directory(&OsDisk, &config.data_dir).expect("readable");
+        assert_eq!(report.repair, repair, "{files:?}: {report:?}");
+        request_repair(&OsDisk, &config.data_dir, &report.damage[0]).expect("writable");
+        match repair {
+            Some(Repair::Resync) => {
+                let others = configs[1..]
+                    .iter()
+                    .map(|it| start(it.clone()).expect("starts"));
+                let mut nodes: Vec<Node> = others.collect();
+                nodes.push(start(config.clone()).expect("is readmitted"));
+                hash_at(&nodes[2], write(&nodes, 30));
+                assert_eq!(count(&nodes[2]), 31);
+                for node in nodes {
+                    node.stop();
+                }
+            }
+            Some(_) => {
+                check_serves(config, 30).stop();
+            }
+            None => assert!(start(config.clone()).is_err(), "{files:?}"),
+        }
+    }
+}
+
+#[test]
+fn corruption_in_an_applied_wal_segment_is_repairable() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let mut config = config(directory.path(), &[]);
+    config.log_segment_bytes = 4096;
+    let node = start(config.clone()).expect("starts");
+    for id in 0..60 {
+        write(std::slice::from_ref(&node), id);
+    }
+    node.stop();
+    drop(node);
+    corrupt(&directory.path().join("wal/0000000000000001.wal"));
+    let report = examine_directory(&OsDisk, directory.path()).expect("readable");
+    assert_eq!(report.repair, Some(Repair::DropLogPrefix), "{report:?}");
+    request_repair(&OsDisk, directory.path(), &report.damage[0]).expect("writable");
+    check_serves(&config, 60).stop();
+}
+
+#[test]
+fn a_file_that_cannot_be_opened_is_not_corruption() {
+    for file in ["engine/1/tables/0", "engine/CURRENT", "identity"] {
+        let (_directories, configs) = stopped(1);
+        let path = configs[0].data_dir.join(file);
+        // Unlike a missing permission, these also stop root. A table is a link to itself, because
+        // the engine takes a failed read of an open table for corruption.
+        std::fs::remove_file(&path).expect("it was there");
+        match file.contains("tables") {
+            true => std::os::unix::fs::symlink(&path, &path).expect("linked"),
+            false => std::fs::create_dir(&path).expect("created"),
+        }
+        let error = examine_directory(&OsDisk, &configs[0].data_dir).expect_err(file);
+        let refusal = recover(&configs[0], CUT).expect_err(file);
+        for text in [error.to_string(), refusal.to_string()] {
+            assert!(
+                !text.contains("corrupt") && !text.contains("backup"),
+                "{text}"
+            );
+        }
+    }
+}
+
 #[test]
 fn a_running_or_missing_directory_is_refused() {
     let directory = tempfile::tempdir().expect("temporary directory");

@@ -115,7 +115,10 @@ pub(crate) fn directory_text(directory: &Path, report: &DirectoryReport) -> Stri
     for damage in &report.damage {
         text.push_str(&format!("  CORRUPT: {damage}\n"));
     }
-    if report.damage.is_empty() {
+    for warning in &report.warnings {
+        text.push_str(&format!("  warning: {warning}\n"));
+    }
+    if report.damage.is_empty() && report.warnings.is_empty() {
         text.push_str("  no corruption found\n");
     }
     text

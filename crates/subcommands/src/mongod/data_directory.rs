@@ -36,10 +36,24 @@ impl DataDirectory {
     /// Checks and locks the directory, and creates the marker file. A rejected directory is left
     /// unchanged.
     pub fn claim(path: &Path) -> Result<DataDirectory, Error> {
-        let shown = path.display();
         let is_marked = check(path)?;
-        let failed =
-            |error: io::Error| Error::Data(format!("cannot write to --dbpath {shown}: {error}"));
+        let directory = DataDirectory::lock(path)?;
+        if !is_marked {
+            File::create(path.join(SHARED_MARKER)).map_err(|error| unwritable(path, &error))?;
+        }
+        Ok(directory)
+    }
+
+    /// Checks the directory, and locks it if it has a `mongod.lock`. Creates nothing.
+    pub fn lock_if_used(path: &Path) -> Result<Option<DataDirectory>, Error> {
+        check(path)?;
+        let is_used = path.join(LOCK).exists();
+        is_used.then(|| DataDirectory::lock(path)).transpose()
+    }
+
+    fn lock(path: &Path) -> Result<DataDirectory, Error> {
+        let shown = path.display();
+        let failed = |error: io::Error| unwritable(path, &error);
         let mut options = OpenOptions::new();
         let options = options.write(true).create(true).truncate(false);
         let mut lock = options.open(path.join(LOCK)).map_err(failed)?;
@@ -53,9 +67,6 @@ impl DataDirectory {
         // Best effort: only `--shutdown` needs the process ID, and a full disk must not prevent a
         // restart.
         let _ = lock.write_all(format!("{}\n", std::process::id()).as_bytes());
-        if !is_marked {
-            File::create(path.join(SHARED_MARKER)).map_err(failed)?;
-        }
         Ok(DataDirectory {
             path: path.to_owned(),
             lock: ManuallyDrop::new(lock),
@@ -92,6 +103,13 @@ impl Drop for DataDirectory {
     fn drop(&mut self) {
         let _ = self.lock.set_len(0);
     }
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Error {
+    Error::Data(format!(
+        "cannot write to --dbpath {}: {error}",
+        path.display()
+    ))
 }
 
 /// `--shutdown`: stops the server that runs on `path`, and waits until the server has released its

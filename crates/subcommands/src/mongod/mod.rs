@@ -115,7 +115,7 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     }
     if given.is_on("repair") {
         let path = translate::db_path(&given);
-        let _locked = DataDirectory::claim(&path)?;
+        let _locked = DataDirectory::lock_if_used(&path)?;
         repair::check(&path, &translation.options)?;
         return Ok(ExitCode::SUCCESS);
     }

@@ -1,10 +1,13 @@
 //! What applications that launch and maintain their own mongod rely on.
 
 use std::fs;
+use std::ops::Bound;
 
-use bson::{Document, doc};
+use bson::{Document, bson, doc};
 use end_to_end::PATIENCE;
 use mongodb::Database;
+use state_machine::{Namespace, StateMachine, keyspace};
+use storage_engine::{Callbacks, Engines, LsmEngines};
 
 use super::{Machine, admin, assert_fails, connect, ready_port};
 
@@ -48,7 +51,7 @@ async fn repair_accepts_a_crash_and_leaves_corruption_as_it_is() {
     let machine = Machine::new();
     let repair = || machine.run("--dbpath db --repair --logpath log --logappend");
     assert!(repair().status.success());
-    assert!(!machine.path("db/journal").exists());
+    assert_eq!(fs::read_dir(machine.path("db")).expect("listed").count(), 0);
 
     let server = machine.start("--port 0 --nojournal");
     assert!(machine.path("db/journal").is_dir());
@@ -79,6 +82,133 @@ async fn repair_accepts_a_crash_and_leaves_corruption_as_it_is() {
     let server = machine.start("--port 0");
     let items = shop(server.port).await.collection::<Document>("items");
     assert_eq!(items.count_documents(doc! {}).await.expect("counted"), 3);
+}
+
+/// A stopped server whose collection `shop.items` has three documents and the index `a`.
+async fn stopped_with_items() -> Machine {
+    let machine = Machine::new();
+    let server = machine.start("--port 0");
+    let shop = shop(server.port).await;
+    let index = doc! { "createIndexes": "items", "indexes": [{ "key": { "a": 1 }, "name": "a" }] };
+    shop.run_command(index).await.expect("created");
+    let documents = (0..3).map(|a| doc! { "a": a });
+    shop.collection("items")
+        .insert_many(documents)
+        .await
+        .expect("inserted");
+    assert!(machine.run("--dbpath db --shutdown").status.success());
+    machine
+}
+
+/// Runs `--repair`, which must succeed, and returns its warnings.
+fn repair_warnings(machine: &Machine) -> String {
+    let output = machine.run("--dbpath db --repair");
+    assert!(output.status.success(), "{output:?}");
+    let log = String::from_utf8_lossy(&output.stdout);
+    log.lines().filter(|it| it.contains(r#""s":"W""#)).collect()
+}
+
+#[tokio::test]
+async fn repair_warns_of_corruption_that_the_next_start_repairs() {
+    for (file, warning) in [
+        ("identity", "restores it from identity.copy"),
+        ("identity.copy", "restores it from identity"),
+        ("peers", "peers: its checksum"),
+        ("engine/CURRENT", "rebuilds the storage engine"),
+        ("engine/1/tables/0", "rebuilds the storage engine"),
+    ] {
+        let machine = stopped_with_items().await;
+        let path = machine.path("db").join(file);
+        let mut bytes = fs::read(&path).expect(file);
+        bytes[0] ^= 0x40;
+        fs::write(&path, bytes).expect(file);
+        let warnings = repair_warnings(&machine);
+        assert!(warnings.contains(warning), "{file}: {warnings}");
+
+        let server = machine.start("--port 0");
+        let items = shop(server.port).await.collection::<Document>("items");
+        assert_eq!(items.count_documents(doc! {}).await.expect(file), 3);
+        assert!(machine.run("--dbpath db --shutdown").status.success());
+        assert_eq!(repair_warnings(&machine), "", "{file}");
+    }
+}
+
+#[tokio::test]
+async fn repair_distinguishes_a_fresh_directory_from_lost_files() {
+    // A crash during the first start leaves a WAL without an identity.
+    let machine = Machine::new();
+    machine.write("db/cstore.mongod", "");
+    fs::create_dir(machine.path("db/wal")).expect("created");
+    assert_eq!(repair_warnings(&machine), "");
+
+    let machine = stopped_with_items().await;
+    for file in ["db/identity", "db/identity.copy"] {
+        fs::remove_file(machine.path(file)).expect(file);
+    }
+    for directory in ["db/wal", "db/engine"] {
+        assert_fails(&machine.run("--dbpath db --repair"), 100, "no identity");
+        fs::remove_dir_all(machine.path(directory)).expect(directory);
+    }
+    assert!(repair_warnings(&machine).contains("was in use"));
+}
+
+/// Removes the first entry of the index `a`, or moves the first document to another key. No
+/// checksum detects either.
+fn plant_fault(machine: &Machine, is_in_index: bool) {
+    let engines = LsmEngines {
+        memtable_bytes: 1 << 20,
+        cache_bytes: 1 << 20,
+    };
+    let engine = engines.open(&machine.path("db/engine/1"), Callbacks::default());
+    let engine = engine.expect("opened");
+    let snapshot = StateMachine::open(engine.clone())
+        .expect("opened")
+        .reader()
+        .snapshot();
+    let items = snapshot
+        .collection(&Namespace::new("shop", "items"))
+        .expect("created");
+    let prefix = match is_in_index {
+        true => keyspace::index_prefix(items.index("a").expect("created").id),
+        false => keyspace::documents_prefix(items.id),
+    };
+    let version = engine.durable_version().expect("flushed");
+    let first = engine
+        .range(Bound::Included(&prefix[..]), Bound::Unbounded, version)
+        .next();
+    let (key, value) = first.expect("an entry").expect("readable");
+    let mut changes = vec![(key.to_vec(), None)];
+    if !is_in_index {
+        changes.push(([&key[..], &[0]].concat(), Some(value.to_vec())));
+    }
+    engine.write(version, &changes);
+    engine.flush_all().expect("flushed");
+}
+
+#[tokio::test]
+async fn dropping_an_index_is_advised_only_where_it_helps() {
+    for (is_in_index, advice) in [(true, "Drop each faulty index"), (false, "from a backup")] {
+        let machine = stopped_with_items().await;
+        plant_fault(&machine, is_in_index);
+        assert_fails(&machine.run("--dbpath db --repair"), 100, "shop.items");
+        let server = machine.start("--port 0");
+        let shop = shop(server.port).await;
+        let run = async |command| shop.run_command(command).await;
+        let error = run(doc! { "reIndex": "items" }).await.expect_err(advice);
+        assert!(error.to_string().contains(advice), "{error}");
+        let validated = run(doc! { "validate": "items", "repair": true }).await;
+        let validated = validated.expect("a reply").to_string();
+        assert!(validated.contains(advice), "{validated}");
+
+        run(doc! { "dropIndexes": "items", "index": "a" })
+            .await
+            .expect("dropped");
+        let index = doc! { "key": { "a": 1 }, "name": "a" };
+        run(doc! { "createIndexes": "items", "indexes": [index] })
+            .await
+            .expect("created");
+        assert_eq!(run(doc! { "reIndex": "items" }).await.is_ok(), is_in_index);
+    }
 }
 
 #[test]
@@ -113,6 +243,15 @@ async fn a_standalone_runs_the_maintenance_commands() {
     let reindexed = run(doc! { "reIndex": "items" }).await;
     let indexes = reindexed.get_array("indexes").expect("the indexes");
     assert_eq!((indexes.len(), indexes[1].as_document()), (2, Some(&index)));
-    let validated = run(doc! { "validate": "items", "repair": true }).await;
-    assert_eq!(validated.get_bool("valid").ok(), Some(true));
+    for repair in [
+        bson!(true),
+        bson!(0.0),
+        bson!(""),
+        bson!("x"),
+        bson!([]),
+        bson!({}),
+    ] {
+        let validated = run(doc! { "validate": "items", "repair": repair }).await;
+        assert_eq!(validated.get_bool("valid").ok(), Some(true));
+    }
 }

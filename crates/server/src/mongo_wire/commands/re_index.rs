@@ -50,8 +50,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let found = validate::verify(invocation, &snapshot, collection)?;
         if !found.is_sound() {
             let message = format!(
-                "{namespace} is corrupt: {}. Drop each faulty index, and create it again",
-                found.errors().join("; ")
+                "{namespace} is corrupt: {}. {}",
+                found.errors().join("; "),
+                validate::advice(collection, &found)
             );
             return Err(Failure::new(Code::OperationFailed, message));
         }

@@ -15,7 +15,7 @@ use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
 use crate::mongo_wire::replica_set::is_standalone;
-use crate::request::Fields;
+use crate::request::{Fields, says_nothing};
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -37,7 +37,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
         let namespace = Namespace::new(request.database, request.collection()?);
-        let is_repair = request.boolean("repair")?;
+        // As in MongoDB, the option may have any type.
+        let is_given = request.field("repair")?.is_some_and(|it| !says_nothing(it));
+        let is_repair = is_given && request.boolean("repair").unwrap_or(true);
         if is_repair && !is_standalone(invocation.server) {
             return Err(Failure::not_supported("option 'repair' of 'validate'"));
         }
@@ -68,7 +70,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         fields.close();
         fields.open_array("warnings");
         if is_repair && !found.is_sound() {
-            fields.push_string("nothing was repaired: drop each faulty index, and create it again");
+            fields.push_string(&format!(
+                "nothing was repaired. {}",
+                advice(collection, &found)
+            ));
         }
         fields.close();
         Ok(fields.into())
@@ -87,6 +92,17 @@ pub(super) fn verify(
         snapshot.inspect(collection, true, &scan_on_idle_cores(bytes, &report))
     })?;
     Ok(inspection.found)
+}
+
+/// What to do about a collection that is not sound.
+pub(super) fn advice(collection: &CollectionEntry, found: &IndexVerification) -> &'static str {
+    let mut indexes = collection.ready_indexes();
+    let is_primary_key_faulty =
+        indexes.any(|it| it.is_primary_key() && !found.is_index_sound(&it.name));
+    if found.misfiled > 0 || found.is_cap_miscounted || is_primary_key_faulty {
+        return "Dropping indexes does not repair this: restore the collection from a backup";
+    }
+    "Drop each faulty index, and create it again"
 }
 
 /// Writes `keysPerIndex` and `indexDetails`. In a clustered collection the documents themselves are

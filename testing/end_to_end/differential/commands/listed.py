@@ -35,19 +35,24 @@ class Exchange:
 
 @dataclass(frozen=True)
 class Rule:
-    """A difference in `ok` or in the error code."""
+    """A difference in `ok` or in the error code. cstore must succeed, or fail with one of `our_codes`."""
 
     reason: str
     matches: Callable[[Exchange], bool]
+    our_codes: tuple[int, ...] = ()
+
+    def explains(self, exchange: Exchange) -> bool:
+        return self.matches(exchange) and (exchange.ours["ok"] == 1 or exchange.codes[1] in self.our_codes)
 
 
 @dataclass(frozen=True)
 class Field:
-    """The fields whose "COMMAND: PATH" matches the pattern may differ in any way."""
+    """The fields whose "COMMAND: PATH" matches the pattern may differ. With `only_extra`, only by being absent from mongod's reply."""
 
     pattern: str
     reason: str
     applies: Callable[[Exchange], bool] = lambda _: True
+    only_extra: bool = False
 
 
 # Commands that only mongod lists. cstore must answer each with CommandNotFound.
@@ -87,6 +92,8 @@ OUTCOMES = [
     Rule(
         "Retryable writes and transactions work on a standalone, as in earlier releases.",
         lambda it: it.mongod_says("Transaction numbers are only allowed on a replica set"),
+        # As in a replica set: the command is not allowed in a transaction, or only in one.
+        our_codes=(263, 50768),
     ),
     Rule(
         "The read concerns linearizable and snapshot, and afterClusterTime, work on a standalone, as in earlier releases.",
@@ -99,12 +106,15 @@ OUTCOMES = [
     Rule(
         "Default concerns and commitQuorum work on a standalone, as in earlier releases.",
         lambda it: it.codes[0] == 51300 or it.mongod_says("Standalones can't specify commitQuorum"),
+        # A quorum of more than one member.
+        our_codes=(278,),
     ),
     Rule(
         "A write concern that one member cannot satisfy is reported after the write, as in a replica set and in earlier releases.",
         lambda it: it.mongod_says("cannot use 'w' > 1 when a host is not replicated", "cannot use non-majority 'w' mode"),
     ),
-    Rule("Search indexes are built in. mongod needs mongot for them.", lambda it: it.codes[0] == 31082),
+    # The forms name a missing collection or index.
+    Rule("Search indexes are built in. mongod needs mongot for them.", lambda it: it.codes[0] == 31082, our_codes=(26, 27)),
     Rule(
         "A concern or transaction number that has no meaning for the command is ignored, as in earlier releases.",
         lambda it: it.codes[0] == 50889
@@ -114,6 +124,7 @@ OUTCOMES = [
     Rule(
         "The commands that manage sessions cannot be part of a transaction. mongod ignores their transaction arguments.",
         lambda it: it.codes == (None, 263) and "Sessions" in it.name,
+        our_codes=(263,),
     ),
     Rule(
         "Earlier releases accepted these: any argument of endSessions and refreshSessions, connectionStatus and capped "
@@ -125,22 +136,27 @@ OUTCOMES = [
     Rule(
         "A login of an unknown user fails in its second step, so that the reply does not show which users exist.",
         lambda it: (it.name, *it.codes) in [("saslStart", 18, None), ("saslContinue", 17, 18)],
+        our_codes=(18,),
     ),
     Rule(
         "Not supported, with an explicit error: validate's metadata and checkBSONConformance, MongoDB's cluster parameters, and a "
         "rename into or out of the database local.",
         lambda it: (it.name, it.codes[1]) in [("validate", 115), ("getClusterParameter", 4)]
-        and not it.command.get("repair")
+        and "repair" not in it.command
         or (it.codes[1] == 20 and it.command.get("to", "").startswith("local.")),
+        our_codes=(4, 20, 115),
     ),
     Rule(
         "A view that is renamed to itself, or a missing role that is granted to itself, gets the other of two applicable errors.",
         lambda it: (it.name, *it.codes) in [("renameCollection", 20, 166), ("grantRolesToRole", 49, 31)],
+        our_codes=(31, 166),
     ),
 ]
 
 # Recognized by the run, which repeats the request without its generic arguments.
 TWO_ERRORS = "Of an error in the generic arguments and one in the command, the servers report different ones."
+# cstore's codes for generic arguments: InvalidOptions, OperationNotSupportedInTransaction and APIStrictError.
+GENERIC_CODES = (72, 263, 323)
 
 FIELDS = [
     Field(r"\w+: (\$clusterTime|operationTime)", "Replies have a cluster time, which drivers need to resume a change stream."),
@@ -158,6 +174,17 @@ FIELDS = [
         r"(insert|update|delete|bulkWrite): .*",
         "The reply to a write with w: 0 is complete. mongod leaves out parts of it.",
         lambda it: it.generic.get("writeConcern", {}).get("w") == 0,
+        only_extra=True,
+    ),
+    Field(
+        r"(insert|update|delete): (n|nModified)",
+        "A write with w: 0 reports its counts. mongod writes 0 for all of them.",
+        lambda it: it.generic.get("writeConcern", {}).get("w") == 0 and it.theirs.get("n") == 0 and not it.theirs.get("nModified"),
+    ),
+    Field(
+        r"validate: indexDetails\.[^.]+\.warnings",
+        "A full validation in mongod warns if WiredTiger's table is in use.",
+        lambda it: it.command.get("full", False),
     ),
     Field(
         r"(find|listCollections): cursor\.firstBatch",

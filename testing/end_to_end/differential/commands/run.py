@@ -30,12 +30,22 @@ _FIXTURES: list[Document] = [
     {"createRole": "role", "privileges": [], "roles": []},
     {"createUser": "user", "pwd": "secret", "roles": [], "mechanisms": ["SCRAM-SHA-1"]},
 ]
-# The commands whose forms can change the data of only one server, after which both start again from the fixtures.
+# The commands whose forms can change the data of only one server, after which both start again from the fixtures. The contents
+# are compared before each of them, because the reset would hide an earlier difference.
 _MOVING_DATA = {"aggregate", "renameCollection"}
 # Fields that differ between any two servers, and texts, which the family `errors` compares.
 _VOLATILE = {"uuid", "userId", "processId", "counter", "connectionId", "localTime", "errmsg"}
 _CURSOR_IDS = {"id", "cursorsKilled", "cursorsNotFound"}
 _UNORDERED = {"roles", "inheritedRoles", "actions", "values", "users"}
+# The values that are compared even in a form marked `types`. The only fields of compact's reply are sizes of files.
+_EXACT = {
+    "validate": {"ns", "valid", "repaired", "nrecords", "nIndexes", "nInvalidDocuments", "keysPerIndex", "indexDetails", "errors"}
+    | {"extraIndexEntries", "missingIndexEntries", "corruptRecords"},
+    "dbHash": {"collections", "capped", "md5"},
+    "dataSize": {"size", "numObjects", "estimate"},
+    "collStats": {"ns", "count", "size", "avgObjSize", "nindexes", "capped", "max", "maxSize", "scaleFactor"},
+}
+_EXTRA = "missing in MongoDB"
 
 
 def _normalized(value: Any, name: str = "") -> Any:
@@ -128,8 +138,9 @@ class _Run:
         for path, description in _differing_values(*(_normalized(it.contents()) for it in self._sides)):
             self._fail(f"contents of {path[1:]}", description)
 
-    def _check(self, form: Form, command: Document, generic: Document) -> bool:
-        """Returns whether both servers rejected the request."""
+    def _check(self, form: Form, command: Document, generic: Document) -> Exchange:
+        if form.name in _MOVING_DATA:
+            self._compare_contents()
         self.requests += 1
         theirs, ours = (side.run(command | generic, form.database) for side in self._sides)
         if "startTransaction" in generic:
@@ -140,13 +151,13 @@ class _Run:
             self._compare_fields(form, exchange)
         else:
             self._explain_outcomes(form, exchange)
-        return not theirs["ok"] and not ours["ok"]
+        return exchange
 
     def _explain_outcomes(self, form: Form, exchange: Exchange) -> None:
         theirs, ours, generic = exchange.theirs, exchange.ours, exchange.generic
-        if rule := next((it for it in listed.OUTCOMES if it.matches(exchange)), None):
+        if rule := next((it for it in listed.OUTCOMES if it.explains(exchange)), None):
             self.reasons[rule.reason] += 1
-        elif generic and not theirs["ok"] and not ours["ok"] and self._check(form, exchange.command, {}):
+        elif generic and not theirs["ok"] and not ours["ok"] and self._has_two_errors(form, exchange):
             self.reasons[listed.TWO_ERRORS] += 1
         else:
             their_code, our_code = (it or "ok" for it in exchange.codes)
@@ -164,18 +175,29 @@ class _Run:
         elif form.name in _MOVING_DATA:
             self._reset()
 
+    def _has_two_errors(self, form: Form, exchange: Exchange) -> bool:
+        """Whether one server reported the error that it has without the generic arguments, and the other rejected those."""
+        plain = self._check(form, exchange.command, {})
+        if exchange.codes[1] == plain.codes[1]:
+            return not plain.theirs["ok"] or any(it.matches(exchange) for it in listed.OUTCOMES)
+        return exchange.codes[0] == plain.codes[0] and exchange.codes[1] in listed.GENERIC_CODES
+
     def _compare_fields(self, form: Form, exchange: Exchange) -> None:
         theirs, ours = exchange.theirs, exchange.ours
         found: Iterable[tuple[str, str | None]]
+        exact: dict[str, str | None] = {}
         if form.compares_values or not theirs["ok"]:
             found = _differing_values(_normalized(theirs), _normalized(ours))
         else:
             found = differing_fields(theirs, ours, "")
-        for path, description in dict(found).items():
+            for name in sorted(_EXACT.get(form.name, set()) & theirs.keys() & ours.keys()):
+                exact.update(_differing_values(_normalized(theirs[name]), _normalized(ours[name]), f".{name}"))
+        for path, description in (dict(found) | exact).items():
             field = f"{form.name}: {path[1:]}"
-            if entry := next((it for it in listed.FIELDS if re.fullmatch(it.pattern, field) and it.applies(exchange)), None):
+            entries = (it for it in listed.FIELDS if not it.only_extra or (description or "").startswith(_EXTRA))
+            if entry := next((it for it in entries if re.fullmatch(it.pattern, field) and it.applies(exchange)), None):
                 self.reasons[entry.reason] += 1
-            elif form.compares_values or not is_listed(field, description):
+            elif form.compares_values or path in exact or not is_listed(field, description):
                 self._fail(field, f"{description or 'missing'}\n  {exchange}")
 
     def _fail(self, label: str, details: str) -> None:

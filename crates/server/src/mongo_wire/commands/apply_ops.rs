@@ -428,7 +428,9 @@ async fn change_catalog(
             ));
         }
         "create" => (creation(object)?, Some(Code::NamespaceExists)),
-        "drop" | "dropDatabase" | "collMod" | "applyOps" => (object.to_owned(), None),
+        "drop" | "dropDatabase" | "applyOps" => (object.to_owned(), None),
+        // A dump lacks a collection that was dropped or renamed before it was listed.
+        "collMod" => (object.to_owned(), Some(Code::NamespaceNotFound)),
         "renameCollection" => (renaming(object)?, Some(Code::NamespaceNotFound)),
         "dropIndexes" | "dropIndex" | "deleteIndexes" | "deleteIndex" => {
             let mut command = RawDocumentBuf::new();

@@ -1,5 +1,7 @@
 """The intended differences of mongodump and mongorestore, which intended.py includes."""
 
+import bson
+
 from case import Difference, Rule
 
 DUMPS = "reference/migration.md"
@@ -30,13 +32,38 @@ def refuses(difference: Difference, *texts: str) -> bool:
     return codes(difference)[1] == 1 and says(difference, *texts) and not difference.actual.get("lost")
 
 
-def concerns_only(difference: Difference, text: str) -> bool:
-    return all(text in name for name in difference.names())
+def concerns_only(difference: Difference, *collections: str) -> bool:
+    """Whether nothing differs but collections of these names, in whatever database."""
+    return all(name.rpartition(" ")[0].partition(".")[2] in collections for name in difference.names())
+
+
+def is_converted(difference: Difference, notice: str) -> bool:
+    """Whether our tool restored an old dump with this notice, and only index options differ whose conversion is listed below."""
+    if not (is_ours(difference, "old_definitions") and codes(difference) == (0, 0) and says(difference, notice)):
+        return False
+    listed = {("other", "textIndexVersion"), ("old", "weights"), ("old", "expireAfterSeconds")}
+
+    def rest(indexes: dict[str, dict[str, object]]) -> object:
+        return {(name, field): it for name, index in indexes.items() for field, it in index.items() if (name, field) not in listed}
+
+    return all(it.endswith(" indexes") and rest(difference.expected[it]) == rest(difference.actual[it]) for it in difference.names())
+
+
+def has_plain_measurements(difference: Difference) -> bool:
+    """Whether the time series has become an ordinary collection with the same measurements."""
+    name = "shop.readings documents"
+    found = sorted(repr(sorted(bson.decode(it).items())) for it in difference.actual.get(name, []))
+    return concerns_only(difference, "readings") and found == difference.expected.get(name)
+
+
+def has_series(difference: Difference, name: str, count: int) -> bool:
+    kind, _ = difference.actual.get(f"{name} options", ("", {}))
+    return bool(kind == "timeseries") and len(difference.actual[f"{name} documents"]) == count
 
 
 RULES = [
     Rule(
-        "old definitions are converted where MongoDB rejects them",
+        "old definitions that MongoDB rejects become the expected ones",
         DUMPS,
         "are converted, with a notice for each change",
         lambda it: is_ours(it, "old_definitions") and codes(it) == (1, 0),
@@ -45,15 +72,35 @@ RULES = [
         "text index version 1 is converted, because the server does not have it",
         DUMPS,
         "| `textIndexVersion: 1` | version 3",
-        lambda it: (is_ours(it, "old_definitions") and says(it, "text index version 1") and concerns_only(it, " indexes"))
+        lambda it: is_converted(it, "text index version 1")
         or (is_theirs(it, "old_definitions") and refuses(it, "text index of version 1")),
     ),
     Rule(
         "weights are removed from an index that is not a text index",
         DUMPS,
         "`weights` without a text key",
-        lambda it: (is_ours(it, "old_definitions") and says(it, "has weights") and concerns_only(it, " indexes"))
-        or (is_theirs(it, "old_definitions") and refuses(it, "'weights' on a non-text index")),
+        lambda it: is_converted(it, "has weights") or (is_theirs(it, "old_definitions") and refuses(it, "'weights' on a non-text index")),
+    ),
+    Rule(
+        "a converted text index that rejects a document is not built",
+        DUMPS,
+        "A restore then keeps the documents, names the index, and exits with 1",
+        lambda it: is_ours(it, "old_definitions") and refuses(it, "the index other was not built"),
+    ),
+    Rule(
+        "a lifetime that is out of range is removed",
+        DUMPS,
+        "| `expireAfterSeconds` that is negative, NaN or too large | removed",
+        lambda it: is_converted(it, "is out of range"),
+    ),
+    Rule(
+        "measurements are added to an existing time series",
+        TOOLS,
+        "`mongorestore` adds to an existing time series, with a warning",
+        lambda it: is_ours(it, "restore")
+        and codes(it) == (1, 0)
+        and says(it, "adding to the existing time series")
+        and has_series(it, "shop.readings", 8),
     ),
     Rule(
         "the replay reaches the source's state where MongoDB's tool does not",
@@ -67,7 +114,7 @@ RULES = [
         "if a document was updated and deleted before the dump reached it (as on MongoDB 8.3), or if the oplog renames a collection",
         lambda it: is_theirs(it, "oplog")
         and "concurrent" in it.case.traits
-        and refuses(it, "one or more errors", "target namespace exists"),
+        and (refuses(it, "target namespace exists") or (it.actual["updates a missing document"] and refuses(it, "one or more errors"))),
     ),
     Rule(
         "our dump has the measurements of a time series, not its buckets",
@@ -75,7 +122,7 @@ RULES = [
         "`mongorestore` would create an ordinary collection",
         lambda it: is_ours(it, "dump")
         and "readings" in it.case.traits
-        and (concerns_only(it, "readings") or (codes(it) == (1, 0) and not it.case.traits & {"root", "backup"})),
+        and (has_plain_measurements(it) or (codes(it) == (1, 0) and not it.case.traits & {"root", "backup"})),
     ),
     Rule(
         "the server has no buckets for MongoDB's mongodump",
@@ -108,7 +155,10 @@ RULES = [
         "a time series is renamed by its own name, not by that of its buckets",
         TOOLS,
         "`--nsFrom` matches the name of a time series, not that of its buckets",
-        lambda it: is_ours(it, "restore") and "--nsFrom=$db$.$name$" in it.case.traits and concerns_only(it, "readings"),
+        lambda it: is_ours(it, "restore")
+        and "--nsFrom=$db$.$name$" in it.case.traits
+        and concerns_only(it, "shop_readings", "shop_system.buckets.readings")
+        and has_series(it, "all.shop_readings", 4),
     ),
     Rule(
         "a dry run reads the documents",
@@ -126,7 +176,7 @@ RULES = [
         "--noOptionsRestore keeps views",
         TOOLS,
         "`--noOptionsRestore` restores a view as a view, not as an empty collection",
-        lambda it: is_ours(it, "restore") and "--noOptionsRestore" in it.case.traits and concerns_only(it, "recent"),
+        lambda it: is_ours(it, "restore") and "--noOptionsRestore" in it.case.traits and concerns_only(it, "recent", "shop_recent"),
     ),
     Rule(
         "a missing .bson file does not empty a collection",

@@ -9,7 +9,7 @@ from contextlib import suppress
 from random import Random
 from typing import Any
 
-from bson import Code, CodecOptions, json_util
+from bson import Code, CodecOptions, decode_all, json_util
 from bson.raw_bson import RawBSONDocument
 from pymongo.errors import BulkWriteError, OperationFailure
 
@@ -91,18 +91,38 @@ def listing(server: Server) -> dict[str, bytes]:
         for row in server.client[database].list_collections(filter={"name": {"$not": {"$regex": r"^system\.(views|buckets)"}}}):
             indexes = [] if row["type"] == "view" else list(server.client[database][row["name"]].list_indexes())
             metadata = {"options": row["options"], "indexes": indexes, "collectionName": row["name"], "type": row["type"]}
+            if "uuid" in row["info"]:
+                metadata["uuid"] = row["info"]["uuid"].hex()
             text = json_util.dumps(metadata, json_options=json_util.CANONICAL_JSON_OPTIONS)
             found[f"dump/{database}/{row['name']}.metadata.json"] = text.encode()
     return found
 
 
+def updates_missing_document(contents: dict[str, bytes], place: str) -> bool:
+    """Whether a replay by name meets an update of a document that is not there."""
+    dumped = {name.removeprefix("dump/").removesuffix(".bson").replace("/", "."): it for name, it in contents.items() if ".bson" in name}
+    present = {name: {repr(it.get("_id")) for it in decode_all(content)} for name, content in dumped.items()}
+    for entry in decode_all(contents[place]):
+        for operation in entry["o"].get("applyOps", [entry]):
+            kind, written, ids = operation["op"], operation["o"], present.setdefault(operation["ns"], set())
+            if kind == "u" and repr(operation["o2"]["_id"]) not in ids and not operation["ns"].startswith("config."):
+                return True
+            if kind in ("i", "d"):
+                (ids.add if kind == "i" else ids.discard)(repr(written.get("_id")))
+            elif "renameCollection" in written:
+                present[written["to"]] = present.pop(written["renameCollection"], set())
+    return False
+
+
 def oplog(random: Random) -> Case:
     is_concurrent = random.random() < 0.6
-    # A collection that is renamed before it is read is in no dump, so mongodump gives up when it sees a rename.
-    kinds = [it for it in steps(random) if not (is_concurrent and it.startswith("rename"))]
-    workload = [(kind, steps(random)[kind]) for kind in random.choices([*kinds, *["update", "insert"] * 3], k=12)]
-    listed_at = random.randrange(4) if is_concurrent else 0
-    read_at = {name: random.randint(listed_at, len(workload)) * is_concurrent for name in (*NAMES, "readings", "system.js")}
+    kinds = random.choices([*steps(random), *["update", "insert"] * 3, "rename", "rename"], k=12)
+    listed_at = random.randrange(6) if is_concurrent else 0
+    read_at = {name: random.randint(listed_at, len(kinds)) * is_concurrent for name in (*NAMES, "readings", "system.js")}
+    # A collection that is renamed after it is listed and before it is read is in no dump.
+    for moment in range(listed_at, max(read_at[name] for name in NAMES)):
+        kinds[moment] = "update" if kinds[moment].startswith("rename") else kinds[moment]
+    workload = [(kind, steps(random)[kind]) for kind in kinds]
     place = random.choice(("dump/oplog.bson", "dump/oplog.bson", "dump/local/oplog.rs.bson", "log.bson"))
     # An incremental backup restores the dump first, and each dump of the oplog in a run of its own.
     is_increment = not is_concurrent and random.random() < 0.5
@@ -111,7 +131,7 @@ def oplog(random: Random) -> Case:
     # A validator that the workload adds may reject the documents that were there before it.
     flags += ["--bypassDocumentValidation", *["--drop"] * (random.random() < 0.4)]
 
-    def make(trial: Trial) -> Document:
+    def make(trial: Trial) -> tuple[Document, bool]:
         server = trial.server
         for name in NAMES[:2]:
             indexes = [{**INDEXES[number], "name": f"i{number}"} for number in (0, 2)]
@@ -122,6 +142,8 @@ def oplog(random: Random) -> Case:
         for moment, (_, step) in enumerate([*workload, ("", lambda _: None)]):
             if moment == listed_at:
                 contents = listing(server)
+                for name in server.client[OTHER].list_collection_names():
+                    contents[f"dump/{OTHER}/{name}.bson"] = b"".join(server.documents(OTHER, name))
             for name in [it for it in read_at if read_at[it] == moment and f"dump/{DATABASE}/{it}.metadata.json" in contents]:
                 source = "system.buckets.readings" if name == "readings" else name
                 contents[f"dump/{DATABASE}/{source}.bson"] = b"".join(server.documents(DATABASE, source))
@@ -129,12 +151,12 @@ def oplog(random: Random) -> Case:
                 step(server.client)
         contents[place] = b"".join(it.raw for it in log.find({"ts": {"$gt": start}}))
         write_files(trial.directory, {**contents, "dump/.keep": b""})
-        return stored(server)
+        return stored(server), updates_missing_document(contents, place)
 
     recording = Recording(make)
 
     def observe(trial: Trial) -> Document:
-        source = recording.play(trial)
+        source, needs_upsert = recording.play(trial)
         if is_increment:
             trial.run("mongorestore", trial.server.uri()).check_returncode()
         elif "--drop" in flags and (trial.directory / f"dump/{DATABASE}/a.bson").exists():
@@ -144,7 +166,7 @@ def oplog(random: Random) -> Case:
         wrong = {name: (found.get(name), source.get(name)) for name in found | source if found.get(name) != source.get(name)}
         if trial.maker == "cstore" and (code or wrong):
             return {"exit code": code, "violation": wrong}
-        return {"exit code": code, "is the source's state": code == 0 and not wrong}
+        return {"exit code": code, "is the source's state": code == 0 and not wrong, "updates a missing document": needs_upsert}
 
     traits = frozenset(["concurrent"] * is_concurrent)
     return Case(f"{[kind for kind, _ in workload]}, listed at {listed_at}, read at {read_at}, in {place}", observe, traits)

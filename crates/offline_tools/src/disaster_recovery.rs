@@ -183,20 +183,13 @@ fn open_engine<D: Disk>(
     root: &Path,
     report: &mut DirectoryReport,
 ) -> Result<Option<StateMachine>, StartError> {
-    let Some(generation) = engine_dirs::current(disk, root)? else {
-        if exists(disk, root)? {
-            engine_dirs::refuse_generations(disk, root)?;
-        }
+    if !exists(disk, root)? {
+        return Ok(None);
+    }
+    let Some(generation) = engine_dirs::verified_current(disk, root)? else {
         return Ok(None);
     };
     let directory = root.join(generation.to_string());
-    // `CURRENT` has no checksum, and a missing generation would pass as an empty one.
-    if !exists(disk, &directory)? && engine_dirs::refuse_generations(disk, root).is_err() {
-        return Err(StartError::Inconsistent {
-            path: root.to_owned(),
-            what: format!("CURRENT names generation {generation}, but only another one exists"),
-        });
-    }
     engines().verify(&directory)?;
     report
         .lines
@@ -440,7 +433,7 @@ impl DisasterRecovery {
     /// Opens the stored state read-only. A corrupt engine cannot be salvaged.
     fn state(&self) -> Result<StateMachine, String> {
         let root = engine_root(&self.data_dir);
-        let opened = engine_dirs::current(&self.disk, &root).and_then(|generation| {
+        let opened = engine_dirs::verified_current(&self.disk, &root).and_then(|generation| {
             let engines = engines();
             let directory = root.join(generation.unwrap_or(1).to_string());
             engines

@@ -30,10 +30,9 @@ pub(crate) const INCOMING_TABLES: &str = "incoming-tables";
 pub fn open<D: Disk>(disk: &D, root: &Path) -> Result<PathBuf, StartError> {
     disk.create_dir_all(root)
         .map_err(|source| StartError::io("create", root, source))?;
-    let generation = match read_current(disk, root)? {
+    let generation = match verified_current(disk, root)? {
         Some(generation) => generation,
         None => {
-            refuse_generations(disk, root)?;
             commit(disk, root, 1)?;
             1
         }
@@ -98,17 +97,20 @@ fn generations<D: Disk>(disk: &D, root: &Path) -> Result<Vec<String>, StartError
     Ok(names.filter(|name| name.parse::<u64>().is_ok()).collect())
 }
 
-/// Fails if any generation exists; called when `CURRENT` is missing. That file is written before
-/// the first generation is created and is never deleted, so such generations hold real data and
-/// must not be removed as leftovers.
-pub fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
-    match generations(disk, root)?.first() {
-        None => Ok(()),
-        Some(name) => Err(StartError::Inconsistent {
-            path: root.join(CURRENT),
-            what: format!("the file is missing, but generation {name} exists"),
-        }),
-    }
+/// Like [`current`], but fails if `CURRENT` is missing or names no directory, while a generation
+/// exists. That file has no checksum, is written before the first generation is created, and is
+/// never deleted, so such a generation holds real data and must not be removed as a leftover.
+pub fn verified_current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartError> {
+    let (current, names) = (read_current(disk, root)?, generations(disk, root)?);
+    let what = match (current, names.first()) {
+        (None, Some(name)) => format!("the file is missing, but generation {name} exists"),
+        (Some(number), Some(name)) if !names.contains(&number.to_string()) => {
+            format!("it names generation {number}, which is missing, but generation {name} exists")
+        }
+        _ => return Ok(current),
+    };
+    let path = root.join(CURRENT);
+    Err(StartError::Inconsistent { path, what })
 }
 
 /// The directory in which the generation after the current one is to be staged. An existing
@@ -265,4 +267,27 @@ fn read_current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartErro
 
 fn commit<D: Disk>(disk: &D, root: &Path, generation: u64) -> Result<(), StartError> {
     small_file::replace(disk, root, CURRENT, &current_text(generation))
+}
+
+#[cfg(test)]
+mod tests {
+    use platform::OsDisk;
+
+    use super::*;
+
+    #[test]
+    fn no_flipped_bit_of_current_removes_the_generation_in_use() {
+        let root = tempfile::tempdir().expect("a directory");
+        let generation = open(&OsDisk, root.path()).expect("fresh");
+        std::fs::create_dir(&generation).expect("writable");
+        let sound = current_text(1).into_bytes();
+        for bit in 0..sound.len() * 8 {
+            let mut text = sound.clone();
+            text[bit / 8] ^= 1 << (bit % 8);
+            std::fs::write(root.path().join(CURRENT), text).expect("writable");
+            let opened = open(&OsDisk, root.path()).ok();
+            assert!(opened.is_none_or(|it| it == generation), "bit {bit}");
+            assert!(generation.exists(), "bit {bit}");
+        }
+    }
 }

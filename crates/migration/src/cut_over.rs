@@ -92,10 +92,7 @@ impl CutOver<'_> {
     /// which disables any constraints that the cut-over has enabled.
     pub fn run(&self, follower: &mut Follower<'_>) -> Result<Outcome> {
         let Context {
-            source,
-            target,
-            progress,
-            ..
+            source, progress, ..
         } = self.context;
         self.source.confirm_primary()?;
         let (since, started) = (source.now()?, Instant::now());
@@ -165,13 +162,9 @@ impl CutOver<'_> {
             return Ok(outcome);
         }
         progress.enter(Phase::Finishing);
-        let differences = parallel::map(&supported, self.context.threads, |definition| {
-            target.define(definition, Stage::Final)?;
-            let found = self.target.differences(definition)?.into_iter();
-            Ok(found
-                .map(|it| format!("{}: {it}", definition.namespace))
-                .collect::<Vec<_>>())
-        })?;
+        let finished = parallel::map(&supported, self.context.threads, |it| self.finish(it))?;
+        let (differences, skipped): (Vec<_>, Vec<_>) = finished.into_iter().unzip();
+        outcome.notes.extend(skipped.concat());
         // Check again, because a new primary may have been elected and accepted writes meanwhile.
         self.source.confirm_primary()?;
         let mut writes = self.catalog_changes(&definitions)?;
@@ -185,6 +178,19 @@ impl CutOver<'_> {
         outcome.notes.extend(accounts.copy(self.target.pool)?);
         outcome.notes.extend(accounts.notes);
         Ok(outcome)
+    }
+
+    /// Enables a collection's constraints. Returns the differences of its options and indexes, and
+    /// notes on the indexes that were skipped.
+    fn finish(&self, definition: &Definition) -> Result<(Vec<String>, Vec<String>)> {
+        self.context.target.define(definition, Stage::Final)?;
+        let (mut expected, mut skipped) = (definition.clone(), Vec::new());
+        if self.options.skip_unsupported {
+            skipped = self.target.skip_failed_indexes(&mut expected);
+        }
+        let found = self.target.differences(&expected)?.into_iter();
+        let named = found.map(|it| format!("{}: {it}", definition.namespace));
+        Ok((named.collect(), skipped))
     }
 
     /// Compares all collections. A differing collection whose writes the change stream does not

@@ -100,7 +100,19 @@ class Sources:
             self.run(0, "migrate", "--from", server.uri, "--uri", target.uri, "--cut-over", "--quiet-period=0", says="resuming")
             self.assert_equal(source, target, natural_order=False)
         self.say("standalone: dumped and migrated, and writes were noticed")
+        self.old_text_index(server, source)
         self.data_directory(server, source, data)
+
+    def old_text_index(self, server: Server, source: Client) -> None:
+        """Only version 1 accepts an unknown language."""
+        source.old.notes.create_index([("note", "text")], textIndexVersion=1)
+        source.old.notes.insert_one({"note": "qapla", "language": "klingon"})
+        with self.target() as target, target.client() as client:
+            flags = ["migrate", "--from", server.uri, "--uri", target.uri, "--ns-include=old.*", "--cut-over", "--quiet-period=0"]
+            self.run(3, *flags, says="the index note_text could not be built")
+            self.run(0, *flags, "--skip-unsupported", says="skipped old.notes: the index note_text")
+            assert client.old.notes.count_documents({}) == 1
+        source.drop_database("old")
 
     def data_directory(self, server: Server, source: Client, data: Path) -> None:
         work = self.path("work")

@@ -27,6 +27,25 @@ pub(super) struct Listed {
 }
 
 impl Cluster<'_> {
+    /// Removes from `definition` the text and 2dsphere indexes whose builds have failed, and describes
+    /// them. An old version of such an index accepts documents that the current one rejects.
+    pub fn skip_failed_indexes(&self, definition: &mut Definition) -> Vec<String> {
+        let (failed, mut skipped) = (self.failed_builds.lock(), Vec::new());
+        let namespace = definition.namespace.clone();
+        definition.indexes.retain(|index| {
+            let name = index_name(index);
+            let is_versioned = ["textIndexVersion", "2dsphereIndexVersion"]
+                .iter()
+                .any(|it| index.contains_key(it));
+            let reason = failed.get(&(namespace.clone(), name.to_owned()));
+            let reason =
+                reason.filter(|_| is_versioned && !canonical(index).contains_key("unique"));
+            skipped.extend(reason.map(|it| format!("skipped {namespace}: the index {name} {it}")));
+            reason.is_none()
+        });
+        skipped
+    }
+
     /// Describes each difference between the target's collection and its final definition.
     pub fn differences(&self, definition: &Definition) -> Result<Vec<String>> {
         let Some(listed) = self.describe(&definition.namespace)? else {
@@ -180,7 +199,13 @@ impl Cluster<'_> {
             self.command(namespace, "createIndexes", doc! { "indexes": indexes })?,
             indexes,
         ) {
-            (Ok(()), _) => Ok(()),
+            (Ok(()), _) => {
+                let mut failed = self.failed_builds.lock();
+                for index in indexes {
+                    failed.remove(&(namespace.clone(), index_name(index).to_owned()));
+                }
+                Ok(())
+            }
             // As a difference, this would advise copying the collection again, which cannot help.
             (
                 Err(

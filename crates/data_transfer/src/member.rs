@@ -57,6 +57,13 @@ pub(crate) struct Results {
     pub has_fallback: bool,
 }
 
+impl Results {
+    /// Whether a query that has just been opened has no results.
+    pub fn is_empty(&self) -> bool {
+        self.batch.is_empty() && self.cursor.id == 0
+    }
+}
+
 impl Member {
     /// Connects to a member that suits the flag, or else the connection string, or else `default`.
     pub fn choose(

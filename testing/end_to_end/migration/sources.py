@@ -219,10 +219,12 @@ class Sources:
             assert dump.stdout and dump.stderr
             content = dump.stdout.read(20_000)
             source.shop.small.rename("moved")
+            source.shop.small.insert_one({"_id": "after a rotation"})
             content += dump.stdout.read()
             errors = dump.stderr.read()
         assert b"in the renamed collection" in content if dump.returncode == 0 else b"was renamed to moved" in errors, errors
         source.shop.moved.drop()
+        source.shop.small.drop()
 
     def without_change_streams(self, uri: str, source: Client) -> None:
         failure = {"failCommands": ["aggregate"], "errorCode": 115}

@@ -147,4 +147,13 @@ RULES = [
         (0, 1),
         lambda it: "restore" in it.case.traits and _says(it, "lacks the role readWrite"),
     ),
+    # MongoDB's tool inserts the documents without a key, until it meets one with a key.
+    _rule(
+        "an upsert without the privilege to update stores nothing",
+        "need the privilege to update",
+        (1, 1),
+        lambda it: "restore" in it.case.traits
+        and _says(it, "lacks the role readWrite")
+        and all(document in _stored(it.expected) for document in _stored(it.actual)),
+    ),
 ]

@@ -24,8 +24,8 @@ pub(super) struct Collection {
     /// Options and indexes; `None` for the collections that `--dumpDbUsersAndRoles` adds.
     pub metadata: Option<Metadata>,
     pub source: Option<Source>,
-    /// Whether it was dropped or renamed before its indexes could be listed.
-    pub is_gone: bool,
+    /// Whether the snapshot may lack it, because it came or went while the catalog was listed.
+    pub is_unsettled: bool,
 }
 
 /// The source of a collection's documents. Views have none.
@@ -88,7 +88,7 @@ pub(super) fn read(
                 continue;
             }
             let mut metadata = metadata(&row, args.views_as_collections);
-            let is_gone = !is_view && !add_indexes(member, &database, &mut metadata)?;
+            let is_unsettled = !is_view && !add_indexes(member, &database, &mut metadata)?;
             found.push(Collection {
                 source: (!is_view || args.views_as_collections).then(|| Source {
                     database: database.clone(),
@@ -98,7 +98,7 @@ pub(super) fn read(
                 database: database.clone(),
                 name: name.to_owned(),
                 metadata: Some(metadata),
-                is_gone,
+                is_unsettled,
             });
         }
         if args.dump_db_users_and_roles && database != ADMIN {
@@ -232,7 +232,7 @@ fn access_of(database: &str, name: &str) -> Collection {
         database: database.to_owned(),
         name: format!("{OF_DATABASE}{name}"),
         metadata: None,
-        is_gone: false,
+        is_unsettled: false,
         source: Some(Source {
             database: ADMIN.to_owned(),
             collection: name.to_owned(),
@@ -290,13 +290,14 @@ fn add_indexes(
     Ok(true)
 }
 
-/// The name of each collection of a database, by UUID.
+/// The names of a database's collections that match `filter`, by UUID.
 pub(super) fn names_by_uuid(
     member: &mut Member,
     database: &str,
+    filter: RawDocumentBuf,
 ) -> Result<BTreeMap<String, String>, TransferError> {
     let mut names = BTreeMap::new();
-    for row in member.all(database, rawdoc! { "listCollections": 1 })? {
+    for row in member.all(database, rawdoc! { "listCollections": 1, "filter": filter })? {
         let listed = metadata(&decoded(&row)?, false);
         names.extend(listed.uuid.map(|uuid| (uuid, listed.collection)));
     }

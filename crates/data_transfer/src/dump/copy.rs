@@ -28,12 +28,10 @@ pub(super) struct Dump<'a> {
 }
 
 /// The amount that one pass over the collections has read.
-#[derive(Clone, Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Amount {
     pub bytes: u64,
     pub documents: u64,
-    /// The indexes of the collections that had no documents.
-    pub empty: Vec<usize>,
 }
 
 struct Pass {
@@ -77,7 +75,7 @@ impl<'a> Dump<'a> {
             .into_iter()
             .try_for_each(|place| copy(origin, place))?;
         self.in_parallel(origin, &rest, &copy)?;
-        Ok(pass.amount.lock().clone())
+        Ok(*pass.amount.lock())
     }
 
     /// Reads all documents again, and returns the names of the collections that differ from their
@@ -165,9 +163,7 @@ impl<'a> Dump<'a> {
                 )),
                 other => other,
             };
-            let mut is_empty = true;
             let take = |batch: &[u8]| {
-                is_empty = false;
                 output.documents(place, batch)?;
                 if let Some(sums) = &self.sums {
                     add_hashes(&mut sums[place].lock(), batch);
@@ -175,8 +171,8 @@ impl<'a> Dump<'a> {
                 pass.add(batch);
                 Ok(())
             };
-            self.read(member, source, take).map_err(broke_off)?;
-            pass.amount.lock().empty.extend(is_empty.then_some(place));
+            self.read(member, collection, source, take)
+                .map_err(broke_off)?;
         }
         match (output, &collection.source) {
             // A view has no documents file.
@@ -188,6 +184,7 @@ impl<'a> Dump<'a> {
     fn read(
         &self,
         member: &mut Member,
+        collection: &Collection,
         source: &Source,
         take: impl FnMut(&[u8]) -> Result<(), TransferError>,
     ) -> Result<(), TransferError> {
@@ -196,7 +193,7 @@ impl<'a> Dump<'a> {
             if std::mem::replace(&mut is_retry, true) {
                 self.reader.pin(member)?;
             }
-            self.reader.open(member, source)
+            self.reader.open(member, collection, source)
         };
         let results = member.with_retries(&mut open)?;
         member.drain_reopening(results, open, take)

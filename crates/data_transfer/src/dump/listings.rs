@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use bson::rawdoc;
+
 use super::catalog::{self, Collection};
 use crate::TransferError;
 use crate::member::Member;
@@ -26,7 +28,7 @@ pub(super) fn differences(before: &[Collection], after: &[Collection]) -> Vec<(S
         |it: &Collection, change| found.push((format!("{}.{}", it.database, it.name), change));
     for collection in after {
         match position(before, collection) {
-            _ if collection.is_gone => note(collection, Change::Removed),
+            _ if collection.is_unsettled => note(collection, Change::Removed),
             Ok(place) if before[place] == *collection => {}
             Ok(_) => note(collection, Change::Redefined),
             Err(_) => note(collection, Change::Created),
@@ -63,9 +65,13 @@ pub(super) fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec
         .into_iter()
         .map(warning)
         .collect();
-    for collection in before {
+    for collection in after.iter_mut() {
+        collection.is_unsettled |= position(&before, collection).is_err();
+    }
+    for mut collection in before {
+        collection.is_unsettled = true;
         match position(after, &collection) {
-            Ok(place) if after[place].is_gone => after[place] = collection,
+            Ok(place) if after[place].is_unsettled => after[place] = collection,
             Ok(_) => {}
             Err(place) => after.insert(place, collection),
         }
@@ -73,34 +79,24 @@ pub(super) fn unite(before: Vec<Collection>, after: &mut Vec<Collection>) -> Vec
     warnings
 }
 
-/// Checks that the collections in which a dump found no documents still have their names. Outside a
-/// snapshot, and in one before MongoDB 7.0, a read finds nothing under a collection's former name.
-pub(super) fn check_empty<'a>(
+/// Checks that a name which has just been read still belongs to the listed collection. Returns
+/// `false` if that was dropped, and fails if it has another name.
+pub(super) fn still_has_name(
     member: &mut Member,
-    empty: impl Iterator<Item = &'a Collection>,
-    warn: &dyn Fn(&str),
-) -> Result<(), TransferError> {
-    let mut databases = BTreeMap::new();
-    for collection in empty {
-        let ((database, name), Some(uuid)) = (collection.key(), collection.lasting_uuid()) else {
-            continue;
-        };
-        if !databases.contains_key(database) {
-            let names = member.with_retries(|it| catalog::names_by_uuid(it, database))?;
-            databases.insert(database, names);
-        }
-        match databases[database].get(uuid) {
-            Some(now) if now == name => {}
-            Some(now) => {
-                let cause = format!("{database}.{name} was renamed to {now}");
-                return Err(TransferError::Interrupted(cause));
-            }
-            None => warn(&format!(
-                "{database}.{name} was dropped or moved during the dump, and is dumped as empty"
-            )),
-        }
+    collection: &Collection,
+) -> Result<bool, TransferError> {
+    let ((database, name), Some(uuid)) = (collection.key(), collection.lasting_uuid()) else {
+        return Ok(true);
+    };
+    if catalog::names_by_uuid(member, database, rawdoc! { "name": name })?.contains_key(uuid) {
+        return Ok(true);
     }
-    Ok(())
+    match catalog::names_by_uuid(member, database, rawdoc! {})?.get(uuid) {
+        Some(now) => Err(TransferError::Interrupted(format!(
+            "{database}.{name} was renamed to {now}"
+        ))),
+        None => Ok(false),
+    }
 }
 
 fn position(listing: &[Collection], wanted: &Collection) -> Result<usize, usize> {
@@ -131,7 +127,7 @@ mod tests {
                 uuid: Some(uuid.to_owned()),
             }),
             source: None,
-            is_gone: false,
+            is_unsettled: false,
         };
         rows.iter().map(collection).collect()
     }
@@ -150,6 +146,10 @@ mod tests {
             ("out", "4"),
             ("tmp", "4"),
         ];
+        let unsettled = after
+            .iter_mut()
+            .map(|it| std::mem::take(&mut it.is_unsettled));
+        assert_eq!(Vec::from_iter(unsettled), [false, true, true, false, true]);
         assert_eq!(after, listing(&all));
         let starts: Vec<_> = warnings
             .iter()

@@ -121,10 +121,7 @@ fn attempt(
             (error, _) => error,
         })?;
     (dumped.bytes, dumped.documents) = (amount.bytes, amount.documents);
-    if server.is_foreign {
-        let empty = amount.empty.iter().map(|place| &collections[*place]);
-        listings::check_empty(member, empty, warn)?;
-    }
+    reader.dropped().iter().for_each(|warning| warn(warning));
 
     let exceptions = reader.exceptions();
     if args.oplog && !matches!(output, Output::Standard) {

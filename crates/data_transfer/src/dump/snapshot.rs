@@ -4,7 +4,7 @@
 //! cannot read every collection from one, and discard it after five minutes even if a cursor is
 //! open. A [`Reader`] then reads the current documents, and records that it did.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bson::raw::cstr;
@@ -22,6 +22,8 @@ use crate::member::{Member, Results, SNAPSHOT_TOO_OLD};
 const EXACT_ATTEMPTS: usize = 4;
 /// The limit on attempts while collections are being renamed.
 const ATTEMPTS_MAX: usize = 20;
+/// How long MongoDB's majority may take to reach the listed state.
+const MAJORITY_MS: i32 = 10_000;
 const DISCARDED: &str = "the source discarded the snapshot, because the dump took longer than its \
                          minSnapshotHistoryWindowInSeconds";
 
@@ -41,6 +43,8 @@ pub(super) struct Reader<'a> {
     snapshot: Result<Snapshot, String>,
     /// The namespaces that the source could not read from the snapshot, with its reasons.
     outside: Mutex<BTreeMap<String, String>>,
+    /// The namespaces whose listed collections were dropped before they were read.
+    dropped: Mutex<BTreeSet<String>>,
 }
 
 struct Snapshot {
@@ -84,7 +88,8 @@ impl<'a> Reader<'a> {
             let before = collections;
             (collections, warnings) = catalog::read(member, args)?;
             let may_differ = attempt >= EXACT_ATTEMPTS && !has_renames(&before, &collections);
-            if may_differ || before == collections && collections.iter().all(|it| !it.is_gone) {
+            if may_differ || before == collections && collections.iter().all(|it| !it.is_unsettled)
+            {
                 warnings.extend(listings::unite(before, &mut collections));
                 break snapshot;
             } else if attempt == ATTEMPTS_MAX {
@@ -100,6 +105,7 @@ impl<'a> Reader<'a> {
             server,
             snapshot,
             outside: Mutex::default(),
+            dropped: Mutex::default(),
         };
         Ok((collections, reader))
     }
@@ -126,16 +132,54 @@ impl<'a> Reader<'a> {
         self.outside.lock().iter().map(describe).collect()
     }
 
+    pub fn dropped(&self) -> Vec<String> {
+        let describe = |name| format!("{name} was dropped or replaced before the dump read it");
+        self.dropped.lock().iter().map(describe).collect()
+    }
+
     /// Makes another member keep the snapshot for the remaining collections.
     pub fn pin(&self, member: &mut Member) -> Result<(), TransferError> {
         match &self.snapshot {
-            Ok(it) if !self.server.is_foreign => pin(member, &it.anchor, Some(it.time)).map(drop),
+            Ok(it) if !self.server.is_foreign => {
+                open(member, &it.anchor, pinning(&it.anchor, at(Some(it.time)))).map(drop)
+            }
             _ => Ok(()),
         }
     }
 
+    /// Opens a collection's cursor. A read by name can find no collection or another one, so this
+    /// checks that it has found the listed one.
+    pub fn open(
+        &self,
+        member: &mut Member,
+        collection: &Collection,
+        source: &Source,
+    ) -> Result<Results, TransferError> {
+        let results = self.open_by_name(member, source)?;
+        let is_ordinary = collection.lasting_uuid().is_some()
+            && !source.collection.starts_with("system.")
+            && !crate::SERVER_DATABASES.contains(&&*source.database);
+        if !is_ordinary || results.time.is_some() && !results.is_empty() {
+            return Ok(results);
+        }
+        // Before 7.0, MongoDB resolves even the name of a snapshot read in its current catalog.
+        if (self.server.is_foreign || results.time.is_none())
+            && !listings::still_has_name(member, collection)?
+        {
+            self.dropped.lock().insert(source.name());
+        } else if let Some(time) = results.time
+            && !collection.is_unsettled
+            && !existed(member, source, time)?
+        {
+            // It had this name in both listings, and another one between them.
+            let cause = format!("{} was renamed as the snapshot was taken", source.name());
+            return Err(TransferError::Interrupted(cause));
+        }
+        Ok(results)
+    }
+
     /// Reads from the snapshot if possible.
-    pub fn open(&self, member: &mut Member, source: &Source) -> Result<Results, TransferError> {
+    fn open_by_name(&self, member: &mut Member, source: &Source) -> Result<Results, TransferError> {
         let snapshot = self.snapshot.as_ref().ok();
         let Some(snapshot) = snapshot.filter(|_| !self.server.has_discarded_snapshot()) else {
             return open_current(member, source);
@@ -165,6 +209,17 @@ pub(super) fn open_current(member: &mut Member, source: &Source) -> Result<Resul
     open(member, source, find(source, rawdoc! { "level": "local" }))
 }
 
+/// Whether a snapshot has a collection. Only a collection that exists can lack the hinted index.
+fn existed(member: &mut Member, source: &Source, time: Timestamp) -> Result<bool, TransferError> {
+    // No index has an empty field name.
+    let probe = rawdoc! { "find": &*source.collection, "hint": { "cstore..probe": 1 }, "readConcern": at(Some(time)) };
+    match member.run(&source.database, probe) {
+        Ok(_) => Ok(false),
+        Err(error) if rejection(&error).is_some() => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
 /// Takes a snapshot. The inner error is the reason why there is none.
 fn take(
     member: &mut Member,
@@ -177,7 +232,7 @@ fn take(
     };
     let readable = collections
         .iter()
-        .filter(|it| it.source.is_some() && !it.is_gone);
+        .filter(|it| it.source.is_some() && !it.is_unsettled);
     let anchor = readable
         .min_by_key(is_capped)
         .and_then(|it| it.source.clone());
@@ -187,7 +242,19 @@ fn take(
     if server.has_discarded_snapshot() {
         return Ok(Err(DISCARDED.to_owned()));
     }
-    let reason = match pin(member, &anchor, None) {
+    let mut command = pinning(&anchor, at(None));
+    // MongoDB's snapshot is the state that a majority has, which can be older than the listing.
+    if server.is_foreign
+        && let Ok(now) =
+            (member.run("admin", rawdoc! { "ping": 1 })?).get_timestamp("operationTime")
+    {
+        command = pinning(
+            &anchor,
+            rawdoc! { "level": "snapshot", "afterClusterTime": now },
+        );
+        command.append(cstr!("maxTimeMS"), MAJORITY_MS);
+    }
+    let reason = match open(member, &anchor, command).map(|it| it.time) {
         Ok(Some(time)) => return Ok(Ok(Snapshot { time, anchor })),
         Ok(None) => "it ignores the read concern".to_owned(),
         Err(error) => match rejection(&error) {
@@ -198,15 +265,9 @@ fn take(
     Ok(Err(format!("the source has no snapshot reads ({reason})")))
 }
 
-/// Pins the snapshot at `time`, or the current one, with a cursor that stays open until `member` is
-/// dropped. Returns its time.
-fn pin(
-    member: &mut Member,
-    anchor: &Source,
-    time: Option<Timestamp>,
-) -> Result<Option<Timestamp>, TransferError> {
-    let command = rawdoc! { "find": &*anchor.collection, "readConcern": at(time), "batchSize": 0 };
-    Ok(open(member, anchor, command)?.time)
+/// The command that pins a snapshot, with a cursor that stays open until the member is dropped.
+fn pinning(anchor: &Source, concern: RawDocumentBuf) -> RawDocumentBuf {
+    rawdoc! { "find": &*anchor.collection, "readConcern": concern, "batchSize": 0 }
 }
 
 fn at(time: Option<Timestamp>) -> RawDocumentBuf {

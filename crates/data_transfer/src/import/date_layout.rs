@@ -346,9 +346,17 @@ impl Reader<'_> {
 
     /// Without a sign, one or two digits abbreviate a year of an unknown century, and are rejected.
     fn loose_year(&mut self) -> Option<()> {
+        let is_joined = self.follows_digits && !self.rest.starts_with(' ');
         self.rest = self.rest.trim_start();
         let sign = self.sign();
-        let year = self.number(if sign.is_some() { 1 } else { 3 }, 4)?;
+        let year = self.number(
+            if sign.is_some() {
+                1
+            } else {
+                3 + usize::from(is_joined)
+            },
+            4,
+        )?;
         self.parts[Year as usize] = Some(sign.unwrap_or(1) * year);
         Some(())
     }

@@ -517,6 +517,10 @@ impl oplog::Server for Loader<'_> {
         self.unread.contains_key(name)
     }
 
+    fn is_dumped_empty(&self, namespace: &str) -> bool {
+        !self.filled.iter().any(|it| it.name() == namespace)
+    }
+
     fn dumped_uuids(&self) -> BTreeMap<String, String> {
         // The oplog has the UUIDs of buckets, not those of time series.
         let targets = self.plan.targets.iter();

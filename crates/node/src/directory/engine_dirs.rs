@@ -109,6 +109,10 @@ pub fn verified_current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, S
         }
         _ => return Ok(current),
     };
+    let what = match &names[..] {
+        [only] => format!("{what} (to use it, write {only} to this file)"),
+        _ => what,
+    };
     let path = root.join(CURRENT);
     Err(StartError::Inconsistent { path, what })
 }

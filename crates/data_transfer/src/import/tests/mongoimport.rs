@@ -123,6 +123,7 @@ fn an_ambiguous_date_stops_the_import_under_both_names() {
         ("2006-01-02", "20-1-2"),
         ("02.01.2006", "1.2.20"),
         ("20060102", "2020112"),
+        ("01022006", "1122020"),
         ("2006-01-02 1504", "2020-01-02 130"),
     ] {
         let text = format!("a.date({layout}),z.auto()\n{text},008\n");

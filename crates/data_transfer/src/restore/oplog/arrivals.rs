@@ -5,7 +5,7 @@
 //! Only an entry with the dumped UUID counts as evidence. Without one, entries are applied by name,
 //! because an oplog may come from a copy whose collections have other UUIDs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bson::RawDocument;
 
@@ -13,7 +13,11 @@ use super::text;
 
 /// The UUID of each dumped collection whose `create` or `renameCollection` is still to come.
 #[derive(Default)]
-pub(super) struct Arrivals(BTreeMap<String, String>);
+pub(super) struct Arrivals {
+    awaited: BTreeMap<String, String>,
+    /// The names that such a collection leaves again, perhaps before the dump has read it.
+    pub left: BTreeSet<String>,
+}
 
 impl Arrivals {
     /// Examines the next entry before the replay. `dumped` has the UUID of each dumped collection
@@ -28,28 +32,31 @@ impl Arrivals {
         if dumped.get(from) == Some(&uuid) {
             dumped.remove(from);
         }
+        if self.awaited.get(from) == Some(&uuid) {
+            self.left.insert(from.to_owned());
+        }
         if dumped.get(&name) == Some(&uuid) {
-            self.0.extend(dumped.remove_entry(&name));
+            self.awaited.extend(dumped.remove_entry(&name));
         }
     }
 
     /// Whether the replay has not yet reached the dumped collection of this name.
     pub fn awaits(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.awaited.contains_key(name)
     }
 
     /// Notes that an entry has been replayed.
     pub fn pass(&mut self, entry: &RawDocument) {
         if let Some((name, uuid)) = named_by(entry)
-            && self.0.get(&name) == Some(&uuid)
+            && self.awaited.get(&name) == Some(&uuid)
         {
-            self.0.remove(&name);
+            self.awaited.remove(&name);
         }
     }
 
     /// The dumped collections are dropped too, so the oplog has to create them again.
     pub fn drop_database(&mut self, database: &str) {
-        self.0
+        self.awaited
             .retain(|name, _| name.split('.').next() != Some(database));
     }
 }

@@ -68,6 +68,13 @@ pub(super) fn replay(
         replay.arrivals.scan(entry, &mut dumped);
         Ok(())
     })?;
+    for name in std::mem::take(&mut replay.arrivals.left) {
+        if replay.server.is_dumped_empty(&name) {
+            replay.lost.push(format!(
+                "the documents of {name}, if it had any: it was renamed during the dump, which has none"
+            ));
+        }
+    }
     entries.rewind().map_err(TransferError::Output)?;
     let mut applied = 0;
     for_each_entry(CountingReader::new(entries, progress.clone()), |entry| {
@@ -105,6 +112,9 @@ pub(super) trait Server {
 
     /// Whether the dump's collection of this name is being restored.
     fn restores(&self, name: &Namespace) -> bool;
+
+    /// Whether the dump has no documents under this namespace.
+    fn is_dumped_empty(&self, namespace: &str) -> bool;
 
     /// The UUIDs of the collections that are being restored, in hexadecimal, by namespace.
     fn dumped_uuids(&self) -> BTreeMap<String, String>;

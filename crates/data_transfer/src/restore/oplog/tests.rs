@@ -15,6 +15,10 @@ impl Server for Log {
         false
     }
 
+    fn is_dumped_empty(&self, _: &str) -> bool {
+        true
+    }
+
     fn dumped_uuids(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }

@@ -10,14 +10,14 @@ use crate::TransferError;
 use crate::member::Member;
 
 /// Whether a collection has another name in the second listing. In between, it may have had a third
-/// name, which neither listing has.
+/// name, which neither listing has. One that went missing during the second may have been renamed.
 pub(super) fn has_renames(before: &[Collection], after: &[Collection]) -> bool {
     let names: BTreeMap<_, _> = (before.iter())
         .filter_map(|it| Some((it.lasting_uuid()?, it.key())))
         .collect();
     after.iter().any(|it| {
         let earlier = it.lasting_uuid().and_then(|uuid| names.get(uuid));
-        earlier.is_some_and(|name| *name != it.key())
+        earlier.is_some_and(|name| *name != it.key() || it.is_unsettled)
     })
 }
 
@@ -138,6 +138,9 @@ mod tests {
         let mut after = listing(&[("a", "1"), ("new", "5"), ("out", "4")]);
         assert!(!has_renames(&before, &after));
         assert!(has_renames(&before, &listing(&[("b", "1")])));
+        let mut missed = before.clone();
+        missed[0].is_unsettled = true;
+        assert!(has_renames(&before, &missed));
         let warnings = unite(before, &mut after);
         let all = [
             ("a", "1"),

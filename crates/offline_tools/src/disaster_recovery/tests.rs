@@ -46,8 +46,10 @@ fn check_serves(config: &NodeConfig, expected: u64) -> Node {
     assert!(node.wait_until(PATIENCE, |status| status.writable));
     let membership = node.status().membership.clone();
     assert_eq!((membership.members.len(), membership.voters.len()), (1, 1));
-    assert_eq!(count(&node), expected);
-    write(std::slice::from_ref(&node), 1000 + expected as i32);
+    // A writable node has committed its log, but may still be applying it.
+    let last = write(std::slice::from_ref(&node), 1000 + expected as i32);
+    hash_at(&node, last);
+    assert_eq!(count(&node), expected + 1);
     node
 }
 

@@ -191,7 +191,9 @@ impl Receiver {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let root = directory.path().join("engine");
-        engine_dirs::open(&OsDisk, &root).expect("opens");
+        // A member's engine creates its generation before any snapshot is staged beside it.
+        let generation = engine_dirs::open(&OsDisk, &root).expect("opens");
+        std::fs::create_dir(generation).expect("writable");
         let core = Arc::new(Mailbox::new(10));
         Receiver {
             staging: Self::staging(&root, &core),

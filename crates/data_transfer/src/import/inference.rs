@@ -58,6 +58,10 @@ pub(super) fn infer(text: &str, notation: Notation) -> (Look, Bson) {
     match trimmed {
         "true" | "True" | "TRUE" => return (Look::Boolean, Bson::Boolean(true)),
         "false" | "False" | "FALSE" => return (Look::Boolean, Bson::Boolean(false)),
+        // No notation starts with a letter, and most text does.
+        _ if trimmed.starts_with(|first: char| first.is_ascii_alphabetic()) => {
+            return kept(Look::Text);
+        }
         _ => {}
     }
     if let Some((look, plain)) = comma_notation(trimmed) {

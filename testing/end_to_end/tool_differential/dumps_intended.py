@@ -179,6 +179,21 @@ RULES = [
         lambda it: is_ours(it, "restore") and "--noOptionsRestore" in it.case.traits and concerns_only(it, "recent", "shop_recent"),
     ),
     Rule(
+        "--noOptionsRestore makes a time series an ordinary collection",
+        TOOLS,
+        "and a time series as an ordinary collection, where MongoDB's tool fails",
+        lambda it: is_ours(it, "restore")
+        and {"--noOptionsRestore", "readings"} <= it.case.traits
+        and codes(it) == (1, 0)
+        and any(name.endswith("readings documents") and len(found) >= 4 for name, found in it.actual.items()),
+    ),
+    Rule(
+        "a failed --drop keeps the old collection",
+        TOOLS,
+        "only when the new one is complete",
+        lambda it: is_ours(it, "restore") and codes(it) == (1, 1) and it.names() == ["lost"] and not it.actual["lost"],
+    ),
+    Rule(
         "a missing .bson file does not empty a collection",
         TOOLS,
         "refuses to empty a collection whose `.bson` file is missing",

@@ -182,6 +182,16 @@ FIELDS = [
         lambda it: it.generic.get("writeConcern", {}).get("w") == 0 and it.theirs.get("n") == 0 and not it.theirs.get("nModified"),
     ),
     Field(
+        r"bulkWrite: cursor\.firstBatch",
+        "A bulkWrite with w: 0 reports its errors. mongod returns no results.",
+        lambda it: it.generic.get("writeConcern", {}).get("w") == 0 and it.theirs["cursor"]["firstBatch"] == [],
+    ),
+    Field(
+        r"collStats: size",
+        "The size of a time series is that of its measurements. mongod counts its buckets.",
+        lambda it: "timeseries" in it.theirs,
+    ),
+    Field(
         r"validate: indexDetails\.[^.]+\.warnings",
         "A full validation in mongod warns if WiredTiger's table is in use.",
         lambda it: it.command.get("full", False),

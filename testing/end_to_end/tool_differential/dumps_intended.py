@@ -56,6 +56,13 @@ def has_plain_measurements(difference: Difference) -> bool:
     return concerns_only(difference, "readings") and found == difference.expected.get(name)
 
 
+def has_ordinary_readings(difference: Difference) -> bool:
+    """Whether an ordinary collection has the four measurements. MongoDB's tool has failed, so there is nothing else to compare with."""
+    names = [it.removesuffix(" documents") for it in difference.actual if it.endswith("readings documents")]
+    found = [(difference.actual[f"{it} options"][0], len(difference.actual[f"{it} documents"])) for it in names]
+    return ("collection", 4) in found
+
+
 def has_series(difference: Difference, name: str, count: int) -> bool:
     kind, _ = difference.actual.get(f"{name} options", ("", {}))
     return bool(kind == "timeseries") and len(difference.actual[f"{name} documents"]) == count
@@ -185,13 +192,17 @@ RULES = [
         lambda it: is_ours(it, "restore")
         and {"--noOptionsRestore", "readings"} <= it.case.traits
         and codes(it) == (1, 0)
-        and any(name.endswith("readings documents") and len(found) >= 4 for name, found in it.actual.items()),
+        and has_ordinary_readings(it),
     ),
     Rule(
         "a failed --drop keeps the old collection",
         TOOLS,
         "only when the new one is complete",
-        lambda it: is_ours(it, "restore") and codes(it) == (1, 1) and it.names() == ["lost"] and not it.actual["lost"],
+        lambda it: is_ours(it, "restore")
+        and "--drop" in it.case.traits
+        and codes(it) == (1, 1)
+        and it.names() == ["lost"]
+        and not it.actual["lost"],
     ),
     Rule(
         "a missing .bson file does not empty a collection",

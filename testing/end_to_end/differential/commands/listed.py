@@ -184,7 +184,9 @@ FIELDS = [
     Field(
         r"bulkWrite: cursor\.firstBatch",
         "A bulkWrite with w: 0 reports its errors. mongod returns no results.",
-        lambda it: it.generic.get("writeConcern", {}).get("w") == 0 and it.theirs["cursor"]["firstBatch"] == [],
+        lambda it: it.generic.get("writeConcern", {}).get("w") == 0
+        and it.theirs["cursor"]["firstBatch"] == []
+        and not any(result["ok"] for result in it.ours["cursor"]["firstBatch"]),
     ),
     Field(
         r"collStats: size",

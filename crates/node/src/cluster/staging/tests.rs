@@ -451,11 +451,15 @@ fn obsolete_staged_snapshots_are_removed() {
     receiver.staging.tidy(applied.index - 1).expect("tidies");
     assert_eq!(
         receiver.names(),
-        ["2", "CURRENT", "incoming"],
+        ["1", "2", "CURRENT", "incoming"],
         "still of use"
     );
     receiver.staging.tidy(applied.index).expect("tidies");
-    assert_eq!(receiver.names(), ["CURRENT"], "the log got there first");
+    assert_eq!(
+        receiver.names(),
+        ["1", "CURRENT"],
+        "the log got there first"
+    );
     // A snapshot that was complete and then rejected.
     let mut sink = receiver
         .staging
@@ -469,12 +473,12 @@ fn obsolete_staged_snapshots_are_removed() {
     let installing = format!("installing-{}.new", applied.index);
     assert_eq!(
         receiver.names(),
-        ["2", "CURRENT", "CURRENT.new", "incoming", &installing],
+        ["1", "2", "CURRENT", "CURRENT.new", "incoming", &installing],
         "being decided, with the disk space for its installation"
     );
     drop(receiver.staged().expect("a whole snapshot"));
     receiver.staging.tidy(applied.index).expect("tidies");
-    assert_eq!(receiver.names(), ["CURRENT"]);
+    assert_eq!(receiver.names(), ["1", "CURRENT"]);
     receiver.restart();
     receiver.staging.tidy(0).expect("tidies");
 }

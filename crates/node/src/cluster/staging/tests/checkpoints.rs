@@ -72,9 +72,12 @@ fn a_checkpoint_replaces_an_interrupted_export_and_the_reverse() {
     };
     drop(export(&mut sender, 5));
     drop(send(&receiver, sender.checkpoint(6)));
-    assert_eq!(receiver.names(), ["CURRENT", INCOMING, INCOMING_TABLES]);
+    assert_eq!(
+        receiver.names(),
+        ["1", "CURRENT", INCOMING, INCOMING_TABLES]
+    );
     let sink = export(&mut sender, 7);
-    assert_eq!(receiver.names(), ["2", "CURRENT", INCOMING]);
+    assert_eq!(receiver.names(), ["1", "2", "CURRENT", INCOMING]);
     sink.finish().expect("complete");
     assert_eq!(receiver.hash(), expected);
 }
@@ -85,9 +88,12 @@ fn received_tables_are_removed_once_the_member_has_passed_them() {
     drop(send(&receiver, sender.checkpoint(5)));
     let index = sender.machine.applied().index;
     receiver.staging.tidy(index - 1).expect("tidied");
-    assert_eq!(receiver.names(), ["CURRENT", INCOMING, INCOMING_TABLES]);
+    assert_eq!(
+        receiver.names(),
+        ["1", "CURRENT", INCOMING, INCOMING_TABLES]
+    );
     receiver.staging.tidy(index).expect("tidied");
-    assert_eq!(receiver.names(), ["CURRENT"]);
+    assert_eq!(receiver.names(), ["1", "CURRENT"]);
     assert_eq!(receiver.staging.received_bytes(), None);
 }
 

@@ -57,6 +57,20 @@ fn insert(collection: &str, id: i32) -> Document {
     doc! { "op": "i", "ns": format!("d.{collection}"), "o": { "_id": id } }
 }
 
+/// Assigns an entry to the collection whose UUID repeats `byte`.
+fn of(byte: u8, mut entry: Document) -> Document {
+    let uuid = Binary {
+        subtype: BinarySubtype::Uuid,
+        bytes: vec![byte; 16],
+    };
+    entry.insert("ui", uuid);
+    entry
+}
+
+fn metadata(byte: u8) -> String {
+    format!(r#"{{"uuid":"{}"}}"#, hex::encode([byte; 16]))
+}
+
 async fn ids(database: &Database, name: &str) -> Vec<i32> {
     let collection = database.collection::<Document>(name);
     let found = collection.find(doc! {}).sort(doc! { "_id": 1 }).await;
@@ -70,22 +84,12 @@ async fn ids(database: &Database, name: &str) -> Vec<i32> {
 async fn a_rename_that_the_dump_already_has_loses_nothing() {
     let cluster = Cluster::start(1).await;
     let database = cluster.client().await.database("d");
-    let with_uuid = |byte: u8, object: Document| {
-        let mut entry = command(object);
-        let uuid = Binary {
-            subtype: BinarySubtype::Uuid,
-            bytes: vec![byte; 16],
-        };
-        entry.insert("ui", uuid);
-        entry
-    };
-    let metadata = |byte: u8| format!(r#"{{"uuid":"{}"}}"#, hex::encode([byte; 16]));
     let rotation = |replaces: bool, log: &str, archive: &str| {
         let rename = doc! { "renameCollection": "d.log", "to": "d.arch", "dropTarget": replaces };
         let mut entries = vec![
             insert("log", 2),
-            with_uuid(1, rename),
-            with_uuid(2, doc! { "create": "log" }),
+            of(1, command(rename)),
+            of(2, command(doc! { "create": "log" })),
             insert("log", 3),
             insert("arch", 4),
         ];
@@ -111,6 +115,67 @@ async fn a_rename_that_the_dump_already_has_loses_nothing() {
         .restore(&cluster, &[REPLAY], 1)
         .await;
     assert_eq!(ids(&database, "arch").await, [1, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_collection_that_was_read_after_its_rename_is_reported() {
+    let cluster = Cluster::start(1).await;
+    let database = cluster.client().await.database("d");
+    let rename = |byte, from: &str, to: &str| {
+        let object = doc! { "renameCollection": format!("d.{from}"), "to": format!("d.{to}") };
+        of(byte, command(object))
+    };
+    let create = |byte, name: &str| of(byte, command(doc! { "create": name }));
+    let new = |name, id| of(2, insert(name, id));
+    let update = doc! { "op": "u", "ns": "d.log", "o2": { "_id": 7 }, "o": { "_id": 7, "n": 1 } };
+    let away = rename(1, "log", "arch");
+    let recreated = [away.clone(), create(2, "log"), new("log", 7), new("log", 8)];
+    let updated = [&recreated[..], &[of(2, update)]].concat();
+    let nested = command(doc! { "applyOps": &recreated[2..] });
+    let nested = [&recreated[..2], &[nested]].concat();
+    let swapped = [away.clone(), rename(2, "next", "log")];
+    let built = [&[create(2, "next"), new("next", 7)], &swapped[..]].concat();
+    let twice = [rename(2, "log", "old"), create(3, "log")];
+    let twice = [&recreated[..], &twice, &[of(3, insert("log", 9))]].concat();
+    let temporary = [create(1, "log"), of(1, insert("log", 1)), away.clone()];
+    let changed = vec![doc! { "_id": 7, "n": 1 }, doc! { "_id": 8 }];
+    let same_ids = vec![doc! { "_id": 7, "old": 1 }, doc! { "_id": 8, "old": 1 }];
+    let (lost, doubt) = (Some("next collection"), Some("is empty in the dump"));
+    // The oplog, the dumped `log` and `next`, the report, and the renamed collection's documents.
+    let cases: [(&[Document], _, &[i32], _, &[i32]); 15] = [
+        (&recreated, numbered(&[7]), &[], lost, &[]),
+        (&recreated, numbered(&[7, 8]), &[], lost, &[]),
+        (&updated, changed, &[], lost, &[]),
+        (&nested, numbered(&[7, 8]), &[], lost, &[]),
+        (&built, numbered(&[7]), &[], lost, &[]),
+        (&swapped, numbered(&[7, 8]), &[7, 8], lost, &[]),
+        (&twice, numbered(&[7, 8]), &[], lost, &[]),
+        (&twice, numbered(&[9]), &[], lost, &[]),
+        (&recreated, Vec::new(), &[], doubt, &[]),
+        (&recreated, numbered(&[1, 2]), &[], None, &[1, 2]),
+        (&recreated, numbered(&[1, 8]), &[], None, &[1, 8]),
+        (&recreated, same_ids, &[], None, &[7, 8]),
+        (&swapped, numbered(&[1, 2]), &[7, 8], None, &[1, 2]),
+        (&twice, numbered(&[7, 9]), &[], None, &[7, 9]),
+        (&temporary, Vec::new(), &[], None, &[1]),
+    ];
+    for (number, (entries, log, next, report, archived)) in cases.into_iter().enumerate() {
+        let mut dump = Dump::new().collection("log", &metadata(1), &log);
+        if !next.is_empty() {
+            dump = dump.collection("next", &metadata(2), &numbered(next));
+        }
+        let dump = dump.file("oplog.bson", entries);
+        let code = i32::from(report == lost);
+        let messages = dump.restore(&cluster, &[REPLAY], code).await;
+        for text in [lost, doubt] {
+            let is_shown = text.is_some_and(|text| messages.contains(text));
+            assert_eq!(is_shown, text == report, "case {number}: {messages}");
+        }
+        if report != lost {
+            assert_eq!(ids(&database, "arch").await, archived, "case {number}");
+        }
+        database.drop().await.expect("dropped");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@
 //! Only an entry with the dumped UUID counts as evidence. Without one, entries are applied by name,
 //! because an oplog may come from a copy whose collections have other UUIDs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bson::RawDocument;
 
@@ -15,8 +15,6 @@ use super::text;
 #[derive(Default)]
 pub(super) struct Arrivals {
     awaited: BTreeMap<String, String>,
-    /// The names that such a collection leaves again, perhaps before the dump has read it.
-    pub left: BTreeSet<String>,
 }
 
 impl Arrivals {
@@ -27,13 +25,10 @@ impl Arrivals {
             return;
         };
         // If it leaves its name and returns, the dump may have read it before that.
-        let object = entry.get_document("o").ok();
-        let from = object.map_or("", |object| text(object, "renameCollection"));
-        if dumped.get(from) == Some(&uuid) {
+        if let Some(from) = renamed_from(entry)
+            && dumped.get(from) == Some(&uuid)
+        {
             dumped.remove(from);
-        }
-        if self.awaited.get(from) == Some(&uuid) {
-            self.left.insert(from.to_owned());
         }
         if dumped.get(&name) == Some(&uuid) {
             self.awaited.extend(dumped.remove_entry(&name));
@@ -62,7 +57,7 @@ impl Arrivals {
 }
 
 /// The name that an entry gives to a collection, and that collection's UUID in hexadecimal.
-fn named_by(entry: &RawDocument) -> Option<(String, String)> {
+pub(super) fn named_by(entry: &RawDocument) -> Option<(String, String)> {
     if text(entry, "op") != "c" {
         return None;
     }
@@ -73,5 +68,14 @@ fn named_by(entry: &RawDocument) -> Option<(String, String)> {
         (verb, _) if verb == "renameCollection" => text(object, "to").to_owned(),
         _ => return None,
     };
-    Some((name, hex::encode(entry.get_binary("ui").ok()?.bytes)))
+    Some((name, uuid_of(entry)?))
+}
+
+pub(super) fn renamed_from(entry: &RawDocument) -> Option<&str> {
+    let object = entry.get_document("o").ok()?;
+    object.get_str("renameCollection").ok()
+}
+
+pub(super) fn uuid_of(entry: &RawDocument) -> Option<String> {
+    Some(hex::encode(entry.get_binary("ui").ok()?.bytes))
 }

@@ -8,6 +8,7 @@
 
 mod arrivals;
 mod commands;
+mod departures;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,8 @@ use crate::TransferError;
 use crate::dump_format::{Documents, OLD_INDEXES, ROLES, USERS};
 use crate::progress::{CountingReader, TransferProgress};
 use arrivals::Arrivals;
+use departures::Departures;
+pub(super) use departures::{Ends, Sample};
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -66,15 +69,9 @@ pub(super) fn replay(
     entries.rewind().map_err(TransferError::Output)?;
     for_each_entry(&entries, |entry| {
         replay.arrivals.scan(entry, &mut dumped);
+        replay.departures.scan(entry);
         Ok(())
     })?;
-    for name in std::mem::take(&mut replay.arrivals.left) {
-        if replay.server.is_dumped_empty(&name) {
-            replay.lost.push(format!(
-                "the documents of {name}, if it had any: it was renamed during the dump, which has none"
-            ));
-        }
-    }
     entries.rewind().map_err(TransferError::Output)?;
     let mut applied = 0;
     for_each_entry(CountingReader::new(entries, progress.clone()), |entry| {
@@ -84,8 +81,10 @@ pub(super) fn replay(
         Ok(())
     })?;
     replay.flush()?;
+    replay.lost.extend(replay.departures.lost());
     let omissions = replay.omissions.into_iter();
     let warnings = omissions.map(|(what, count)| format!("{what} (oplog operations: {count})"));
+    let warnings = warnings.chain(replay.departures.warnings());
     let missing = replay.empty_series.iter().map(|name| {
         format!(
             "the measurements of {name}: the oplog of Collection Store omits them; use cstore dump"
@@ -113,8 +112,8 @@ pub(super) trait Server {
     /// Whether the dump's collection of this name is being restored.
     fn restores(&self, name: &Namespace) -> bool;
 
-    /// Whether the dump has no documents under this namespace.
-    fn is_dumped_empty(&self, namespace: &str) -> bool;
+    /// The first and last document that the dump has under this namespace, if it has any.
+    fn dumped_ends(&self, namespace: &str) -> Option<Ends>;
 
     /// The UUIDs of the collections that are being restored, in hexadecimal, by namespace.
     fn dumped_uuids(&self) -> BTreeMap<String, String>;
@@ -134,6 +133,7 @@ struct Replay<'a> {
     series: &'a mut TimeSeries,
     accounts: &'a mut DeferredAccounts,
     arrivals: Arrivals,
+    departures: Departures,
     /// The number of operations to which each warning applies.
     omissions: BTreeMap<String, u64>,
     /// The time series that an oplog of Collection Store has created.
@@ -159,6 +159,7 @@ impl<'a> Replay<'a> {
         accounts: &'a mut DeferredAccounts,
     ) -> Self {
         Replay {
+            departures: Departures::new(server),
             server,
             indexes,
             accounts,
@@ -228,6 +229,9 @@ impl<'a> Replay<'a> {
     /// Applies one operation.
     fn operation(&mut self, operation: &RawDocument) -> Result<(), TransferError> {
         let (kind, namespace) = (text(operation, "op"), text(operation, "ns"));
+        if matches!(kind, "i" | "u") {
+            self.departures.pass(operation);
+        }
         if kind == "n" || (kind != "c" && (self.skips(namespace) || self.is_outdated(namespace))) {
             return Ok(());
         }

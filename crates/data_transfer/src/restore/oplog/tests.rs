@@ -15,8 +15,8 @@ impl Server for Log {
         false
     }
 
-    fn is_dumped_empty(&self, _: &str) -> bool {
-        true
+    fn dumped_ends(&self, _: &str) -> Option<Ends> {
+        None
     }
 
     fn dumped_uuids(&self) -> BTreeMap<String, String> {

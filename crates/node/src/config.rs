@@ -78,6 +78,9 @@ pub struct NodeConfig {
     /// Join as a permanent non-voting member. Ignored if the data directory already belongs to a
     /// cluster.
     pub non_voting: bool,
+    /// Run as a witness, which votes and keeps the log, but has no data. It must match the data
+    /// directory, except with [`StartMode::ReplicaSet`], where the directory decides.
+    pub witness: bool,
     /// Do not list this member to drivers.
     pub hidden: bool,
     /// Labels for read preferences and write concerns.
@@ -163,6 +166,7 @@ impl NodeConfig {
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,
             non_voting: false,
+            witness: false,
             hidden: false,
             tags: Tags::default(),
             write_concern_modes: WriteConcernModes::default(),

@@ -114,6 +114,28 @@ pub enum StartError {
         "a non-voting member (--learner) cannot initialize a cluster; pass --join HOST:PEERPORT"
     )]
     NonVotingFounder,
+    /// A witness was started with settings that only a data member can have.
+    #[error("cannot start a witness: {why}")]
+    InvalidWitness {
+        /// The problem, and the remedy.
+        why: &'static str,
+    },
+    /// A witness was started on the directory of a data member, or the reverse.
+    #[error(
+        "{path} belongs to {}; nothing was changed. To change a member's role, remove it from the \
+         cluster and join again with an empty --data-dir",
+        if *is_witness {
+            "a witness, which has no data: start it with --witness (or as before, with --replSet)"
+        } else {
+            "a data member: start it without --witness"
+        }
+    )]
+    WrongRole {
+        /// The data directory.
+        path: PathBuf,
+        /// Whether the directory is that of a witness.
+        is_witness: bool,
+    },
     /// A member of a replica set was started standalone, and would diverge from the other members.
     #[error(
         "{} belongs to a replica set with other members and cannot run standalone; start it with \

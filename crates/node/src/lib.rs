@@ -145,7 +145,9 @@ pub use handle::{Node, ProposalKind};
 pub use health::HealthCause;
 pub use idle_scan::scan_on_idle_cores;
 pub use membership::configured::Configured;
-pub use membership::member_context::{MemberContext, configured_record, reannounced};
+pub use membership::member_context::{
+    MemberContext, configured_record, reannounced, witness_record,
+};
 pub use monitoring::divergence::ChecksumStatus;
 pub use monitoring::metrics::{
     BATCH_ENTRIES_BOUNDS, LogMetrics, Metrics, QueueBytes, REPLICATION_MICROS_BOUNDS,
@@ -153,6 +155,7 @@ pub use monitoring::metrics::{
 };
 pub use monitoring::status::{Indices, NodeStatus, Observer};
 pub use monitoring::transfers::{TransferMetrics, TransferStatus};
+pub use monitoring::witness_report::WitnessStatus;
 pub use notices::{Detail, Notice, Notices, Part, Severity};
 pub use peer_transport::{
     Compression as PeerCompression, KeyFile, KeyFileError, NothingTellsMembers, Security, Sources,
@@ -165,9 +168,11 @@ pub use startup::machine::Joiner;
 pub use startup::new_log::is_fresh_log;
 pub use startup::repair::for_space::request_resync;
 pub use startup::repair::is_readmitted;
+pub use startup::role::is_witness_directory;
 pub use startup::start::Platform;
 pub use state_machine::{
     FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR,
     FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, FEATURE_LEVEL_TABLE_DELTAS,
+    FEATURE_LEVEL_WITNESS,
 };
 pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};

@@ -26,7 +26,7 @@ use crate::handle::Node;
 use crate::handle::announce::Announcement;
 use crate::mailbox::Mailbox;
 use crate::startup::machine::{Joiner, Machine};
-use crate::startup::parts;
+use crate::startup::{parts, role};
 use crate::workers::apply_worker::ApplySide;
 use crate::workers::background::BackgroundWorker;
 use crate::workers::core_worker::CoreWorker;
@@ -142,6 +142,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
             joiner,
         } = platform;
         let lock = take_directory(&disk, &config.data_dir)?;
+        let config = &role::settle(&disk, config)?;
         let machine = Machine {
             disk,
             clock,

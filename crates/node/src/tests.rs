@@ -166,6 +166,7 @@ fn an_identity_round_trips_through_its_file() {
         directory: [9; 16],
         founder: true,
         feature_floor: None,
+        witness: false,
     };
     assert_eq!(
         Identity::load(&OsDisk, directory.path(), &crate::Notices::default()).expect("readable"),

@@ -72,3 +72,5 @@ pub const FEATURE_LEVEL_ARRAY_TYPES: u32 = 11;
 pub const FEATURE_LEVEL_SCRIPTS: u32 = 11;
 /// Partial filters may use `$all`, `$comment` and DBRefs.
 pub const FEATURE_LEVEL_PARTIAL_FILTERS: u32 = 11;
+/// A member may be a witness, which votes and keeps the log, but has no data.
+pub const FEATURE_LEVEL_WITNESS: u32 = 11;

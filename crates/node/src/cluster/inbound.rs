@@ -15,6 +15,7 @@ use crate::events::Event;
 use crate::mailbox::{Mailbox, Urgency};
 use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::{Transfer, Transfers};
+use crate::monitoring::witness_report::WitnessStatus;
 
 /// How long a join may take before the requester is told to retry.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,11 +58,15 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn ping_payload(&self) -> Vec<u8> {
-        self.gauges.checksums.lock().report()
+        let as_witness = self.gauges.own_witness_report.lock().clone();
+        as_witness.map_or_else(|| self.gauges.checksums.lock().report(), |it| it.encode())
     }
 
     fn pinged(&self, peer: NodeId, payload: &[u8]) {
         self.gauges.health.lock().pinged(peer, payload);
+        if let Some(report) = WitnessStatus::decode(payload) {
+            self.gauges.witness_reports.lock().insert(peer, report);
+        }
         let is_awaited = self.gauges.checksums.lock().received(peer, payload);
         if is_awaited {
             // If the inbox is full, the leader asks again at its next tick.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use consensus::NodeId;
 use platform::{Disk, Entropy};
-use state_machine::FEATURE_LEVEL;
+use state_machine::{FEATURE_LEVEL, FEATURE_LEVEL_WITNESS};
 
 use crate::directory::small_file;
 use crate::error::StartError;
@@ -40,12 +40,32 @@ pub struct Identity {
     /// The highest committed feature level that this member has seen, from level 7 on. The
     /// directory may hold data in that level's formats, so it cannot be opened at a lower level.
     pub feature_floor: Option<u32>,
+    /// Whether the member is a witness, whose storage engine holds no data.
+    pub witness: bool,
 }
 
 /// The fault of one of the two files, and the name of the intact one.
 type ToMend = (String, &'static str);
 
 impl Identity {
+    /// The identity of a member that a cluster has just admitted.
+    pub fn admitted(
+        cluster_id: [u8; 16],
+        node_id: NodeId,
+        directory: [u8; 16],
+        witness: bool,
+    ) -> Self {
+        Identity {
+            cluster_id,
+            node_id,
+            directory,
+            founder: false,
+            // An older release would take a witness for a member whose data is all deleted.
+            feature_floor: witness.then_some(FEATURE_LEVEL_WITNESS),
+            witness,
+        }
+    }
+
     /// Reads the identity of `data_dir`; `None` on a fresh directory. A corrupt or missing file is
     /// restored from the other, with a warning.
     pub fn load<D: Disk>(
@@ -200,8 +220,9 @@ impl Identity {
             Some(level) => (FORMAT_VERSION, format!("feature_floor={level}\n")),
             None => (FORMAT_WITHOUT_FLOOR, String::new()),
         };
+        let witness = if self.witness { "witness=true\n" } else { "" };
         small_file::seal(&format!(
-            "format_version={version}\ncluster_id={}\nnode_id={}\ndirectory={}\nfounder={}\n{floor}",
+            "format_version={version}\ncluster_id={}\nnode_id={}\ndirectory={}\nfounder={}\n{floor}{witness}",
             hex(&self.cluster_id),
             self.node_id.0,
             hex(&self.directory),
@@ -259,6 +280,25 @@ fn fields(text: &str) -> Result<Identity, String> {
             .map(str::parse)
             .transpose()
             .map_err(|_| "feature_floor is not a number".to_owned())?,
+        witness: small_file::value(text, "witness") == Some("true"),
+    })
+}
+
+/// The key of the directory's id in a file that holds a future identity. A witness has its own, so
+/// that an older release cannot read the file and start a data member under the witness's id.
+pub(crate) fn directory_key(witness: bool) -> &'static str {
+    if witness {
+        "witness_directory"
+    } else {
+        "directory"
+    }
+}
+
+/// The id that `text` holds under a [`directory_key`], and whether it is that of a witness.
+pub(crate) fn directory_in(text: &str) -> Option<([u8; 16], bool)> {
+    [false, true].into_iter().find_map(|witness| {
+        let id = small_file::value(text, directory_key(witness))?;
+        Some((unhex(id)?, witness))
     })
 }
 

@@ -19,6 +19,11 @@ const NON_VOTING_LINE: &str = "non_voting=yes";
 /// and promote the member; this line makes it reject the member as too old instead. This release
 /// ignores the line.
 const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
+const WITNESS_LINE: &str = "witness=yes";
+/// The same guard for a witness, which an older leader would admit as a data member. It is spelled
+/// differently, because the releases of levels 8 to 10 ignore the line above.
+const WITNESS_GUARD_LINE: &str = "feature_level=00";
+const GUARD_LINES: [&str; 2] = [OLDER_LEADER_GUARD_LINE, WITNESS_GUARD_LINE];
 
 /// A member's record: its addresses, the identity of its data directory, and its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +47,8 @@ pub struct MemberContext {
     /// Whether the member is excluded from automatic promotion to voter. The flag stays set if an
     /// operator promotes the member; see `is_non_voting`.
     pub non_voting: bool,
+    /// Whether the member is a witness. This is fixed for the life of its id.
+    pub witness: bool,
     /// The member's part of the replica set configuration. `decode` has already applied its
     /// overrides to the fields above.
     pub configured: Option<Configured>,
@@ -59,6 +66,7 @@ impl Default for MemberContext {
             tags: Tags::default(),
             write_concern_modes: WriteConcernModes::default(),
             non_voting: false,
+            witness: false,
             configured: None,
         }
     }
@@ -77,6 +85,7 @@ impl MemberContext {
             tags: config.tags.clone(),
             write_concern_modes: config.write_concern_modes.clone(),
             non_voting: false,
+            witness: config.witness,
             configured: None,
         }
     }
@@ -84,8 +93,9 @@ impl MemberContext {
     /// Encodes the record for a new member's join request.
     pub(crate) fn encode_for_admission(&self, non_voting: bool) -> Vec<u8> {
         let mut record = with_non_voting(&self.encode(), non_voting).to_vec();
-        if non_voting {
-            record.extend_from_slice(OLDER_LEADER_GUARD_LINE.as_bytes());
+        let guard = non_voting.then_some(OLDER_LEADER_GUARD_LINE);
+        if let Some(guard) = self.witness.then_some(WITNESS_GUARD_LINE).or(guard) {
+            record.extend_from_slice(guard.as_bytes());
             record.push(b'\n');
         }
         record
@@ -121,6 +131,9 @@ impl MemberContext {
         for (name, counts) in self.write_concern_modes.iter() {
             line(format_args!("write_concern_mode={name}={counts}"));
         }
+        if self.witness {
+            line(format_args!("{WITNESS_LINE}"));
+        }
         text.extend(self.configured.as_ref().map(Configured::encode));
         if self.non_voting {
             text.extend([NON_VOTING_LINE, "\n"]);
@@ -132,7 +145,7 @@ impl MemberContext {
     pub fn decode(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let mut context = MemberContext::default();
-        let lines = text.lines().filter(|line| *line != OLDER_LEADER_GUARD_LINE);
+        let lines = text.lines().filter(|line| !GUARD_LINES.contains(line));
         for (key, value) in lines.filter_map(|line| line.split_once('=')) {
             match key {
                 "directory" => context.directory = unhex(value).unwrap_or_default(),
@@ -148,11 +161,15 @@ impl MemberContext {
                 "tag" => drop(context.tags.add(value)),
                 "write_concern_mode" => drop(context.write_concern_modes.add(value)),
                 "non_voting" => context.non_voting = value == "yes",
+                "witness" => context.witness = value == "yes",
                 _ => {}
             }
         }
         if let Some(configured) = Configured::decode(&text) {
             context.apply(configured);
+        }
+        if context.witness {
+            context.priority = 0;
         }
         context
     }
@@ -179,6 +196,16 @@ pub fn configured_record(record: &[u8], configured: &Configured, non_voting: boo
     }
 }
 
+/// The encoded `record` of a process that is about to be invited as a witness.
+pub fn witness_record(record: &[u8]) -> Vec<u8> {
+    let context = MemberContext {
+        witness: true,
+        priority: 0,
+        ..MemberContext::decode(record)
+    };
+    context.encode().to_vec()
+}
+
 /// The record that the leader stores for an announcement: the `announced` lines, the replica set
 /// configuration from `stored`, and the given `non_voting` flag.
 pub fn reannounced(announced: &[u8], stored: &[u8], non_voting: bool) -> Payload {
@@ -190,7 +217,7 @@ pub(crate) fn with_non_voting(record: &[u8], non_voting: bool) -> Payload {
     let text = String::from_utf8_lossy(record);
     let announced = text
         .lines()
-        .filter(|line| ![NON_VOTING_LINE, OLDER_LEADER_GUARD_LINE].contains(line));
+        .filter(|line| *line != NON_VOTING_LINE && !GUARD_LINES.contains(line));
     let lines = announced.chain(non_voting.then_some(NON_VOTING_LINE));
     let stored: String = lines.flat_map(|line| [line, "\n"]).collect();
     stored.into_bytes().into()
@@ -235,6 +262,20 @@ mod tests {
         assert_eq!(with_non_voting(&tagged().encode(), true), marked.encode());
         assert_eq!(with_non_voting(&marked.encode(), false), tagged().encode());
         assert_eq!(&*with_non_voting(b"newer=key\n", false), b"newer=key\n");
+    }
+
+    /// Releases of levels 8 to 10 skip the line `feature_level=0`, and use the last other one.
+    #[test]
+    fn a_witness_looks_too_old_to_a_leader_that_would_give_it_data() {
+        let witness = MemberContext::decode(&witness_record(&tagged().encode()));
+        assert_eq!((witness.witness, witness.priority), (true, 0));
+        let request = witness.encode_for_admission(false);
+        let text = String::from_utf8_lossy(&request);
+        let lines = text.lines().filter(|line| *line != "feature_level=0");
+        let mut levels = lines.filter_map(|it| it.strip_prefix("feature_level="));
+        assert_eq!(levels.next_back().map(str::parse), Some(Ok(0_u32)));
+        assert_eq!(MemberContext::decode(&request), witness);
+        assert_eq!(with_non_voting(&request, false), witness.encode());
     }
 
     /// Releases up to feature level 7 use the last `feature_level` line of a record.

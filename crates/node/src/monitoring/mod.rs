@@ -6,3 +6,4 @@ pub(crate) mod divergence;
 pub(crate) mod metrics;
 pub(crate) mod status;
 pub(crate) mod transfers;
+pub(crate) mod witness_report;

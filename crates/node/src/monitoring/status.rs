@@ -1,5 +1,6 @@
 //! A node's published status, and the gauges that its threads maintain.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -15,6 +16,7 @@ use crate::monitoring::divergence::Comparison;
 use crate::monitoring::metrics::{
     LogCounters, QueueGauges, ReplicatedCounters, ReplicationCounters,
 };
+use crate::monitoring::witness_report::WitnessStatus;
 
 /// A node's role and its view of the cluster. Observers are notified of every change.
 #[derive(Debug, Clone)]
@@ -92,6 +94,11 @@ impl NodeStatus {
         is_non_voting(&self.membership, id)
     }
 
+    /// Whether `id` is a witness.
+    pub fn is_witness(&self, id: NodeId) -> bool {
+        self.member(id).is_some_and(|member| member.witness)
+    }
+
     /// The change that makes `id` a permanent non-voting member, if it is a member.
     pub fn demotion(&self, id: NodeId) -> Option<MembershipChange> {
         let context = with_non_voting(&self.membership.members.get(&id)?.context, true);
@@ -139,6 +146,10 @@ pub(crate) struct Gauges {
     pub checksums: Mutex<Comparison>,
     /// The transport fills this, and the core thread empties it at each tick.
     pub health: Mutex<health::Inbox>,
+    /// On a witness: its last measurement.
+    pub own_witness_report: Mutex<Option<WitnessStatus>>,
+    /// The last report of each other witness.
+    pub witness_reports: Mutex<BTreeMap<NodeId, WitnessStatus>>,
     /// The number of completed read probes.
     pub read_probes: AtomicU64,
     pub prefetched: AtomicU64,

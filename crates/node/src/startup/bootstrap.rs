@@ -92,6 +92,11 @@ pub(crate) fn bootstrap_cluster<D: Disk>(
     if config.non_voting {
         return Err(StartError::NonVotingFounder);
     }
+    if config.witness {
+        return Err(StartError::InvalidWitness {
+            why: "it has no data, so it cannot initialize a cluster; pass --join HOST:PEERPORT",
+        });
+    }
     refuse_used_log(disk, config)?;
     invitation::mark_new(disk, config)?;
     let identity = Identity {
@@ -100,6 +105,7 @@ pub(crate) fn bootstrap_cluster<D: Disk>(
         directory: random_id(entropy),
         founder: true,
         feature_floor: None,
+        witness: false,
     };
     begin_log(disk, config, &identity.directory)?;
     identity.store(disk, &config.data_dir)?;

@@ -83,6 +83,9 @@ impl EmbeddedNode {
         let path = &config.data_dir;
         let lock = take_directory(&platform.disk, path)?;
         reject_pending_admission(&platform.disk, path)?;
+        if crate::startup::role::is_witness_directory(&platform.disk, path)? {
+            return Err(StartError::ClusterMember { path: path.clone() });
+        }
         let machine = Machine {
             disk: platform.disk,
             clock: platform.clock,

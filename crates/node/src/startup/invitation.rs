@@ -13,7 +13,7 @@ use consensus::NodeId;
 use platform::Disk;
 
 use crate::config::{NodeConfig, StartMode};
-use crate::directory::identity::Identity;
+use crate::directory::identity::{Identity, directory_in, directory_key};
 use crate::directory::layout;
 use crate::directory::small_file::{self, seal, unseal, value};
 use crate::error::StartError;
@@ -31,6 +31,8 @@ pub struct Invitation {
     pub node_id: NodeId,
     /// The directory identity in that learner's record.
     pub directory: [u8; 16],
+    /// Whether that learner is a witness.
+    pub witness: bool,
 }
 
 impl Invitation {
@@ -38,9 +40,10 @@ impl Invitation {
     /// checked that the directory holds no data that is still needed.
     pub fn accept<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StartError> {
         let text = format!(
-            "cluster_id={}\nnode_id={}\ndirectory={}\naside={}\n",
+            "cluster_id={}\nnode_id={}\n{}={}\naside={}\n",
             hex(&self.cluster_id),
             self.node_id.0,
+            directory_key(self.witness),
             hex(&self.directory),
             repair::free_name(disk, data_dir, layout::FORMER_PREFIX)?
         );
@@ -96,15 +99,25 @@ pub(crate) fn follow<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), Start
     Ok(())
 }
 
+/// Whether an accepted invitation is that of a witness; `None` if there is none.
+pub(crate) fn is_of_witness<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> Result<Option<bool>, StartError> {
+    let text = small_file::read(disk, &data_dir.join(layout::INVITED))?;
+    let invited = text.as_deref().and_then(parse);
+    Ok(invited.map(|(identity, _)| identity.witness))
+}
+
 fn parse(sealed: &str) -> Option<(Identity, &str)> {
     let text = unseal(sealed)?;
-    let identity = Identity {
-        cluster_id: unhex(value(text, "cluster_id")?)?,
-        node_id: NodeId(value(text, "node_id")?.parse().ok()?),
-        directory: unhex(value(text, "directory")?)?,
-        founder: false,
-        feature_floor: None,
-    };
+    let (directory, witness) = directory_in(text)?;
+    let identity = Identity::admitted(
+        unhex(value(text, "cluster_id")?)?,
+        NodeId(value(text, "node_id")?.parse().ok()?),
+        directory,
+        witness,
+    );
     Some((identity, value(text, "aside")?))
 }
 
@@ -133,6 +146,7 @@ mod tests {
                 cluster_id: [7; 16],
                 node_id: NodeId(5),
                 directory: [8; 16],
+                witness: false,
             };
             invitation.accept(&OsDisk, path).expect("writable");
             node.stop();

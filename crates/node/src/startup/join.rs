@@ -17,6 +17,7 @@ use crate::notices::Part;
 use crate::startup::bootstrap::{bootstrap_cluster, others_to_join};
 use crate::startup::machine::Joiner;
 use crate::startup::new_log::{begin_log, refuse_used_log};
+use crate::startup::role;
 
 /// How long a joining node looks for a member that admits it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,13 +51,7 @@ pub(crate) fn identity_of<D: Disk>(
     }
     let request = JoinRequest::fresh(directory, context.encode_for_admission(config.non_voting));
     let (cluster_id, node_id) = ask_to_join(config, joiner, &addresses, &request)?;
-    let identity = Identity {
-        cluster_id,
-        node_id,
-        directory,
-        founder: false,
-        feature_floor: None,
-    };
+    let identity = Identity::admitted(cluster_id, node_id, directory, config.witness);
     begin_log(disk, config, &identity.directory)?;
     identity.store(disk, &config.data_dir)?;
     Ok(identity)
@@ -107,6 +102,7 @@ fn ask_to_join(
             ),
         }),
         JoinReply::Refused { reason } | JoinReply::Removed { reason } => {
+            let reason = role::explain_refusal(config, reason);
             Err(StartError::NotAdmitted { reason })
         }
     }

@@ -10,4 +10,5 @@ pub(crate) mod new_log;
 pub(crate) mod opened_directory;
 pub(crate) mod parts;
 pub(crate) mod repair;
+pub(crate) mod role;
 pub(crate) mod start;

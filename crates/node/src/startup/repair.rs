@@ -18,7 +18,7 @@ use peer_transport::{JoinReply, JoinRequest, PeerAddress, TransportError};
 use platform::{Disk, Entropy};
 
 use crate::config::NodeConfig;
-use crate::directory::identity::{Identity, random_id};
+use crate::directory::identity::{Identity, directory_in, directory_key, random_id};
 use crate::directory::layout::{self, ASIDE_PREFIX, REPAIRING};
 use crate::directory::markers::clear_mark;
 use crate::directory::peers_file::KnownPeers;
@@ -46,6 +46,8 @@ struct Repair {
     was: Option<(NodeId, [u8; 16])>,
     /// The new directory's identity.
     directory: [u8; 16],
+    /// Whether the member is a witness.
+    witness: bool,
     /// The name of the quarantine directory.
     aside: String,
     /// The new member id and the cluster id, once admitted.
@@ -55,7 +57,8 @@ struct Repair {
 impl Repair {
     fn render(&self) -> String {
         let mut text = format!(
-            "directory={}\naside={}\ncause={}\n",
+            "{}={}\naside={}\ncause={}\n",
+            directory_key(self.witness),
             hex(&self.directory),
             self.aside,
             self.cause.replace('\n', " ")
@@ -76,10 +79,12 @@ impl Repair {
             let (id, cluster) = value(text, key)?.split_once(' ')?;
             Some((NodeId(id.parse().ok()?), unhex(cluster)?))
         };
+        let (directory, witness) = directory_in(text)?;
         Some(Repair {
             cause: value(text, "cause")?.to_owned(),
             was: member("was"),
-            directory: unhex(value(text, "directory")?)?,
+            directory,
+            witness,
             aside: value(text, "aside")?.to_owned(),
             admitted: member("admitted"),
         })
@@ -127,6 +132,7 @@ pub(crate) fn run<D: Disk>(
         cause,
         was,
         directory: random_id(entropy),
+        witness: config.witness,
         aside: free_aside(disk, &config.data_dir)?,
         admitted: None,
     };
@@ -263,13 +269,7 @@ fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(),
     let aside = data_dir.join(&repair.aside);
     move_aside(disk, data_dir, &aside, &layout::MEMBER)?;
     begin_log(disk, config, &repair.directory)?;
-    let identity = Identity {
-        cluster_id,
-        node_id,
-        directory: repair.directory,
-        founder: false,
-        feature_floor: None,
-    };
+    let identity = Identity::admitted(cluster_id, node_id, repair.directory, repair.witness);
     identity.store(disk, data_dir)?;
     clear_mark(disk, data_dir)?;
     remove(disk, &data_dir.join(REPAIRING))?;
@@ -319,6 +319,14 @@ pub(crate) fn move_aside<D: Disk>(
 pub fn is_readmitted<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, StartError> {
     let repair = Repair::load(disk, data_dir)?;
     Ok(repair.is_some_and(|repair| repair.admitted.is_some()))
+}
+
+/// Whether the member of a pending repair is a witness; `None` if no repair is pending.
+pub(crate) fn is_of_witness<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+) -> Result<Option<bool>, StartError> {
+    Ok(Repair::load(disk, data_dir)?.map(|repair| repair.witness))
 }
 
 /// An unused name for a quarantine directory.

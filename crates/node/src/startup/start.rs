@@ -23,7 +23,7 @@ use crate::handle::Node;
 use crate::membership::member_context::MemberContext;
 use crate::notices::Part;
 use crate::startup::machine::Machine;
-use crate::startup::{bootstrap, parts};
+use crate::startup::{bootstrap, parts, role};
 use crate::workers::{prefetch, threads};
 
 /// The backoff between a corrupt member's attempts to be readmitted.
@@ -68,6 +68,7 @@ impl Node {
         platform: &Platform<D, C>,
     ) -> Result<Node, StartError> {
         let lock = take_directory(&platform.disk, &config.data_dir)?;
+        let config = &role::settle(&platform.disk, config)?;
         let address = Some(&*config.peer_listen).filter(|it| !it.is_empty());
         let listener = address.map(peer_transport::bind).transpose()?;
         let entropy = platform.entropy.clone();
@@ -99,7 +100,8 @@ impl Node {
         })?;
         follow_configuration(&node, connected.clone());
         enforce_key_file_once_all_have_one(&node, connected, config);
-        let threads = threads::spawn(workers, prefetch::HELPERS)
+        let helpers = if config.witness { 0 } else { prefetch::HELPERS };
+        let threads = threads::spawn(workers, helpers)
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
         node.run_by(threads);
         node.announce();

@@ -426,6 +426,7 @@ fn an_admitted_node_without_a_membership_finds_its_cluster_from_a_new_address() 
         directory,
         founder: false,
         feature_floor: None,
+        witness: false,
     };
     crate::startup::new_log::begin_log(&OsDisk, &old, &directory).expect("writable");
     identity.store(&OsDisk, data_dir).expect("writable");

@@ -271,6 +271,7 @@ impl<D: Disk> Work<'_, D> {
             directory: random_id(self.entropy),
             founder: true,
             feature_floor,
+            witness: false,
         };
         identity.store(self.disk, self.data_dir)?;
         self.directory.complete()?;

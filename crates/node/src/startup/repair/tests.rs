@@ -353,11 +353,13 @@ fn a_repair_resumes_after_a_crash_at_any_point() {
         directory: [1; 16],
         founder: false,
         feature_floor: None,
+        witness: false,
     };
     let repair = Repair {
         cause: "a test".to_owned(),
         was: Some((NodeId(3), [7; 16])),
         directory: [2; 16],
+        witness: false,
         aside: "damaged-1".to_owned(),
         admitted: Some((NodeId(4), [7; 16])),
     };
@@ -402,6 +404,7 @@ fn the_repair_file_round_trips_and_is_ignored_if_corrupt() {
         cause: "log segment = damaged".to_owned(),
         was: None,
         directory: random_id(&OsEntropy),
+        witness: true,
         aside: "damaged-3".to_owned(),
         admitted: None,
     };

@@ -218,6 +218,7 @@ fn accept(server: &Server, request: &Invite) -> Result<(), String> {
         cluster_id: request.cluster,
         node_id: NodeId(request.member),
         directory: request.directory,
+        witness: false,
     };
     let accepted = invitation.accept(&OsDisk, &server.settings.data_dir);
     accepted.map_err(|error| error.to_string())?;

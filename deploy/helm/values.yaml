@@ -13,7 +13,7 @@ image:
 
 # The only architecture. For a single server, set replicaCount to 1.
 architecture: replicaset
-# 1, or 3 to 7; two members would lose their quorum at every restart. A single member initializes an empty volume at any start.
+# The number of data members: 1 to 7, or 2 to 6 with an arbiter. Two need one. A single member initializes an empty volume at any start.
 replicaCount: 3
 replicaSetName: rs0
 # Ours. Lets `helm install` create a new cluster, unless it finds the volumes of an earlier one. A tool that renders the chart
@@ -60,7 +60,39 @@ persistence:
   size: 20Gi
   annotations: {}
 
-# Ours. The members back up continuously (docs/operations/backup.md); there is no CronJob.
+# A witness, which drivers see as an arbiter. It votes and stores the log, but no collections. Use it with two or four data members.
+arbiter:
+  enabled: false
+  # Ours. Unlike MongoDB's arbiter it needs a volume, because its log is the second copy of every write while a data member is
+  # down. Writes stop when the volume is full. The other settings are those of `persistence`.
+  persistence:
+    size: 8Gi
+    storageClass: ""  # persistence.storageClass
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+    limits:
+      memory: 256Mi
+  podAntiAffinityPreset: ""  # that of the data members
+  # The top-level values of these names apply only to the data members.
+  extraFlags: []
+  affinity: {}
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  podLabels: {}
+  podAnnotations: {}
+  extraEnvVars: []
+  extraEnvVarsCM: ""
+  extraEnvVarsSecret: ""
+  extraVolumes: []
+  extraVolumeMounts: []
+  initContainers: []
+  sidecars: []
+  topologySpreadConstraints: []
+
+# Ours. The data members back up continuously (docs/operations/backup.md); there is no CronJob.
 backup:
   # s3://BUCKET/PREFIX, or a subdirectory of a volume in extraVolumeMounts that all members share.
   to: ""
@@ -102,7 +134,7 @@ podLabels: {}
 podAnnotations: {}
 terminationGracePeriodSeconds: 120
 
-# For the members' pods. These can contain templates. The data volume is named datadir.
+# For the data members' pods. These can contain templates. The data volume is named datadir.
 extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""

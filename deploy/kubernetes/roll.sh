@@ -1,5 +1,6 @@
 #!/bin/sh
 # Replaces the pods of a StatefulSet that do not have its current template, without losing the quorum.
+# The chart's witness, which is the StatefulSet NAME-arbiter, is included.
 # Usage: [STATEFULSET=cstore] sh roll.sh [KUBECTL_OPTION...], for example --namespace=db
 #
 # Pods are evicted, so the API server refuses for as long as the disruption budget forbids it. With two pods down it refuses
@@ -65,11 +66,18 @@ replace() {
     fi
 }
 
+is_updated() {
+    case $pod in
+        "$name"-arbiter-*) [ "$pod_revision" = "$witness_revision" ] ;;
+        *) [ "$pod_revision" = "$revision" ] ;;
+    esac
+}
+
 # Fails if an updated pod cannot create a container. Sets `crash` to an error message if one keeps exiting.
 check_updated_pods() {
     crash=
     while read -r pod pod_revision _ stopped; do
-        [ "$pod_revision" = "$revision" ] || continue
+        is_updated || continue
         for container in $stopped; do
             message="$pod does not start (${container#*:}); see \`kubectl logs $pod\` and \`kubectl describe pod $pod\`"
             case $container in
@@ -90,27 +98,33 @@ fields=$fields',{.spec.volumeClaimTemplates[*].metadata.name},{.spec.template.me
 previous='' unchanged_seconds=0
 while :; do
     state=$(kubectl "$@" get statefulset "$name" -o "jsonpath=$fields")
-    IFS=, read -r namespace generation observed revision replicas updated ready claims diagnostic <<END
+    witness=$(kubectl "$@" get statefulset "$name-arbiter" --ignore-not-found -o "jsonpath=$fields")
+    {
+        IFS=, read -r namespace generation observed revision replicas updated ready claims diagnostic
+        IFS=, read -r _ witness_generation witness_observed witness_revision witnesses updated_witnesses ready_witnesses _
+    } <<END
 $state
+$witness
 END
     [ -z "$diagnostic" ] || fail "$name is in diagnostic mode, so new pods run no server; first set diagnosticMode.enabled=false"
-    updated=${updated:-0} ready=${ready:-0}
+    replicas=$((replicas + ${witnesses:-0}))
+    updated=$((${updated:-0} + ${updated_witnesses:-0})) ready=$((${ready:-0} + ${ready_witnesses:-0}))
     # Until the controller has seen the latest template, the revision is the previous one.
-    if [ "$observed" = "$generation" ]; then
+    if [ "$observed,$witness_observed" = "$generation,$witness_generation" ]; then
         if [ "$updated" = "$replicas" ] && [ "$ready" = "$replicas" ]; then
             echo "all $replicas members are ready at revision $revision"
             exit
         fi
-        if [ "$state" = "$previous" ]; then
+        if [ "$state$witness" = "$previous" ]; then
             unchanged_seconds=$((unchanged_seconds + pause_seconds))
         else
-            previous=$state unchanged_seconds=0
+            previous=$state$witness unchanged_seconds=0
             echo "waiting: $updated of $replicas members updated, $ready ready"
         fi
         pods=$(kubectl "$@" get pods -l "${selector%,}" -o "go-template=$columns")
         check_updated_pods
         while read -r pod pod_revision server _; do
-            [ "$pod_revision" != "$revision" ] || continue
+            ! is_updated || continue
             case $server in
                 # Even after a crash: the updated pods may be exiting because they need this member, as in a recovery.
                 down) replace "$@" ;;

@@ -3,8 +3,16 @@
 {{- $auth := .Values.auth -}}
 {{- $tls := .Values.tls -}}
 {{- $backup := .Values.backup | default dict -}}
+{{- $count := int .Values.replicaCount -}}
+{{- $hasWitness := (.Values.arbiter).enabled -}}
 
-{{- if ne (len $auth.usernames) (len $auth.databases) -}}
+{{- if and (eq $count 2) (not $hasWitness) -}}
+  {{- fail "two members would lose their quorum at every restart; set arbiter.enabled=true, or replicaCount=3" -}}
+{{- else if and $hasWitness (or (lt $count 2) (gt $count 6)) -}}
+  {{- fail "arbiter.enabled needs a replicaCount of 2 to 6" -}}
+{{- else if and $hasWitness (gt (len (include "cstore.witnessName" .)) 52) -}}
+  {{- fail "the name is too long for the arbiter's StatefulSet; set fullnameOverride to at most 44 characters" -}}
+{{- else if ne (len $auth.usernames) (len $auth.databases) -}}
   {{- fail "auth.usernames and auth.databases must have the same length" -}}
 {{- else if and $auth.passwords (ne (len $auth.usernames) (len $auth.passwords)) -}}
   {{- fail "auth.passwords must be empty or as long as auth.usernames" -}}
@@ -39,9 +47,18 @@
     {{- fail "members without TLS cannot reach members that require it; first roll out tls.enabled with tls.mode=allowTLS" -}}
   {{- end -}}
 
+  {{- /* The pods that this upgrade would delete, each with the change that does so. */ -}}
+  {{- $leaving := dict -}}
+  {{- range untilStep $count (int .spec.replicas) 1 -}}
+    {{- $_ := set $leaving (printf "%s-%d" (include "cstore.name" $) .) "lowering replicaCount" -}}
+  {{- end -}}
+  {{- $witness := include "cstore.witnessName" $ -}}
+  {{- if and (not $hasWitness) (lookup "apps/v1" "StatefulSet" $.Release.Namespace $witness | dig "spec" "replicas" 0) -}}
+    {{- $_ := set $leaving (print $witness "-0") "disabling the arbiter" -}}
+  {{- end -}}
+
   {{- /* A removed member exits with code 0 at every start. So does any member on SIGTERM, but it then runs again. */ -}}
-  {{- range untilStep (int $.Values.replicaCount) (int .spec.replicas) 1 -}}
-    {{- $pod := printf "%s-%d" (include "cstore.name" $) . -}}
+  {{- range $pod, $change := $leaving -}}
     {{- $isRemoved := false -}}
     {{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "containerStatuses" list -}}
       {{- $exit := .state.terminated -}}
@@ -49,7 +66,7 @@
       {{- if and (eq .name "cstore") (not .ready) (eq (toString ($exit).reason) "Completed") }}{{ $isRemoved = true }}{{ end -}}
     {{- end -}}
     {{- if not $isRemoved -}}
-      {{- fail (printf "lowering replicaCount can lose the quorum; first run `cstore member remove` for %s; see docs/operations/kubernetes.md#scale" $pod) -}}
+      {{- fail (printf "%s can lose the quorum; first run `cstore member remove` for %s; see docs/operations/kubernetes.md#scale" $change $pod) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

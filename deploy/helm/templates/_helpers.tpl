@@ -8,7 +8,7 @@
 {{ include "cstore.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* The first N members, separated by commas. Takes (list ROOT N PORT). */}}
+{{/* The first N data members, separated by commas. Takes (list ROOT N PORT). */}}
 {{- define "cstore.addresses" -}}
 {{- $root := first . -}}
 {{- range $index := until (int (index . 1)) -}}
@@ -24,6 +24,27 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "cstore.memberLabels" -}}
 {{ include "cstore.labels" . }}
 app.kubernetes.io/component: member
+{{- end -}}
+
+{{- define "cstore.witnessName" -}}
+{{ include "cstore.name" . }}-arbiter
+{{- end -}}
+
+{{- define "cstore.witnessLabels" -}}
+{{ include "cstore.memberLabels" . }}
+cstore/witness: "true"
+{{- end -}}
+
+{{/*
+`arbiter` in the shape of the top-level values, as JSON. It repeats two defaults of values.yaml, which `--reuse-values` omits
+after an upgrade from a chart without them.
+*/}}
+{{- define "cstore.witnessValues" -}}
+{{- $own := .Values.arbiter | default dict | deepCopy -}}
+{{- $resources := dict "requests" (dict "cpu" "250m" "memory" "256Mi") "limits" (dict "memory" "256Mi") -}}
+{{- $_ := set $own "resources" ($own.resources | default $resources) -}}
+{{- $_ := set $own "persistence" (merge ($own.persistence | default dict) (dict "size" "8Gi") .Values.persistence) -}}
+{{- merge $own (dict "replicaCount" 1) (pick .Values "podAntiAffinityPreset") | toJson -}}
 {{- end -}}
 
 {{- define "cstore.authSecret" -}}
@@ -44,6 +65,7 @@ app.kubernetes.io/component: member
 {{- range until 7 -}}
 {{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "datadir-%s-%d" (include "cstore.name" $) .) }}true{{ end -}}
 {{- end -}}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "datadir-%s-0" (include "cstore.witnessName" .)) }}true{{ end -}}
 {{- end -}}
 
 {{/* The values that an upgrade cannot apply, as JSON. */}}
@@ -65,8 +87,10 @@ Parentheses, as below, make that an empty value instead of an error.
 {{ with last . }}{{ tpl (toYaml .) (first $) }}{{ end }}
 {{- end -}}
 
-{{/* The fields that all pods share. */}}
+{{/* The fields that all pods share. Takes (list ROOT VALUES), where VALUES has the pod's placement. */}}
 {{- define "cstore.pod" -}}
+{{- $placement := pick (last .) "nodeSelector" "tolerations" "priorityClassName" -}}
+{{- with first . -}}
 automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
 {{- with include "cstore.serviceAccount" . }}
 serviceAccountName: {{ quote . }}
@@ -81,9 +105,10 @@ imagePullSecrets:
   - name: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- range $field, $value := $placement }}
 {{- if $value }}
 {{ $field }}: {{ toJson $value }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end -}}

@@ -55,13 +55,18 @@ spec:
     metadata:
       labels: {{- include "cstore.labels" . | nindent 8 }}
     spec:
-      {{- include "cstore.pod" . | nindent 6 }}
+      {{- include "cstore.pod" (list . .Values) | nindent 6 }}
       restartPolicy: OnFailure
       containers:
         {{- range $index, $address := include "cstore.addresses" (list . .Values.replicaCount 28017) | splitList "," }}
         - name: member-{{ $index }}
           {{- include "cstore.jobContainer" $ | nindent 10 }}
           args: [health, "--admin={{ $address }}", --wait=600]
+        {{- end }}
+        {{- if (.Values.arbiter).enabled }}
+        - name: witness
+          {{- include "cstore.jobContainer" . | nindent 10 }}
+          args: [health, "--admin={{ include "cstore.witnessName" . }}-0.{{ include "cstore.domain" . }}:28017", --wait=600]
         {{- end }}
 ---
 apiVersion: v1
@@ -80,7 +85,7 @@ spec:
     metadata:
       labels: {{- include "cstore.labels" . | nindent 8 }}
     spec:
-      {{- include "cstore.pod" . | nindent 6 }}
+      {{- include "cstore.pod" (list . .Values) | nindent 6 }}
       # Restarts only the containers that failed; adding a user twice is an error.
       restartPolicy: OnFailure
       containers:

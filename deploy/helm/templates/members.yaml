@@ -3,7 +3,7 @@
 {{- $isReplicated := gt (int .Values.replicaCount) 1 -}}
 {{- $isDiagnostic := (.Values.diagnosticMode).enabled -}}
 {{- $anyAddress := ternary "0.0.0.0" "[::]" (not .Values.enableIPv6) -}}
-{{- $backup := .Values.backup | default dict -}}
+{{- $hasWitness := (.Values.arbiter).enabled | default false -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,50 +24,66 @@ metadata:
   name: {{ $name }}
   labels: {{- include "cstore.labels" . | nindent 4 }}
 spec:
+  {{- if $hasWitness }}
+  # maxUnavailable counts only the StatefulSets that have a pod, so it would allow an eviction while the witness has none.
+  minAvailable: {{ .Values.replicaCount }}
+  {{- else }}
   maxUnavailable: 1
+  {{- end }}
   selector:
     matchLabels: {{- include "cstore.memberLabels" . | nindent 6 }}
+{{- /*
+The witness has a StatefulSet of its own, but also the members' labels and headless Service. The disruption budget, the
+anti-affinity, the metrics and the wildcard certificate therefore cover it, also when it is added to a running cluster.
+*/}}
+{{- range $isWitness := ternary (list false true) (list false) $hasWitness }}
+{{- with $ }}
+{{- /* The values that the witness does not share with the data members. */}}
+{{- $own := ternary (include "cstore.witnessValues" . | fromJson) .Values $isWitness }}
+{{- $backup := $own.backup | default dict }}
+{{- $hasUsers := and .Values.auth.enabled (not $isWitness) }}
+{{- $labels := include (ternary "cstore.witnessLabels" "cstore.memberLabels" $isWitness) . }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ ternary (include "cstore.witnessName" .) $name $isWitness }}
   labels: {{- include "cstore.labels" . | nindent 4 }}
   annotations:
     cstore/fixed-values: {{ include "cstore.fixedValues" . | quote }}
     cstore/tls-mode: {{ include "cstore.tlsMode" . }}
 spec:
   serviceName: {{ $name }}-headless
-  replicas: {{ .Values.replicaCount }}
+  replicas: {{ $own.replicaCount }}
   podManagementPolicy: Parallel
   updateStrategy:
     type: OnDelete
   selector:
-    matchLabels: {{- include "cstore.memberLabels" . | nindent 6 }}
+    matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge (include "cstore.memberLabels" . | fromYaml) .Values.podLabels | toJson }}
+      labels: {{ merge (fromYaml $labels) ($own.podLabels | default dict) | toJson }}
       {{- $annotations := dict "kubectl.kubernetes.io/default-container" "cstore" }}
       {{- if $isDiagnostic }}{{ $_ := set $annotations "cstore/diagnostic-mode" "true" }}{{ end }}
-      annotations: {{ merge $annotations (.Values.podAnnotations | default dict) | toJson }}
+      annotations: {{ merge $annotations ($own.podAnnotations | default dict) | toJson }}
     spec:
-      {{- include "cstore.pod" . | nindent 6 }}
+      {{- include "cstore.pod" (list . $own) | nindent 6 }}
       terminationGracePeriodSeconds: {{ if $isDiagnostic }}1{{ else }}{{ .Values.terminationGracePeriodSeconds | default 120 }}{{ end }}
       {{- $selector := dict "matchLabels" (include "cstore.memberLabels" . | fromYaml) }}
       {{- $otherNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector | toJson }}
-      {{- if .Values.affinity }}
-      affinity: {{ toJson .Values.affinity }}
+      {{- if $own.affinity }}
+      affinity: {{ toJson $own.affinity }}
       {{- else }}
       affinity:
         podAntiAffinity:
-          {{- if eq .Values.podAntiAffinityPreset "hard" }}
+          {{- if eq $own.podAntiAffinityPreset "hard" }}
           requiredDuringSchedulingIgnoredDuringExecution: [{{ $otherNode }}]
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ $otherNode }}}]
           {{- end }}
       {{- end }}
       topologySpreadConstraints:
-        {{- with .Values.topologySpreadConstraints }}
+        {{- with $own.topologySpreadConstraints }}
         {{- include "cstore.items" (list $ .) | nindent 8 }}
         {{- else }}
         - topologyKey: topology.kubernetes.io/zone
@@ -75,10 +91,10 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: {{ toJson $selector }}
         {{- end }}
-      {{- $canBootstrap := and $isReplicated (not $isDiagnostic) }}
-      {{- if or $canBootstrap .Values.initContainers }}
+      {{- $canBootstrap := and $isReplicated (not $isDiagnostic) (not $isWitness) }}
+      {{- if or $canBootstrap $own.initContainers }}
       initContainers:
-        {{- include "cstore.items" (list . .Values.initContainers) | nindent 8 }}
+        {{- include "cstore.items" (list . $own.initContainers) | nindent 8 }}
       {{- end }}
       {{- if $canBootstrap }}
         # Only the first pod may initialize its volume, and only while bootstrap.yaml allows it. The image has no shell for a
@@ -99,7 +115,7 @@ spec:
             - {name: datadir, mountPath: /scratch/{{ $name }}-0-pending}
       {{- end }}
       {{- /* Values that set their own TMPDIR, or use this path, would otherwise get duplicate entries. */}}
-      {{- $extras := toJson (list .Values.extraEnvVars .Values.extraVolumeMounts) }}
+      {{- $extras := toJson (list $own.extraEnvVars $own.extraVolumeMounts) }}
       {{- $hasScratch := or $isDiagnostic (not (regexMatch `\bTMPDIR\b|["' ]/scratch["'\\]` $extras)) }}
       containers:
         - name: cstore
@@ -110,6 +126,9 @@ spec:
           {{- else }}
           args:
             - serve
+            {{- if $isWitness }}
+            - --witness
+            {{- end }}
             - --data-dir=/var/lib/cstore/data
             - --listen={{ $anyAddress }}:27017
             - --peer-listen={{ $anyAddress }}:17017
@@ -117,7 +136,7 @@ spec:
             - --advertise=$(POD_NAME).{{ include "cstore.domain" . }}:27017
             - --replica-set={{ .Values.replicaSetName }}
             {{- if $isReplicated }}
-            # All members, because any of them can be the only survivor.
+            # All data members, because any of them can be the only survivor.
             - --join={{ include "cstore.addresses" (list . .Values.replicaCount 17017) }}
             {{- end }}
             - {{ ternary "--auth" "--insecure" .Values.auth.enabled }}
@@ -144,7 +163,7 @@ spec:
             - --backup-key-file=/etc/cstore/backup.key
             {{- end }}
             {{- end }}
-            {{- range .Values.extraFlags }}
+            {{- range $own.extraFlags }}
             - {{ quote . }}
             {{- end }}
           {{- end }}
@@ -152,20 +171,20 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- if .Values.auth.enabled }}
+            {{- if $hasUsers }}
             - {name: MONGO_INITDB_ROOT_USERNAME, value: {{ quote .Values.auth.rootUser }}}
             - {name: MONGO_INITDB_ROOT_PASSWORD_FILE, value: /etc/cstore/root.password}
             {{- end }}
             {{- if $hasScratch }}
             - {name: TMPDIR, value: /scratch}
             {{- end }}
-            {{- include "cstore.items" (list . .Values.extraEnvVars) | nindent 12 }}
-          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+            {{- include "cstore.items" (list . $own.extraEnvVars) | nindent 12 }}
+          {{- if or $own.extraEnvVarsCM $own.extraEnvVarsSecret }}
           envFrom:
-            {{- with .Values.extraEnvVarsCM }}
+            {{- with $own.extraEnvVarsCM }}
             - configMapRef: {name: {{ tpl . $ | quote }}}
             {{- end }}
-            {{- with .Values.extraEnvVarsSecret }}
+            {{- with $own.extraEnvVarsSecret }}
             - secretRef: {name: {{ tpl . $ | quote }}}
             {{- end }}
           {{- end }}
@@ -188,7 +207,7 @@ spec:
             httpGet: {path: /health/ready, port: admin}
             periodSeconds: 5
             timeoutSeconds: 5
-          resources: {{ toJson .Values.resources }}
+          resources: {{ toJson $own.resources }}
           volumeMounts:
             - {name: datadir, mountPath: /var/lib/cstore}
             - {name: secrets, mountPath: /etc/cstore, readOnly: true}
@@ -196,10 +215,10 @@ spec:
             # The tools that run in this container need a temporary directory. /tmp is left to extraVolumeMounts.
             - {name: scratch, mountPath: /scratch}
             {{- end }}
-            {{- include "cstore.items" (list . .Values.extraVolumeMounts) | nindent 12 }}
-        {{- include "cstore.items" (list . .Values.sidecars) | nindent 8 }}
+            {{- include "cstore.items" (list . $own.extraVolumeMounts) | nindent 12 }}
+        {{- include "cstore.items" (list . $own.sidecars) | nindent 8 }}
       volumes:
-        {{- include "cstore.items" (list . .Values.extraVolumes) | nindent 8 }}
+        {{- include "cstore.items" (list . $own.extraVolumes) | nindent 8 }}
         - {name: scratch, emptyDir: {}}
         {{- if not .Values.persistence.enabled }}
         - {name: datadir, emptyDir: {}}
@@ -212,7 +231,7 @@ spec:
                   name: {{ include "cstore.authSecret" . }}
                   items:
                     - {key: mongodb-replica-set-key, path: cluster.key}
-                    {{- if .Values.auth.enabled }}
+                    {{- if $hasUsers }}
                     - {key: mongodb-root-password, path: root.password}
                     {{- end }}
               - secret:
@@ -236,7 +255,7 @@ spec:
                   name: {{ quote . }}
                   items: [{key: backup.key, path: backup.key}]
               {{- end }}
-  {{- with .Values.persistence }}
+  {{- with $own.persistence }}
   {{- if .enabled }}
   volumeClaimTemplates:
     - metadata:
@@ -254,3 +273,5 @@ spec:
             storage: {{ quote .size }}
   {{- end }}
   {{- end }}
+{{- end }}
+{{- end }}

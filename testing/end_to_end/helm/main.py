@@ -4,12 +4,16 @@ import os
 import subprocess
 import tempfile
 from pathlib import Path
+from typing import Any
+
+import yaml
 
 ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "deploy/helm"
 HELM = os.environ.get("HELM", "helm")
 NAME = "db-cstore"
 USERS = ("auth.usernames={app,reports}", "auth.databases={shop,sales}")
+WITNESS = ("replicaCount=2", "arbiter.enabled=true")
 VALID = [
     (),
     (*USERS, "tls.enabled=true", "metrics.enabled=true", "persistence.storageClass=-", "persistence.annotations.a=b"),
@@ -22,14 +26,27 @@ VALID = [
      "serviceAccount.create=true", "serviceAccount.annotations.a=b", "extraEnvVars[0].name=A", "extraEnvVarsCM=a",
      "extraEnvVarsSecret=a", "initContainers[0].name=a", "sidecars[0].name=b", "replicaCount=1"),
     ("diagnosticMode.enabled=true", "auth.rootPassword=a", "serviceAccount.name=a"),
+    WITNESS,
+    (*WITNESS, "persistence.enabled=false", "auth.enabled=false"),
+    (*WITNESS, "diagnosticMode.enabled=true", "auth.rootPassword=a"),
+    ("replicaCount=4", "arbiter.enabled=true", "tls.enabled=true", "arbiter.extraFlags={--tag=region=c}", "arbiter.nodeSelector.a=b",
+     "arbiter.tolerations[0].operator=Exists", "arbiter.podLabels.a=b", "arbiter.podAnnotations.a=b", "arbiter.sidecars[0].name=a",
+     "arbiter.initContainers[0].name=b", "arbiter.extraEnvVars[0].name=A", "arbiter.extraEnvVarsCM=a", "arbiter.priorityClassName=a"),
     # As after `helm upgrade --reuse-values` from a chart without them.
-    ("backup=null", "serviceAccount=null", "diagnosticMode=null", "enableIPv6=null", "terminationGracePeriodSeconds=null"),
+    ("backup=null", "serviceAccount=null", "diagnosticMode=null", "enableIPv6=null", "terminationGracePeriodSeconds=null",
+     "arbiter=null"),
 ]
 # Each with a part of its error message.
 INVALID = {
     "architecture=standalone": "architecture",
-    "replicaCount=2": "replicaCount",
-    "arbiter.enabled=true": "arbiter",
+    "replicaCount=2": "set arbiter.enabled=true",
+    "replicaCount=8": "replicaCount",
+    "replicaCount=1,arbiter.enabled=true": "2 to 6",
+    "replicaCount=7,arbiter.enabled=true": "2 to 6",
+    f"arbiter.enabled=true,fullnameOverride={'a' * 45}": "44 characters",
+    "arbiter.persistence.enabled=false": "enabled",
+    "arbiter.configuration=a": "configuration",
+    "arbiter.sidecars[0].image=a": "name",
     "externalAccess.enabled=true": "externalAccess",
     "persistence.existingClaim=a": "existingClaim",
     "global.storageClass=a": "storageClass",
@@ -57,6 +74,50 @@ INVALID = {
 }
 
 
+def render(*values: str) -> dict[tuple[str, str], Any]:
+    """The `spec` of each object, by its kind and name."""
+    text = subprocess.check_output([HELM, "template", "db", CHART, *(f"--set={value}" for value in values)], text=True)
+    return {(it["kind"], it["metadata"]["name"]): it.get("spec") for it in yaml.safe_load_all(text)}
+
+
+def check_witness() -> None:
+    shared = ("tls.enabled=true", "metrics.enabled=true", "persistence.storageClass=fast")
+    data_only = ("backup.to=s3://a/b", "backup.keySecret=a", "extraFlags={--memory=9000}", "nodeSelector.a=b", "sidecars[0].name=a")
+    objects, key = render(*WITNESS, *shared, *data_only), ("StatefulSet", f"{NAME}-arbiter")
+    data, witness = objects["StatefulSet", NAME], objects[key]
+    assert (data["replicas"], witness["replicas"], objects["PodDisruptionBudget", NAME]["minAvailable"]) == (2, 1, 2)
+    assert witness == render(*WITNESS, *shared)[key], "a value of the data members has reached the witness"
+    assert witness["serviceName"] == data["serviceName"] and witness["updateStrategy"] == {"type": "OnDelete"}
+
+    # Whatever selects the data members also selects the witness.
+    pod = witness["template"]["spec"]
+    selectors = [objects["Service", f"{NAME}-{it}"]["selector"] for it in ("headless", "metrics")]
+    selectors.append(objects["PodDisruptionBudget", NAME]["selector"]["matchLabels"])
+    for it in data, witness:
+        anti_affinity = it["template"]["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        selectors.append(anti_affinity[0]["labelSelector"]["matchLabels"])
+    for it in data, witness:
+        assert all(selector.items() <= it["template"]["metadata"]["labels"].items() for selector in selectors)
+
+    # It can neither create a cluster nor read a password.
+    assert "initContainers" not in pod and "root.password" not in str(pod)
+    assert {"--witness", "--auth", "--tls-mode=require"} <= set(pod["containers"][0]["args"])
+    assert any(f"--admin={NAME}-arbiter-0." in it["args"][1] for it in objects["Job", f"{NAME}-wait"]["template"]["spec"]["containers"])
+
+    claim = witness["volumeClaimTemplates"][0]["spec"]
+    assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "8Gi")
+    own = render(*WITNESS, *shared, "arbiter.persistence.storageClass=small", "arbiter.persistence.size=1Gi")
+    claim = own[key]["volumeClaimTemplates"][0]["spec"]
+    assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("small", "1Gi")
+    assert own["StatefulSet", NAME] == render(*WITNESS, *shared)["StatefulSet", NAME]
+
+    # As after `helm upgrade --reuse-values` from a chart without a witness.
+    defaults = yaml.safe_load((CHART / "values.yaml").read_text())["arbiter"]
+    assert render(*WITNESS, *shared, *(f"arbiter.{it}=null" for it in defaults if it != "enabled"))[key] == witness
+    # Adding a witness restarts no data member.
+    assert render("replicaCount=4", "arbiter.enabled=true")["StatefulSet", NAME] == render("replicaCount=4")["StatefulSet", NAME]
+
+
 def main() -> None:
     version = subprocess.check_output([os.environ["CSTORE"], "--version"], text=True).split()[1]
     assert f"appVersion: {version}\n" in (CHART / "Chart.yaml").read_text()
@@ -74,6 +135,7 @@ def main() -> None:
         monitored = f"--set=metrics.enabled=true,metrics.serviceMonitor.enabled=true,fullnameOverride={name}"
         rendered = subprocess.check_output([HELM, "template", "db", CHART, monitored], text=True)
         assert ("targetLabel: database_system, replacement: cstore" in rendered) == ("cstore" not in name), name
+    check_witness()
     print(f"{len(VALID)} sets of values rendered, {len(INVALID)} rejected")
 
 

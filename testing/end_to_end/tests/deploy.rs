@@ -110,19 +110,31 @@ fn only_evictions_within_the_disruption_budget_stop_kubernetes_members() {
 
 /// A stand-in for `kubectl` and `sleep`. The servers of the pods `$DOWN` are in the state `$SERVER`,
 /// an eviction follows the budget, and a replaced pod becomes ready during the next pause. Each
-/// state is a file named after the pod. The pods `$OLD` are outdated.
+/// state is a file named after the pod. The pods `$OLD` are outdated. The pod `$WITNESS`, if any,
+/// is the third one, and has a StatefulSet and a revision of its own.
 const KUBERNETES: &str = r#"
-mkdir old down && (cd old && touch ${OLD:-0 1 2}) && (cd down && touch ${DOWN:-0})
+mkdir old down && (cd old && touch ${OLD:-0 1 2}) && (cd down && touch ${DOWN-0} .)
 pauses=0
 others() { echo $((3 - $(ls "$1" | wc -l))); }
+lacks() { [ -e "$1" ] && echo 0 || echo 1; }
+describe() {
+    if [ -z "${WITNESS:-}" ]; then
+        [ "$1" != cstore ] || echo "db,2,2,new,3,$(others old),$(others down),${CLAIMS-data},${DIAGNOSTIC:-}"
+    elif [ "$1" = cstore ]; then
+        echo "db,2,2,new,2,$(($(lacks old/0) + $(lacks old/1))),$(($(lacks down/0) + $(lacks down/1))),data,"
+    else
+        echo "db,5,5,newer,1,$(lacks "old/$WITNESS"),$(lacks "down/$WITNESS"),data,"
+    fi
+}
 kubectl() {
     case "$1 $2" in
     "get poddisruptionbudget") ;;
-    "get statefulset") echo "db,2,2,new,3,$(others old),$(others down),${CLAIMS-data},${DIAGNOSTIC:-}" ;;
+    "get statefulset") describe "$3" ;;
     "get pods")
-        for pod in 2 1 0; do
+        for pod in ${WITNESS:-2} 1 0; do
+            [ "$pod" = "${WITNESS:-}" ] && new=newer || new=new
             [ -e "down/$pod" ] && server=${SERVER:-down} || server=ready
-            [ -e "old/$pod" ] && echo "$pod old $server" || echo "$pod new $server ${STOPPED:-}"
+            [ -e "old/$pod" ] && echo "$pod old $server" || echo "$pod $new $server ${STOPPED:-}"
         done ;;
     "create --raw")
         pod=${3#/api/v1/namespaces/db/pods/} && pod=${pod%/eviction}
@@ -157,6 +169,19 @@ fn roll(variables: &str) -> Vec<String> {
 fn a_rollout_replaces_the_pod_that_is_down_before_any_other() {
     let printed = roll("STOPPED='1:Error 0:PodInitializing'");
     assert_eq!(printed, ["evicted 0", "evicted 2", "evicted 1", DONE]);
+}
+
+#[test]
+fn a_rollout_includes_the_witness_of_the_chart() {
+    let with_witness = |variables| roll(&format!("WITNESS=cstore-arbiter-0; {variables}"));
+    let evicted = "evicted cstore-arbiter-0";
+    let all = with_witness("OLD=\"0 1 $WITNESS\"");
+    assert_eq!(all, ["evicted 0", evicted, "evicted 1", DONE]);
+    assert_eq!(with_witness("OLD=$WITNESS DOWN="), [evicted, DONE]);
+    assert_eq!(with_witness("OLD=1 DOWN="), ["evicted 1", DONE]);
+    let broken = with_witness("OLD='0 1' DOWN=$WITNESS STOPPED=0:ImagePullBackOff");
+    assert_eq!(broken.len(), 1, "{broken:?}");
+    assert!(broken[0].starts_with("cstore-arbiter-0 does not start"));
 }
 
 #[test]

@@ -349,6 +349,12 @@ pub(crate) fn record_bytes(header: &[u8]) -> usize {
     RECORD_HEADER_BYTES + u32_at(header, 0) as usize
 }
 
+/// Whether the unverified record that starts at `header` is entry `index` of `group`.
+pub(crate) fn is_entry(header: &[u8], group: u64, index: u64) -> bool {
+    header[8] == RecordKind::Entry as u8
+        && (u64_at(header, 16), u64_at(header, 24)) == (group, index)
+}
+
 impl RecordHeader {
     /// Reads and verifies the record at the beginning of `bytes`; returns it with its stored payload.
     pub fn decode(bytes: &[u8], seed: Seed) -> Result<(Self, &[u8]), BadRecord> {

@@ -92,8 +92,8 @@ impl Groups {
         }
         self.0
             .values()
-            .filter_map(|group| group.locations.get(group.first()))
-            .map(|location| location.segment)
+            .filter_map(|group| group.locations.nearest(group.first()))
+            .map(|(_, location)| location.segment)
             .min()
     }
 }

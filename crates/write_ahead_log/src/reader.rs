@@ -8,7 +8,8 @@ use platform::DiskFile;
 
 use crate::examination::replay_older;
 use crate::format::{
-    RECORD_HEADER_BYTES, RecordHeader, RecordKind, Seed, SegmentHeader, record_bytes,
+    BATCH_ALIGNMENT, BATCH_HEADER_BYTES, BatchHeader, RECORD_HEADER_BYTES, RecordHeader,
+    RecordKind, Seed, SegmentHeader, is_entry, record_bytes,
 };
 use crate::groups::Groups;
 use crate::locations::Location;
@@ -37,6 +38,19 @@ pub(crate) struct PublishedLog {
     /// The header of the oldest segment that has been read since the log was opened. Entries in
     /// older segments are not indexed yet.
     pub indexed_from: Option<SegmentHeader>,
+    /// See [`crate::WriteAheadLog::use_thin_index`].
+    pub has_thin_index: bool,
+}
+
+impl PublishedLog {
+    /// Must follow every addition to the index.
+    pub fn keep_index_thin(&mut self) {
+        if self.has_thin_index {
+            for group in self.groups.0.values_mut() {
+                group.locations.thin();
+            }
+        }
+    }
 }
 
 /// Reads synced entries; clones share the log.
@@ -74,7 +88,16 @@ impl WalReader {
         let mut window = None;
         let window_bytes = bytes_max.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
         let mut index = from;
-        while let Some((location, file)) = self.locate(group, index) {
+        let mut previous: Option<Location> = None;
+        while let Some((known, mut location, file)) = self.locate(group, index) {
+            if known < index {
+                // The previous entry is nearer than the anchor, unless it was superseded meanwhile.
+                let is_nearer =
+                    |it: &Location| it.segment == location.segment && it.offset > location.offset;
+                let start = previous.filter(is_nearer).unwrap_or(location);
+                location = self.search(&mut window, start, &file, (group, index))?;
+            }
+            previous = Some(location);
             let payload =
                 self.read_at((&mut window, window_bytes), location, &file, group, index)?;
             bytes += payload.len();
@@ -166,6 +189,7 @@ impl WalReader {
             }
         }
         published.indexed_from = Some(older.header);
+        published.keep_index_thin();
         Ok(true)
     }
 
@@ -182,8 +206,8 @@ impl WalReader {
         let offset_of = |index| {
             found
                 .locations
-                .get(index)
-                .map_or(0, |it| u64::from(it.offset))
+                .nearest(index)
+                .map_or(0, |(_, it)| u64::from(it.offset))
         };
         for (segment, entries) in found.locations.by_segment() {
             let (mut from, last) = entries.into_inner();
@@ -220,16 +244,61 @@ impl WalReader {
         sizes
     }
 
-    fn locate(&self, group: u64, index: u64) -> Option<(Location, SegmentFile)> {
+    /// See [`crate::locations::Locations::nearest`].
+    fn locate(&self, group: u64, index: u64) -> Option<(u64, Location, SegmentFile)> {
         let published = self.published.read();
-        let location = published.groups.0.get(&group)?.locations.get(index)?;
+        let (known, location) = published.groups.0.get(&group)?.locations.nearest(index)?;
         // A file is never recycled while a reader holds a clone of its handle, so its bytes stay
         // valid after the lock is released.
         let file = published
             .files
             .get(&location.segment)
             .expect("an entry's segment is kept");
-        Some((location, file.clone()))
+        Some((known, location, file.clone()))
+    }
+
+    /// Skips records from `at` on, up to the first that claims to be the entry. It reads headers
+    /// only, and the caller verifies the record that it finds.
+    fn search(
+        &self,
+        window: &mut Option<Window>,
+        mut at: Location,
+        file: &SegmentFile,
+        (group, index): (u64, u64),
+    ) -> Result<Location, WalError> {
+        let seed = Seed::of(u64::from(at.segment));
+        loop {
+            // A record is followed by another, or by padding and the header of the next batch.
+            let padding = (at.offset.wrapping_neg() as usize) % BATCH_ALIGNMENT;
+            let wanted = padding + BATCH_HEADER_BYTES.max(RECORD_HEADER_BYTES);
+            let held = window.as_ref().and_then(|it| it.rest(at));
+            if held.is_none_or(|bytes| bytes.len() < wanted) {
+                *window = Some(self.read_bytes(at, file, WINDOW_BYTES_MAX)?);
+            }
+            let bytes = window.as_ref().and_then(|it| it.rest(at));
+            let bytes = bytes.unwrap_or_default();
+            let skipped = if bytes.len() < RECORD_HEADER_BYTES {
+                None
+            } else if BatchHeader::decode(&bytes[padding..], seed).is_some() {
+                Some(padding + BATCH_HEADER_BYTES)
+            } else if is_entry(bytes, group, index) {
+                return Ok(at);
+            } else {
+                Some(record_bytes(bytes))
+            };
+            let next = skipped.and_then(|it| at.offset.checked_add(u32::try_from(it).ok()?));
+            at.offset = next.ok_or_else(|| {
+                self.damaged(at, format!("entry {index} of group {group} is missing"))
+            })?;
+        }
+    }
+
+    fn damaged(&self, location: Location, detail: String) -> WalError {
+        WalError::Damaged(Damage {
+            segment: path(&self.published.read().dir, u64::from(location.segment)),
+            offset: u64::from(location.offset),
+            detail,
+        })
     }
 
     fn read_at(
@@ -240,13 +309,7 @@ impl WalReader {
         group: u64,
         index: u64,
     ) -> Result<Vec<u8>, WalError> {
-        let damaged = |detail: String| {
-            WalError::Damaged(Damage {
-                segment: path(&self.published.read().dir, u64::from(location.segment)),
-                offset: u64::from(location.offset),
-                detail,
-            })
-        };
+        let damaged = |detail: String| self.damaged(location, detail);
         let record = match window.as_ref().and_then(|window| window.record(location)) {
             Some(record) => record,
             None => {
@@ -275,29 +338,31 @@ impl WalReader {
         file: &SegmentFile,
         window_bytes: usize,
     ) -> Result<Window, WalError> {
-        let read = |bytes: usize| {
-            let mut buffer = vec![0; bytes];
-            let count = file
-                .file
-                .read_at(&mut buffer, u64::from(location.offset))
-                .map_err(|source| {
-                    let path = path(&self.published.read().dir, u64::from(location.segment));
-                    WalError::io("read", &path)(source)
-                })?;
-            buffer.truncate(count);
-            Ok(buffer)
-        };
-        // Never read past the synced bytes. The writer may be changing them, and a window with half
-        // of the next record would look corrupt once that record is published.
-        let left = file.synced.saturating_sub(u64::from(location.offset));
-        let left = usize::try_from(left).unwrap_or(usize::MAX);
-        let mut bytes = read(window_bytes.min(left))?;
-        if bytes.len() >= RECORD_HEADER_BYTES {
-            let needed = record_bytes(&bytes);
-            if needed > bytes.len() && needed <= left {
-                bytes = read(needed)?;
+        let window = self.read_bytes(location, file, window_bytes)?;
+        if window.bytes.len() >= RECORD_HEADER_BYTES {
+            let needed = record_bytes(&window.bytes);
+            if needed > window.bytes.len() && needed <= file.synced_after(location) {
+                return self.read_bytes(location, file, needed);
             }
         }
+        Ok(window)
+    }
+
+    fn read_bytes(
+        &self,
+        location: Location,
+        file: &SegmentFile,
+        bytes_max: usize,
+    ) -> Result<Window, WalError> {
+        // Never read past the synced bytes. The writer may be changing them, and a window with half
+        // of the next record would look corrupt once that record is published.
+        let mut bytes = vec![0; bytes_max.min(file.synced_after(location))];
+        let read = file.file.read_at(&mut bytes, u64::from(location.offset));
+        let count = read.map_err(|source| {
+            let path = path(&self.published.read().dir, u64::from(location.segment));
+            WalError::io("read", &path)(source)
+        })?;
+        bytes.truncate(count);
         Ok(Window {
             segment: location.segment,
             offset: location.offset,
@@ -306,14 +371,26 @@ impl WalReader {
     }
 }
 
+impl SegmentFile {
+    fn synced_after(&self, location: Location) -> usize {
+        let left = self.synced.saturating_sub(u64::from(location.offset));
+        usize::try_from(left).unwrap_or(usize::MAX)
+    }
+}
+
 impl Window {
-    /// The bytes from the record's start, if the window holds the whole record.
-    fn record(&self, location: Location) -> Option<&[u8]> {
+    /// The bytes from `location` on, if the window includes it.
+    fn rest(&self, location: Location) -> Option<&[u8]> {
         if self.segment != location.segment {
             return None;
         }
         let at = location.offset.checked_sub(self.offset)? as usize;
-        let rest = self.bytes.get(at..)?;
+        self.bytes.get(at..)
+    }
+
+    /// The bytes from the record's start, if the window holds the whole record.
+    fn record(&self, location: Location) -> Option<&[u8]> {
+        let rest = self.rest(location)?;
         (rest.len() >= RECORD_HEADER_BYTES && record_bytes(rest) <= rest.len()).then_some(rest)
     }
 }
@@ -366,7 +443,7 @@ mod tests {
             log.append(1, index, &[b"entry", index.to_string().as_bytes()])
                 .expect("the log takes it");
             log.sync().expect("the disk takes it");
-            let (location, file) = reader.locate(1, index).expect("it is synced");
+            let (_, location, file) = reader.locate(1, index).expect("it is synced");
             let read = reader.read_at((&mut window, WINDOW_BYTES_MAX), location, &file, 1, index);
             assert_eq!(
                 read.expect("nothing is damaged"),

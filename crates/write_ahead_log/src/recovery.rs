@@ -70,6 +70,7 @@ pub(crate) fn settle<D: Disk>(
             groups,
             files: found.files,
             indexed_from: found.indexed_from,
+            has_thin_index: false,
         },
         tail: found.tail.map(|segment| Tail {
             sequence: segment.sequence,

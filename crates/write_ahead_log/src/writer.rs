@@ -299,6 +299,14 @@ impl<D: Disk> WriteAheadLog<D> {
         BackgroundAllocator::new(Arc::clone(&self.segments))
     }
 
+    /// From now on, the index takes a few bytes for each megabyte of the log instead of
+    /// [`crate::INDEX_BYTES_PER_ENTRY`]. A read of older entries first skips up to a megabyte.
+    pub fn use_thin_index(&mut self) {
+        let mut published = self.published.write();
+        published.has_thin_index = true;
+        published.keep_index_thin();
+    }
+
     /// A reader of synced entries, for any thread.
     pub fn reader(&self) -> WalReader {
         WalReader::new(Arc::clone(&self.published))
@@ -520,6 +528,7 @@ impl<D: Disk> WriteAheadLog<D> {
             let applied = published.groups.apply(&header, stored, location);
             applied.expect("this writer made it");
         }
+        published.keep_index_thin();
     }
 
     /// Passes the oldest segments that no group needs to the allocator. Nothing is freed before the

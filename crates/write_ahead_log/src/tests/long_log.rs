@@ -50,6 +50,19 @@ fn only_the_end_is_read_and_older_entries_are_indexed_on_demand() {
 }
 
 #[test]
+fn a_thin_index_finds_every_entry_of_the_older_segments() {
+    let (mut log, _) = open_end(&filled(1000), 990);
+    log.use_thin_index();
+    let reader = log.reader();
+    for index in (1..=1000).rev() {
+        let read = reader.read(1, index, 0).unwrap();
+        assert_eq!(texts(&read), [(index, format!("entry {index}."))]);
+    }
+    assert_eq!(reader.read(1, 1, usize::MAX).unwrap().len(), 1000);
+    assert_eq!(reader.sizes(1, 999).last().unwrap().0, 1000);
+}
+
+#[test]
 fn all_entries_after_the_held_position_are_read_on_open() {
     let (_, recovered) = open_end(&filled(3000), 1000);
     assert_eq!(recovered.groups[&1].entries.len(), 2000);

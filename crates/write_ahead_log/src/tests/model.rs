@@ -34,6 +34,8 @@ enum Step {
     FreeSpace,
     Crash,
     Restart,
+    /// Thins the index, until the log is reopened.
+    Thin,
     Read {
         group: u64,
         from: u8,
@@ -58,6 +60,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::FreeSpace),
         2 => Just(Step::Crash),
         1 => Just(Step::Restart),
+        2 => Just(Step::Thin),
         3 => (group, any::<u8>(), any::<u16>()).prop_map(|(group, from, bytes_max)| Step::Read { group, from, bytes_max }),
     ]
 }
@@ -213,12 +216,17 @@ impl Run {
                 Ok(()) => {
                     self.synced = copy(&self.buffered);
                     self.attempted.clear();
+                    for (id, group) in &self.synced {
+                        let all = log.reader().read(*id, group.start.index + 1, usize::MAX);
+                        assert_eq!(all.unwrap(), group.entries);
+                    }
                 }
                 Err(error) => {
                     assert!(error.is_disk_full(), "{error}");
                     self.attempted.push(copy(&self.buffered));
                 }
             },
+            Step::Thin => log.use_thin_index(),
             Step::Housekeep => match log.housekeep() {
                 Ok(_) => {}
                 Err(error) => assert!(error.is_disk_full(), "{error}"),

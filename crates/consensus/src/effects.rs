@@ -5,12 +5,12 @@
 //! 1. passes `persist` to the log thread, and sends `send_now` at once;
 //! 2. sends `send_after_sync` only once `sync_position` is durable (a position of 0 always is);
 //! 3. reports [`crate::Input::Durable`] when a persist is on disk;
-//! 4. installs `install_snapshot`, if any, and then passes `apply` to the state machine, reporting
-//!    [`crate::Input::Applied`];
+//! 4. installs `install_snapshot` or `reset_witness`, if any, and then passes `apply` to the state
+//!    machine, reporting [`crate::Input::Applied`];
 //! 5. answers proposals and reads, starts fetches and snapshots.
 
 use crate::input::{HardState, SnapshotMeta};
-use crate::membership::MembershipRefusal;
+use crate::membership::{Membership, MembershipRefusal};
 use crate::messages::Envelope;
 use crate::position::{
     Entry, LogIndex, LogPosition, NodeId, PersistPosition, ProposalId, ReadTicket, Term,
@@ -45,6 +45,10 @@ pub struct Effects {
     /// host must install the snapshot before writing the persist, so that a crash in between leaves
     /// the state machine ahead of the log; see [`crate::Recovered::applied`] for the recovery.
     pub install_snapshot: Option<SnapshotMeta>,
+    /// On a witness: the new start of its log, which is also in `persist.reset_to`. As with
+    /// `install_snapshot`, the host must make it the durably applied state before writing the
+    /// persist.
+    pub reset_witness: Option<WitnessReset>,
     /// Whether the role, term, leader or membership changed.
     pub status_changed: bool,
     /// Why this replica stepped down as leader, if it did. Informational only.
@@ -52,6 +56,15 @@ pub struct Effects {
     /// The term of an election that the previous leader requested by a leadership transfer. Only
     /// for logging.
     pub transfer_term: Option<Term>,
+}
+
+/// The whole state of a witness whose log was discarded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WitnessReset {
+    /// The position that counts as applied. It is committed.
+    pub position: LogPosition,
+    /// The members as of `position`, which may precede the addition of this witness.
+    pub membership: Membership,
 }
 
 /// Why a leader stepped down.

@@ -11,6 +11,8 @@ use crate::position::{
 pub struct Config {
     /// The id of this replica.
     pub id: NodeId,
+    /// Whether this replica is a witness. Must agree with [`crate::Member::witness`].
+    pub witness: bool,
     /// The random seed. Must differ between replicas and between restarts, because the ids of
     /// forwarded reads are derived from it.
     pub seed: u64,
@@ -33,6 +35,9 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// The size up to which applied entries stay cached for slow followers.
     pub cache_bytes_max: usize,
+    /// Whether a leader sends witnesses their entries only once per tick, while the data voters
+    /// commit promptly without them.
+    pub batches_witness_appends: bool,
     /// The duration of a leader lease. With `None`, the default, every batch of linearizable reads
     /// costs a heartbeat round. With `Some(ticks)`, the leader serves reads without a round for
     /// `ticks` after it sent heartbeats that a quorum acknowledged.
@@ -55,6 +60,7 @@ impl Config {
     pub fn new(id: NodeId, seed: u64) -> Config {
         Config {
             id,
+            witness: false,
             seed,
             election_ticks_min: 15,
             election_ticks_max: 30,
@@ -65,6 +71,7 @@ impl Config {
             inflight_bytes_max: 8 << 20,
             uncommitted_bytes_max: 64 << 20,
             cache_bytes_max: 32 << 20,
+            batches_witness_appends: true,
             lease_ticks: None,
         }
     }
@@ -227,7 +234,8 @@ pub enum Input {
     /// On a follower: a snapshot is completely received and durably staged. If the resulting
     /// effects lack `install_snapshot`, the snapshot is stale and may be discarded.
     SnapshotStaged(SnapshotMeta),
-    /// Entries up to this position were removed from the log on disk.
+    /// Entries up to this position were removed from the log on disk. On a witness, the position
+    /// must not exceed [`crate::Replica::witness_floor`].
     LogCompacted(LogPosition),
     /// Some member still needs the entries after this index. A leader sends the index in its
     /// heartbeats, so that the followers retain those entries too, in case one of them becomes

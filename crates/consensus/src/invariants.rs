@@ -137,6 +137,10 @@ impl Replica {
             after.issued.0 <= before.issued.0 + 1,
             "{id}: one step issued two persists"
         );
+        assert!(
+            !self.config.witness || matches!(self.role, Role::Follower(_)),
+            "{id}: a witness campaigns"
+        );
         let leads_on = before.role == RoleName::Leader
             && after.role == RoleName::Leader
             && after.term == before.term;

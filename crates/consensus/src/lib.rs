@@ -23,6 +23,7 @@
 //!    reported with [`Input::TicksSkipped`].
 //! 8. A removed member stays reachable until shortly after its removal commits, so that the leader
 //!    can notify it.
+//! 9. A witness removes no entry above [`Replica::witness_floor`], whatever its limits.
 //!
 //! # The protocol
 //! **Elections.** A follower whose randomized election timeout expires requests pre-votes, which
@@ -72,6 +73,10 @@
 //! the hosts. A snapshot holds only committed state, so the follower may install one from any
 //! sender, unless the follower's log already has those entries.
 //!
+//! **Witnesses.** A witness votes and keeps the log, but has no state machine and never leads. It
+//! retains every entry that some data voter lacks, and a stale data voter fetches them before it
+//! campaigns; `witness/mod.rs` has the rules and the safety argument.
+//!
 //! `tests/pitfalls.md` maps Raft's known pitfalls to tests, and `tests/golden/` holds golden
 //! scripts. `tests/exploration.rs` checks every interleaving of small clusters, and
 //! `tests/random_schedules.rs` random interleavings of larger clusters.
@@ -97,10 +102,12 @@ mod log_replication;
 mod membership;
 mod messages;
 mod position;
+mod receive;
 mod replica;
 mod roles;
+mod witness;
 
-pub use effects::{Effects, Fetch, LeadEnd, Persist, ProposalResult};
+pub use effects::{Effects, Fetch, LeadEnd, Persist, ProposalResult, WitnessReset};
 pub use input::{Config, HardState, Input, Proposal, Recovered, SnapshotContent, SnapshotMeta};
 pub use membership::{
     DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal,

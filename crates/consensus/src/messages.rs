@@ -3,6 +3,7 @@
 //! Any message may be lost, duplicated, delayed or reordered; none may be altered. An invalid
 //! message is dropped and never causes a panic.
 
+use crate::membership::Membership;
 use crate::position::{Entry, LogIndex, LogPosition, NodeId, Term};
 
 /// A message with its sender, its receiver and the sender's term.
@@ -71,6 +72,8 @@ pub enum Message {
         /// The entries after this index must be retained; see [`crate::Input::LogNeededAfter`].
         /// Only the receiver's host reads this field.
         needed_after: LogIndex,
+        /// See [`crate::Replica::witness_floor`]; 0 in a cluster without witnesses.
+        witness_floor: LogIndex,
     },
     /// The answer to a heartbeat.
     HeartbeatReply {
@@ -111,6 +114,18 @@ pub enum Message {
     },
     /// The answer to a log request.
     LogReply(LogBatch),
+    /// A witness has no leader, and offers its log to a data voter, which may campaign with it.
+    WitnessOffer {
+        /// The position of the last entry in the sender's log.
+        last: LogPosition,
+    },
+    /// Takes the place of a snapshot for a witness. Answered like an append request.
+    WitnessReset {
+        /// A committed position, after which the receiver's log starts unless it has that entry.
+        position: LogPosition,
+        /// The members as of `position`.
+        membership: Membership,
+    },
 }
 
 /// Entries of a replica that is not the leader.

@@ -47,6 +47,9 @@ pub struct PeerProgress {
     pub heard_ticks_ago: Option<u32>,
     /// Whether the follower's last heartbeat reply reported a full disk.
     pub disk_full: bool,
+    /// Whether the follower is a witness that is behind the leader's log, and cannot be reset until
+    /// an absent data member returns or is removed.
+    pub awaits_floor: bool,
 }
 
 /// One replica of the log: a pure function of its inputs.
@@ -80,6 +83,8 @@ pub struct Replica {
     pub(crate) abstains: bool,
     /// See [`Input::LogNeededAfter`].
     pub(crate) needed_after: LogIndex,
+    /// See [`Replica::witness_floor`].
+    pub(crate) witness_floor: LogIndex,
     /// Ticks since this replica heard from a leader or started, regardless of role changes. Counted
     /// only with leases, and only while the replica is not the leader.
     pub(crate) leader_heard_ticks: u32,
@@ -98,7 +103,7 @@ impl Hash for Replica {
         (&self.role, &self.precedence, self.leader_heard_ticks).hash(state);
         (&self.contested, &self.pending_log_requests).hash(state);
         self.disk_full.hash(state);
-        self.abstains.hash(state);
+        (self.abstains, self.witness_floor).hash(state);
     }
 }
 
@@ -184,6 +189,7 @@ impl Replica {
             disk_full: false,
             abstains: false,
             needed_after: log_start.index,
+            witness_floor: LogIndex(0),
             leader_heard_ticks: 0,
             next_read_number,
             out: Effects::default(),
@@ -220,6 +226,7 @@ impl Replica {
             self.handle(input);
         }
         self.advance_leader_commit();
+        self.advance_witness_floor();
         self.follow_committed_membership();
         self.advance_read_rounds();
         self.advance_transfer();
@@ -292,6 +299,8 @@ impl Replica {
             self.tick_transfer();
             self.tick_full_disk();
             self.tick_heartbeat();
+            self.tick_witness_floor();
+            self.tick_witness_batching();
             self.tick_read_rounds();
             self.tick_leadership();
         } else {
@@ -300,139 +309,6 @@ impl Replica {
     }
 
     // ---- messages ----
-
-    fn receive(&mut self, envelope: Envelope) {
-        let Envelope {
-            from,
-            to,
-            term,
-            message,
-        } = envelope;
-        if to != self.config.id || from == to || !is_plausible(term, &message) {
-            return;
-        }
-        match message {
-            Message::PreVoteRequest { last } => return self.pre_vote_requested(from, term, last),
-            Message::PreVoteReply { granted } => {
-                self.reply_times.answered(from);
-                if granted {
-                    return self.pre_vote_granted(from, term);
-                }
-            }
-            Message::VoteReply { .. } | Message::LogOffer { .. } => self.reply_times.answered(from),
-            Message::VoteRequest {
-                transfer: false, ..
-            } if (term > self.term || self.config.lease_ticks.is_some()) && self.hears_leader() => {
-                return;
-            }
-            _ => {}
-        }
-        if term < self.term {
-            return self.receive_outdated(from, &message);
-        }
-        if term > self.term {
-            let leads = matches!(
-                message,
-                Message::AppendRequest { .. } | Message::Heartbeat { .. }
-            );
-            self.become_follower(term, leads.then_some(from));
-        }
-        self.receive_current(from, message);
-    }
-
-    /// Handles a message of an older term. A request is answered with the current term; a reply is
-    /// ignored.
-    fn receive_outdated(&mut self, from: NodeId, message: &Message) {
-        match message {
-            Message::AppendRequest { .. } | Message::Heartbeat { .. } => {
-                self.adaptive_timeouts.still_leads(from, &self.config);
-                let disk_full = self.disk_full;
-                let reply = Message::HeartbeatReply {
-                    read_round: 0,
-                    disk_full,
-                    abstains: self.abstains,
-                    applied: self.applied,
-                };
-                self.send_now(from, reply);
-            }
-            Message::VoteRequest { .. } => {
-                self.send_now(from, Message::VoteReply { granted: false });
-            }
-            Message::ReadIndexRequest { request } => {
-                let request = *request;
-                self.send_now(
-                    from,
-                    Message::ReadIndexReply {
-                        request,
-                        index: None,
-                    },
-                );
-            }
-            // A newer log is of use whatever its owner's term.
-            Message::LogOffer { last } => self.log_offered(from, *last),
-            Message::PreVoteRequest { .. }
-            | Message::LogRequest { .. }
-            | Message::LogReply(_)
-            | Message::PreVoteReply { .. }
-            | Message::VoteReply { .. }
-            | Message::AppendReply { .. }
-            | Message::HeartbeatReply { .. }
-            | Message::ReadIndexReply { .. }
-            | Message::TimeoutNow => {}
-        }
-    }
-
-    /// Handles a message of the current term.
-    fn receive_current(&mut self, from: NodeId, message: Message) {
-        match message {
-            Message::PreVoteRequest { .. } => {}
-            Message::PreVoteReply { granted } => {
-                if !granted {
-                    self.pre_vote_refused(from);
-                }
-            }
-            Message::VoteRequest { last, transfer } => {
-                self.out.transfer_term = transfer.then_some(self.term);
-                self.vote_requested(from, last);
-                if transfer {
-                    self.prepare_to_replace_successor();
-                }
-            }
-            Message::VoteReply { granted } => self.vote_replied(from, granted),
-            Message::AppendRequest {
-                previous,
-                entries,
-                commit,
-            } => {
-                self.append_requested(from, previous, entries, commit);
-            }
-            Message::AppendReply { outcome } => self.append_replied(from, outcome),
-            Message::Heartbeat {
-                commit, read_round, ..
-            } => {
-                self.heartbeat_received(from, commit, read_round);
-            }
-            Message::HeartbeatReply {
-                read_round,
-                disk_full,
-                abstains,
-                applied: _,
-            } => {
-                self.record_disk_state(from, disk_full);
-                self.record_abstention(from, abstains);
-                self.heartbeat_replied(from, read_round);
-            }
-            Message::ReadIndexRequest { request } => self.read_index_requested(from, request),
-            Message::ReadIndexReply { request, index } => self.read_index_replied(request, index),
-            Message::TimeoutNow => self.timeout_now(from),
-            Message::LogOffer { last } => {
-                self.pre_vote_refused(from);
-                self.log_offered(from, last);
-            }
-            Message::LogRequest { previous } => self.log_requested(from, previous),
-            Message::LogReply(batch) => self.log_received(from, batch),
-        }
-    }
 
     pub(crate) fn send_now(&mut self, to: NodeId, message: Message) {
         self.send_now_in(self.term, to, message);
@@ -552,8 +428,8 @@ impl Replica {
     /// Whether this replica's removal is committed.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        let members = &self.committed_membership().members;
-        !members.is_empty() && !members.contains_key(&self.config.id)
+        let (committed, own) = (self.committed_membership(), self.config.id);
+        own.0 < committed.next_node_id && !committed.members.contains_key(&own)
     }
 
     /// The current role.
@@ -668,6 +544,7 @@ impl Replica {
                 recently_active: progress.is_recently_active(&self.config),
                 heard_ticks_ago: progress.heard_ticks_ago(),
                 disk_full: progress.disk_full == Some(true),
+                awaits_floor: self.awaits_floor(*id),
             };
             (*id, peer)
         });
@@ -679,17 +556,4 @@ impl Replica {
     pub fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.log.term_at(index)
     }
-}
-
-/// Whether the term and index of a message are in range.
-fn is_plausible(term: Term, message: &Message) -> bool {
-    let index = match message {
-        Message::AppendRequest { previous, .. } => previous.index,
-        Message::LogReply(batch) => batch.previous.index,
-        Message::PreVoteRequest { last } | Message::VoteRequest { last, .. } => last.index,
-        _ => LogIndex(0),
-    };
-    // The only valid message with term 0 is a refused pre-vote.
-    let refusal = matches!(message, Message::PreVoteReply { granted: false });
-    (term > Term(0) || refusal) && term.0 <= NUMBER_MAX && index.0 <= NUMBER_MAX
 }

@@ -11,6 +11,8 @@ use crate::linearizable_reads::rounds::ReadRounds;
 use crate::log_replication::progress::Progress;
 use crate::messages::AppendOutcome;
 use crate::position::{LogIndex, NodeId, PersistPosition};
+use crate::witness::batching::Batching;
+use crate::witness::floor::FloorState;
 
 /// A replica's role, without its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -84,4 +86,6 @@ pub(crate) struct Leader {
     /// The size of the entries after the commit index.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) heartbeat_elapsed: u32,
+    pub(crate) floor: FloorState,
+    pub(crate) batching: Batching,
 }

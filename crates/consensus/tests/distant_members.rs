@@ -40,6 +40,7 @@ fn heartbeat(replica: &mut Replica) {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(replica, TWO, 1, heartbeat);
 }

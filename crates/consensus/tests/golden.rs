@@ -299,6 +299,7 @@ impl Script {
                 id: member,
                 context,
                 priority,
+                witness: false,
             },
             "promote" => MembershipChange::Promote(member),
             "demote" => MembershipChange::Demote {
@@ -310,6 +311,7 @@ impl Script {
                 context,
                 priority,
                 removes: words.node(3),
+                witness: false,
             },
             "reconfigure" => MembershipChange::Reconfigure {
                 promote: words.key_nodes("promote"),

@@ -168,6 +168,7 @@ fn a_heartbeat_does_not_commit_fetched_entries_in_place_of_acknowledged_ones() {
         commit: LogIndex(2),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut replica, TWO, 4, heartbeat);
     assert_eq!(replica.commit(), LogIndex(1));

@@ -75,6 +75,7 @@ fn stepping_down_within_a_term_keeps_the_vote() {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut candidate, THREE, 2, heartbeat);
     assert_eq!(
@@ -138,6 +139,7 @@ fn a_learner_never_campaigns() {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut learner, TWO, 1, heartbeat);
     assert!(
@@ -296,6 +298,7 @@ fn arbitrary_peer_messages_cause_no_panic() {
                     commit: LogIndex(number()),
                     read_round: number(),
                     needed_after: LogIndex(0),
+                    witness_floor: LogIndex(0),
                 },
                 8 => Message::HeartbeatReply {
                     read_round: number(),
@@ -366,6 +369,7 @@ fn a_follower_with_a_live_leader_votes_only_in_a_leadership_transfer() {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat);
     let request = |transfer| Message::VoteRequest {
@@ -389,6 +393,7 @@ fn a_follower_disconnected_from_the_leader_grants_a_pre_vote_at_once() {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat());
     let request = || Message::PreVoteRequest {
@@ -452,6 +457,7 @@ fn an_abstaining_voter_is_needed_only_until_it_hears_a_leader() {
                 commit: LogIndex(0),
                 read_round: 0,
                 needed_after: LogIndex(0),
+                witness_floor: LogIndex(0),
             };
             let _ = receive(&mut voter, THREE, 2, heartbeat);
         }
@@ -499,6 +505,7 @@ fn a_voter_that_refuses_a_successor_campaigns_soon_unless_that_one_wins() {
                 commit: LogIndex(0),
                 read_round: 0,
                 needed_after: LogIndex(0),
+                witness_floor: LogIndex(0),
             };
             let _ = receive(&mut voter, TWO, 2, heartbeat);
         }

@@ -238,6 +238,7 @@ fn a_lower_priority_waits_longer() {
             commit: LogIndex(0),
             read_round: 0,
             needed_after: LogIndex(0),
+            witness_floor: LogIndex(0),
         };
         let _ = receive(&mut replica, TWO, 1, heartbeat);
         for _ in 0..longest - 1 {
@@ -293,6 +294,7 @@ fn with_leases_a_voter_honors_the_lease_even_after_a_term_change() {
         commit: LogIndex(0),
         read_round: 5,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     // A stray reply of a newer term makes the voter forget its leader, but the voter must still
@@ -343,6 +345,7 @@ fn with_leases_a_connection_reset_triggers_no_campaign() {
         commit: LogIndex(0),
         read_round: 5,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
     let _ = step(&mut voter, Input::PeerDisconnected(TWO));

@@ -115,6 +115,7 @@ fn request_ids_of_forwarded_reads_are_not_reused_after_a_restart() {
             commit: LogIndex(0),
             read_round: 0,
             needed_after: LogIndex(0),
+            witness_floor: LogIndex(0),
         };
         let _ = receive(&mut follower, TWO, 1, heartbeat);
         let mut requests = BTreeSet::new();
@@ -141,6 +142,7 @@ fn forwarded_reads_are_resent_and_fail_on_timeout_or_leader_change() {
         commit: LogIndex(0),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat.clone());
     let asked = step(&mut follower, Input::Read(vec![ReadTicket(1)])).send_now;

@@ -232,6 +232,7 @@ fn heartbeats_and_their_answers_never_wait_for_the_disk() {
         commit: LogIndex(0),
         read_round: 9,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let effects = receive(&mut follower, TWO, 1, heartbeat);
     assert_eq!(
@@ -304,6 +305,7 @@ fn commit_beyond_the_own_log_is_clamped() {
         commit: LogIndex(u64::MAX),
         read_round: 0,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let _ = receive(&mut follower, TWO, 1, heartbeat);
     assert_eq!(follower.commit(), LogIndex(1));

@@ -318,12 +318,14 @@ impl Schedule {
                         context,
                         priority,
                         removes,
+                        witness: false,
                     }
                 } else {
                     MembershipChange::AddLearner {
                         id,
                         context,
                         priority,
+                        witness: false,
                     }
                 }
             }
@@ -343,7 +345,11 @@ impl Schedule {
                 MembershipChange::Reconfigure { promote, remove }
             }
             (7, Some(any)) if self.dice.roll(2) == 0 => {
-                let record = Member { context, priority };
+                let record = Member {
+                    context,
+                    priority,
+                    witness: false,
+                };
                 let added = (id.0..11).take(self.dice.roll(3)).map(NodeId);
                 let learners: BTreeMap<_, _> = added.map(|id| (id, record.clone())).collect();
                 for id in learners.keys() {

@@ -213,6 +213,7 @@ fn entries_memberships_and_hard_state_survive_their_encoding() {
         Member {
             context: Payload::from(&b"a"[..]),
             priority: 3,
+            witness: false,
         },
     )]);
     let membership = Membership {

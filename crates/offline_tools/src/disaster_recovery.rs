@@ -555,6 +555,7 @@ impl DisasterRecovery {
             }
             .encode(),
             priority: consensus::DEFAULT_PRIORITY,
+            witness: false,
         });
         if given_up.other_members {
             // Drop the replica set configuration: it may make this member hidden and unelectable,

@@ -30,6 +30,9 @@ pub fn envelope_bytes(envelope: &Envelope) -> usize {
     let entries = match &envelope.message {
         Message::AppendRequest { entries, .. } => entries.as_slice(),
         Message::LogReply(batch) => batch.entries.as_slice(),
+        Message::WitnessReset { membership, .. } => {
+            return OVERHEAD_BYTES + membership_bytes(membership);
+        }
         _ => &[],
     };
     OVERHEAD_BYTES + entries.iter().map(entry_bytes).sum::<usize>()
@@ -252,10 +255,12 @@ fn message_to_wire(message: Message) -> wire::Message {
             commit,
             read_round,
             needed_after,
+            witness_floor,
         } => wire::Message::Heartbeat(wire::Heartbeat {
             commit: commit.0,
             read_round,
             needed_after: Some(needed_after.0),
+            witness_floor: witness_floor.0,
         }),
         Message::HeartbeatReply {
             read_round,
@@ -290,6 +295,16 @@ fn message_to_wire(message: Message) -> wire::Message {
             entries: batch.entries.into_iter().map(entry_to_wire).collect(),
             commit: batch.commit.0,
             last: position_to_wire(batch.last),
+        }),
+        Message::WitnessOffer { last } => wire::Message::WitnessOffer(wire::WitnessOffer {
+            last: position_to_wire(last),
+        }),
+        Message::WitnessReset {
+            position,
+            membership,
+        } => wire::Message::WitnessReset(wire::WitnessReset {
+            position: position_to_wire(position),
+            membership: membership_to_wire(&membership),
         }),
     }
 }
@@ -349,6 +364,7 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
             // Leaders of older versions omit this field. Defaulting to the commit index retains no
             // extra log entries.
             needed_after: LogIndex(heartbeat.needed_after.unwrap_or(heartbeat.commit)),
+            witness_floor: LogIndex(heartbeat.witness_floor),
         },
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {
             read_round: reply.read_round,
@@ -373,6 +389,13 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
             commit: LogIndex(reply.commit),
             last: position_from_wire(reply.last),
         }),
+        wire::Message::WitnessOffer(offer) => Message::WitnessOffer {
+            last: position_from_wire(offer.last),
+        },
+        wire::Message::WitnessReset(reset) => Message::WitnessReset {
+            position: position_from_wire(reset.position),
+            membership: membership_from_wire(reset.membership, Kind::Messages)?,
+        },
     })
 }
 
@@ -427,6 +450,7 @@ fn membership_to_wire(membership: &Membership) -> wire::Membership {
             id: id.0,
             context: Bytes::from_owner(Arc::clone(&member.context)),
             priority: (member.priority != DEFAULT_PRIORITY).then_some(member.priority),
+            witness: member.witness,
         })
         .collect();
     wire::Membership {
@@ -452,6 +476,7 @@ fn membership_from_wire(
                 Member {
                     context: payload(&member.context),
                     priority: member.priority.unwrap_or(DEFAULT_PRIORITY),
+                    witness: member.witness,
                 },
             )
         })

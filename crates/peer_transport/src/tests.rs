@@ -288,6 +288,7 @@ fn heartbeat(from: u64, to: u64, read_round: u64) -> Envelope {
         commit: LogIndex(1),
         read_round,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     Envelope {
         from: NodeId(from),

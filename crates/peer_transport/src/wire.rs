@@ -105,7 +105,7 @@ pub struct Envelope {
     pub term: u64,
     #[prost(
         oneof = "Message",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub message: Option<Message>,
 }
@@ -140,6 +140,11 @@ pub enum Message {
     LogRequest(LogRequest),
     #[prost(message, tag = "23")]
     LogReply(LogReply),
+    /// This and the next type are sent only by or to a witness, which needs feature level 11.
+    #[prost(message, tag = "24")]
+    WitnessOffer(WitnessOffer),
+    #[prost(message, tag = "25")]
+    WitnessReset(WitnessReset),
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -184,6 +189,20 @@ pub struct LogReply {
     pub commit: u64,
     #[prost(message, required, tag = "4")]
     pub last: Position,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WitnessOffer {
+    #[prost(message, required, tag = "1")]
+    pub last: Position,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WitnessReset {
+    #[prost(message, required, tag = "1")]
+    pub position: Position,
+    #[prost(message, required, tag = "2")]
+    pub membership: Membership,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -246,6 +265,8 @@ pub struct Member {
     /// The member's election priority; absent if it is the default.
     #[prost(uint32, optional, tag = "3")]
     pub priority: Option<u32>,
+    #[prost(bool, tag = "4")]
+    pub witness: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -270,6 +291,8 @@ pub struct Heartbeat {
     pub read_round: u64,
     #[prost(uint64, optional, tag = "3")]
     pub needed_after: Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub witness_floor: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -7,6 +7,9 @@
 //! snapshot first. In a stalemate, pre-candidates also stop breaking ties, because the winner of
 //! the tie may be the one that reaches no quorum.
 //!
+//! A witness cannot win, so its log is fetched without that wait (`witness/offers.rs`). It has no
+//! snapshot, and ignores a request for compacted entries; only a non-voter can need those.
+//!
 //! # Safety
 //! Every log is a prefix of the log of the leader that wrote its last entry. Each batch names the
 //! end of its source's log and is judged alone, so lost, repeated and late batches, a change of
@@ -55,6 +58,10 @@ pub(crate) struct ContestedElection {
     replies: BTreeMap<NodeId, Option<LogPosition>>,
     /// The voters that were asked for their logs.
     sources: BTreeSet<NodeId>,
+    /// The witnesses that offered their logs. This replica's membership may not have them yet.
+    witnesses: BTreeSet<NodeId>,
+    /// The end of the log that is being fetched, if its source is a witness.
+    witness_log: Option<LogPosition>,
     /// Ticks until the latest request counts as lost.
     request_ticks_left: u32,
 }
@@ -73,7 +80,7 @@ impl ContestedElection {
 impl Replica {
     // ---- the stalemate ----
 
-    pub(super) fn note_contested_election(&mut self) {
+    pub(crate) fn note_contested_election(&mut self) {
         let ticks_left = self.stalemate_ticks();
         self.contested.get_or_insert(ContestedElection {
             ticks_left,
@@ -81,7 +88,7 @@ impl Replica {
         });
     }
 
-    pub(super) fn is_in_stalemate(&self) -> bool {
+    pub(crate) fn is_in_stalemate(&self) -> bool {
         self.contested.as_ref().is_some_and(|it| it.ticks_left == 0)
     }
 
@@ -101,15 +108,35 @@ impl Replica {
         }
     }
 
+    /// Handles a witness's offer of a newer log. The caller has noted the contested election.
+    pub(crate) fn fetch_from_witness(&mut self, witness: NodeId, last: LogPosition) {
+        let election = self.contested.as_mut().expect("an offer has state");
+        election.witnesses.insert(witness);
+        // In a stalemate, the witness's vote may complete a quorum whose newest log is another's.
+        self.count_potential_vote(witness, Some(last));
+        self.begin_fetch(witness, last);
+    }
+
+    /// Requests a log that ends at `last`, unless another fetch is in progress. A witness's log
+    /// gives way to a newer one, because rule 3 may forbid fetching it however often it is offered.
+    fn begin_fetch(&mut self, source: NodeId, last: LogPosition) {
+        let election = self.contested.as_mut().expect("an offer has state");
+        let is_newer = (election.witness_log).is_some_and(|it| !it.is_up_to_date_with(last));
+        if election.request_ticks_left == 0 || is_newer {
+            election.witness_log = election.witnesses.contains(&source).then_some(last);
+            self.request_log(source, self.log.last());
+        }
+    }
+
     /// Records a granted pre-vote or an offer, and starts a fetch if that would win the election.
     pub(super) fn count_potential_vote(&mut self, from: NodeId, offer: Option<LogPosition>) {
-        let may_fetch = self.may_fetch() && self.may_campaign();
+        let may_fetch = self.is_in_stalemate() && self.may_fetch() && self.may_campaign();
         let Some(election) = self.contested.as_mut().filter(|_| may_fetch) else {
             return;
         };
         election.replies.insert(from, offer);
         let would_vote = |id| id == self.config.id || election.replies.contains_key(&id);
-        if election.request_ticks_left > 0 || !self.memberships.latest().has_quorum(would_vote) {
+        if !self.memberships.latest().has_quorum(would_vote) {
             return;
         }
         let replies = election.replies.iter();
@@ -117,13 +144,18 @@ impl Replica {
         if let Some((source, last)) = offers.max_by_key(|(_, last)| (last.term, last.index))
             && !self.log.last().is_up_to_date_with(last)
         {
-            self.request_log(source, self.log.last());
+            self.begin_fetch(source, last);
         }
     }
 
-    fn may_fetch(&self) -> bool {
+    pub(crate) fn may_fetch(&self) -> bool {
         let is_candidate = matches!(self.role, Role::Candidate(_));
-        self.is_in_stalemate() && self.leader().is_none() && !is_candidate
+        self.leader().is_none() && !is_candidate
+    }
+
+    fn has_offer_from_witness(&self, peer: NodeId) -> bool {
+        let election = self.contested.as_ref();
+        election.is_some_and(|it| it.witnesses.contains(&peer))
     }
 
     /// Whether this replica has asked `peer` for its log since it last knew a leader.
@@ -137,8 +169,15 @@ impl Replica {
         let election = self.contested.as_mut().expect("a stalemate has state");
         election.sources.insert(source);
         election.request_ticks_left = ticks;
-        // Waiting for the sync keeps the source from outrunning this disk.
-        self.send_after_sync(source, Message::LogRequest { previous });
+        // Waiting for the sync keeps the source from outrunning this disk. A witness's log may be
+        // long, so one batch is read and sent while the previous one is being written.
+        let is_synced = (self.durability).is_durable(self.durability.issued_position());
+        let request = Message::LogRequest { previous };
+        if is_synced && self.has_offer_from_witness(source) {
+            self.send_now(source, request);
+        } else {
+            self.send_after_sync(source, request);
+        }
     }
 
     /// Extends the wait for a batch that is still arriving. On a narrow link, each repeated request
@@ -180,12 +219,25 @@ impl Replica {
         self.advance_commit(batch.commit.min(last.index).max(self.commit));
         if last != batch.last {
             self.request_log(from, last);
+        } else if self.has_offer_from_witness(from) {
+            self.witness_log_fetched(from);
         } else if self.may_campaign() {
             self.pre_campaign();
         }
     }
 
     // ---- the source ----
+
+    /// Refuses a pre-vote because this replica's log is newer.
+    pub(super) fn refuse_and_offer_log(&mut self, to: NodeId) {
+        let last = self.log.last();
+        if self.config.witness {
+            self.send_now(to, Message::PreVoteReply { granted: false });
+            self.send_now(to, Message::WitnessOffer { last });
+        } else {
+            self.send_now(to, Message::LogOffer { last });
+        }
+    }
 
     pub(crate) fn log_requested(&mut self, to: NodeId, previous: LogPosition) {
         if self.hears_leader() || self.pending_log_requests.contains(&to) {
@@ -194,7 +246,12 @@ impl Replica {
         let Some(previous) = self.last_possible_match(previous) else {
             return self.send_snapshot_for_fetch(to);
         };
-        let (from, bytes_max) = (previous.index.next(), self.config.append_bytes_max);
+        let from = previous.index.next();
+        let mut bytes_max = self.config.append_bytes_max;
+        if self.config.witness {
+            // Writes wait for this fetch, and two batches may be under way.
+            bytes_max = bytes_max.max(self.config.inflight_bytes_max / 2);
+        }
         if from < self.log.cache_first() {
             self.pending_log_requests.insert(to);
             self.out.fetch.push(Fetch {
@@ -220,8 +277,10 @@ impl Replica {
     }
 
     fn send_snapshot_for_fetch(&mut self, to: NodeId) {
-        self.pending_log_requests.insert(to);
-        self.out.send_snapshot.push(to);
+        if !self.config.witness {
+            self.pending_log_requests.insert(to);
+            self.out.send_snapshot.push(to);
+        }
     }
 
     fn send_log(&mut self, to: NodeId, previous: LogPosition, entries: Vec<Entry>) {

@@ -27,6 +27,8 @@ use crate::messages::Message;
 use crate::position::{EntryKind, LogPosition, NodeId, Term};
 use crate::replica::Replica;
 use crate::roles::{Candidate, Follower, Leader, PreCandidate, Role};
+use crate::witness::batching::Batching;
+use crate::witness::floor::FloorState;
 use timer::ElectionTimer;
 use transfer::Transfer;
 
@@ -62,7 +64,12 @@ impl Replica {
         }
     }
 
-    fn become_follower_with(&mut self, term: Term, leader: Option<NodeId>, timer: ElectionTimer) {
+    pub(crate) fn become_follower_with(
+        &mut self,
+        term: Term,
+        leader: Option<NodeId>,
+        timer: ElectionTimer,
+    ) {
         assert!(
             term >= self.term,
             "{} cannot go back from {} to {term}",
@@ -141,7 +148,7 @@ impl Replica {
         };
         let willing =
             (membership.priority(own) > 0 && !self.abstains) || self.precedence.is_needed();
-        membership.is_voter(own) && willing && !self.disk_is_stalled()
+        membership.is_voter(own) && willing && !self.disk_is_stalled() && !self.config.witness
     }
 
     fn disk_is_stalled(&self) -> bool {
@@ -152,7 +159,7 @@ impl Replica {
         self.durability.waiting_ticks() >= wait_ticks
     }
 
-    fn pre_campaign(&mut self) {
+    pub(crate) fn pre_campaign(&mut self) {
         assert!(self.may_campaign(), "{} must not campaign", self.config.id);
         let timer = self.timer().unwrap_or_else(ElectionTimer::at_once);
         let timeouts = self.timeouts();
@@ -171,7 +178,7 @@ impl Replica {
         self.count_pre_votes();
     }
 
-    fn request_pre_votes(&mut self, voters: Vec<NodeId>) {
+    pub(crate) fn request_pre_votes(&mut self, voters: Vec<NodeId>) {
         let last = self.log.last();
         let term = self.term.next();
         for to in voters {
@@ -223,10 +230,10 @@ impl Replica {
         let reply_ticks = self.reply_times.longest();
         self.reply_times.forget();
         let members = &self.memberships.latest().members;
-        let others = members.keys().filter(|id| **id != own);
-        let progress = others.map(|id| {
+        let others = members.iter().filter(|(id, _)| **id != own);
+        let progress = others.map(|(id, member)| {
             let answer_ticks = reply_ticks.max(self.round_trips.to(*id));
-            (*id, Progress::awaited(next, answer_ticks))
+            (*id, Progress::awaited(next, answer_ticks).of(member))
         });
         let progress = progress.collect();
         let uncommitted_bytes = self
@@ -245,6 +252,8 @@ impl Replica {
             term_start: next,
             uncommitted_bytes,
             heartbeat_elapsed: 0,
+            floor: FloorState::default(),
+            batching: Batching::default(),
         })));
         self.append_own(EntryKind::Noop);
     }
@@ -274,7 +283,7 @@ impl Replica {
             self.note_contested_election();
             self.campaign_in_place_of(from);
             if !last.is_up_to_date_with(own) {
-                return self.send_now(from, Message::LogOffer { last: own });
+                return self.refuse_and_offer_log(from);
             }
         }
         if granted {
@@ -444,9 +453,9 @@ impl Replica {
             self.restart_timer(from);
         } else {
             // `receive_outdated` detects a false timeout by a message from the leader of an older
-            // term. A non-voter that times out starts no new term, so its false timeout must be
-            // detected here.
-            if !self.memberships.latest().is_voter(self.config.id) {
+            // term. A non-voter or witness that times out starts no new term, so its false timeout
+            // must be detected here.
+            if !self.memberships.latest().is_voter(self.config.id) || self.config.witness {
                 self.adaptive_timeouts.still_leads(from, &self.config);
             }
             self.become_follower(self.term, Some(from));
@@ -491,6 +500,8 @@ impl Replica {
     fn election_due(&mut self) {
         if self.may_campaign() {
             self.pre_campaign();
+        } else if self.config.witness {
+            self.offer_log_to_data_voters();
         } else if let Role::Follower(follower) = &mut self.role {
             // A learner, or a voter with priority 0 or a stalled disk, forgets the leader and
             // waits.
@@ -594,13 +605,20 @@ impl Replica {
         let age_ticks = self.durability.waiting_ticks().saturating_sub(early_ticks);
         let overdue = self.durability.last_pending_for(age_ticks);
         let needed = Some(overdue.max(self.durability.last().next()));
-        let mut others = leader.progress.iter();
-        others.any(|(id, progress)| {
-            self.memberships.latest().is_voter(*id) && progress.match_index() >= needed
-        })
+        let latest = self.memberships.latest();
+        let voters = || {
+            leader
+                .progress
+                .iter()
+                .filter(|(id, _)| latest.is_voter(**id))
+        };
+        // A witness's disk shows that the stall is local, but only a data voter can take over.
+        let has_successor =
+            voters().any(|(_, it)| !it.is_witness && it.is_recently_active(&self.config));
+        voters().any(|(_, it)| it.match_index() >= needed && (!it.is_witness || has_successor))
     }
 
-    fn timer(&self) -> Option<ElectionTimer> {
+    pub(crate) fn timer(&self) -> Option<ElectionTimer> {
         match &self.role {
             Role::Follower(follower) => Some(follower.timer),
             Role::PreCandidate(candidate) => Some(candidate.timer),

@@ -65,13 +65,14 @@ impl Precedence {
         self.needed
     }
 
-    pub(crate) fn is_outranked(&self) -> bool {
-        self.outranked_by > 0
-    }
-
     /// Records that a pre-vote was refused only because the requester's log is shorter, or because
     /// the requester lost the tie-break between pre-candidates.
     pub(crate) fn refused_for_log(&mut self) {
+        self.needed = true;
+    }
+
+    /// Overrides an abstention, because a witness has long been without a leader.
+    pub(crate) fn require_campaign(&mut self) {
         self.needed = true;
     }
 
@@ -104,6 +105,11 @@ impl Replica {
         TimeoutRange::new(&self.config, behind, answer)
             .longer_by(self.config.extra_silence_ticks(round_trip))
             .at_least(self.adaptive_timeouts.silence(&self.config))
+    }
+
+    /// Whether this replica may campaign before its timer expires without overtaking a better voter.
+    pub(crate) fn is_preferred(&self) -> bool {
+        self.precedence.outranked_by == 0 && !self.disk_full
     }
 
     /// Whether this replica is a voter of priority 0 that knows no leader.
@@ -150,7 +156,8 @@ impl Replica {
         let higher: BTreeSet<u32> = voters
             .iter()
             .map(|id| latest.priority(*id))
-            .filter(|priority| *priority > own)
+            // A witness's timeout starts the others' campaigns, so it is not delayed.
+            .filter(|priority| *priority > own && !self.config.witness)
             .collect();
         self.precedence.version = Some(version);
         self.precedence.outranked_by = u32::try_from(higher.len()).expect("there are few voters");

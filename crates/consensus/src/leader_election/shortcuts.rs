@@ -38,7 +38,7 @@ impl Replica {
             return;
         };
         let is_waiting = follower.leader.is_some() && !follower.timer.has_yielded();
-        let is_preferred = !self.precedence.is_outranked() && !self.disk_full;
+        let is_preferred = self.is_preferred();
         if is_waiting && is_preferred && self.round_trips.to(refused) > 0 && self.may_campaign() {
             self.pre_campaign();
         }

@@ -107,14 +107,24 @@ impl Replica {
         self.durability.appended(entry.index);
         if let EntryKind::Membership(membership) = &entry.kind {
             self.memberships.append(entry.index, membership.clone());
+            if !membership.has_witness() {
+                self.forget_witness_floor();
+            }
         }
         self.log.append(entry);
     }
 
-    pub(crate) fn heartbeat_received(&mut self, from: NodeId, commit: LogIndex, read_round: u64) {
+    pub(crate) fn heartbeat_received(
+        &mut self,
+        from: NodeId,
+        commit: LogIndex,
+        read_round: u64,
+        witness_floor: LogIndex,
+    ) {
         if !self.hear_leader(from) {
             return;
         }
+        self.witness_floor = self.witness_floor.max(witness_floor);
         self.advance_commit(commit.min(self.log.last_index()).max(self.commit));
         let disk_full = self.disk_full;
         let reply = Message::HeartbeatReply {

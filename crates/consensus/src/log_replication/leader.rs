@@ -60,15 +60,33 @@ impl Replica {
 
     /// Sends appends to each follower, as far as flow control allows.
     pub(crate) fn send_appends(&mut self) {
+        let withheld = self.withheld_from_witnesses();
+        let has_floor = self.witness_floor.min(self.commit) > LogIndex(0);
+        let mut resets = Vec::new();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         for (to, progress) in &mut leader.progress {
             loop {
-                match progress.next(&self.log, &self.config) {
+                let (next, from) = (
+                    progress.next(&self.log, &self.config),
+                    progress.next_index(),
+                );
+                // An empty witness need not receive the entries that it could drop at once.
+                let is_new = from == LogIndex(1) && progress.departs_at.is_none();
+                let needs_reset = next == Next::Snapshot || is_new && has_floor;
+                match next {
                     Next::Wait => break,
+                    _ if progress.is_witness && needs_reset => {
+                        progress.reset_sent();
+                        resets.push(*to);
+                    }
+                    _ if progress.is_witness
+                        && withheld.as_ref().is_some_and(|it| it.contains(&from)) =>
+                    {
+                        break;
+                    }
                     Next::Append => {
-                        let from = progress.next_index();
                         let previous = self
                             .log
                             .position_at(from.previous())
@@ -96,7 +114,7 @@ impl Replica {
                         progress.fetching();
                         self.out.fetch.push(Fetch {
                             to: *to,
-                            from: progress.next_index(),
+                            from,
                             bytes_max: self.config.append_bytes_max,
                         });
                     }
@@ -106,6 +124,9 @@ impl Replica {
                     }
                 }
             }
+        }
+        for to in resets {
+            self.send_reset(to);
         }
     }
 
@@ -125,6 +146,10 @@ impl Replica {
         }
         let Some(first) = entries.first() else {
             // The entries were compacted.
+            if progress.is_witness {
+                progress.reset_sent();
+                return self.send_reset(to);
+            }
             progress.snapshot_requested();
             self.out.send_snapshot.push(to);
             return;
@@ -269,11 +294,12 @@ impl Replica {
             .progress
             .retain(|_, progress| !progress.is_gone(commit, config));
         // Send an early heartbeat to each follower that lacks the latest commit index, so that it
-        // learns the index within a tick.
+        // learns the index within a tick. A witness has no readers that wait for it.
         let commit = self.commit;
         let to: Vec<NodeId> = leader
             .progress
             .iter()
+            .filter(|(_, progress)| due || !progress.is_witness)
             .filter(|(_, progress)| due || progress.known_commit(commit) > progress.commit_sent)
             .map(|(id, _)| *id)
             .collect();
@@ -302,6 +328,7 @@ impl Replica {
                 commit,
                 read_round,
                 needed_after: self.needed_after,
+                witness_floor: self.witness_floor,
             };
             self.send_now(*to, heartbeat);
         }

@@ -2,12 +2,13 @@
 //!
 //! A follower is probed with one request at a time until the match index is known; then entries are
 //! pipelined through a window. Entries evicted from the cache are fetched from disk first, and a
-//! follower that needs compacted entries gets a snapshot.
+//! follower that needs compacted entries gets a snapshot, or a reset if it is a witness.
 
 use std::collections::VecDeque;
 
 use crate::input::Config;
 use crate::log::Log;
+use crate::membership::Member;
 use crate::position::{LogIndex, LogPosition};
 
 /// How long a follower may take to install a delivered snapshot, in multiples of the maximum
@@ -111,6 +112,8 @@ pub(crate) struct Progress {
     pub(crate) disk_full: Option<bool>,
     /// Whether the follower declined leadership in its last heartbeat reply.
     pub(crate) abstains: bool,
+    /// Kept here, because a departing witness is not in the membership.
+    pub(crate) is_witness: bool,
 }
 
 impl Progress {
@@ -135,6 +138,15 @@ impl Progress {
             commit_sent: LogIndex(0),
             disk_full: None,
             abstains: false,
+            is_witness: false,
+        }
+    }
+
+    /// This progress, as that of `member`.
+    pub(crate) fn of(self, member: &Member) -> Progress {
+        Progress {
+            is_witness: member.witness,
+            ..self
         }
     }
 
@@ -305,6 +317,12 @@ impl Progress {
 
     pub(crate) fn snapshot_requested(&mut self) {
         self.state = State::Snapshot { delivered: None };
+        self.waiting_ticks = 0;
+    }
+
+    /// Records a reset that was sent to a witness. Like a probe, it is repeated if it is lost.
+    pub(crate) fn reset_sent(&mut self) {
+        self.state = State::Probe { outstanding: true };
         self.waiting_ticks = 0;
     }
 

@@ -4,6 +4,7 @@
 //! staged snapshot. A snapshot holds only committed state, so it may be installed from any sender.
 
 use crate::input::SnapshotMeta;
+use crate::membership::Membership;
 use crate::messages::{AppendOutcome, Message};
 use crate::position::LogPosition;
 use crate::replica::{NUMBER_MAX, Replica};
@@ -15,7 +16,7 @@ impl Replica {
             && meta.position.index.0 <= NUMBER_MAX
             && meta.position.term <= meta.leader_term
             && meta.leader != self.config.id;
-        if !plausible {
+        if !plausible || self.config.witness {
             return;
         }
         // The sender may be the source of a log fetch, so a snapshot does not show who leads.
@@ -28,14 +29,8 @@ impl Replica {
         if matches!(self.role, Role::Leader(_)) {
             return;
         }
-        let position = meta.position;
-        if position.index > self.commit {
-            if self.log.term_at(position.index) == Some(position.term) {
-                // The log already has these entries; the snapshot proves that they are committed.
-                self.advance_commit(position.index);
-            } else {
-                self.install(meta);
-            }
+        if self.commit_or_reset(meta.position, &meta.membership) {
+            self.out.install_snapshot = Some(meta);
         }
         // A sender that is not the leader ignores the acknowledgement.
         let to = self.leader().unwrap_or(sender);
@@ -45,16 +40,28 @@ impl Replica {
         self.send_after_sync(to, Message::AppendReply { outcome });
     }
 
-    fn install(&mut self, meta: SnapshotMeta) {
-        let position = meta.position;
+    /// Makes the committed `position` part of this log. Returns whether the log had to be discarded
+    /// for that, in which case the host must replace the state too.
+    pub(crate) fn commit_or_reset(
+        &mut self,
+        position: LogPosition,
+        membership: &Membership,
+    ) -> bool {
+        if position.index <= self.commit {
+            return false;
+        }
+        if self.log.term_at(position.index) == Some(position.term) {
+            self.advance_commit(position.index);
+            return false;
+        }
         self.log.reset(position);
         self.durability.reset(position);
-        self.memberships
-            .reset(position.index, meta.membership.clone());
+        self.memberships.reset(position.index, membership.clone());
+        self.forget_witness_floor();
         self.commit = position.index;
         self.released = position.index;
         self.applied = position.index;
-        self.out.install_snapshot = Some(meta);
+        true
     }
 
     pub(crate) fn log_compacted(&mut self, position: LogPosition) {
@@ -66,6 +73,12 @@ impl Replica {
             "{} is told that its log is gone up to {position}, but only {} is applied",
             self.config.id,
             self.applied
+        );
+        assert!(
+            !self.config.witness || position.index <= self.witness_floor,
+            "the witness {} has lost its log up to {position}, but its floor is {}",
+            self.config.id,
+            self.witness_floor
         );
         self.log.compact(position);
         self.memberships.compact(position.index);

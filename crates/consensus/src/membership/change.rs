@@ -22,7 +22,8 @@ impl Membership {
                 id,
                 context,
                 priority,
-            } => next.add_learner(*id, context, *priority)?,
+                witness,
+            } => next.add_learner(*id, context, *priority, *witness)?,
             MembershipChange::Promote(id) => next.promote(*id)?,
             MembershipChange::Demote { id, context } => {
                 next.demote(*id)?;
@@ -40,19 +41,23 @@ impl Membership {
             MembershipChange::Update { members, learners } => {
                 for (id, member) in members {
                     self.require_member(*id)?;
+                    if member.witness != self.is_witness(*id) {
+                        return Err(MembershipRefusal::WitnessChanged(*id));
+                    }
                     next.set_member(*id, &member.context, member.priority);
                 }
                 for (id, learner) in learners {
-                    next.add_learner(*id, &learner.context, learner.priority)?;
+                    next.add_learner(*id, &learner.context, learner.priority, learner.witness)?;
                 }
             }
             MembershipChange::Replace {
                 id,
                 context,
                 priority,
+                witness,
                 removes,
             } => {
-                next.add_learner(*id, context, *priority)?;
+                next.add_learner(*id, context, *priority, *witness)?;
                 next.remove(*removes)?;
             }
             MembershipChange::Reconfigure { promote, remove } => {
@@ -64,6 +69,9 @@ impl Membership {
         }
         if next.members.len() > self.members.len().max(MEMBERS_MAX) {
             return Err(MembershipRefusal::TooManyMembers);
+        }
+        if next.witnesses_form_majority() {
+            return Err(MembershipRefusal::WitnessMajority);
         }
         if !next.voters.iter().any(|id| next.priority(*id) > 0) {
             return Err(MembershipRefusal::NobodyCampaigns);
@@ -88,6 +96,7 @@ impl Membership {
         id: NodeId,
         context: &Payload,
         priority: u32,
+        witness: bool,
     ) -> Result<(), MembershipRefusal> {
         if self.members.contains_key(&id) {
             return Err(MembershipRefusal::AlreadyMember(id));
@@ -96,14 +105,24 @@ impl Membership {
         if id < lowest_free || id.0 == u64::MAX {
             return Err(MembershipRefusal::IdAlreadyUsed { id, lowest_free });
         }
-        self.set_member(id, context, priority);
+        let context = Payload::clone(context);
+        let learner = Member {
+            context,
+            priority,
+            witness,
+        };
+        self.members.insert(id, learner);
         self.next_node_id = id.0 + 1;
         Ok(())
     }
 
     fn set_member(&mut self, id: NodeId, context: &Payload, priority: u32) {
-        let context = Payload::clone(context);
-        self.members.insert(id, Member { context, priority });
+        let member = self
+            .members
+            .get_mut(&id)
+            .expect("the caller checked the id");
+        member.context = Payload::clone(context);
+        member.priority = priority;
     }
 
     fn promote(&mut self, id: NodeId) -> Result<(), MembershipRefusal> {

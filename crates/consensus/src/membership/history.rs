@@ -41,6 +41,13 @@ impl MembershipHistory {
         (*from, membership)
     }
 
+    /// The membership that was in force at `index`, and all later ones.
+    pub(crate) fn since(&self, index: LogIndex) -> impl Iterator<Item = &Membership> {
+        let after = self.entries.partition_point(|(from, _)| *from <= index);
+        let entries = self.entries[after.saturating_sub(1)..].iter();
+        entries.map(|(_, membership)| membership)
+    }
+
     pub(crate) fn version(&self) -> u64 {
         self.version
     }

@@ -32,15 +32,19 @@ pub struct Member {
     /// transferred to them. A voter of priority 0 campaigns only if its log is the only one that
     /// can win, and then leads only until another voter has caught up.
     pub priority: u32,
+    /// Whether the member is a witness: it keeps the log but no state, and never leads. Fixed for
+    /// the life of its id.
+    pub witness: bool,
 }
 
 impl Member {
-    /// A member of the default priority.
+    /// A data member of the default priority.
     #[must_use]
     pub fn new(context: Payload) -> Member {
         Member {
             context,
             priority: DEFAULT_PRIORITY,
+            witness: false,
         }
     }
 }
@@ -70,6 +74,8 @@ pub enum MembershipChange {
         context: Payload,
         /// The learner's election priority, which applies once it is a voter.
         priority: u32,
+        /// Whether the learner is a witness.
+        witness: bool,
     },
     /// Turns a learner into a voter.
     Promote(NodeId),
@@ -107,6 +113,8 @@ pub enum MembershipChange {
         context: Payload,
         /// The new learner's election priority, which applies once it is a voter.
         priority: u32,
+        /// Whether the new learner is a witness.
+        witness: bool,
         /// The member to remove.
         removes: NodeId,
     },
@@ -162,6 +170,10 @@ pub enum MembershipRefusal {
     PromotedAndRemoved(NodeId),
     /// No voter would have an election priority above 0, so no leader could be elected.
     NobodyCampaigns,
+    /// Witnesses alone would form a majority, which could lose acknowledged writes.
+    WitnessMajority,
+    /// The change would turn this data member into a witness, or the reverse.
+    WitnessChanged(NodeId),
     /// The change is empty.
     NothingToChange,
 }
@@ -206,6 +218,14 @@ impl fmt::Display for MembershipRefusal {
             }
             Self::NobodyCampaigns => f.write_str(
                 "no voter would have an election priority above 0, so no leader could be elected",
+            ),
+            Self::WitnessMajority => f.write_str(
+                "witnesses alone would form a majority of the voters; add a data member or remove \
+                 a witness first",
+            ),
+            Self::WitnessChanged(id) => write!(
+                f,
+                "{id} cannot change between witness and data member; remove it and add a new member"
             ),
             Self::NothingToChange => f.write_str("the change names no member"),
         }

@@ -56,7 +56,8 @@ impl Replica {
     }
 
     /// Refuses to promote a lagging learner, which would delay every commit that needs its
-    /// acknowledgement.
+    /// acknowledgement. A data learner must also have all entries that a witness may have dropped,
+    /// and a witness must not be waiting for a reset.
     fn require_caught_up<'a>(
         &self,
         promoted: impl Iterator<Item = &'a NodeId>,
@@ -67,8 +68,14 @@ impl Replica {
         let needed = LogIndex(self.commit.0.saturating_sub(PROMOTION_LAG_ENTRIES_MAX));
         for id in promoted {
             let is_ready = |progress: &Progress| {
-                progress.match_index() >= Some(needed)
-                    || progress.is_caught_up(self.log.last_index())
+                let is_near = progress.match_index() >= Some(needed)
+                    || progress.is_caught_up(self.log.last_index());
+                let required = if progress.is_witness {
+                    self.log.start().index
+                } else {
+                    leader.floor.promotion_index
+                };
+                is_near && progress.match_index() >= Some(required)
             };
             if !leader.progress.get(id).is_some_and(is_ready) {
                 return Err(MembershipRefusal::NotCaughtUp(*id));
@@ -118,8 +125,8 @@ impl Replica {
                 progress.departs_at = Some(in_force_at);
             }
         }
-        for id in members.keys().filter(|id| **id != own) {
-            let new = || Progress::new(next);
+        for (id, member) in members.iter().filter(|(id, _)| **id != own) {
+            let new = || Progress::new(next).of(member);
             leader.progress.entry(*id).or_insert_with(new);
         }
     }

@@ -32,10 +32,37 @@ impl Membership {
         self.outgoing.is_some()
     }
 
-    /// The election priority of a member; 0 for a non-member.
+    /// The election priority of a member; 0 for a witness or a non-member.
     #[must_use]
     pub fn priority(&self, id: NodeId) -> u32 {
-        self.members.get(&id).map_or(0, |member| member.priority)
+        let data_member = self.members.get(&id).filter(|member| !member.witness);
+        data_member.map_or(0, |member| member.priority)
+    }
+
+    /// Whether `id` is a witness, voting or not.
+    #[must_use]
+    pub fn is_witness(&self, id: NodeId) -> bool {
+        self.members.get(&id).is_some_and(|member| member.witness)
+    }
+
+    /// Whether any member is a witness.
+    #[must_use]
+    pub fn has_witness(&self) -> bool {
+        self.members.values().any(|member| member.witness)
+    }
+
+    /// The voters of both halves that are not witnesses.
+    #[must_use]
+    pub fn data_voters(&self) -> BTreeSet<NodeId> {
+        let voters = self.halves().flatten().copied();
+        voters.filter(|id| !self.is_witness(*id)).collect()
+    }
+
+    /// Whether witnesses alone form a majority of either half.
+    #[must_use]
+    pub fn witnesses_form_majority(&self) -> bool {
+        self.halves()
+            .any(|half| half.iter().filter(|id| self.is_witness(**id)).count() >= majority(half))
     }
 
     /// Whether `id` is a voter in either half.

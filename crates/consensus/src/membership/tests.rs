@@ -86,6 +86,7 @@ fn a_member_joins_as_a_learner_is_promoted_and_leaves() {
         id: NodeId(id),
         context: context(),
         priority: 1,
+        witness: false,
     };
     let one = bootstrap(NodeId(1), context());
     let two = one.changed(&add(2)).unwrap();
@@ -156,7 +157,11 @@ fn an_update_changes_records_and_adds_learners_but_no_voter() {
     let before = of(&[1, 2], None);
     let update = |members: &[u64], learners: &[u64], priority| {
         let context = context();
-        let record = Member { context, priority };
+        let record = Member {
+            context,
+            priority,
+            witness: false,
+        };
         let records = |ids: &[u64]| ids.iter().map(|id| (NodeId(*id), record.clone())).collect();
         before.changed(&MembershipChange::Update {
             members: records(members),

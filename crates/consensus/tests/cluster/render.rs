@@ -35,6 +35,7 @@ pub fn entry(entry: &Entry) -> String {
 pub fn members(membership: &Membership) -> String {
     let members = membership.members.iter().map(|(id, member)| {
         let priority = match member.priority {
+            _ if member.witness => "(witness)".to_owned(),
             1 => String::new(),
             other => format!("(priority {other})"),
         };
@@ -114,6 +115,8 @@ pub fn envelope(envelope: &Envelope) -> String {
         Message::LogReply(batch) => {
             format!("log after {} [{}]", batch.previous, entries(&batch.entries))
         }
+        Message::WitnessOffer { last } => format!("offers {last}"),
+        Message::WitnessReset { position, .. } => format!("reset to {position}"),
     };
     format!("  {from} -> {to} {term} {what}")
 }
@@ -136,6 +139,9 @@ pub fn effects(events: &mut Vec<String>, id: NodeId, effects: &Effects) {
             "{id} installs the snapshot up to {}",
             meta.position
         ));
+    }
+    if let Some(reset) = &effects.reset_witness {
+        events.push(format!("{id} resets its log to {}", reset.position));
     }
     if !effects.apply.is_empty() {
         events.push(format!("{id} applies {}", entries(&effects.apply)));

@@ -311,6 +311,7 @@ impl Core {
                 id,
                 context: payload,
                 priority,
+                witness: false,
             });
         };
         let connected = removes == self.replica.id()
@@ -337,6 +338,7 @@ impl Core {
             context: payload,
             priority,
             removes,
+            witness: false,
         })
     }
 

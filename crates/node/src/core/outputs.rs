@@ -65,6 +65,7 @@ impl Core {
             fetch,
             send_snapshot,
             install_snapshot,
+            reset_witness: _,
             status_changed,
             lead_ended,
             transfer_term,

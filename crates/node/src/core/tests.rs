@@ -319,6 +319,7 @@ fn a_follower_with_a_full_apply_queue_drops_entries_but_answers_heartbeats() {
             commit: LogIndex(last),
             read_round: 3,
             needed_after: LogIndex(0),
+            witness_floor: LogIndex(0),
         },
     );
     let out = step(&mut core, heartbeat, 0);

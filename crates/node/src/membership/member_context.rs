@@ -193,6 +193,7 @@ pub fn configured_record(record: &[u8], configured: &Configured, non_voting: boo
     Member {
         context: reannounced(record, configured.encode().as_bytes(), non_voting),
         priority: configured.election_priority,
+        witness: false,
     }
 }
 

@@ -23,7 +23,17 @@ fn membership() -> impl Strategy<Value = Membership> {
         .prop_map(|(contexts, [all_vote, joint], next_node_id)| {
             let members: BTreeMap<NodeId, Member> = contexts
                 .into_iter()
-                .map(|(id, (context, priority))| (NodeId(id), Member { context, priority }))
+                .map(|(id, (context, priority))| {
+                    let witness = id % 2 == 0;
+                    (
+                        NodeId(id),
+                        Member {
+                            context,
+                            priority,
+                            witness,
+                        },
+                    )
+                })
                 .collect();
             let ids: BTreeSet<NodeId> = members.keys().copied().collect();
             let voters = if all_vote {
@@ -95,10 +105,13 @@ fn message() -> impl Strategy<Value = Message> {
                 conflict
             }
         }),
-        any::<[u64; 3]>().prop_map(|[commit, read_round, needed_after]| Message::Heartbeat {
-            commit: LogIndex(commit),
-            read_round,
-            needed_after: LogIndex(needed_after),
+        any::<[u64; 4]>().prop_map(|[commit, read_round, needed_after, floor]| {
+            Message::Heartbeat {
+                commit: LogIndex(commit),
+                read_round,
+                needed_after: LogIndex(needed_after),
+                witness_floor: LogIndex(floor),
+            }
         }),
         (any::<u64>(), any::<bool>()).prop_map(|(read_round, disk_full)| {
             Message::HeartbeatReply {
@@ -117,6 +130,11 @@ fn message() -> impl Strategy<Value = Message> {
         position().prop_map(|last| Message::LogOffer { last }),
         position().prop_map(|previous| Message::LogRequest { previous }),
         log_batch().prop_map(Message::LogReply),
+        position().prop_map(|last| Message::WitnessOffer { last }),
+        (position(), membership()).prop_map(|(position, membership)| Message::WitnessReset {
+            position,
+            membership
+        }),
     ]
 }
 

@@ -233,6 +233,7 @@ fn a_follower_with_a_full_disk_accepts_no_op_entries_but_few_commands() {
         commit: LogIndex(0),
         read_round: 7,
         needed_after: LogIndex(0),
+        witness_floor: LogIndex(0),
     };
     let event = from_other(&core, heartbeat);
     let out = step(&mut core, event, 0);

@@ -78,6 +78,7 @@ fn a_held_proposal_does_not_outlive_its_term() {
             commit: LogIndex(0),
             read_round: 0,
             needed_after: LogIndex(0),
+            witness_floor: LogIndex(0),
         },
     };
     let out = core.process(&mut vec![Event::Received(vec![successor])], 0, NOW);

@@ -42,6 +42,7 @@ fn announce(core: &mut Core, needed_after: u64) -> Outputs {
         commit: LogIndex(MANY),
         read_round: 0,
         needed_after: LogIndex(needed_after),
+        witness_floor: LogIndex(0),
     };
     let heartbeat = from_other(core, heartbeat);
     step(core, heartbeat, 1)

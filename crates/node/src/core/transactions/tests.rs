@@ -242,6 +242,7 @@ fn a_lock_covers_a_waiting_write_that_a_membership_entry_overtakes() {
             id: OTHER,
             context: Payload::from(&b""[..]),
             priority: consensus::DEFAULT_PRIORITY,
+            witness: false,
         },
         done: Box::new(drop),
     };
@@ -585,6 +586,7 @@ fn no_transaction_outlives_the_leadership_it_began_under() {
             commit: last,
             read_round: 1,
             needed_after: LogIndex(0),
+            witness_floor: LogIndex(0),
         },
     };
     turn(&mut core, vec![commit_one, Event::Received(vec![newer])]);

@@ -28,6 +28,7 @@ fn membership(ids: &[u64]) -> Membership {
         let member = Member {
             context: context.encode(),
             priority: 1,
+            witness: false,
         };
         (NodeId(id), member)
     };

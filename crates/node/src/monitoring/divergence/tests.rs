@@ -12,6 +12,7 @@ fn membership(voters: &[u64], learners: &[u64]) -> Membership {
     let member = Member {
         context: Vec::new().into(),
         priority: 1,
+        witness: false,
     };
     let ids = voters.iter().chain(learners);
     Membership {

@@ -127,6 +127,7 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
         id: successor,
         context: record.context,
         priority: record.priority,
+        witness: record.witness,
         removes: id,
     };
     let replaced = change_members(server, change).await;

@@ -244,6 +244,7 @@ async fn a_write_concern_error_names_the_limit_that_expired() {
         id: NodeId(status.membership.next_node_id),
         context: member.encode(),
         priority: status.membership.members[&status.id].priority,
+        witness: false,
     };
     let added = change_members(&server.server, change).await;
     added.expect("a learner needs no other member");

@@ -50,7 +50,7 @@ pub(crate) fn lease(database: &Database, index: u64) {
         .membership
         .members
         .keys()
-        .filter(|id| **id != status.id);
+        .filter(|id| **id != status.id && !status.is_witness(**id));
     for member in others.filter_map(|id| status.member(*id)) {
         let peer = member.addresses.peer;
         if database.lease_requests.push(&peer, index) {

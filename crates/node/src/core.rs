@@ -23,6 +23,8 @@ mod members;
 mod outputs;
 mod pending_changes;
 mod transactions;
+mod witness;
+mod witness_admission;
 
 pub use members::removed_text;
 
@@ -40,6 +42,7 @@ use entry_waiters::EntryWaiters;
 use initial_sync::InitialSync;
 use log_retention::LogRetention;
 use transactions::{BlockedWrites, LogEndWaiter, Transactions};
+use witness::Witnesses;
 
 use crate::events::waiter::Waiter;
 use crate::events::{BackgroundWork, Event, ProposeOutcome, ReadDone, ReadError, StagedSnapshot};
@@ -116,6 +119,9 @@ pub(crate) struct Core {
     /// See [`crate::ChecksumStatus::is_disputed`].
     is_disputed: bool,
     abstention: Abstention,
+    witnesses: Witnesses,
+    /// A reply to this member's log fetch that waits for room in the backlog.
+    delayed_log_reply: Option<consensus::Envelope>,
 }
 
 /// The reasons for which this member declines leadership.
@@ -184,6 +190,8 @@ impl Core {
             stopping: false,
             is_disputed: false,
             abstention: Abstention::default(),
+            witnesses: Witnesses::default(),
+            delayed_log_reply: None,
         }
     }
 
@@ -263,6 +271,9 @@ impl Core {
         for event in events.drain(..) {
             self.translate(event, &mut inputs, &mut out);
         }
+        if let Some(reply) = self.delayed_log_reply.take() {
+            self.receive(vec![reply], &mut inputs);
+        }
         if ticks > 0 {
             // Must precede the ticks, because their heartbeats carry the retention index.
             self.tick_retention(ticks, &mut inputs, &mut out);
@@ -278,11 +289,16 @@ impl Core {
         self.carry_out(effects, &mut out);
         self.end_transactions_of_a_lost_leadership();
         if ticks > 0 {
+            self.tick_witnesses(ticks, &mut out);
             self.resume_blocked_writes(&mut out);
             self.blocked_writes.expire(now, &mut out);
         }
         if std::mem::take(&mut self.disk_space.is_measurement_due) {
-            out.background.push(BackgroundWork::KeepSpace { now });
+            out.background.push(if self.is_witness() {
+                self.witness_measurement(now)
+            } else {
+                BackgroundWork::KeepSpace { now }
+            });
         }
         self.begin_round(now, &mut out);
         self.drop_waiters_of_a_lost_leadership(ticks, &mut out);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use consensus::{
     Entry, Envelope, Fetch, LogIndex, LogPosition, MembershipChange, MembershipRefusal, NodeId,
-    Payload, Persist, PersistPosition, SnapshotMeta,
+    Payload, Persist, PersistPosition, SnapshotMeta, WitnessReset,
 };
 use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
@@ -17,6 +17,7 @@ use storage_engine::Engine;
 use crate::error::{EntryTooLarge, ExitReason, Fault};
 use crate::events::waiter::Waiter;
 use crate::mailbox::Mailbox;
+use crate::monitoring::witness_report::WitnessStatus;
 
 pub(crate) mod waiter;
 
@@ -434,6 +435,8 @@ pub(crate) enum ApplyWork {
     },
     /// Rotate the memtable if the engine still requests it.
     SealIfWanted,
+    /// Move a witness's state to this position, and flush it.
+    ResetWitness(WitnessReset),
     /// Replace the whole state with a received snapshot, and then signal `done`.
     Install {
         staged: StagedSnapshot,
@@ -474,6 +477,11 @@ pub(crate) enum BackgroundWork {
     /// Measure the free space, and give up what it does not allow.
     KeepSpace {
         now: std::time::Duration,
+    },
+    /// On a witness, instead of `KeepSpace`: complete and publish this report.
+    MeasureWitness {
+        now: Duration,
+        report: WitnessStatus,
     },
     /// Plan the slice of the data comparison that starts at this key.
     PlanComparison(Vec<u8>),

@@ -367,7 +367,7 @@ impl Node {
         self.parts.inboxes.core.push(event);
     }
 
-    /// On the leader, calls `done` with true once a majority of the voters is known to have had this
+    /// On the leader, calls `done` with true once most data voters are known to have had this
     /// member's checksum at the applied entry `index` or later, or else with false after a short
     /// timeout.
     pub fn verify(&self, index: u64, done: crate::VerifiedDone) {
@@ -597,7 +597,7 @@ impl Node {
     /// Shuts down cleanly: transfers leadership, applies the committed entries and flushes. Returns
     /// when the node has exited.
     pub fn stop(&self) -> ExitReason {
-        let voters = self.status().membership.voters.len();
+        let voters = self.status().membership.data_voters().len();
         if self.status().role == RoleName::Leader && voters > 1 {
             self.transfer_leadership();
             self.wait_until(TRANSFER_TIMEOUT, |status| status.role != RoleName::Leader);

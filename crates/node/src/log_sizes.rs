@@ -11,7 +11,10 @@ use crate::config::GROUP;
 const MARK_BYTES: u64 = 1 << 20;
 
 /// The WAL's overhead per entry.
-const ENTRY_OVERHEAD_BYTES: u64 = 48;
+pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 48;
+
+/// At this many marks, every other one is dropped. Only a witness holds that much log: 64 GiB.
+const MARKS_MAX: usize = 1 << 16;
 
 /// Estimates the size of the log after an index, from running totals (*marks*) that are recorded
 /// about every megabyte.
@@ -52,8 +55,15 @@ impl LogSizes {
             self.last = entry.index;
             let marked = self.marks.back().map_or(0, |(_, total)| *total);
             if self.marks.is_empty() || self.total - marked >= MARK_BYTES {
+                self.thin_marks();
                 self.marks.push_back((entry.index, self.total));
             }
+        }
+    }
+
+    fn thin_marks(&mut self) {
+        if self.marks.len() >= MARKS_MAX {
+            self.marks = self.marks.iter().copied().step_by(2).collect();
         }
     }
 

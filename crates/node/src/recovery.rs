@@ -86,6 +86,10 @@ pub(crate) fn recover<D: Disk>(
     };
     let held = BTreeMap::from([(GROUP.0, start_of(applied_at))]);
     let found = Examination::of_end(disk.clone(), &log_dir(data_dir), read_bytes_min, &held)?;
+    // A witness's engine has none of the entries, so it can spare no part of its WAL.
+    if let Some(error) = found.damaged().filter(|_| identity.witness) {
+        return Err(StartError::Log(error));
+    }
     let installing = engine_dirs::is_installing(disk, &root, applied_at.index)?;
     let needed = if installing {
         LogIndex(0)
@@ -102,6 +106,9 @@ pub(crate) fn recover<D: Disk>(
     })?;
     let (mut log, mut found) =
         WriteAheadLog::open_examined(found, log_options(config, &identity.directory), &held)?;
+    if identity.witness {
+        log.use_thin_index();
+    }
     if let Some(dropped) = &found.dropped {
         config.notices.warn(
             Part::Storage,

@@ -3,6 +3,7 @@
 mod clusters;
 mod divergence;
 mod helpers;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -257,6 +257,17 @@ impl StateMachine {
         self.finish_empty_entry();
     }
 
+    /// Moves a state without data, as a witness has, forward to a later entry and its membership.
+    pub fn skip_to(&mut self, index: u64, term: u64, membership: &[u8]) {
+        assert!(index > self.applied.index, "the state only moves forward");
+        assert!(
+            self.applied.catalog.collections().next().is_none(),
+            "a state with data would miss the entries before {index}"
+        );
+        self.applied.index = index - 1;
+        self.apply_membership(index, term, membership);
+    }
+
     /// The change record of the last applied entry, which [`crate::ChangedEntry`] decodes; empty if
     /// the entry has no change events. Identical on every member.
     pub fn changes(&self) -> &[u8] {

@@ -89,6 +89,15 @@ impl Membership {
             .all(|half| half.iter().filter(|id| agrees(**id)).count() >= majority(half))
     }
 
+    /// Whether most data voters of each half agree, for questions that a witness cannot answer.
+    #[must_use]
+    pub fn has_data_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        self.halves().all(|half| {
+            let data_voters = half.iter().filter(|id| !self.is_witness(**id));
+            data_voters.clone().filter(|id| agrees(**id)).count() > data_voters.count() / 2
+        })
+    }
+
     /// The highest index that a quorum has reached.
     pub(crate) fn quorum_index(&self, reached: impl Fn(NodeId) -> LogIndex) -> LogIndex {
         self.halves()

@@ -136,7 +136,11 @@ impl Member for NodeMember {
         View {
             id: status.id.0,
             leader: status.leader.map(|id| id.0),
-            members: status.membership.members.keys().map(|id| id.0).collect(),
+            // A witness runs no agent, so it must have no turn at backups and verifications.
+            members: (status.membership.members.iter())
+                .filter(|(_, member)| !member.witness)
+                .map(|(id, _)| id.0)
+                .collect(),
             is_ready: status.caught_up && is_member && !is_uninitiated,
             is_leader: status.role == RoleName::Leader && status.writable,
             is_disk_full: status.disk_full.is_some(),

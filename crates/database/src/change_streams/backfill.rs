@@ -71,7 +71,7 @@ async fn try_donors(database: &Arc<Database>, since: u64) -> bool {
         .membership
         .members
         .keys()
-        .filter(|id| **id != status.id)
+        .filter(|id| **id != status.id && !status.is_witness(**id))
     {
         match probe(
             database,

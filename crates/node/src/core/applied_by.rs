@@ -3,6 +3,7 @@
 //! Members report their applied index in heartbeat replies. While a caller waits, the leader sends
 //! a heartbeat every tick to each member that has the entry and has not reported it applied. A dead
 //! or lagging member therefore costs nothing, and the wait is one round trip after the commit.
+//! A witness applies nothing, and is never counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,9 +72,8 @@ impl Core {
             return;
         }
         self.applied_by.announced = self.replica.commit();
-        let membership = self.replica.membership();
-        let members = membership.members.keys().copied();
-        let voters = members.filter(|id| *id != self.replica.id() && membership.is_voter(*id));
+        let voters = self.replica.membership().data_voters().into_iter();
+        let voters = voters.filter(|id| *id != self.replica.id());
         inputs.push(Input::SendHeartbeats(voters.collect()));
     }
 
@@ -91,7 +91,8 @@ impl Core {
             let awaits = |it: &AppliedByWaiter| {
                 applied < Some(it.index) && Some(it.index) <= progress.match_index
             };
-            progress.recently_active && waiters.iter().any(awaits)
+            let has_data = !self.replica.membership().is_witness(*id);
+            has_data && progress.recently_active && waiters.iter().any(awaits)
         });
         inputs.push(Input::SendHeartbeats(due.map(|(id, _)| id).collect()));
     }
@@ -108,7 +109,7 @@ impl Core {
             return;
         }
         let members = &self.replica.membership().members;
-        reported.retain(|id, _| members.contains_key(id));
+        reported.retain(|id, _| members.get(id).is_some_and(|member| !member.witness));
         let having = |index: LogIndex| {
             let reached = reported.iter().filter(move |(_, at)| **at >= index);
             reached.map(|(id, _)| *id)

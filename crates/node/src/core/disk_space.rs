@@ -93,7 +93,7 @@ impl DiskSpace {
     }
 
     /// The error of a write that found no space, if any.
-    fn failure(&self) -> Option<&str> {
+    pub(super) fn failure(&self) -> Option<&str> {
         let parts = [&self.log, &self.segments, &self.engine];
         parts.into_iter().find_map(Option::as_deref)
     }
@@ -166,6 +166,9 @@ impl Core {
 
     /// The error that reported this member's disk as full, while it is full.
     pub fn disk_full(&self) -> Option<&str> {
+        if self.is_witness() && self.disk_space.failure().is_none() {
+            return (self.disk_space.full()).map(|_| "the witness has no room for more of the log");
+        }
         self.disk_space.full()
     }
 
@@ -173,6 +176,7 @@ impl Core {
     pub fn lacks_disk_space(&self) -> bool {
         self.replica.role() == RoleName::Leader
             && (self.disk_space.full().is_some()
+                || self.is_blocked_by_full_witness()
                 || !self.replica.quorum_has_disk_space()
                 || self.has_needed_full_follower_for(STALLED_TICKS))
     }
@@ -308,6 +312,9 @@ impl Core {
     pub(super) fn refusal_for_full_disk(&self, command: &[u8]) -> Option<ProposeOutcome> {
         if self.replica.role() != RoleName::Leader {
             return None;
+        }
+        if let Some(refusal) = self.refusal_for_full_witness() {
+            return Some(refusal);
         }
         let directory = &self.disk_space.directory;
         let what = match self.disk_space.full() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use consensus::{
-    Envelope, Input, LogIndex, PersistPosition, ProposalId, ReadTicket, RoleName, Term,
+    Envelope, Input, LogIndex, Message, PersistPosition, ProposalId, ReadTicket, RoleName, Term,
 };
 
 use super::{Answer, Core, Outputs};
@@ -158,8 +158,9 @@ impl Core {
         inputs.push(input);
     }
 
-    /// Drops the messages that this member has no room for; the leader retransmits them.
-    fn receive(&mut self, envelopes: Vec<Envelope>, inputs: &mut Vec<Input>) {
+    /// Drops the messages that this member has no room for; the leader retransmits them. A log
+    /// fetch would stall until its timeout instead, so its reply waits.
+    pub(super) fn receive(&mut self, envelopes: Vec<Envelope>, inputs: &mut Vec<Input>) {
         for envelope in &envelopes {
             self.applied_by.observe(envelope);
             self.initial_sync.observe(envelope);
@@ -167,8 +168,15 @@ impl Core {
                 self.retention.observe(envelope);
             }
         }
-        let taken = envelopes.into_iter().filter(|it| self.has_room_for(it));
-        inputs.extend(taken.map(Input::Receive));
+        for envelope in envelopes {
+            if self.has_room_for(&envelope) {
+                inputs.push(Input::Receive(envelope));
+            } else if matches!(envelope.message, Message::LogReply(_))
+                && self.disk_space.failure().is_none()
+            {
+                self.delayed_log_reply = Some(envelope);
+            }
+        }
     }
 
     fn durable(&mut self, position: PersistPosition) -> Input {
@@ -196,6 +204,7 @@ impl Core {
     fn flushed(&mut self, index: LogIndex, out: &mut Outputs) {
         self.flushed = self.flushed.max(index);
         self.backlog.flushed(index);
+        self.witness_flushed(index, out);
         self.remove_log_prefix(out);
     }
 
@@ -252,6 +261,11 @@ impl Core {
     pub(super) fn read(&mut self, done: ReadDone, inputs: &mut Vec<Input>, out: &mut Outputs) {
         if self.stopping {
             out.answer(done, Err(ReadError::Stopping));
+            return;
+        }
+        if self.is_witness() {
+            // Its empty state must never pass for the data at a read index.
+            out.answer(done, Err(ReadError::NoLeader));
             return;
         }
         let ticket = ReadTicket(self.next_id);

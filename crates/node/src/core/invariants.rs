@@ -44,6 +44,13 @@ impl Core {
                 && after.durable >= before.durable,
             "an index went back: {before:?} became {after:?}"
         );
+        // Only a reset, which consensus has carried out itself, moves a witness beyond its floor.
+        let (floor, start) = (self.replica.witness_floor(), self.replica.first_index());
+        assert!(
+            !self.is_witness() || after.removed <= floor || after.removed < start,
+            "the witness would drop entry {}, which a data voter may lack",
+            after.removed
+        );
     }
 
     /// Panics if a state invariant is violated.
@@ -93,9 +100,10 @@ impl Core {
     /// Panics unless the workers may carry out the `effects` of the last step of consensus.
     pub(super) fn check_effects(&self, effects: &Effects) {
         let persist = effects.persist.as_ref();
+        let snapshot = effects.install_snapshot.as_ref().map(|it| it.position);
         assert_eq!(
             persist.and_then(|persist| persist.reset_to),
-            effects.install_snapshot.as_ref().map(|it| it.position),
+            snapshot.or(effects.reset_witness.as_ref().map(|it| it.position)),
             "the WAL and the state machine would not be reset to the same snapshot"
         );
         if let Some(first) = persist.and_then(|persist| persist.entries.first()) {

@@ -9,6 +9,8 @@
 //! Only the leader knows each member's replication progress. Its heartbeats carry the *retention
 //! index*, after which some member still needs entries. Followers hold their logs from the same
 //! index, so that any of them can take over.
+//!
+//! None of this applies to a witness: it keeps exactly what is unflushed or above the witness floor.
 
 use std::collections::BTreeMap;
 
@@ -280,10 +282,13 @@ impl Core {
         if self.holds_log || self.retention.indexed_from.is_some() {
             return;
         }
-        self.unpin_delivered_snapshots(out);
-        let LogRetention { limits, sizes, .. } = &self.retention;
         // A flush may be reported before the `Applied` event of the entries that it contains.
         let safe = self.flushed.min(self.applied);
+        if self.is_witness() {
+            return self.remove_through(safe.min(self.replica.witness_floor()), out);
+        }
+        self.unpin_delivered_snapshots(out);
+        let LogRetention { limits, sizes, .. } = &self.retention;
         let by_count = safe
             .0
             .saturating_sub(limits.entries.unwrap_or(TAIL_ENTRIES));
@@ -309,6 +314,10 @@ impl Core {
             .fold(tail, |through, (_, index)| through.min(index));
         let watch = self.retention.disk.take();
         self.retention.disk = (through < tail).then(|| watch.unwrap_or_default());
+        self.remove_through(through, out);
+    }
+
+    fn remove_through(&mut self, through: LogIndex, out: &mut Outputs) {
         if through <= self.removed {
             return;
         }

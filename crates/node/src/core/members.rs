@@ -14,7 +14,7 @@ use crossbeam_channel::Sender;
 use peer_transport::{JoinReply, JoinRequest, PeerAddress};
 use state_machine::{
     FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR, FEATURE_LEVEL_MEMBERSHIP,
-    FEATURE_LEVEL_NON_VOTING,
+    FEATURE_LEVEL_NON_VOTING, FEATURE_LEVEL_WITNESS,
 };
 
 use super::{Core, Outputs};
@@ -258,6 +258,7 @@ impl Core {
         context: &MemberContext,
     ) -> Result<MembershipChange, JoinReply> {
         self.check_feature_level(context)?;
+        self.check_same_role(id, context)?;
         let membership = self.replica.membership();
         let can_lead = |other: &NodeId| *other != id && membership.priority(*other) > 0;
         let non_voting = MemberContext::decode(&member.context).non_voting;
@@ -295,6 +296,7 @@ impl Core {
         let membership = self.replica.membership();
         let id = NodeId(membership.next_node_id);
         let predecessor = self.predecessor(request, context);
+        self.check_role(context, predecessor)?;
         let non_voting = match predecessor {
             // The replacement of a voter is a voter, whatever flags the node is started with:
             // replacing a disk must not shrink the quorum.
@@ -311,7 +313,7 @@ impl Core {
                 id,
                 context: payload,
                 priority,
-                witness: false,
+                witness: context.witness,
             });
         };
         let connected = removes == self.replica.id()
@@ -337,8 +339,8 @@ impl Core {
             id,
             context: payload,
             priority,
+            witness: context.witness,
             removes,
-            witness: false,
         })
     }
 
@@ -401,6 +403,11 @@ impl Core {
     /// Rejects a change that needs a higher feature level than some member supports.
     fn feature_level_refusal(&self, change: &MembershipChange) -> Option<MembershipOutcome> {
         let needed = match change {
+            MembershipChange::AddLearner { witness: true, .. }
+            | MembershipChange::Replace { witness: true, .. } => FEATURE_LEVEL_WITNESS,
+            MembershipChange::Update { learners, .. } if learners.values().any(|it| it.witness) => {
+                FEATURE_LEVEL_WITNESS
+            }
             MembershipChange::AddLearner { priority, .. }
             | MembershipChange::UpdateContext { priority, .. } => {
                 (*priority != DEFAULT_PRIORITY).then_some(FEATURE_LEVEL_MEMBERSHIP)?
@@ -437,6 +444,8 @@ impl Core {
                 && progress.recently_active
                 && progress.caught_up
                 && !is_non_voting(membership, *id)
+                // A witness that would be one too many must not block a data learner behind it.
+                && membership.changed(&MembershipChange::Promote(*id)).is_ok()
         });
         if let Some((learner, _)) = caught_up {
             self.request_change(MembershipChange::Promote(learner), Waiter::Nobody, inputs);

@@ -65,7 +65,7 @@ impl Core {
             fetch,
             send_snapshot,
             install_snapshot,
-            reset_witness: _,
+            reset_witness,
             status_changed,
             lead_ended,
             transfer_term,
@@ -78,11 +78,17 @@ impl Core {
         if let Some(accepted) = install_snapshot {
             out.install = Some(self.install(accepted, staged));
         }
+        if let Some(reset) = &reset_witness {
+            self.restart_log_at(reset.position.index);
+        }
         self.persist(persist, send_after_sync, sync_position, out);
         out.send_now.extend(send_now);
         for entry in apply {
             let work = self.apply(entry, out);
             out.apply.push(work);
+        }
+        if let Some(reset) = reset_witness {
+            self.reset_witness(reset, out);
         }
         for (ticket, index) in reads_ready {
             let done = self.reader_of(ticket);
@@ -148,14 +154,17 @@ impl Core {
             staged.meta.position, accepted.position,
             "the staged snapshot is the accepted one"
         );
-        let index = accepted.position.index;
+        self.restart_log_at(accepted.position.index);
+        staged
+    }
+
+    fn restart_log_at(&mut self, index: LogIndex) {
         self.removed = index;
         self.retention.sizes = LogSizes::default();
         self.retention.indexed_from = None;
         self.flushed = self.flushed.max(index);
         self.applied = self.applied.max(index);
         self.backlog.flushed(index);
-        staged
     }
 
     /// Queues the state to persist for the log thread, with the messages that must wait for its

@@ -188,6 +188,15 @@ pub fn make_current<D: Disk>(
     commit(disk, root, generation)
 }
 
+/// Writes the install marker for a witness's reset. It is empty, so that a full disk takes it.
+pub(crate) fn mark_installing<D: Disk>(
+    disk: &D,
+    root: &Path,
+    index: LogIndex,
+) -> Result<(), StartError> {
+    small_file::replace(disk, root, &format!("{INSTALLING}{}", index.0), "")
+}
+
 fn generation_of(staged: &Path) -> u64 {
     let name = staged.file_name().and_then(|name| name.to_str());
     name.and_then(|name| name.parse().ok())

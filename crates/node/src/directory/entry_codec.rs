@@ -18,6 +18,8 @@ const VERSION: u8 = 1;
 const KIND_NOOP: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
+/// The line in a witness's record. A stored membership has no other place for [`Member::witness`].
+pub(crate) const WITNESS_LINE: &str = "witness=yes";
 /// The size of an entry's header: version (u8), kind (u8), term (u64).
 pub const HEADER_BYTES: usize = 10;
 
@@ -110,10 +112,14 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
     for _ in 0..reader.u32().ok_or(Short)? {
         let id = NodeId(reader.u64().ok_or(Short)?);
         let length = reader.u32().ok_or(Short)? as usize;
-        members.insert(
-            id,
-            Member::new(Payload::from(reader.bytes(length).ok_or(Short)?)),
-        );
+        let context = reader.bytes(length).ok_or(Short)?;
+        let member = Member {
+            witness: context
+                .split(|byte| *byte == b'\n')
+                .any(|line| line == WITNESS_LINE.as_bytes()),
+            ..Member::new(Payload::from(context))
+        };
+        members.insert(id, member);
     }
     let voters = read_ids(&mut reader)?;
     let outgoing = if reader.u8().ok_or(Short)? == 1 {

@@ -39,9 +39,8 @@ impl Node {
             status.role == RoleName::Leader
                 && lags.iter().any(|(peer, lag)| *peer == id && at_floor(*lag))
         };
-        let members = status.membership.members.keys().copied();
-        members
-            .filter(|id| status.membership.is_voter(*id) && !status.is_witness(*id))
+        let voters = status.membership.data_voters().into_iter();
+        voters
             .filter(|id| is_absent(*id) || is_stuck(*id))
             .collect()
     }

@@ -8,7 +8,7 @@ use consensus::{Membership, NodeId};
 use super::report::{HealthCause, LinkReport, Local, Report, Waits};
 use super::window::SLOW;
 
-/// A witness waits at most one such part of this member's wait.
+/// A fast voter waits at most one such part of this member's wait.
 const CLEARLY_BETTER_FACTOR: u32 = 4;
 /// Waits within this factor count as equal.
 const SIMILAR_FACTOR: u32 = 2;
@@ -28,7 +28,7 @@ pub(super) struct Finding {
     pub cause: HealthCause,
     pub wait: Duration,
     /// They form a quorum.
-    pub witnesses: BTreeSet<NodeId>,
+    pub fast_voters: BTreeSet<NodeId>,
 }
 
 impl Comparison<'_> {
@@ -46,7 +46,7 @@ impl Comparison<'_> {
                 let is_suspect = |id| self.link_from(id).is_some_and(|it| it.is_suspect);
                 let is_agreed = self.leads_on_quiet_links && self.membership.has_quorum(is_suspect);
                 let sustained = if is_agreed {
-                    // The witnesses must be far better than its links to a quorum, not only than
+                    // The fast voters must be far better than its links to a quorum, not only than
                     // the worst one.
                     self.seen_by_any_voter().min(high)
                 } else {
@@ -66,8 +66,8 @@ impl Comparison<'_> {
         let limit = wait / CLEARLY_BETTER_FACTOR;
         let mut better: BTreeSet<_> = self.reports.keys().copied().collect();
         better.retain(|id| self.is_better(&self.reports[id], cause, limit));
-        let mut witnesses = better.clone();
-        witnesses.retain(|from| {
+        let mut fast_voters = better.clone();
+        fast_voters.retain(|from| {
             let reaches = |to| {
                 let wait = self.link_wait(*from, to);
                 wait.is_some_and(|wait| cause != HealthCause::Network || wait <= limit)
@@ -75,11 +75,11 @@ impl Comparison<'_> {
             let is_usable = |to| to == *from || (better.contains(&to) && reaches(to));
             self.membership.has_quorum(is_usable)
         });
-        let is_quorum = self.membership.has_quorum(|id| witnesses.contains(&id));
+        let is_quorum = self.membership.has_quorum(|id| fast_voters.contains(&id));
         is_quorum.then_some(Finding {
             cause,
             wait,
-            witnesses,
+            fast_voters,
         })
     }
 
@@ -89,7 +89,7 @@ impl Comparison<'_> {
         self.membership.has_quorum(is_healthy)
     }
 
-    /// A witness is fast for `cause`, and has no other problem that this member lacks.
+    /// Whether the member is fast for `cause`, and has no other problem that this member lacks.
     fn is_better(&self, report: &Report, cause: HealthCause, limit: Duration) -> bool {
         let is_shared =
             |at: usize, wait| at != cause as usize && wait <= self.own[at].high * SIMILAR_FACTOR;

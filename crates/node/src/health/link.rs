@@ -95,7 +95,7 @@ impl Link {
             pair.age += elapsed;
             let (age, gap) = (pair.age, pair.gap());
             self.losses.watch_gap(now, gap_before..gap);
-            // Any delay keeps the link from being a witness.
+            // Any delay keeps the link from counting as fast.
             let wait = self.beyond_distance(age).max(gap);
             self.probes.record(now, wait, wait - gap);
             // A connection that breaks loses its probe, so the pair is repeated.

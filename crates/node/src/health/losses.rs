@@ -20,7 +20,7 @@ pub(super) const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The loss is sustained after this many losses within `SERIES_PAIRS`.
 const SERIES_LOSSES: usize = 3;
 const SERIES_PAIRS: u64 = 10;
-/// A link is no witness for this many pairs after a loss.
+/// A link does not count as fast for this many pairs after a loss.
 const DOUBTFUL_PAIRS: u64 = 64;
 /// How long a series counts. It bridges the random gaps between losses.
 const SERIES_MEMORY: Duration = Duration::from_millis(2_000);
@@ -68,7 +68,7 @@ impl Losses {
     }
 
     /// A single loss raises the high estimate, so that members with equally lossy links are not
-    /// witnesses against each other.
+    /// evidence against each other.
     pub fn waits(&self, now: Duration) -> Waits {
         let is_sustained = now < self.sustained_until;
         let is_doubtful = (self.latest).is_some_and(|(pair, _)| self.pair < pair + DOUBTFUL_PAIRS);

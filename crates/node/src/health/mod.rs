@@ -6,7 +6,7 @@
 //!    and a read probe. An unfinished wait counts with its age, so a hang needs no rule of its own.
 //! 2. A member that sees long waits is *suspicious*. Only then do members exchange a `report` and
 //!    probe each `link`, so a healthy cluster sends nothing.
-//! 3. `comparison` looks for *witnesses*, the voters that wait far less. A member without a recent
+//! 3. `comparison` looks for *fast voters*, which wait far less. A member without a recent
 //!    report is never one. Each member judges only itself.
 //! 4. `monitor` adds the hysteresis, and `handover` moves the leadership.
 //!

@@ -303,11 +303,11 @@ impl Monitor {
         };
     }
 
-    /// The successor is the witness with the highest priority, and then the nearest.
+    /// The successor is the fast voter with the highest priority, and then the nearest.
     fn hand_over(&mut self, seen: &Observation<'_>, finding: &Finding) -> Option<Step> {
         let leadership = seen.leadership.as_ref()?;
         let membership = seen.membership;
-        let candidates = finding.witnesses.iter().copied().filter(|id| {
+        let candidates = finding.fast_voters.iter().copied().filter(|id| {
             membership.voters.contains(id)
                 && membership.priority(*id) > 0
                 && self.reports[id].can_lead

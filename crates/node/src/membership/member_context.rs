@@ -12,6 +12,7 @@ use state_machine::FEATURE_LEVEL_FIRST;
 use super::configured::{self, Configured};
 use crate::config::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
+use crate::directory::entry_codec::WITNESS_LINE;
 use crate::hex::{hex, unhex};
 
 const NON_VOTING_LINE: &str = "non_voting=yes";
@@ -19,7 +20,6 @@ const NON_VOTING_LINE: &str = "non_voting=yes";
 /// and promote the member; this line makes it reject the member as too old instead. This release
 /// ignores the line.
 const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
-const WITNESS_LINE: &str = "witness=yes";
 /// The same guard for a witness, which an older leader would admit as a data member. It is spelled
 /// differently, because the releases of levels 8 to 10 ignore the line above.
 const WITNESS_GUARD_LINE: &str = "feature_level=00";
@@ -161,7 +161,7 @@ impl MemberContext {
                 "tag" => drop(context.tags.add(value)),
                 "write_concern_mode" => drop(context.write_concern_modes.add(value)),
                 "non_voting" => context.non_voting = value == "yes",
-                "witness" => context.witness = value == "yes",
+                "witness" => context.witness |= value == "yes",
                 _ => {}
             }
         }
@@ -190,10 +190,15 @@ impl MemberContext {
 /// Builds a membership entry from the encoded `record`, with its replica set configuration replaced
 /// by `configured`.
 pub fn configured_record(record: &[u8], configured: &Configured, non_voting: bool) -> Member {
+    let witness = MemberContext::decode(record).witness;
     Member {
         context: reannounced(record, configured.encode().as_bytes(), non_voting),
-        priority: configured.election_priority,
-        witness: false,
+        priority: if witness {
+            0
+        } else {
+            configured.election_priority
+        },
+        witness,
     }
 }
 

@@ -228,6 +228,7 @@ impl ClusterEvents {
         for id in after.members.keys() {
             let (voted, votes) = (before.voters.contains(id), after.voters.contains(id));
             match before.members.contains_key(id) {
+                false if new.is_witness(*id) => tell(new, *id, "joined as a witness"),
                 false if votes => tell(new, *id, "joined as a voter"),
                 false if new.is_non_voting(*id) => tell(new, *id, "joined as a non-voting member"),
                 false => tell(new, *id, "joined as a learner"),

@@ -12,7 +12,7 @@
 //! difference persists in all later checksums.
 //!
 //! A member is *outvoted* if a majority of the voters, and at least two, agree on another checksum.
-//! Leadership plays no part.
+//! Leadership plays no part. A witness has no checksum, so *voter* means data voter in this file.
 //!
 //! A member is *disputed* while it differs from a voter, and no majority has confirmed its checksum
 //! since. It may yet be outvoted, so as the leader it acknowledges no write. Only a mismatch starts
@@ -38,7 +38,7 @@ const CHECKPOINT_BYTES: usize = 24;
 const CHECKPOINTS_MAX: usize = u64::BITS as usize;
 /// The minimum number of peers that must agree on another checksum to outvote a member. A single
 /// peer cannot show which of the two is wrong.
-const WITNESSES_MIN: usize = 2;
+const OPPONENTS_MIN: usize = 2;
 /// The number of latest entries whose checkpoints are all kept: 96 KiB.
 const RECENT_MAX: usize = 4_096;
 /// The minimum number of ticks between the extra reports that routine failures of writes cause.
@@ -79,7 +79,7 @@ pub(crate) struct Outvoted {
     index: LogIndex,
     own: Checksum,
     majority: Checksum,
-    witnesses: Vec<NodeId>,
+    opponents: Vec<NodeId>,
 }
 
 /// This member's checkpoints and the latest report of each peer.
@@ -127,7 +127,7 @@ struct Checkpoint {
 #[derive(Debug, Default)]
 struct Report {
     /// A digest of the set of voters that the sender knows. A sender that abstains inverts it, so
-    /// that no release counts it as a witness.
+    /// that no release counts its report.
     voters: u32,
     /// The sender's checkpoints, oldest first.
     checkpoints: Vec<Checkpoint>,
@@ -300,7 +300,7 @@ impl Comparison {
                     agreeing.push(*id);
                 }
             }
-            membership.has_quorum(|id| agreeing.contains(&id))
+            membership.has_data_quorum(|id| agreeing.contains(&id))
         });
         agreed.map(|own| own.position.index.0)
     }
@@ -315,8 +315,9 @@ impl Comparison {
         let is_peer = |id: &NodeId| *id != me && membership.members.contains_key(id);
         self.reports.retain(|id, _| is_peer(id));
         self.status.mismatches.retain(|id, _| is_peer(id));
-        let peers = membership.members.keys().copied().filter(is_peer);
-        self.voters = peers.filter(|id| membership.is_voter(*id)).collect();
+        self.voters = (membership.data_voters().into_iter())
+            .filter(is_peer)
+            .collect();
 
         let own = self.comparable();
         let agreed_index = |counts_all| self.agreed_index(&own, (me, membership), counts_all);
@@ -388,14 +389,14 @@ impl Comparison {
             .collect();
         votes.iter().find_map(|(_, candidate)| {
             let agreeing = votes.iter().filter(|(_, checksum)| checksum == candidate);
-            let witnesses: Vec<NodeId> = agreeing.map(|(id, _)| *id).collect();
-            let is_majority = witnesses.len() >= WITNESSES_MIN
-                && membership.has_quorum(|id| witnesses.contains(&id));
+            let opponents: Vec<NodeId> = agreeing.map(|(id, _)| *id).collect();
+            let is_majority = opponents.len() >= OPPONENTS_MIN
+                && membership.has_data_quorum(|id| opponents.contains(&id));
             is_majority.then_some(Outvoted {
                 index: own.position.index,
                 own: own.checksum,
                 majority: *candidate,
-                witnesses,
+                opponents,
             })
         })
     }
@@ -483,13 +484,13 @@ impl Report {
 
 impl std::fmt::Display for Outvoted {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let witnesses: Vec<String> = self.witnesses.iter().map(|id| id.0.to_string()).collect();
+        let opponents: Vec<String> = self.opponents.iter().map(|id| id.0.to_string()).collect();
         write!(
             formatter,
             "its checksum at log entry {} is {}, but members {} agree on {}",
             self.index.0,
             self.own,
-            witnesses.join(", "),
+            opponents.join(", "),
             self.majority
         )
     }

@@ -96,7 +96,7 @@ impl NodeStatus {
 
     /// Whether `id` is a witness.
     pub fn is_witness(&self, id: NodeId) -> bool {
-        self.member(id).is_some_and(|member| member.witness)
+        self.membership.is_witness(id)
     }
 
     /// The change that makes `id` a permanent non-voting member, if it is a member.

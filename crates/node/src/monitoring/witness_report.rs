@@ -18,7 +18,7 @@ pub struct WitnessStatus {
     pub floor_index: u64,
     /// The number of entries after the floor, which the witness must keep.
     pub held_entries: u64,
-    /// Their size before compression, overestimated by at most a megabyte.
+    /// Their size to within a few megabytes. New entries count uncompressed.
     pub held_bytes: u64,
     /// The data voters that the floor waits for, as far as the member that was asked knows: those
     /// that it cannot reach or, on the leader, that are stuck at the floor.

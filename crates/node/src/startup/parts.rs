@@ -43,11 +43,11 @@ use crate::monitoring::metrics::ReplicationClock;
 use crate::monitoring::status::{Gauges, NodeStatus, StatusBoard};
 use crate::monitoring::transfers::Transfers;
 use crate::recovery::{last_index, written_ms};
-use crate::startup::invitation;
 use crate::startup::machine::Machine;
 use crate::startup::opened_directory::{OpenedDirectory, OpenedState, open};
+use crate::startup::{invitation, role};
 use crate::workers::applied_waiters::AppliedWaiters;
-use crate::workers::apply_worker::{ApplySide, ApplyWorker};
+use crate::workers::apply_worker::{ApplySide, ApplyWorker, WitnessFlushes};
 use crate::workers::background::BackgroundWorker;
 use crate::workers::committed_writes::{CommittedWrites, WriteRecorder};
 use crate::workers::core_worker::CoreWorker;
@@ -59,6 +59,7 @@ use crate::workers::replay::Replay;
 use crate::workers::space_keeper::SpaceKeeper;
 use crate::workers::threads::Workers;
 use crate::workers::verifications::Verifications;
+use crate::workers::witness_meter::WitnessMeter;
 
 /// Recovers the directory, which `lock` protects, and builds the node on it. `connect` is called
 /// after recovery has succeeded.
@@ -83,13 +84,16 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let gauges = initial_gauges(&recovered);
     let source = engine_dirs::source(&machine.disk, &engine_root)?;
     gauges.checksums.lock().restart(&state.machine, source);
-    let written_ms = written_ms(&log.reader(), recovered.applied);
+    let written_ms = (!config.witness)
+        .then(|| written_ms(&log.reader(), recovered.applied))
+        .flatten();
     gauges.applied_command_of(written_ms);
     state.machine.planned_before(written_ms.unwrap_or_default());
     let last = last_index(&recovered);
     let replay = Replay::new(recovered.applied, last, config.notices.clone());
     let consensus = consensus_config(config, &identity, machine.entropy.next_u64());
     let (replica, first_effects) = Replica::new(consensus, recovered);
+    role::check_record(config, identity.node_id, replica.membership())?;
     let is_alone = replica.membership().members.keys().eq([&identity.node_id]);
     if config.start_mode == StartMode::Standalone && !is_alone {
         let path = config.data_dir.clone();
@@ -135,8 +139,10 @@ pub(crate) fn build<D: Disk, C: Clock>(
         config.notices.clone(),
         state.machine.applied().index,
     )?);
-    // Cannot fail: the slot is set only here.
-    drop(state.history.set(history.clone()));
+    if !config.witness {
+        // Cannot fail: the slot is set only here.
+        drop(state.history.set(history.clone()));
+    }
 
     // The workers, and the handle.
     let wiring = Wiring {
@@ -201,6 +207,9 @@ fn core<D: Disk>(
     core.found_log(LogSizes::found(log), LogIndex(log.start(GROUP.0).index));
     core.bound_queues(config.queues);
     core.hold_log_for(pins.positions());
+    if config.witness {
+        core.become_witness();
+    }
     if config.archive_dir.is_some() {
         core.hold_log_for_archive();
     }
@@ -240,6 +249,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         let core = &self.inboxes.core;
         let (disk, root) = (self.disk.clone(), self.engine_root.clone());
         let clock = self.clock.clone();
+        let flushing = self.config.witness.then(|| self.reader.clone());
         LogWorker {
             log,
             now: Box::new(move || clock.monotonic()),
@@ -252,6 +262,10 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             sync_report: FullDiskReporter::new(StoragePart::Log, core),
             segments_report: FullDiskReporter::new(StoragePart::Segments, core),
             installed: Box::new(move |index| Ok(engine_dirs::installed(&disk, &root, index)?)),
+            is_state_durable: Box::new(move |index| {
+                (flushing.as_ref())
+                    .is_none_or(|it| it.read().engine().durable_version() >= Some(index.0))
+            }),
         }
     }
 
@@ -280,6 +294,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             pins,
             history,
             space: SpaceKeeper::default(),
+            witness: self.config.witness.then(|| WitnessMeter::new(self.config)),
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
             // The file is only a hint and is rewritten at the next change, so a full disk must not
@@ -337,6 +352,10 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             gauges: self.gauges.clone(),
             history,
             look_ahead: None,
+            witness: self.config.witness.then_some(WitnessFlushes {
+                interval_bytes: self.config.log_segment_bytes,
+                unflushed_bytes: 0,
+            }),
         };
         ApplySide {
             worker,
@@ -446,6 +465,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
 fn consensus_config(config: &NodeConfig, identity: &Identity, seed: u64) -> Config {
     Config {
         id: identity.node_id,
+        witness: config.witness,
         seed,
         election_ticks_min: config.election_ticks_min,
         election_ticks_max: config.election_ticks_max,
@@ -459,6 +479,7 @@ fn consensus_config(config: &NodeConfig, identity: &Identity, seed: u64) -> Conf
         lease_ticks: config
             .leases
             .then(|| lease_ticks(config.election_ticks_min)),
+        batches_witness_appends: true,
     }
 }
 

@@ -5,11 +5,12 @@
 
 use std::path::Path;
 
+use consensus::{Membership, NodeId};
 use platform::Disk;
 use state_machine::FEATURE_LEVEL_WITNESS;
 
 use crate::config::{NodeConfig, StartMode};
-use crate::directory::identity::Identity;
+use crate::directory::identity::{self, Identity};
 use crate::error::StartError;
 use crate::startup::{invitation, repair};
 
@@ -47,6 +48,21 @@ pub(crate) fn settle<D: Disk>(disk: &D, config: &NodeConfig) -> Result<NodeConfi
         size_witness(&mut config);
     }
     Ok(config)
+}
+
+/// Fails if the cluster knows this member in the other role.
+pub(crate) fn check_record(
+    config: &NodeConfig,
+    id: NodeId,
+    membership: &Membership,
+) -> Result<(), StartError> {
+    match membership.members.get(&id) {
+        Some(member) if member.witness != config.witness => Err(StartError::Identity {
+            path: config.data_dir.join(identity::FILE),
+            what: "it disagrees with the membership on whether this member is a witness".to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Replaces the misleading reason for which an older leader refuses a witness.

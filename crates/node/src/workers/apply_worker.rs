@@ -6,12 +6,14 @@
 //!
 //! The state machine asserts the order of entries. This thread asserts that a snapshot only moves
 //! the state forward, and that the new state is the one that consensus accepted.
+//!
+//! On a witness, every command is a no-op, so the state is only a position and a membership.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus::{Entry, EntryKind, LogIndex, LogPosition};
+use consensus::{Entry, EntryKind, LogIndex, LogPosition, WitnessReset};
 use parking_lot::RwLock;
 use platform::{Disk, panics};
 use state_machine::{ApplyError, Command, Reader, Reply, StateMachine, StorageFault, WriteSet};
@@ -29,6 +31,7 @@ use crate::events::{
     ApplyWork, BackgroundWork, Event, ProposeOutcome, RetiredEngine, StagedSnapshot,
 };
 use crate::exit::Exit;
+use crate::log_sizes::ENTRY_OVERHEAD_BYTES;
 use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
 use crate::notices::{Notices, Part};
@@ -66,6 +69,15 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub history: Arc<ChangeHistory<D>>,
     /// The prefetcher; `None` if it has no threads.
     pub look_ahead: Option<LookAhead>,
+    /// Present on a witness.
+    pub witness: Option<WitnessFlushes>,
+}
+
+/// A witness's memtable never fills, so it flushes by the size of the entries. That bounds both the
+/// replay after a crash and the WAL that it keeps while all members are present.
+pub(crate) struct WitnessFlushes {
+    pub interval_bytes: u64,
+    pub unflushed_bytes: u64,
 }
 
 /// The apply worker with its inbox and the node's exit state.
@@ -113,6 +125,11 @@ impl<D: Disk> ApplyWorker<D> {
         }
         for item in work.drain(..) {
             match item {
+                ApplyWork::Entry { entry, .. } if self.witness.is_some() => {
+                    last = Some(entry.index.0);
+                    self.pass_over(&entry);
+                }
+                ApplyWork::ResetWitness(reset) => last = Some(self.reset_witness(&reset)?),
                 ApplyWork::Entry { entry, waiter } => {
                     let index = entry.index.0;
                     self.check_format(&entry)?;
@@ -178,7 +195,9 @@ impl<D: Disk> ApplyWorker<D> {
             self.gauges.applied_command_of(Command::time_ms(&command));
         }
         if let Some(index) = last {
-            self.history.applied(index);
+            if self.witness.is_none() {
+                self.history.applied(index);
+            }
             self.release(index, &mut written);
             // No need to wake the core: the waiters for these indexes were released above.
             self.core.push_patiently(Event::Applied(LogIndex(index)));
@@ -188,6 +207,34 @@ impl<D: Disk> ApplyWorker<D> {
             }
         }
         Ok(())
+    }
+
+    /// Applies an entry on a witness, which neither decodes commands nor knows their formats.
+    fn pass_over(&mut self, entry: &Entry) {
+        let (index, term) = (entry.index.0, entry.term.0);
+        match &entry.kind {
+            EntryKind::Membership(membership) => {
+                self.machine
+                    .apply_membership(index, term, &encode_membership(membership));
+            }
+            EntryKind::Noop | EntryKind::Command(_) => self.machine.apply_noop(index, term),
+        }
+        let flushes = self.witness.as_mut().expect("the caller has checked");
+        flushes.unflushed_bytes += entry.bytes() as u64 + ENTRY_OVERHEAD_BYTES;
+        if flushes.unflushed_bytes >= flushes.interval_bytes {
+            flushes.unflushed_bytes = 0;
+            self.seal(index);
+        }
+    }
+
+    /// Only begins the flush, which a full disk can delay without a fault.
+    fn reset_witness(&mut self, reset: &WitnessReset) -> Result<u64, Fault> {
+        let LogPosition { index, term } = reset.position;
+        engine_dirs::mark_installing(&self.disk, &self.engine_root, index)?;
+        let membership = encode_membership(&reset.membership);
+        self.machine.skip_to(index.0, term.0, &membership);
+        self.rotate();
+        Ok(index.0)
     }
 
     /// Releases the waiters up to `index`. The entries' write sets are reported to the core first,

@@ -28,9 +28,11 @@ use crate::events::{ApplyWork, BackgroundWork, Event, RetiredEngine, Shortage, S
 use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::Transfers;
+use crate::monitoring::witness_report::WitnessStatus;
 use crate::notices::{Notices, Part};
 use crate::recovery::older_log;
 use crate::workers::space_keeper::{HistoryCut, SpaceKeeper, free_bytes};
+use crate::workers::witness_meter::WitnessMeter;
 
 mod snapshots;
 
@@ -52,6 +54,8 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub pins: Pins<D>,
     pub history: Arc<ChangeHistory<D>>,
     pub space: SpaceKeeper,
+    /// Present on a witness.
+    pub witness: Option<WitnessMeter>,
     pub retired: Vec<RetiredEngine>,
     /// Set while cleanup is pending.
     pub upkeep: Arc<AtomicBool>,
@@ -88,7 +92,7 @@ impl<D: Disk> BackgroundWorker<D> {
                 ));
             }
             BackgroundWork::PostponeSnapshot { to } => self.not_sent(to),
-            BackgroundWork::IndexOlderLog(through) => self.index_older_log(through),
+            BackgroundWork::IndexOlderLog(through) => self.index_older_log(through)?,
             BackgroundWork::MeasureLogDisk => {
                 let space = self.disk.space(&log_dir(&self.data_dir)).ok();
                 self.core.push(Event::LogDiskMeasured(space));
@@ -103,6 +107,7 @@ impl<D: Disk> BackgroundWorker<D> {
             }
             BackgroundWork::Tidy { now } => self.tidy(now)?,
             BackgroundWork::KeepSpace { now } => self.keep_space(now),
+            BackgroundWork::MeasureWitness { now, report } => self.measure_witness(now, report),
             BackgroundWork::ReleaseVersions => self.reader.read().close_window(),
             BackgroundWork::PlanComparison(from) => {
                 let reader = self.reader.read().clone();
@@ -152,25 +157,53 @@ impl<D: Disk> BackgroundWorker<D> {
         }
     }
 
+    fn measure_witness(&mut self, now: Duration, mut report: WitnessStatus) {
+        let meter = self.witness.as_mut().expect("only a witness asks");
+        let (log, was_full) = (self.gauges.log.read(), meter.is_full());
+        let space = self.disk.space(&log_dir(&self.data_dir)).ok();
+        let room_bytes = meter.measure_room(space, &log);
+        report.is_full |= meter.is_full();
+        report.room_bytes = if report.is_full { 0 } else { room_bytes };
+        report.fill_bytes_per_second = meter.measure_rate(now, &log);
+        *self.gauges.own_witness_report.lock() = Some(report);
+        if meter.is_full() != was_full {
+            let shortage = if was_full {
+                Shortage::None
+            } else {
+                Shortage::Reserve
+            };
+            self.core.push(Event::Shortage(shortage));
+        }
+    }
+
     /// Indexes one segment, so that other work can run in between.
-    fn index_older_log(&self, through: LogIndex) {
+    fn index_older_log(&self, through: LogIndex) -> Result<(), Fault> {
         let older = match self.log.index_older_segment() {
-            Ok(true) => return self.inbox.push(BackgroundWork::IndexOlderLog(through)),
+            Ok(true) => {
+                self.inbox.push(BackgroundWork::IndexOlderLog(through));
+                return Ok(());
+            }
             Ok(false) => older_log(&self.data_dir, &self.log, through),
             Err(error) => Err(error.into()),
         };
         // A snapshot that has replaced the log also makes these entries unreadable.
-        if let Err(error) = &older
-            && self.log.start(GROUP.0).index < through.0
-        {
-            let sentence = format!(
-                "{error}; the affected entries are already in the storage engine, so the WAL now \
-                 starts after entry {}",
-                through.0
-            );
-            self.notices.warn(Part::Storage, sentence);
-        }
-        self.core.push(Event::OlderLogIndexed(older.ok()));
+        let is_needed = self.log.start(GROUP.0).index < through.0;
+        let older = match older {
+            // A witness has these entries nowhere else, and a data member may rely on them.
+            Err(error) if is_needed && self.witness.is_some() => return Err(error.into()),
+            Err(error) if is_needed => {
+                let sentence = format!(
+                    "{error}; the affected entries are already in the storage engine, so the WAL \
+                     now starts after entry {}",
+                    through.0
+                );
+                self.notices.warn(Part::Storage, sentence);
+                None
+            }
+            older => older.ok(),
+        };
+        self.core.push(Event::OlderLogIndexed(older));
+        Ok(())
     }
 
     /// Whether an empty member must get a snapshot instead of `entries`. Statements that another

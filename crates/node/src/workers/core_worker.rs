@@ -159,6 +159,9 @@ impl<C: Clock> CoreWorker<C> {
     /// Compares state checksums with the other members, and logs new mismatches. Returns an exit
     /// reason if this member is the one that has diverged.
     fn compare_checksums(&mut self, ticks: u32) -> Option<ExitReason> {
+        if self.core.is_witness() {
+            return None;
+        }
         let replica = self.core.replica();
         let (id, membership) = (replica.id(), replica.membership());
         let mut checksums = self.gauges.checksums.lock();
@@ -261,7 +264,7 @@ impl<C: Clock> CoreWorker<C> {
                 let now = self.clock.monotonic();
                 self.inboxes.background.push(BackgroundWork::Tidy { now });
             }
-            if self.idle_at.1.is_multiple_of(IDLE_SPACE_PASSES) {
+            if self.idle_at.1.is_multiple_of(IDLE_SPACE_PASSES) && !self.core.is_witness() {
                 self.inboxes
                     .background
                     .push(BackgroundWork::KeepSpace { now });
@@ -296,8 +299,9 @@ impl<C: Clock> CoreWorker<C> {
             && self.core.replica().membership().members.len() > 1;
         let written_ms = marks.then(|| self.gauges.written_ms());
         let own = self.housekeeping.next(level, written_ms);
-        let is_alone = self.core.replica().membership().members.len() == 1;
-        if own.is_some() || is_alone || !data_comparison::is_enabled(level) {
+        let members = self.core.replica().membership().members.values();
+        let is_only_copy = members.filter(|member| !member.witness).count() == 1;
+        if own.is_some() || is_only_copy || !data_comparison::is_enabled(level) {
             return own;
         }
         let now = self.clock.monotonic();
@@ -377,7 +381,9 @@ impl<C: Clock> CoreWorker<C> {
 
     /// Dispatches the core's outputs.
     fn dispatch(&mut self, out: Outputs) {
-        self.housekeeping.observe(&out);
+        if !self.core.is_witness() {
+            self.housekeeping.observe(&out);
+        }
         let exchanges_reports = out.has_report || !out.verifications.is_empty();
         for (index, done) in out.verifications {
             self.verifications.wait(index, done);
@@ -391,14 +397,8 @@ impl<C: Clock> CoreWorker<C> {
             self.inboxes.log.close();
             return;
         }
-        for work in &out.apply {
-            if let ApplyWork::Entry { entry, .. } = work {
-                self.recorder.record(entry);
-            }
-        }
-        let recorded = self.recorder.recorded();
-        for entry in self.core.replica().unreleased_after(recorded) {
-            self.recorder.record(entry);
+        if !self.core.is_witness() {
+            self.record_committed_writes(&out.apply);
         }
         // Publish the commit index before any follower can learn it; `Node::leader_position` relies
         // on that.
@@ -424,6 +424,18 @@ impl<C: Clock> CoreWorker<C> {
         }
         if exchanges_reports {
             self.exchange_reports(0);
+        }
+    }
+
+    fn record_committed_writes(&mut self, apply: &[ApplyWork]) {
+        for work in apply {
+            if let ApplyWork::Entry { entry, .. } = work {
+                self.recorder.record(entry);
+            }
+        }
+        let recorded = self.recorder.recorded();
+        for entry in self.core.replica().unreleased_after(recorded) {
+            self.recorder.record(entry);
         }
     }
 
@@ -469,6 +481,13 @@ impl<C: Clock> CoreWorker<C> {
 
     fn log_disk_space_change(&self, before: Option<&str>) {
         match (before, self.core.disk_full()) {
+            (None, Some(what)) if self.core.is_witness() => {
+                let sentence = format!(
+                    "the disk is full ({what}): writes that need this witness are rejected. Bring \
+                     back, replace or remove the absent data member, or grow the disk"
+                );
+                self.notices.warn(Part::Storage, sentence);
+            }
             (None, Some(what)) => {
                 let sentence = format!(
                     "the disk is full ({what}): this member rejects writes until space is freed"

@@ -37,12 +37,15 @@ impl HealthCheck {
         let indices = self.gauges.read();
         let probes = self.gauges.read_probes.load(Ordering::Relaxed);
         let is_exempt = !core.caught_up() || core.disk_full().is_some();
+        // A witness reports no waits for reads and apply. It thus agrees with the data members that
+        // are fast at them, and cannot outvote a slow one, because witnesses are never a quorum.
+        let has_data = !core.is_witness();
         let seen = Observation {
             now,
             membership: replica.membership(),
             leadership: (replica.role() == RoleName::Leader).then(|| leadership(replica)),
             knows_leader: replica.leader().is_some(),
-            can_lead: !is_exempt && !core.abstains(),
+            can_lead: !is_exempt && !core.abstains() && has_data,
             is_exempt,
             wal: Progress {
                 done: indices.durable,
@@ -57,7 +60,7 @@ impl HealthCheck {
             },
             apply: Progress {
                 done: indices.applied,
-                is_pending: indices.applied < replica.commit().min(replica.durable()).0,
+                is_pending: has_data && indices.applied < replica.commit().min(replica.durable()).0,
             },
             usage: &self.usage,
         };
@@ -71,7 +74,7 @@ impl HealthCheck {
             match action {
                 Action::SendReport(to, payload) => self.peers.send_report(to, payload),
                 Action::SendProbes(to, payloads) => self.peers.send_probes(to, payloads),
-                Action::ProbeReads if probes < self.read_probes_requested => {}
+                Action::ProbeReads if !has_data || probes < self.read_probes_requested => {}
                 Action::ProbeReads => {
                     self.read_probes_requested += 1;
                     self.read_probe.push(ReadProbeWork);

@@ -48,6 +48,9 @@ pub(crate) struct LogWorker<D: Disk> {
     pub segments_report: FullDiskReporter,
     /// Called when the WAL has been durably reset to an installed snapshot.
     pub installed: Box<dyn Fn(LogIndex) -> Result<(), Fault> + Send>,
+    /// Whether the state at this index is durable, so that the WAL may be reset to it. A witness
+    /// flushes that state concurrently, and [`LogWork::LookForSpace`] follows the flush.
+    pub is_state_durable: Box<dyn Fn(LogIndex) -> bool + Send>,
 }
 
 /// The work that is completed once the next sync succeeds.
@@ -127,7 +130,9 @@ impl<D: Disk> LogWorker<D> {
         if looks {
             self.log.give_back_spares()?;
         }
-        if self.pending.synced_up_to.is_some() && !self.sync()? {
+        let reset_to = self.pending.reset_to;
+        let awaits_state = reset_to.is_some_and(|it| !(self.is_state_durable)(it.index));
+        if awaits_state || (self.pending.synced_up_to.is_some() && !self.sync()?) {
             let excess = self
                 .pending
                 .then_send

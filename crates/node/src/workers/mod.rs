@@ -16,3 +16,4 @@ pub(crate) mod shared_core;
 pub(crate) mod space_keeper;
 pub(crate) mod threads;
 pub(crate) mod verifications;
+pub(crate) mod witness_meter;

@@ -229,7 +229,10 @@ impl LookAhead {
                 }),
                 EntryKind::Noop | EntryKind::Membership(_) => None,
             },
-            ApplyWork::Seal { .. } | ApplyWork::SealIfWanted | ApplyWork::Install { .. } => None,
+            ApplyWork::Seal { .. }
+            | ApplyWork::SealIfWanted
+            | ApplyWork::ResetWitness(_)
+            | ApplyWork::Install { .. } => None,
         });
         self.prefetcher.add(jobs, COMMANDS_PER_HELPER);
     }

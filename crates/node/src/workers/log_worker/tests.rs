@@ -80,6 +80,7 @@ fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
         sync_report: FullDiskReporter::new(StoragePart::Log, &core),
         segments_report: FullDiskReporter::new(StoragePart::Segments, &core),
         installed: Box::new(|_| Ok(())),
+        is_state_durable: Box::new(|_| true),
     };
     // The first write creates the first segment, which needs extra syncs.
     let begun = worker.round_with_segments_thread(&mut vec![persist(1)], &segments);

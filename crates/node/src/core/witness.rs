@@ -1,0 +1,143 @@
+//! The core's part in witnesses: a witness's log and reset, and the leader's answer to a full one.
+//!
+//! A witness truncates its WAL only up to the floor, whatever its limits. It is *full* once only its
+//! reserve is left (`workers/witness_meter.rs`). It then still stores what it is sent, because the
+//! entry that removes an absent member follows the commands in flight, and must commit. Instead,
+//! the leader admits a command only while the other voters could commit it without that witness.
+//! The reserve therefore takes one round of commands, however long the witness stays full.
+
+use consensus::{LogIndex, NodeId, RoleName, WitnessReset};
+
+use super::{Core, Outputs};
+use crate::events::{ApplyWork, BackgroundWork, LogWork, ProposeOutcome};
+use crate::monitoring::witness_report::WitnessStatus;
+
+/// Ticks between a witness's measurements. It also measures after each segment's worth of entries.
+const MEASURE_TICKS: u32 = 25;
+/// Ticks for which writes wait for a slow or silent data member before they are rejected.
+const PATIENCE_TICKS: u32 = 100;
+
+/// The state that witnesses add to the core.
+#[derive(Default)]
+pub(super) struct Witnesses {
+    /// Whether this member is one.
+    is_own_role: bool,
+    ticks_to_measure: u32,
+    /// On the leader: the full witness that a commit would need, and for how many ticks.
+    needed_full: Option<(NodeId, u32)>,
+}
+
+impl Core {
+    /// Makes this the core of a witness. Must be called before anything is processed.
+    pub fn become_witness(&mut self) {
+        self.witnesses.is_own_role = true;
+    }
+
+    pub fn is_witness(&self) -> bool {
+        self.witnesses.is_own_role
+    }
+
+    pub(super) fn tick_witnesses(&mut self, ticks: u32, out: &mut Outputs) {
+        if !self.is_witness() {
+            let waited = self.witnesses.needed_full.map_or(0, |(_, waited)| waited);
+            let needed = self.needed_full_witness();
+            self.witnesses.needed_full = needed.map(|id| (id, waited.saturating_add(ticks)));
+            return;
+        }
+        let due = &mut self.witnesses.ticks_to_measure;
+        *due = due.saturating_sub(ticks);
+        if *due == 0 {
+            *due = MEASURE_TICKS;
+            // The floor also rises while nothing is flushed, as when a member has caught up.
+            self.remove_log_prefix(out);
+            self.disk_space.is_measurement_due = true;
+        }
+    }
+
+    // ---- the witness ----
+
+    /// The request for a measurement, with the figures that only the core has.
+    pub(super) fn witness_measurement(&self, now: std::time::Duration) -> BackgroundWork {
+        // After a restart, the start of the log is the only floor that is known.
+        let floor = self.replica.witness_floor().max(self.removed);
+        let held_entries = self.replica.last().index.0.saturating_sub(floor.0);
+        let held_bytes = self.retention.sizes.after(floor);
+        let report = WitnessStatus {
+            floor_index: floor.0,
+            held_entries,
+            held_bytes: if held_entries == 0 { 0 } else { held_bytes },
+            is_full: self.disk_space.failure().is_some(),
+            ..WitnessStatus::default()
+        };
+        BackgroundWork::MeasureWitness { now, report }
+    }
+
+    /// Queues the reset behind the entries that are being applied. The core does not wait for it:
+    /// the log worker holds the WAL's reset back until the engine has flushed the position.
+    pub(super) fn reset_witness(&mut self, reset: WitnessReset, out: &mut Outputs) {
+        assert!(self.is_witness(), "a data member would skip entries");
+        out.apply.push(ApplyWork::ResetWitness(reset));
+    }
+
+    /// Wakes the log worker, if it may be waiting for this flush.
+    pub(super) fn witness_flushed(&self, index: LogIndex, out: &mut Outputs) {
+        if self.is_witness() && index == self.removed {
+            out.log.push(LogWork::LookForSpace);
+        }
+    }
+
+    // ---- the leader ----
+
+    /// A full witness, if the voters that have space and every committed entry form no quorum. A
+    /// member that is reachable but behind does not count: the witness would commit in its place.
+    fn needed_full_witness(&self) -> Option<NodeId> {
+        let membership = self.replica.membership();
+        if self.replica.role() != RoleName::Leader || !membership.has_witness() {
+            return None;
+        }
+        let peers = self.replica.progress();
+        let is_full_witness = |id: NodeId| {
+            membership.is_witness(id) && peers.get(&id).is_some_and(|peer| peer.disk_full)
+        };
+        let mut ids = peers.keys().copied();
+        let full = ids.find(|id| is_full_witness(*id) && membership.is_voter(*id))?;
+        let keeps_up = |id: NodeId| {
+            let is_current = peers.get(&id).is_some_and(|peer| {
+                peer.recently_active && peer.match_index >= Some(self.replica.commit())
+            });
+            id == self.replica.id() || (is_current && !is_full_witness(id))
+        };
+        (!membership.has_quorum(keeps_up)).then_some(full)
+    }
+
+    /// Whether writes are rejected because a witness is full.
+    pub(super) fn is_blocked_by_full_witness(&self) -> bool {
+        let needed = self.witnesses.needed_full;
+        needed.is_some_and(|(_, waited)| waited >= PATIENCE_TICKS)
+    }
+
+    /// The leader's rejection of any command, since not even a delete frees space on a witness.
+    pub(super) fn refusal_for_full_witness(&self) -> Option<ProposeOutcome> {
+        let (witness, _) = self.witnesses.needed_full?;
+        if !self.is_blocked_by_full_witness() {
+            return Some(ProposeOutcome::Overloaded);
+        }
+        let holders = self.replica.witness_floor_holders();
+        let ids: Vec<String> = holders.iter().map(|id| id.0.to_string()).collect();
+        let cause = match &ids[..] {
+            [] => "a voter is unreachable or behind".to_owned(),
+            [id] => format!("it keeps the log for member {id}, which is unreachable or behind"),
+            _ => format!(
+                "it keeps the log for members {}, which are unreachable or behind",
+                ids.join(", ")
+            ),
+        };
+        let id = ids.first().map_or("ID", String::as_str);
+        let what = format!(
+            "the witness (member {}) is full: {cause}. Bring that member back, replace it, remove \
+             it (`cstore member remove {id}`), or grow the witness's disk; writes then resume",
+            witness.0
+        );
+        Some(ProposeOutcome::DiskFull { what })
+    }
+}

@@ -41,6 +41,20 @@
 //! own checksum is disputed. A follower that has held another document since the index at which the
 //! leader read it skips that step alone (`state_machine/src/apply/differences.rs`).
 //!
+//! # Witnesses
+//!
+//! A witness runs the same workers, but applies every command as a no-op, so its engine holds only
+//! a position and a membership. `consensus` has the protocol. `startup/role.rs` fixes the role and
+//! the memory limits, and `core/witness_admission.rs` checks a join. `core/witness.rs` has the reset
+//! and the handling of a full witness, which `workers/witness_meter.rs` detects.
+//!
+//! Its WAL is the only copy of what it has acknowledged. It is truncated only up to the witness
+//! floor, and corruption anywhere in it has the member replaced. The WAL's index is thin
+//! (`write_ahead_log/src/locations.rs`), so memory does not limit the number of entries.
+//!
+//! Commits, elections and the check of the leader's clock count witnesses. Checksums, applied
+//! indexes, backups and the change history involve only data members.
+//!
 //! # Slow members
 //!
 //! Heartbeats prove only that the core runs. So the core also times the other workers at each tick

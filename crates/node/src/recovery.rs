@@ -210,7 +210,7 @@ pub fn log_holds_everything<D: Disk>(found: &Examination<D>) -> bool {
     from_the_first && found.damage().is_empty() && judge(found, LogIndex(0)).is_ok()
 }
 
-/// Whether startup can drop the corrupt part of the WAL, because the engine has applied it.
+/// Whether a data member can drop the corrupt part of the WAL, because the engine has applied it.
 pub fn is_corruption_applied<D: Disk>(found: &Examination<D>, applied: LogIndex) -> bool {
     let after = found.after().and_then(|mut groups| groups.remove(&GROUP.0));
     let entries = after.filter(|it| it.end_known).and_then(|it| it.entries);

@@ -124,19 +124,25 @@ impl Core {
         }
         let holders = self.replica.witness_floor_holders();
         let ids: Vec<String> = holders.iter().map(|id| id.0.to_string()).collect();
+        let full = format!("the witness (member {}) is full", witness.0);
         let cause = match &ids[..] {
-            [] => "a voter is unreachable or behind".to_owned(),
+            [] => {
+                let what = format!(
+                    "{full}, and the other reachable voters are no majority; grow its disk or free \
+                     space on it, and writes resume"
+                );
+                return Some(ProposeOutcome::DiskFull { what });
+            }
             [id] => format!("it keeps the log for member {id}, which is unreachable or behind"),
             _ => format!(
                 "it keeps the log for members {}, which are unreachable or behind",
                 ids.join(", ")
             ),
         };
-        let id = ids.first().map_or("ID", String::as_str);
         let what = format!(
-            "the witness (member {}) is full: {cause}. Bring that member back, replace it, remove \
-             it (`cstore member remove {id}`), or grow the witness's disk; writes then resume",
-            witness.0
+            "{full}: {cause}. Bring that member back, replace it, remove it (`cstore member remove \
+             {}`), or grow the witness's disk; writes then resume",
+            ids[0]
         );
         Some(ProposeOutcome::DiskFull { what })
     }

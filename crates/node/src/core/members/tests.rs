@@ -12,6 +12,7 @@ use crate::events::{ApplyWork, Event, MembershipOutcome};
 
 mod configured;
 mod non_voting;
+mod witnesses;
 
 const THIRD: NodeId = NodeId(3);
 

@@ -66,3 +66,25 @@ fn a_restarted_member_is_not_caught_up_because_a_fetch_replaced_its_entries() {
     step(&mut core, Event::Applied(LogIndex(2)), 0);
     assert!(core.caught_up(), "entry 3 can no longer be committed");
 }
+
+#[test]
+fn a_fetched_batch_waits_for_room_instead_of_being_dropped() {
+    let mut core = core(1, &[OWN, OTHER]);
+    let (previous, last) = (noop(1, 1).position(), noop(2, 1).position());
+    deliver(&mut core, 1, Message::WitnessOffer { last });
+    core.bound_queues(QueueLimits {
+        unapplied_bytes: 0,
+        ..QueueLimits::default()
+    });
+    let batch = LogBatch {
+        previous,
+        entries: vec![noop(2, 1)],
+        commit: previous.index,
+        last,
+    };
+    deliver(&mut core, 1, Message::LogReply(batch));
+    assert_eq!(core.replica.last(), previous);
+    core.bound_queues(QueueLimits::default());
+    step(&mut core, Event::Applied(previous.index), 0);
+    assert_eq!(core.replica.last(), last);
+}

@@ -56,9 +56,7 @@ fn persist(index: u64) -> LogWork {
     }
 }
 
-#[test]
-fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
-    let disk = SimulatedDisk::new(1);
+fn worker_on(disk: &SimulatedDisk) -> (LogWorker<SimulatedDisk>, Arc<Watched>) {
     let (log, _) = WriteAheadLog::open(disk.clone(), Path::new("/wal"), Options::default())
         .expect("an empty directory opens");
     let peers = Arc::new(Watched {
@@ -66,14 +64,12 @@ fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
         sent: Mutex::default(),
     });
     let core = Arc::new(Mailbox::new(100));
-    let segments = Mailbox::new(100);
-    let gauges = Arc::new(Gauges::default());
-    let mut worker = LogWorker {
+    let worker = LogWorker {
         log,
         group: GROUP,
         core: core.clone(),
         peers: peers.clone(),
-        gauges: gauges.clone(),
+        gauges: Arc::default(),
         now: Box::new(|| std::time::Duration::ZERO),
         appended: PersistPosition(0),
         pending: PendingSync::default(),
@@ -82,6 +78,39 @@ fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
         installed: Box::new(|_| Ok(())),
         is_state_durable: Box::new(|_| true),
     };
+    (worker, peers)
+}
+
+#[test]
+fn a_reset_is_neither_synced_nor_acknowledged_before_its_state_is_durable() {
+    let (mut worker, peers) = worker_on(&SimulatedDisk::new(1));
+    worker.is_state_durable = Box::new(|_| false);
+    let mut reset = persist(1);
+    if let LogWork::Persist {
+        persist: Some(persist),
+        ..
+    } = &mut reset
+    {
+        let (index, term) = (LogIndex(50), Term(1));
+        persist.reset_to = Some(LogPosition { index, term });
+        persist.entries.clear();
+    }
+    let mut work = vec![reset, LogWork::LookForSpace];
+    worker.process(&mut work).expect("the disk works");
+    let progress = |worker: &LogWorker<_>| (worker.last_synced().0, peers.sent.lock().len());
+    assert_eq!(progress(&worker), (0, 0));
+    worker.is_state_durable = Box::new(|index| index == LogIndex(50));
+    work.push(LogWork::LookForSpace);
+    worker.process(&mut work).expect("the disk works");
+    assert_eq!(progress(&worker), (50, 1));
+}
+
+#[test]
+fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
+    let disk = SimulatedDisk::new(1);
+    let (mut worker, peers) = worker_on(&disk);
+    let (core, gauges) = (worker.core.clone(), worker.gauges.clone());
+    let segments = Mailbox::new(100);
     // The first write creates the first segment, which needs extra syncs.
     let begun = worker.round_with_segments_thread(&mut vec![persist(1)], &segments);
     begun.expect("the disk works");

@@ -194,6 +194,21 @@ pub enum StartError {
         /// Why a resync is not possible.
         why: String,
     },
+    /// A forced reconfiguration has replaced the directory's cluster without this member.
+    #[error(
+        "this member is fenced: a forced reconfiguration has replaced its cluster {old_cluster} by \
+         cluster {new_cluster}. {path} is unchanged, and may hold acknowledged writes that the new \
+         cluster lacks; to read them, run `cstore recover --force-new-cluster` on a copy. To join \
+         the new cluster, start with an empty data directory"
+    )]
+    Fenced {
+        /// The data directory.
+        path: PathBuf,
+        /// The id of the directory's cluster, in hexadecimal digits.
+        old_cluster: String,
+        /// The id of the cluster that has replaced it.
+        new_cluster: String,
+    },
     /// Disaster recovery was refused.
     #[error("{path} was not changed: {why}")]
     NotRecovered {

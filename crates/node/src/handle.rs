@@ -40,6 +40,7 @@ pub(crate) mod backup_source;
 pub(crate) mod files;
 mod reads;
 pub(crate) mod space_claim;
+pub(crate) mod survivor;
 mod witnesses;
 
 /// How long a clean shutdown waits for the leadership transfer.

@@ -116,6 +116,15 @@ extern crate self as node;
 #[cfg(test)]
 mod tests;
 
+/// What the server needs for a forced reconfiguration.
+pub mod succession {
+    pub use consensus::{LogIndex, LogPosition};
+    pub use peer_transport::PeerState;
+
+    pub use crate::handle::survivor::LogExtent;
+    pub use crate::startup::succession::{Duty, Offer, StagedLog, Succession};
+}
+
 pub use self::hex::{hex, unhex};
 pub use archive::{
     Archive, ArchiveError, ArchiveFile, ArchiveStatus, ArchivedEntry, Plan, ReplayDecision,
@@ -186,7 +195,7 @@ pub use startup::role::is_witness_directory;
 pub use startup::start::Platform;
 pub use state_machine::{
     FEATURE_LEVEL, FEATURE_LEVEL_BACKUP_SET_NAME, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_FLOOR,
-    FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING, FEATURE_LEVEL_TABLE_DELTAS,
-    FEATURE_LEVEL_WITNESS,
+    FEATURE_LEVEL_FORCED_RECONFIG, FEATURE_LEVEL_HOLD_MIN, FEATURE_LEVEL_NON_VOTING,
+    FEATURE_LEVEL_TABLE_DELTAS, FEATURE_LEVEL_WITNESS,
 };
 pub use stepped::{JoinAnswer, SteppedNode, SteppedPlatform};

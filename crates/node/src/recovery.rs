@@ -27,7 +27,9 @@ use crate::membership::member_context::MemberContext;
 use crate::notices::Part;
 use crate::recovery::new_history::{first_term, is_of_new_history};
 
+pub mod new_cluster;
 pub mod new_history;
+pub mod newer_log;
 
 /// How many entries startup searches for the time of the last write.
 const TIMESTAMP_SEARCH_ENTRIES: u64 = 100;
@@ -403,7 +405,7 @@ pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
 
 /// How the WAL relates to the engine's state.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Fit {
+pub(crate) enum Fit {
     /// The WAL continues from the state.
     Good,
     /// The WAL lacks the last entry that the engine applied, or has it with another term.
@@ -414,7 +416,7 @@ pub enum Fit {
 
 /// Checks whether the WAL continues from the engine's state. `held` is the term of the WAL's entry
 /// at the applied index, if it has that entry.
-pub fn reconcile(log_start: LogPosition, held: Option<Term>, applied: LogPosition) -> Fit {
+pub(crate) fn reconcile(log_start: LogPosition, held: Option<Term>, applied: LogPosition) -> Fit {
     if applied.index < log_start.index {
         return Fit::Gap;
     }

@@ -7,27 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use consensus::{
-    Entry, EntryKind, HardState, LogIndex, LogPosition, Member, Membership, NodeId, Term,
-};
-use node::directory::entry_codec::{
-    decode_entry, decode_hard_state, decode_membership, encode_hard_state, encode_membership,
-    entry_header, position_of, start_of,
-};
+use consensus::{LogIndex, LogPosition, Member, Membership, NodeId};
+use node::directory::entry_codec::decode_membership;
 use node::directory::identity::{Identity, random_id};
 use node::directory::layout::{self, engine_root, log_dir};
 use node::directory::lock::{lock, refuse_unusable, take_directory};
 use node::directory::peers_file::{self, KnownPeers};
 use node::directory::{engine_dirs, markers, small_file};
+use node::recovery::new_cluster::{begin_history, forget_former_members};
 use node::recovery::new_history::first_term;
-use node::recovery::{
-    Fit, is_corruption_applied, log_holds_everything, missing_from_log, reconcile,
-};
+use node::recovery::newer_log::{self, NewerLog, applied_position, last_position, open_log};
+use node::recovery::{is_corruption_applied, log_holds_everything, missing_from_log};
 use node::{GROUP, MemberContext, StartError, hex, is_fresh_log, is_readmitted, reannounced};
 use platform::{Disk, Entropy, OsDisk};
 use state_machine::StateMachine;
 use storage_engine::{Engines, LsmEngines};
-use write_ahead_log::{Examination, WalError, WriteAheadLog, cut_at_damage};
+use write_ahead_log::{Examination, WalError, cut_at_damage};
 
 const CACHE_BYTES: u64 = 8 << 20;
 const MEMTABLE_BYTES: u64 = 16 << 20;
@@ -85,6 +80,12 @@ fn examine<D: Disk>(
     let mut report = DirectoryReport::default();
     let has_others = examine_member(disk, data_dir, &mut report)?;
     let is_member_sound = report.damage.is_empty();
+    let is_witness = node::is_witness_directory(disk, data_dir)?;
+    if is_witness {
+        report
+            .lines
+            .push("a witness: it has a log, but no collections".to_owned());
+    }
     let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
     describe_log(&found, &mut report);
 
@@ -116,7 +117,10 @@ fn examine<D: Disk>(
         None
     } else if is_member_sound && is_engine_corrupt && log_holds_everything(&found) {
         Some(Repair::RebuildEngine)
-    } else if is_member_sound && applied.is_some_and(|it| is_corruption_applied(&found, it)) {
+    } else if is_member_sound
+        && !is_witness
+        && applied.is_some_and(|it| is_corruption_applied(&found, it))
+    {
         Some(Repair::DropLogPrefix)
     } else {
         has_others.then_some(Repair::Resync)
@@ -318,6 +322,8 @@ pub struct DisasterRecovery {
     disk: OsDisk,
     data_dir: PathBuf,
     identity: Identity,
+    /// The directory of a witness whose log is used too, and its lock.
+    witness: Option<(PathBuf, <OsDisk as Disk>::Lock)>,
     /// Held until the recovery has finished.
     _lock: <OsDisk as Disk>::Lock,
 }
@@ -349,12 +355,42 @@ impl DisasterRecovery {
             Ok(identity) => identity.ok_or_else(|| refuse("it has no identity file".to_owned()))?,
             Err(error) => return Err(refuse(format!("{}; restore a backup", corruption(error)?))),
         };
+        if identity.witness {
+            return Err(refuse(
+                "it belongs to a witness, which has a log but no data. Recover a data member's \
+                 directory, and pass this one as --witness-dir; if no data member has survived, \
+                 restore a backup"
+                    .to_owned(),
+            ));
+        }
         Ok(DisasterRecovery {
             disk,
             data_dir: data_dir.to_owned(),
             identity,
+            witness: None,
             _lock: lock,
         })
+    }
+
+    /// Makes the recovery of a new cluster apply the log of the stopped witness in `witness_dir`, if
+    /// that is newer. Locks the directory, and changes nothing yet.
+    pub fn with_witness(mut self, witness_dir: &Path) -> Result<Self, StartError> {
+        refuse_missing(&self.disk, witness_dir)?;
+        let shown = witness_dir.display();
+        match Identity::read(&self.disk, witness_dir)? {
+            Some(other) if other.witness && other.cluster_id == self.identity.cluster_id => {}
+            Some(other) if other.witness => {
+                let (theirs, ours) = (hex(&other.cluster_id), self.cluster_id());
+                return Err(self.refusal(format!(
+                    "{shown} belongs to cluster {theirs}, and this directory to cluster {ours}. If \
+                     a recovery has given it that id, it has applied the witness's log before"
+                )));
+            }
+            _ => return Err(self.refusal(format!("{shown} is not a witness's data directory"))),
+        }
+        let lock = take_directory(&self.disk, witness_dir)?;
+        self.witness = Some((witness_dir.to_owned(), lock));
+        Ok(self)
     }
 
     /// The cluster that the directory belongs to, in hexadecimal digits.
@@ -367,25 +403,19 @@ impl DisasterRecovery {
     /// accepted. `now_ms` is the wall clock, from which the new term is derived. Returns messages
     /// that describe the actions taken.
     pub fn recover(
-        self,
+        mut self,
         given_up: AcceptedLosses,
         entropy: &dyn Entropy,
         now_ms: i64,
     ) -> Result<Vec<String>, StartError> {
-        let refuse = |why: String| StartError::NotRecovered {
-            path: self.data_dir.clone(),
-            why,
-        };
         let directory = log_dir(&self.data_dir);
         let found = Examination::of(self.disk, &directory)?;
         if let Some(error) = found.damaged().filter(|_| !given_up.damaged_log) {
-            return Err(refuse(format!(
+            return Err(self.refusal(format!(
                 "{error}; use --accept-data-loss to keep the earlier entries and discard the rest"
             )));
         }
-        let machine = self.state().map_err(refuse)?;
-        let membership = decode_membership(&machine.applied().membership)
-            .map_err(|error| refuse(format!("the stored membership: {error}")))?;
+        let (mut applied, mut membership) = self.stored_state()?;
         let known = KnownPeers::load(&self.disk, &self.data_dir)?;
         let known = known.iter().flat_map(|known| &known.members);
         let mut others: BTreeSet<NodeId> = membership.members.keys().copied().collect();
@@ -393,7 +423,7 @@ impl DisasterRecovery {
         others.remove(&self.identity.node_id);
         let others: Vec<String> = others.iter().map(|id| id.0.to_string()).collect();
         if !others.is_empty() && !given_up.other_members {
-            return Err(refuse(format!(
+            return Err(self.refusal(format!(
                 "the cluster has other members ({}): start this member to resync from them; if \
                  they are permanently lost, add --force-new-cluster",
                 others.join(", ")
@@ -406,28 +436,74 @@ impl DisasterRecovery {
             done.push(format!("quarantined: {}", file.display()));
         }
         if given_up.other_members {
+            if self.apply_witness_log(&mut done)? {
+                (applied, membership) = self.stored_state()?;
+            }
             self.bootstrap_cluster(entropy, &mut done)?;
         }
         let alone = self.alone(&membership, given_up);
-        self.write_membership_and_term(&machine, alone, now_ms, &mut done)?;
+        let term_after = |known| first_term(known, now_ms);
+        let begun = begin_history(&self.disk, &self.data_dir, applied, &alone, term_after)?;
+        done.extend(begun.discarded.map(|last| {
+            format!("discarded: the WAL up to entry {last}, which does not continue from the stored state")
+        }));
+        done.push(format!(
+            "kept: the state as of entry {}, and the WAL up to entry {}; the new term is {}",
+            applied.index, begun.last, begun.term
+        ));
         if given_up.other_members {
             // Recovery has dropped the replica set configuration. If this marker stayed, the member
             // that initiated the set would wait for `replSetInitiate` again.
             small_file::remove(&self.disk, &self.data_dir.join(layout::UNINITIATED))?;
         }
-        for name in [
-            peers_file::FILE,
-            layout::REPAIRING,
-            layout::RESYNCING,
-            layout::DAMAGED,
-            layout::DIVERGED,
-        ] {
-            small_file::remove(&self.disk, &self.data_dir.join(name))?;
-        }
-        self.disk
-            .sync_dir(&self.data_dir)
-            .map_err(|source| StartError::io("sync", &self.data_dir, source))?;
+        forget_former_members(&self.disk, &self.data_dir)?;
         Ok(done)
+    }
+
+    fn refusal(&self, why: String) -> StartError {
+        let path = self.data_dir.clone();
+        StartError::NotRecovered { path, why }
+    }
+
+    /// The position and the membership of the storage engine.
+    fn stored_state(&self) -> Result<(LogPosition, Membership), StartError> {
+        let machine = self.state().map_err(|why| self.refusal(why))?;
+        let membership = decode_membership(&machine.applied().membership)
+            .map_err(|error| self.refusal(format!("the stored membership: {error}")))?;
+        Ok((applied_position(&machine), membership))
+    }
+
+    /// Applies the witness's log, if there is one and it would win an election against this
+    /// member's. Returns whether the state has changed.
+    fn apply_witness_log(&mut self, done: &mut Vec<String>) -> Result<bool, StartError> {
+        let Some((witness_dir, _)) = &self.witness else {
+            return Ok(false);
+        };
+        let (witness, _) = open_log(&self.disk, &log_dir(witness_dir))?;
+        let theirs = last_position(&witness.reader())?;
+        let ours = last_position(&open_log(&self.disk, &log_dir(&self.data_dir))?.0.reader())?;
+        let outcome = if (theirs.term, theirs.index) > (ours.term, ours.index) {
+            let (identity, source) = (&mut self.identity, witness.reader());
+            newer_log::apply(&self.disk, &self.data_dir, &engines(), identity, &source)?
+        } else {
+            NewerLog::NotNeeded
+        };
+        match outcome {
+            NewerLog::Applied(entries) => {
+                let (first, last) = entries.into_inner();
+                done.push(format!("applied: entries {first} to {last} of the witness's log"));
+                Ok(true)
+            }
+            NewerLog::NotNeeded => {
+                done.push("not needed: the witness's log has nothing newer".to_owned());
+                Ok(false)
+            }
+            NewerLog::Unconnected => Err(self.refusal(
+                "the witness's log does not continue from this member's. Recover a member that was \
+                 a voter, or omit --witness-dir to give up the witness's entries"
+                    .to_owned(),
+            )),
+        }
     }
 
     /// Opens the stored state read-only. A corrupt engine cannot be salvaged.
@@ -467,81 +543,6 @@ impl DisasterRecovery {
             self.cluster_id(),
             hex(&identity.cluster_id),
             identity.node_id
-        ));
-        Ok(())
-    }
-
-    /// Writes the new membership and term to the WAL.
-    fn write_membership_and_term(
-        &self,
-        machine: &StateMachine,
-        alone: Membership,
-        now_ms: i64,
-        done: &mut Vec<String>,
-    ) -> Result<(), StartError> {
-        let options = write_ahead_log::Options::default();
-        let (mut log, mut found) =
-            WriteAheadLog::open(self.disk, &log_dir(&self.data_dir), options)?;
-        let group = found.groups.remove(&GROUP.0).unwrap_or_default();
-        let broken = |what: String| StartError::NotRecovered {
-            path: self.data_dir.clone(),
-            why: what,
-        };
-        let before = match &group.state {
-            Some(bytes) => decode_hard_state(bytes)
-                .map_err(|error| broken(format!("term and vote: {error}")))?,
-            None => HardState::default(),
-        };
-        let mut entries = Vec::new();
-        for record in &group.entries {
-            let entry = decode_entry(record.index, &record.payload)
-                .map_err(|error| broken(format!("log entry {}: {error}", record.index)))?;
-            entries.push(entry);
-        }
-        let applied = machine.applied();
-        let applied = LogPosition {
-            index: LogIndex(applied.index),
-            term: Term(applied.term),
-        };
-        let mut last = entries
-            .last()
-            .map_or(position_of(group.start), |entry| LogPosition {
-                index: entry.index,
-                term: entry.term,
-            });
-        let held = entries.iter().find(|entry| entry.index == applied.index);
-        let held = held.map(|entry| entry.term);
-        if reconcile(position_of(group.start), held, applied) != Fit::Good {
-            // The WAL does not continue from the engine's state. Applied entries were committed, so
-            // keep the state and restart the WAL after it.
-            log.reset(GROUP.0, start_of(applied))?;
-            if last.index > applied.index {
-                done.push(format!("discarded: the WAL up to entry {}, which does not continue from the stored state", last.index));
-            }
-            last = applied;
-        }
-        let known = before.term.max(last.term).max(applied.term);
-        let term = first_term(known, now_ms);
-        let entry = Entry {
-            index: LogIndex(last.index.0 + 1),
-            term,
-            kind: EntryKind::Membership(alone),
-        };
-        if let EntryKind::Membership(membership) = &entry.kind {
-            let payload = [&entry_header(&entry)[..], &encode_membership(membership)];
-            log.append(GROUP.0, entry.index.0, &payload)?;
-        }
-        let hard_state = HardState {
-            term,
-            vote: None,
-            commit: LogIndex(before.commit.0.min(last.index.0).max(applied.index.0)),
-        };
-        log.set_state(GROUP.0, &encode_hard_state(&hard_state))?;
-        log.sync()?;
-        engine_dirs::installed(&self.disk, &engine_root(&self.data_dir), applied.index)?;
-        done.push(format!(
-            "kept: the state as of entry {}, and the WAL up to entry {}; the new term is {term}",
-            applied.index, last.index
         ));
         Ok(())
     }

@@ -74,3 +74,5 @@ pub const FEATURE_LEVEL_SCRIPTS: u32 = 11;
 pub const FEATURE_LEVEL_PARTIAL_FILTERS: u32 = 11;
 /// A member may be a witness, which votes and keeps the log, but has no data.
 pub const FEATURE_LEVEL_WITNESS: u32 = 11;
+/// Every member takes part in a forced reconfiguration without a majority, or is fenced by it.
+pub const FEATURE_LEVEL_FORCED_RECONFIG: u32 = 11;

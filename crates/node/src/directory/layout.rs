@@ -29,6 +29,12 @@ pub(crate) const INVITED: &str = "invited";
 /// The prefix of the numbered subdirectories that keep the contents from before an invitation was
 /// accepted.
 pub(crate) const FORMER_PREFIX: &str = "former-";
+/// Records a forced reconfiguration, and this member's duty in it.
+pub(crate) const SUCCESSION: &str = "succession";
+/// The same, before the founder of the new cluster has decided.
+pub(crate) const SUCCESSION_OFFER: &str = "succession.offer";
+/// The founder's copy of another member's log entries.
+pub(crate) const SUCCESSION_LOG: &str = "succession.wal";
 /// Temporary files of queries that exceed their memory limit.
 pub const SPILL: &str = "spill";
 /// This member's search indexes, which it can rebuild from its state.
@@ -46,13 +52,16 @@ pub(crate) const MEMBER: [&str; 6] = [
     DIVERGED,
 ];
 /// The other entries that the server may create.
-const BESIDE: [&str; 12] = [
+const BESIDE: [&str; 15] = [
     CHANGES,
     LOCK,
     JOINING,
     INITIALIZING,
     UNINITIATED,
     INVITED,
+    SUCCESSION,
+    SUCCESSION_OFFER,
+    SUCCESSION_LOG,
     SPILL,
     SEARCH,
     RESTORING,

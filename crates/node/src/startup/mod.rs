@@ -12,3 +12,4 @@ pub(crate) mod parts;
 pub(crate) mod repair;
 pub(crate) mod role;
 pub(crate) mod start;
+pub(crate) mod succession;

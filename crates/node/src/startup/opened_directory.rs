@@ -28,7 +28,7 @@ use crate::recovery::{self, last_index, recover};
 use crate::startup::engine_space::EngineSpace;
 use crate::startup::join::identity_of;
 use crate::startup::machine::Machine;
-use crate::startup::{invitation, repair};
+use crate::startup::{invitation, repair, succession};
 use crate::workers::apply_worker::OpenEngine;
 
 /// If opening takes at least this long, the duration of each phase is logged.
@@ -68,6 +68,7 @@ pub(crate) fn open<D: Disk, C: Clock>(
 ) -> Result<OpenedDirectory<D>, StartError> {
     let (disk, joiner) = (&machine.disk, &machine.joiner);
     invitation::follow(disk, config)?;
+    succession::follow(disk, config, &*machine.engines)?;
     repair::for_space::resume(disk, config, joiner)?;
     repair::resume(disk, config, joiner)?;
     let mut identity = None;

@@ -405,3 +405,34 @@ fn files_of(directory: &Path) -> Vec<(PathBuf, u64)> {
     files.sort();
     files
 }
+
+#[test]
+fn a_stale_data_member_is_recovered_with_the_log_of_a_witness() {
+    let directories = [(); 3].map(|()| tempfile::tempdir().expect("temporary directory"));
+    let paths: Vec<PathBuf> = directories.iter().map(|it| it.path().to_owned()).collect();
+    let (nodes, configs) = crate::tests::cluster_with(&paths, |config| {
+        config.witness = config.data_dir == paths[2];
+    });
+    hash_at(&nodes[1], write(&nodes, 0));
+    nodes[1].stop();
+    let expected = hash_at(&nodes[0], (1..30).fold(0, |_, id| write(&nodes[..1], id)));
+    nodes[2].stop();
+    nodes[0].stop();
+
+    let open = |member: usize| DisasterRecovery::open(OsDisk, &paths[member]);
+    let error = open(2).err().expect("a witness has no data").to_string();
+    assert!(error.contains("--witness-dir"), "{error}");
+    let with = |member: usize| open(1).expect("opens").with_witness(&paths[member]);
+    let error = with(0).err().expect("a data member").to_string();
+    assert!(error.contains("is not a witness's"), "{error}");
+    let done = with(2).and_then(|it| it.recover(FORCE, &OsEntropy, 0));
+    let done = done.expect("recovers");
+    assert!(done[0].starts_with("applied: entries"), "{done:?}");
+    let error = with(2).err().expect("another cluster").to_string();
+    assert!(error.contains("belongs to cluster"), "{error}");
+
+    let node = start(configs[1].clone()).expect("starts");
+    assert_eq!(hash_at(&node, node.indices().applied), expected);
+    node.stop();
+    check_serves(&configs[1], 30).stop();
+}

@@ -21,7 +21,8 @@ use crate::serve::check_log_owner;
      --force-new-cluster turns the directory into a single-member cluster with a new term \
      and cluster ID. Acknowledged writes that only the lost members had are lost. The other \
      members' directories still belong to the old cluster: wipe them before they join the \
-     new one, and never start a majority of them alongside it.\n\n\
+     new one, and never start a majority of them alongside it. If a witness has survived, \
+     add --witness-dir: it may have acknowledged writes that this member lacks.\n\n\
      --accept-data-loss truncates a corrupt WAL at the point of corruption. Acknowledged \
      writes after that point are lost. The corrupt files are quarantined, not deleted.\n\n\
      Without either flag, the command reports the state of the directory and changes \
@@ -34,6 +35,9 @@ pub(crate) struct RecoverArgs {
     /// Form a single-member cluster; acknowledged writes that only other members had are lost
     #[arg(long)]
     force_new_cluster: bool,
+    /// Also apply the newer log entries in this data directory of a stopped witness
+    #[arg(long, value_name = "DIR", requires = "force_new_cluster")]
+    witness_dir: Option<PathBuf>,
     /// Truncate a corrupt WAL; acknowledged writes after the corruption are lost
     #[arg(long)]
     accept_data_loss: bool,
@@ -55,7 +59,11 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, CliError> {
         return Ok(ExitCode::SUCCESS);
     }
     check_log_owner(&args.data_dir).map_err(|error| CliError::Failed(error.to_string()))?;
-    let directory = DisasterRecovery::open(OsDisk, &args.data_dir).map_err(failed)?;
+    let mut directory = DisasterRecovery::open(OsDisk, &args.data_dir).map_err(failed)?;
+    if let Some(witness_dir) = &args.witness_dir {
+        check_log_owner(witness_dir).map_err(|error| CliError::Failed(error.to_string()))?;
+        directory = directory.with_witness(witness_dir).map_err(failed)?;
+    }
     super::print(&warning(given_up))?;
     if !args.yes && !confirmed(&directory.cluster_id())? {
         return Err(CliError::Failed(
@@ -75,7 +83,8 @@ fn warning(given_up: AcceptedLosses) -> String {
     if given_up.other_members {
         text.push_str(
             "- Writes that only the other members had will be lost. Those members remain in \
-             the old cluster: wipe their data directories before they join this one.\n",
+             the old cluster: wipe their data directories before they join this one. If a witness \
+             has survived, --witness-dir keeps the writes in its log.\n",
         );
     }
     if given_up.damaged_log {

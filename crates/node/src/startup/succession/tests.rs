@@ -119,10 +119,8 @@ fn a_founder_takes_the_staged_log_however_often_its_start_is_interrupted() {
         std::fs::remove_dir(&obstacle).expect("empty");
     }
     let founder = start(scene.configs[2].clone()).expect("starts");
-    assert_eq!(
-        hash_at(&founder, scene.last),
-        hash_at(&scene.source, scene.last)
-    );
+    let expected = hash_at(&scene.source, scene.last);
+    assert_eq!(hash_at(&founder, founder.indices().applied), expected);
     founder.stop();
     assert_eq!(scene.documents_of_founder(), 30);
 }

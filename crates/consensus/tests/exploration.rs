@@ -5,6 +5,8 @@
 //! exploration:: -- --nocapture` explores about 100,000 a second). Each test prints the number of
 //! states and whether the search was exhaustive.
 
+mod witnesses;
+
 use std::sync::Arc;
 
 use crate::explorer::node::{Event, Node};
@@ -64,8 +66,8 @@ fn search(name: &str, world: World, scenario: Scenario, states_max: usize) -> bo
         ""
     };
     println!(
-        "{name}: {} states, up to {} events deep{all}",
-        found.states, found.depth
+        "{name}: {} states, up to {} events deep{all}; {} recoveries",
+        found.states, found.depth, found.recoveries
     );
     found.exhausted
 }
@@ -73,12 +75,11 @@ fn search(name: &str, world: World, scenario: Scenario, states_max: usize) -> bo
 /// A scenario in which any node may time out, crash, or have a slow disk.
 fn faults_on_any_node() -> Scenario {
     Scenario {
-        changes: vec![],
         time_out: vec![0, 1, 2],
         quiet: vec![0, 1, 2],
         crash: vec![0, 1, 2],
         lag: vec![0, 1, 2],
-        cut: None,
+        ..Scenario::default()
     }
 }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::cluster::host::Host;
-use crate::cluster::{Cluster, render, voters};
+use crate::cluster::{Cluster, render, voters_with_witnesses};
 use consensus::{
     Entry, EntryKind, HardState, Input, LogIndex, Membership, MembershipChange, NodeId, Proposal,
     ProposalId, ReadTicket, RoleName, Term,
@@ -62,6 +62,11 @@ impl<'a> Words<'a> {
             .collect()
     }
 
+    /// `count` voters, of which the last `witnesses=n` are witnesses.
+    fn voters(&self, count: u64) -> Membership {
+        voters_with_witnesses(count, self.key_number("witnesses", 0))
+    }
+
     fn key_number(&self, key: &str, default: u64) -> u64 {
         self.key(key)
             .map_or(default, |value| value.parse().expect("a number"))
@@ -82,16 +87,19 @@ impl Script {
         if settles && !self.manual {
             self.cluster.settle();
         }
+        self.cluster.check_recoverability();
     }
 
     /// Runs one command, and returns whether the cluster should now run until it is idle.
     fn command(&mut self, words: &Words<'_>) -> bool {
         match words.plain(0) {
             "cluster" => {
-                self.cluster =
-                    Cluster::new(words.key_number("seed", 1), words.key_number("nodes", 3))
+                let membership = words.voters(words.key_number("nodes", 3));
+                self.cluster = Cluster::of(words.key_number("seed", 1), &membership);
             }
-            "voters" => self.cluster = Cluster::empty(1, voters(words.number(1))),
+            "voters" => self.cluster = Cluster::empty(1, words.voters(words.number(1))),
+            // Marks a future member as a witness.
+            "witness" => self.cluster.witnesses.extend([words.node(1)]),
             "node" => self.node(words),
             "joiner" => self
                 .cluster
@@ -294,12 +302,13 @@ impl Script {
         };
         let context = Arc::from(&b"host"[..]);
         let priority = u32::try_from(words.key_number("priority", 1)).expect("a priority");
+        let witness = self.cluster.witnesses.contains(&member);
         let change = match words.plain(0) {
             "add" | "learner" => MembershipChange::AddLearner {
                 id: member,
                 context,
                 priority,
-                witness: false,
+                witness,
             },
             "promote" => MembershipChange::Promote(member),
             "demote" => MembershipChange::Demote {
@@ -311,7 +320,7 @@ impl Script {
                 context,
                 priority,
                 removes: words.node(3),
-                witness: false,
+                witness,
             },
             "reconfigure" => MembershipChange::Reconfigure {
                 promote: words.key_nodes("promote"),
@@ -342,7 +351,7 @@ impl Script {
                         .to_string()
                 });
                 format!(
-                    "{} {}: log after {} [{}] commit={} durable={} members={}",
+                    "{} {}: log after {} [{}] commit={} durable={} members={}{}",
                     replica.id(),
                     render::status(replica),
                     replica.first_index().previous().0,
@@ -350,6 +359,7 @@ impl Script {
                     replica.commit().0,
                     replica.durable().0,
                     render::members(replica.membership()),
+                    render::witness_state(replica),
                 )
             })
             .collect();

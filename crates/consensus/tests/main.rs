@@ -11,5 +11,8 @@ mod pitfalls_of_elections;
 mod pitfalls_of_membership;
 mod pitfalls_of_reads_and_membership;
 mod pitfalls_of_replication;
+mod pitfalls_of_witnesses;
 mod random_schedules;
+mod recoverability;
 mod single;
+mod witness_costs;

@@ -4,6 +4,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
+mod parameters;
+mod witnesses;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -11,61 +14,13 @@ use std::sync::Arc;
 use crate::cluster::Cluster;
 use crate::cluster::host::Host;
 use consensus::{
-    Config, Input, LogIndex, Member, Membership, MembershipChange, Message, NodeId, Proposal,
-    ProposalId, ReadTicket, Replica, RoleName,
+    Input, LogIndex, Member, Membership, MembershipChange, Message, NodeId, Proposal, ProposalId,
+    ReadTicket, Replica, RoleName,
 };
+use parameters::{Dice, leases, leases_and_small_limits, short_timeouts, small_limits};
 
 /// The limit on messages in flight; beyond it the oldest are dropped.
 const NETWORK_MAX: usize = 60;
-
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self, sides: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from((self.0 >> 11) % (sides as u64)).unwrap()
-    }
-
-    fn pick<T: Copy>(&mut self, from: &[T]) -> Option<T> {
-        if from.is_empty() {
-            None
-        } else {
-            Some(from[self.roll(from.len())])
-        }
-    }
-}
-
-/// Shortens the timeouts, so that a schedule has more elections.
-fn short_timeouts(config: &mut Config) {
-    config.election_ticks_min = 5;
-    config.election_ticks_max = 10;
-    config.heartbeat_ticks = 2;
-}
-
-/// Lowers the limits, so that flow control windows fill up, and entries are evicted from the cache
-/// and fetched from disk.
-fn small_limits(config: &mut Config) {
-    short_timeouts(config);
-    config.append_bytes_max = 100;
-    config.inflight_messages_max = 2;
-    config.uncommitted_bytes_max = 1_000;
-    config.cache_bytes_max = 120;
-}
-
-/// Enables leases. They depend on clocks, so in these schedules all replicas tick together. The
-/// wide timeout range lets a partitioned leader be replaced long before it steps down.
-fn leases(config: &mut Config) {
-    short_timeouts(config);
-    config.election_ticks_max = 25;
-    config.lease_ticks = Some(3);
-}
-
-fn leases_and_small_limits(config: &mut Config) {
-    small_limits(config);
-    leases(config);
-}
 
 struct Schedule {
     cluster: Cluster,
@@ -75,14 +30,19 @@ struct Schedule {
     leases: bool,
     /// The probability of a fault in each step, in percent.
     fault_rate: usize,
+    /// A member that has lost its disk. No other change is proposed until it is replaced.
+    emptied: Option<NodeId>,
 }
 
 impl Schedule {
     fn new(seed: u64) -> Schedule {
         let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
         let count = [1, 2, 3, 3, 3, 5, 5][dice.roll(7)];
+        Schedule::of(Cluster::new(seed, count), dice)
+    }
+
+    fn of(mut cluster: Cluster, mut dice: Dice) -> Schedule {
         let fault_rate = [1, 3, 6][dice.roll(3)];
-        let mut cluster = Cluster::new(seed, count);
         cluster.tells = false;
         let small = dice.roll(2) == 0;
         let leased = dice.roll(4) == 0;
@@ -92,7 +52,7 @@ impl Schedule {
             (true, false) => leases,
             (true, true) => leases_and_small_limits,
         };
-        for id in (1..=count).map(NodeId) {
+        for id in cluster.hosts.keys().copied().collect::<Vec<_>>() {
             cluster.crash(id, 0);
             cluster.start(id);
         }
@@ -103,6 +63,7 @@ impl Schedule {
             faults: true,
             leases: leased,
             fault_rate,
+            emptied: None,
         }
     }
 
@@ -124,6 +85,7 @@ impl Schedule {
         match self.dice.roll(102) {
             0..55 => self.deliver(),
             55..67 => self.tick(id, ids),
+            67..80 if self.cluster.hosts[&id].disk_stalled => {}
             67..80 => self.cluster.sync(id),
             80..85 => self.cluster.report_applied(id),
             85..89 => self.propose(id),
@@ -142,6 +104,7 @@ impl Schedule {
                 }
             }
             96..97 => self.compact(id),
+            97..101 if self.emptied.is_some() => self.replace_emptied(),
             97..101 => self.membership(id),
             _ => {
                 if self.dice.roll(4) == 0 {
@@ -307,6 +270,7 @@ impl Schedule {
         let priority = [0, 1, 1, 1, 2, 3][self.dice.roll(6)];
         let context = Arc::from(&b"new"[..]);
         let id = NodeId(membership.next_node_id);
+        let witness = self.cluster.witnesses.contains(&id);
         let change = match (self.dice.roll(8), any) {
             (0 | 1, Some(removes)) if membership.next_node_id < 11 => {
                 if !self.cluster.hosts.contains_key(&id) {
@@ -318,14 +282,14 @@ impl Schedule {
                         context,
                         priority,
                         removes,
-                        witness: false,
+                        witness,
                     }
                 } else {
                     MembershipChange::AddLearner {
                         id,
                         context,
                         priority,
-                        witness: false,
+                        witness,
                     }
                 }
             }
@@ -345,19 +309,20 @@ impl Schedule {
                 MembershipChange::Reconfigure { promote, remove }
             }
             (7, Some(any)) if self.dice.roll(2) == 0 => {
-                let record = Member {
-                    context,
+                let witnesses = self.cluster.witnesses.clone();
+                let record = |id| Member {
+                    context: Arc::clone(&context),
                     priority,
-                    witness: false,
+                    witness: witnesses.contains(&id),
                 };
                 let added = (id.0..11).take(self.dice.roll(3)).map(NodeId);
-                let learners: BTreeMap<_, _> = added.map(|id| (id, record.clone())).collect();
+                let learners: BTreeMap<_, _> = added.map(|id| (id, record(id))).collect();
                 for id in learners.keys() {
                     if !self.cluster.hosts.contains_key(id) {
                         self.cluster.add_host(Host::new(*id, Membership::default()));
                     }
                 }
-                let members = [(any, record)].into();
+                let members = [(any, record(any))].into();
                 MembershipChange::Update { members, learners }
             }
             (_, Some(any)) => MembershipChange::UpdateContext {

@@ -12,12 +12,15 @@ pub struct Checker {
     leaders: BTreeMap<Term, NodeId>,
     committed: BTreeMap<LogIndex, Term>,
     applied: BTreeMap<LogIndex, Entry>,
+    /// The committed memberships, which a leader may know before any replica applies them.
+    memberships: BTreeMap<LogIndex, Membership>,
     reads: BTreeMap<ReadTicket, LogIndex>,
     pub reads_ready: usize,
     pub reads_failed: usize,
     pub fetches: usize,
     pub snapshots: usize,
     pub log_batches: usize,
+    pub witness_resets: usize,
 }
 
 impl Checker {
@@ -27,12 +30,14 @@ impl Checker {
             leaders: BTreeMap::new(),
             committed: BTreeMap::new(),
             applied: BTreeMap::new(),
+            memberships: BTreeMap::new(),
             reads: BTreeMap::new(),
             reads_ready: 0,
             reads_failed: 0,
             fetches: 0,
             snapshots: 0,
             log_batches: 0,
+            witness_resets: 0,
         }
     }
 
@@ -75,14 +80,16 @@ impl Checker {
     }
 
     pub fn membership_as_of(&self, index: LogIndex) -> Membership {
-        let applied = self.applied.range(..=index).rev();
-        applied
-            .filter_map(|(_, entry)| match &entry.kind {
-                EntryKind::Membership(membership) => Some(membership.clone()),
-                _ => None,
-            })
-            .next()
-            .unwrap_or_else(|| self.first_membership.clone())
+        let last = self.memberships.range(..=index).next_back();
+        last.map_or(&self.first_membership, |(_, it)| it).clone()
+    }
+
+    fn note_memberships<'a>(&mut self, committed: impl Iterator<Item = &'a Entry>) {
+        for entry in committed {
+            if let EntryKind::Membership(membership) = &entry.kind {
+                self.memberships.insert(entry.index, membership.clone());
+            }
+        }
     }
 
     /// Records the highest committed index of the cluster when reads start. Each read must observe
@@ -96,9 +103,11 @@ impl Checker {
     pub fn effects(&mut self, effects: &Effects) {
         self.fetches += effects.fetch.len();
         self.snapshots += usize::from(effects.install_snapshot.is_some());
+        self.witness_resets += usize::from(effects.reset_witness.is_some());
         for envelope in &effects.send_now {
             self.log_batches += usize::from(matches!(envelope.message, Message::LogReply(_)));
         }
+        self.note_memberships(effects.apply.iter());
         for entry in &effects.apply {
             let first = self
                 .applied
@@ -159,6 +168,7 @@ impl Checker {
     /// different entry at the same index (state machine safety).
     pub fn note_commit(&mut self, replica: &Replica, running: &[&Replica]) {
         let before = self.committed_through();
+        self.note_memberships(replica.unreleased_after(before));
         let from = replica.first_index().previous().0;
         for index in (from..=replica.commit().0).rev().map(LogIndex) {
             let term = replica

@@ -124,6 +124,11 @@ impl Host {
             self.applied_durable = meta.position;
             self.applied_membership = meta.membership;
         }
+        if let Some(reset) = effects.reset_witness {
+            self.applied = reset.position.index;
+            self.applied_durable = reset.position;
+            self.applied_membership = reset.membership;
+        }
         for entry in effects.apply {
             assert_eq!(
                 entry.index,

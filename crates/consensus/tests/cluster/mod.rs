@@ -9,10 +9,11 @@ pub mod render;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::recoverability::{Disk, Disks};
 use checker::Checker;
 use consensus::{
-    Config, Effects, Envelope, Input, LogPosition, Member, Membership, Message, NodeId, Replica,
-    RoleName, SnapshotMeta, bootstrap,
+    Config, Effects, Envelope, Input, LogIndex, LogPosition, Member, Membership, Message, NodeId,
+    Replica, RoleName, SnapshotMeta, Term, bootstrap,
 };
 use host::Host;
 
@@ -35,6 +36,8 @@ pub struct Cluster {
     pub tells: bool,
     pub seed: u64,
     pub tune: fn(&mut Config),
+    /// The hosts that run as witnesses, including those that are yet to join.
+    pub witnesses: BTreeSet<NodeId>,
 }
 
 /// A membership of `count` voters, numbered from 1.
@@ -51,6 +54,15 @@ pub fn voters(count: u64) -> Membership {
     }
 }
 
+/// A membership of `count` voters, of which the last `witnesses` are witnesses.
+pub fn voters_with_witnesses(count: u64, witnesses: u64) -> Membership {
+    let mut membership = voters(count);
+    for (id, member) in &mut membership.members {
+        member.witness = id.0 > count - witnesses;
+    }
+    membership
+}
+
 impl Cluster {
     pub fn new(seed: u64, count: u64) -> Cluster {
         let membership = if count == 1 {
@@ -58,16 +70,23 @@ impl Cluster {
         } else {
             voters(count)
         };
+        Cluster::of(seed, &membership)
+    }
+
+    /// A cluster with an empty host for each member.
+    pub fn of(seed: u64, membership: &Membership) -> Cluster {
         let mut cluster = Cluster::empty(seed, membership.clone());
-        for id in 1..=count {
-            cluster.add_host(Host::new(NodeId(id), membership.clone()));
+        for id in membership.members.keys() {
+            cluster.add_host(Host::new(*id, membership.clone()));
         }
         cluster
     }
 
     /// A cluster without hosts whose first membership is `membership`.
     pub fn empty(seed: u64, membership: Membership) -> Cluster {
+        let ids = membership.members.keys().copied();
         Cluster {
+            witnesses: ids.filter(|id| membership.is_witness(*id)).collect(),
             hosts: BTreeMap::new(),
             network: Vec::new(),
             shipments: Vec::new(),
@@ -91,6 +110,7 @@ impl Cluster {
         host.starts += 1;
         let mixed = self.seed ^ (id.0 << 32) ^ (host.starts << 48);
         let mut config = Config::new(id, mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        config.witness = self.witnesses.contains(&id);
         (self.tune)(&mut config);
         let (replica, effects) = Replica::new(config, host.recover());
         replica.check_invariants();
@@ -172,11 +192,45 @@ impl Cluster {
         self.checker.note_commit(replica, &running);
     }
 
+    /// `membership` is the committed one.
+    pub fn disks<'a>(&'a self, membership: &'a Membership) -> Disks<'a, impl Fn(LogIndex) -> Term> {
+        let disks = self.hosts.iter().map(|(id, host)| {
+            (
+                *id,
+                Disk::new(host.applied_durable, host.log_start, &host.entries),
+            )
+        });
+        Disks {
+            disks: disks.collect(),
+            commit: self.checker.committed_through(),
+            term_of: |index| self.checker.term_of(index),
+            membership,
+        }
+    }
+
+    pub fn committed_membership(&self) -> Membership {
+        self.checker
+            .membership_as_of(self.checker.committed_through())
+    }
+
+    pub fn check_recoverability(&self) {
+        if !self.witnesses.is_empty() {
+            self.disks(&self.committed_membership()).check();
+        }
+    }
+
     fn perform(&mut self, id: NodeId, effects: Effects) {
         if self.tells {
             render::effects(&mut self.events, id, &effects);
         }
         self.checker.effects(&effects);
+        for to in &effects.send_snapshot {
+            let mut ends = [&id, to].into_iter();
+            assert!(
+                !ends.any(|id| self.witnesses.contains(id)),
+                "a witness has no state"
+            );
+        }
         let host = self.hosts.get_mut(&id).expect("a known host");
         self.network.extend(host.take(effects));
         for to in std::mem::take(&mut host.snapshots_asked) {
@@ -273,8 +327,12 @@ impl Cluster {
         );
     }
 
-    /// Compacts the replica's log up to `through`, if that index is applied.
-    pub fn compact(&mut self, id: NodeId, through: consensus::LogIndex) {
+    /// Compacts the replica's log up to `through`, if that index is applied. A witness stops at its
+    /// floor.
+    pub fn compact(&mut self, id: NodeId, mut through: LogIndex) {
+        if self.witnesses.contains(&id) && self.is_up(id) {
+            through = through.min(self.replica(id.0).witness_floor());
+        }
         let position = LogPosition {
             index: through,
             term: self.checker.term_of(through),

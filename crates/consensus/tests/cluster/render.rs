@@ -23,6 +23,24 @@ pub fn status(replica: &Replica) -> String {
     format!("is {}{leader} in {}", role(replica.role()), replica.term())
 }
 
+/// The floor and what a leader's host would report; empty without a witness.
+pub fn witness_state(replica: &Replica) -> String {
+    if !replica.membership().has_witness() {
+        return String::new();
+    }
+    let mut text = format!(" floor={}", replica.witness_floor().0);
+    for id in replica.witness_floor_holders() {
+        text += &format!(", held by {id}");
+    }
+    for (id, _) in replica.progress().iter().filter(|(_, it)| it.awaits_floor) {
+        text += &format!(", {id} awaits it");
+    }
+    if let Some(id) = replica.needed_full_witness() {
+        text += &format!(", {id} is full and needed");
+    }
+    text
+}
+
 pub fn entry(entry: &Entry) -> String {
     let kind = match &entry.kind {
         EntryKind::Noop => "noop".to_owned(),

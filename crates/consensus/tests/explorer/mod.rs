@@ -1,10 +1,10 @@
 //! A bounded model checker over every interleaving of a small cluster of production replicas.
 //!
 //! **What is explored.** At any time a node may receive any message ever sent, crash, time out,
-//! lose its connection or get a proposal, within the scenario's limits. Messages are never removed,
-//! which models loss (never received), duplication (received twice), reordering (received late) and
-//! partitions. After each step, any number of the node's pending writes may reach the disk; a crash
-//! loses the remaining writes.
+//! lose its connection, compact its log or get a proposal, within the scenario's limits. Messages
+//! and snapshots are never removed, which models loss (never received), duplication (received
+//! twice), reordering (received late) and partitions. After each step, any number of the node's
+//! pending writes may reach the disk; a crash loses the remaining writes.
 //!
 //! **Reductions.** A write that completes between two steps of its node is equivalent to one that
 //! completes right after the earlier step, because the messages that it releases can be delayed
@@ -15,15 +15,19 @@
 //! event are memoized.
 //!
 //! **What is checked** in every state: election safety, log matching, leader completeness, state
-//! machine safety and monotonic commit indexes; and the core's own invariants in every step.
+//! machine safety and monotonic commit indexes; and the core's own invariants in every step. With
+//! witnesses, also that every majority can recover (`recovery.rs`).
 
 pub mod node;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use consensus::{Envelope, LogIndex, MembershipChange, Message, NodeId, RoleName, Term};
+use consensus::{
+    Envelope, LogIndex, Membership, MembershipChange, Message, NodeId, RoleName, Term,
+};
 use node::{Event, Letter, Node, Outcome, hash_of};
 
 /// How many times each kind of event may occur.
@@ -37,6 +41,7 @@ pub struct Budget {
     pub lost_touches: u8,
     pub resets: u8,
     pub crashes: u8,
+    pub compactions: u8,
     /// How many events may leave their node with unsynced writes.
     pub lags: u8,
 }
@@ -50,6 +55,9 @@ pub struct Scenario {
     pub quiet: Vec<usize>,
     pub crash: Vec<usize>,
     pub lag: Vec<usize>,
+    pub compact: Vec<usize>,
+    /// The nodes that have no events.
+    pub down: Vec<usize>,
     /// A pair of nodes between which all messages are lost, in both directions.
     pub cut: Option<(usize, usize)>,
 }
@@ -61,6 +69,8 @@ struct History {
     /// For each committed entry, starting at index 1: its term, and the term in which it was
     /// committed.
     committed: Vec<(Term, Term)>,
+    /// The membership as of the last committed entry.
+    membership: Membership,
 }
 
 #[derive(Clone)]
@@ -86,14 +96,20 @@ pub struct Found {
     pub depth: usize,
     /// Whether every reachable state was explored.
     pub exhausted: bool,
+    /// How many different majorities of disks were restarted to check liveness.
+    pub recoveries: usize,
 }
 
 impl World {
     pub fn new(nodes: Vec<Node>, left: Budget) -> World {
+        let history = History {
+            membership: nodes[0].replica.membership().clone(),
+            ..History::default()
+        };
         World {
             nodes: nodes.into_iter().map(Arc::new).collect(),
             sent: Vec::new(),
-            history: Arc::new(History::default()),
+            history: Arc::new(history),
             left,
         }
     }
@@ -135,6 +151,11 @@ impl World {
         }
     }
 
+    /// Loses the messages that the setup has delayed.
+    pub fn lose_delayed(&mut self) {
+        self.sent.clear();
+    }
+
     /// Whether a log request awaits delivery.
     pub fn has_log_request(&self) -> bool {
         let mut sent = self.sent.iter();
@@ -158,6 +179,9 @@ impl World {
 
     /// The enabled events of the node at index `place`, each with the budget that remains after it.
     fn events(&self, place: usize, scenario: &Scenario) -> Vec<(Event, Budget)> {
+        if scenario.down.contains(&place) {
+            return Vec::new();
+        }
         let node = &self.nodes[place];
         let id = node.replica.id();
         let left = self.left;
@@ -195,6 +219,8 @@ impl World {
                 allow(left.resets, Event::Reset, |b| b.resets -= 1);
             }
         }
+        let compactions = left.compactions * u8::from(scenario.compact.contains(&place));
+        allow(compactions, Event::Compact, |b| b.compactions -= 1);
         for kept in 0..=node.writes() {
             let crashes = left.crashes * u8::from(scenario.crash.contains(&place));
             allow(crashes, Event::Crash { kept }, |b| b.crashes -= 1);
@@ -253,9 +279,8 @@ impl World {
             }
         }
         for (index, (term, _)) in (1..=replica.commit().0).zip(&self.history.committed) {
-            assert_eq!(
-                replica.term_at(LogIndex(index)),
-                Some(*term),
+            assert!(
+                has_or_compacted(replica, index, *term),
                 "state machine safety: {} committed another entry at {index}",
                 replica.id()
             );
@@ -265,6 +290,7 @@ impl World {
             let term = replica.term_at(LogIndex(index)).expect("a whole log");
             let history = Arc::make_mut(&mut self.history);
             history.committed.push((term, replica.term()));
+            history.membership = replica.committed_membership().clone();
         }
         for leader in &self.nodes {
             let leader = &leader.replica;
@@ -273,8 +299,7 @@ impl World {
             }
             for (index, (term, committed_in)) in (1..).zip(&self.history.committed) {
                 assert!(
-                    *committed_in >= leader.term()
-                        || leader.term_at(LogIndex(index)) == Some(*term),
+                    *committed_in >= leader.term() || has_or_compacted(leader, index, *term),
                     "leader completeness: {} of {} misses {index}",
                     leader.id(),
                     leader.term()
@@ -287,9 +312,14 @@ impl World {
     }
 }
 
+fn has_or_compacted(replica: &consensus::Replica, index: u64, term: Term) -> bool {
+    index + 1 < replica.first_index().0 || replica.term_at(LogIndex(index)) == Some(term)
+}
+
 fn check_matching(one: &consensus::Replica, other: &consensus::Replica) {
     let mut must_match = false;
-    for index in (1..=one.last().index.min(other.last().index).0).rev() {
+    let start = one.first_index().max(other.first_index()).previous();
+    for index in (start.0..=one.last().index.min(other.last().index).0).rev() {
         let index = LogIndex(index);
         let same = one.term_at(index) == other.term_at(index);
         assert!(
@@ -309,6 +339,7 @@ pub struct Explorer {
     known: BTreeMap<(u64, u64), Arc<Vec<Outcome>>>,
     seen: BTreeSet<u64>,
     origins: Vec<Option<Origin>>,
+    recoveries: recovery::Recoveries,
 }
 
 impl Explorer {
@@ -318,6 +349,7 @@ impl Explorer {
             known: BTreeMap::new(),
             seen: BTreeSet::new(),
             origins: Vec::new(),
+            recoveries: recovery::Recoveries::default(),
         }
     }
 
@@ -350,6 +382,7 @@ impl Explorer {
             states: self.seen.len(),
             depth,
             exhausted,
+            recoveries: self.recoveries.count(),
         }
     }
 
@@ -385,6 +418,7 @@ impl Explorer {
                     && reached.nodes[place].replica.commit() < world.nodes[place].replica.commit();
                 assert!(!back, "a commit index went back");
                 reached.check(place);
+                self.recoveries.check(&reached);
             }));
             if let Err(panic) = checked {
                 self.print_trace(&origin);

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use crate::recoverability::Disk;
 use consensus::{
-    Config, Effects, Entry, EntryKind, Envelope, HardState, Input, LogIndex, Membership, Message,
-    NodeId, Persist, PersistPosition, Recovered, Replica, RoleName, Term,
+    Config, Effects, Entry, EntryKind, Envelope, HardState, Input, LogIndex, LogPosition,
+    Membership, Message, NodeId, Persist, PersistPosition, Recovered, Replica, RoleName,
+    SnapshotContent, SnapshotMeta, Term,
 };
 
 pub const ELECTION_TICKS_MIN: u32 = 2;
@@ -19,7 +21,7 @@ pub fn hash_of(value: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// A message with its hash.
+/// A message with its hash. A snapshot travels as a `WitnessReset`, which has the same fields.
 #[derive(Clone, Debug)]
 pub struct Letter {
     pub envelope: Envelope,
@@ -32,7 +34,7 @@ pub enum Event {
     Deliver(Arc<Letter>),
     Propose(u64),
     Change(consensus::MembershipChange),
-    /// Ticks the node until it requests pre-votes or starts a new term.
+    /// Ticks the node until it requests pre-votes, offers its log or starts a new term.
     Timeout,
     /// Ticks a follower until its leader no longer counts as recently heard, but not until it
     /// campaigns.
@@ -43,6 +45,8 @@ pub enum Event {
     LoseTouch,
     /// Resets the node's connection to its leader.
     Reset,
+    /// Removes the log up to the applied index, or on a witness up to the floor.
+    Compact,
     /// Crashes and restarts; the first `kept` pending writes survive.
     Crash {
         kept: usize,
@@ -52,8 +56,11 @@ pub enum Event {
 #[derive(Clone)]
 pub struct Node {
     pub replica: Replica,
-    membership: Membership,
+    is_witness: bool,
+    /// The durably applied position, and the membership there.
+    state: (LogPosition, Membership),
     hard_state: HardState,
+    log_start: LogPosition,
     entries: Vec<Entry>,
     writes: VecDeque<Persist>,
     synced: PersistPosition,
@@ -68,13 +75,17 @@ pub struct Outcome {
     pub sent: Vec<Arc<Letter>>,
 }
 
-fn config(id: NodeId, starts: u64) -> Config {
+fn config(id: NodeId, starts: u64, witness: bool) -> Config {
     Config {
+        witness,
+        // The search delays messages by itself.
+        batches_witness_appends: false,
         election_ticks_min: ELECTION_TICKS_MIN,
         election_ticks_max: ELECTION_TICKS_MAX,
         heartbeat_ticks: 1,
         // One entry per message, so that each can be lost separately.
         append_bytes_max: 1,
+        inflight_bytes_max: if witness { 1 } else { 1 << 20 },
         ..Config::new(id, id.0 * 1_000 + starts)
     }
 }
@@ -102,11 +113,14 @@ impl Node {
             entries: entries.clone(),
             ..Recovered::default()
         };
-        let (replica, effects) = Replica::new(config(id, 1), recovered);
+        let is_witness = membership.is_witness(id);
+        let (replica, effects) = Replica::new(config(id, 1, is_witness), recovered);
         let mut node = Node {
             replica,
-            membership,
+            is_witness,
+            state: (LogPosition::ZERO, membership),
             hard_state,
+            log_start: LogPosition::ZERO,
             entries,
             writes: VecDeque::new(),
             synced: PersistPosition(0),
@@ -122,7 +136,16 @@ impl Node {
 
     fn rehash(&mut self) {
         let disk = (&self.hard_state, &self.entries, &self.writes, &self.held);
-        self.hash = hash_of(&(&self.replica, disk, self.starts));
+        self.hash = hash_of(&(&self.replica, disk, self.starts, self.state.0));
+    }
+
+    pub fn disk(&self) -> Disk<'_> {
+        Disk::new(self.state.0, self.log_start, &self.entries)
+    }
+
+    /// The hash of everything that survives a crash.
+    pub fn disk_hash(&self) -> u64 {
+        hash_of(&(self.replica.id(), self.hard_state, self.disk()))
     }
 
     pub fn term_on_disk(&self) -> Term {
@@ -167,7 +190,8 @@ impl Node {
 
     fn happen(&mut self, event: &Event) -> Vec<Envelope> {
         match event {
-            Event::Deliver(letter) => self.step(Input::Receive(letter.envelope.clone())),
+            Event::Deliver(letter) => self.receive(letter.envelope.clone()),
+            Event::Compact => self.compact(),
             Event::Propose(number) => {
                 let payload = Arc::from(number.to_le_bytes().to_vec());
                 let id = consensus::ProposalId(*number);
@@ -200,14 +224,87 @@ impl Node {
         }
     }
 
-    /// Ticks the node until it requests pre-votes or, as the sole voter, campaigns.
+    fn receive(&mut self, envelope: Envelope) -> Vec<Envelope> {
+        match envelope.message {
+            Message::WitnessReset {
+                position,
+                membership,
+            } if !self.is_witness => self.step(Input::SnapshotStaged(SnapshotMeta {
+                leader: envelope.from,
+                leader_term: envelope.term,
+                position,
+                membership,
+                content: SnapshotContent::Entries { keys_estimated: 0 },
+            })),
+            _ => self.step(Input::Receive(envelope)),
+        }
+    }
+
+    fn compact(&mut self) -> Vec<Envelope> {
+        let mut index = self.replica.applied();
+        if self.is_witness {
+            index = index.min(self.replica.witness_floor());
+        }
+        if index <= self.state.0.index {
+            return Vec::new();
+        }
+        self.state = self.state_at(index);
+        self.log_start = self.state.0;
+        self.entries.retain(|entry| entry.index > index);
+        self.step(Input::LogCompacted(self.log_start))
+    }
+
+    /// The position and the membership of an applied index.
+    fn state_at(&self, index: LogIndex) -> (LogPosition, Membership) {
+        let mut state = self.state.clone();
+        let later = self
+            .entries
+            .iter()
+            .filter(|it| it.index > self.state.0.index);
+        for entry in later.take_while(|it| it.index <= index) {
+            state.0 = entry.position();
+            if let EntryKind::Membership(membership) = &entry.kind {
+                state.1 = membership.clone();
+            }
+        }
+        state
+    }
+
+    /// Sends the applied state. The sender learns at once that it was delivered, even if it is lost.
+    fn send_snapshot(&mut self, to: NodeId) -> Vec<Envelope> {
+        let involves_witness = self.is_witness || self.replica.membership().is_witness(to);
+        assert!(!involves_witness, "a witness has no state");
+        let (position, membership) = self.state_at(self.replica.applied());
+        let snapshot = Envelope {
+            from: self.replica.id(),
+            to,
+            term: self.replica.term(),
+            message: Message::WitnessReset {
+                position,
+                membership,
+            },
+        };
+        let mut sent = self.step(Input::SnapshotSent {
+            to,
+            position,
+            delivered: true,
+        });
+        sent.push(snapshot);
+        sent
+    }
+
+    /// Ticks the node until it requests pre-votes, offers its log or, as the sole voter, campaigns.
     fn time_out(&mut self) -> Vec<Envelope> {
         let mut sent = Vec::new();
         for _ in 0..2 * ELECTION_TICKS_MAX {
             let term = self.replica.term();
             sent.extend(self.step(Input::Tick));
-            let asks =
-                |envelope: &Envelope| matches!(envelope.message, Message::PreVoteRequest { .. });
+            let asks = |envelope: &Envelope| {
+                matches!(
+                    envelope.message,
+                    Message::PreVoteRequest { .. } | Message::WitnessOffer { .. }
+                )
+            };
             if sent.iter().any(asks) || self.replica.term() > term {
                 break;
             }
@@ -242,6 +339,15 @@ impl Node {
             let held = (effects.sync_position, effects.send_after_sync);
             self.held.push_back(held);
         }
+        if let Some(snapshot) = effects.install_snapshot {
+            self.state = (snapshot.position, snapshot.membership);
+        }
+        if let Some(reset) = effects.reset_witness {
+            self.state = (reset.position, reset.membership);
+        }
+        for to in effects.send_snapshot {
+            sent.extend(self.send_snapshot(to));
+        }
         sent
     }
 
@@ -263,7 +369,10 @@ impl Node {
         if let Some(hard_state) = persist.hard_state {
             self.hard_state = hard_state;
         }
-        assert_eq!(persist.reset_to, None, "there are no snapshots here");
+        if let Some(position) = persist.reset_to {
+            self.log_start = position;
+            self.entries.clear();
+        }
         if let Some(first) = persist.entries.first() {
             self.entries.retain(|entry| entry.index < first.index);
         }
@@ -278,13 +387,21 @@ impl Node {
         self.held.clear();
         self.synced = PersistPosition(0);
         self.starts += 1;
+        if self.log_start != self.state.0 {
+            // The crash came between the installation of a state and the reset of the log.
+            self.log_start = self.state.0;
+            self.entries.clear();
+        }
         let recovered = Recovered {
             hard_state: self.hard_state,
-            membership: self.membership.clone(),
+            membership: self.state.1.clone(),
+            log_start: self.log_start,
+            applied: self.log_start.index,
+            terms: Vec::new(),
             entries: self.entries.clone(),
-            ..Recovered::default()
         };
-        let (replica, effects) = Replica::new(config(self.replica.id(), self.starts), recovered);
+        let config = config(self.replica.id(), self.starts, self.is_witness);
+        let (replica, effects) = Replica::new(config, recovered);
         self.replica = replica;
         let sent = self.take(effects);
         assert!(sent.is_empty(), "a replica that starts says nothing");

@@ -112,7 +112,7 @@ groups:
             disk, CPU limit or network.
 
       - alert: CstoreDiskFull
-        expr: cstore_disk_full == 1
+        expr: cstore_disk_full == 1 unless cstore_witness_full == 1
         labels:
           severity: critical
         annotations:
@@ -120,6 +120,27 @@ groups:
           description: >-
             This member accepts no writes; the others continue while they have space. It resumes automatically after you free
             space or grow the volume.
+
+      - alert: CstoreWitnessFilling
+        expr: cstore_witness_seconds_left < 6 * 3600 and cstore_witness_absent_members > 0 and cstore_witness_full == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the witness will be full in {{ $value | humanizeDuration }}"
+          description: >-
+            It keeps the log for an absent data member, and writes stop when it is full. Bring back, remove or replace that member,
+            or grow the witness's volume.
+
+      - alert: CstoreWitnessFull
+        expr: cstore_witness_full == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the witness is full"
+          description: >-
+            Writes that need its vote are rejected. Bring back, remove or replace the data member that `cstore status` names, or grow
+            the witness's volume. Do not delete its files: they are the second copy of the latest writes.
 
       - alert: CstoreDiskNearlyFull
         expr: >-

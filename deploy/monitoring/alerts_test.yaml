@@ -281,3 +281,23 @@ tests:
         exp_samples:
           - { labels: '{alertname="CstoreNoLeader", namespace="new"}', value: 1 }
           - { labels: '{alertname="CstoreMemberDown", namespace="new"}', value: 1 }
+
+  - name: a small witness alerts only while a data member is absent, and a full one alerts once
+    interval: 1m
+    input_series:
+      - { series: 'cstore_witness_seconds_left{instance="small"}', values: "600x5" }
+      - { series: 'cstore_witness_absent_members{instance="small"}', values: "0x5" }
+      - { series: 'cstore_witness_full{instance="small"}', values: "0x5" }
+      - { series: 'cstore_witness_seconds_left{instance="filling"}', values: "600x5" }
+      - { series: 'cstore_witness_absent_members{instance="filling"}', values: "1x5" }
+      - { series: 'cstore_witness_full{instance="filling"}', values: "0x5" }
+      - { series: 'cstore_witness_seconds_left{instance="full"}', values: "0x5" }
+      - { series: 'cstore_witness_absent_members{instance="full"}', values: "1x5" }
+      - { series: 'cstore_witness_full{instance="full"}', values: "1x5" }
+      - { series: 'cstore_disk_full{instance="full"}', values: "1x5" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="CstoreWitnessFilling", instance="filling"}', value: 1 }
+          - { labels: '{alertname="CstoreWitnessFull", instance="full"}', value: 1 }

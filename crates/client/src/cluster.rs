@@ -80,16 +80,35 @@ impl Client {
     }
 
     /// A connection to any member that answers, the primary or not. It is meant for diagnostics,
-    /// and so does not check the name of the replica set.
+    /// and so does not check the name of the replica set. An arbiter, which has neither users nor
+    /// collections, is chosen only if none of the members that it lists answers.
     pub fn any_member(&self) -> Result<Connection, ClientError> {
         let mut last = None;
         let mut any_set = self.access.clone();
         any_set.replica_set = None;
-        for greeting in greet_each(&any_set, self.known.clone()) {
-            match greeting.and_then(|(hello, connection)| self.enter(&hello, connection)) {
-                Err(error) if !error.is_refusal() => last = Some(error),
-                decided => return decided,
+        let mut known = self.known.clone();
+        let mut greetings = greet_each(&any_set, known.clone());
+        let mut arbiter = None;
+        while let Some(greeting) = greetings.next() {
+            match greeting {
+                Ok((hello, connection)) if is_arbiter(&hello) => {
+                    for other in listed_members(&hello).filter(|_| !self.access.reads.is_direct) {
+                        if known.insert(other.to_owned()) {
+                            greetings.push(other.to_owned());
+                        }
+                    }
+                    arbiter = Some((hello, connection));
+                }
+                Ok((hello, connection)) => match self.enter(&hello, connection) {
+                    Err(error) if !error.is_refusal() => last = Some(error),
+                    decided => return decided,
+                },
+                Err(error) if error.is_refusal() => return Err(error),
+                Err(error) => last = Some(error),
             }
+        }
+        if let Some((hello, connection)) = arbiter {
+            return self.enter(&hello, connection);
         }
         let error = self.tls_mismatch().or(last);
         Err(error.expect("a connection string names at least one host"))
@@ -121,7 +140,9 @@ impl Client {
             abandon_if_hung(&mut connection, hello, &self.access, members)?;
         }
         connection.set_reply_timeout(self.reply_timeout)?;
-        connection.log_in(&self.access)?;
+        if !is_arbiter(hello) {
+            connection.log_in(&self.access)?;
+        }
         Ok(connection)
     }
 
@@ -443,6 +464,10 @@ impl Client {
         }
         self.enter(&hello, connection).map(Some)
     }
+}
+
+fn is_arbiter(hello: &RawDocument) -> bool {
+    hello.get_bool("arbiterOnly").unwrap_or(false)
 }
 
 /// The addresses that a `hello` reply lists. Passive members are included, because they can serve

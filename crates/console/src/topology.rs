@@ -74,7 +74,10 @@ impl Topology {
         if !access.hosts.iter().any(|seed| seed == host) {
             access.replica_set = self.name.lock().clone();
         }
-        let mut connection = access.enter(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
+        let mut connection = match access.enter(host, CONNECT_TIMEOUT, HELLO_TIMEOUT) {
+            Err(error) if error.is_refusal() => return Err(self.refusal(&access, host, error)),
+            entered => entered?,
+        };
         let hello = connection.hello()?;
         self.learn(&access, host, &hello);
         client::abandon_if_hung(&mut connection, &hello, &access, self.hosts(&access))?;
@@ -82,6 +85,22 @@ impl Topology {
             connection,
             hello.get_bool("isWritablePrimary").unwrap_or(false),
         ))
+    }
+
+    /// The error for a failed login. An arbiter has no users, so its refusal says nothing about the
+    /// password: the search continues among the members that it lists.
+    fn refusal(&self, access: &Access, host: &str, error: ClientError) -> ClientError {
+        let connection = access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
+        match connection.and_then(|mut connection| connection.hello()) {
+            Ok(hello) if hello.get_bool("arbiterOnly").unwrap_or(false) => {
+                self.learn(access, host, &hello);
+                ClientError::Network {
+                    address: host.to_owned(),
+                    reason: "it is an arbiter".to_owned(),
+                }
+            }
+            _ => error,
+        }
     }
 
     /// Records the members in the `hello` reply from `host`.

@@ -177,8 +177,12 @@ impl Database {
 
     /// Returns the tasks of `start_background_tasks`, for a caller that spawns and cancels them
     /// itself.
-    pub fn background_tasks(self: &Arc<Self>) -> [BoxFuture; 5] {
-        [
+    pub fn background_tasks(self: &Arc<Self>) -> Vec<BoxFuture> {
+        // A witness has no collections, but its clients can open cursors on virtual ones.
+        if self.node.is_witness() {
+            return vec![Box::pin(self.clone().sweep())];
+        }
+        vec![
             Box::pin(self.clone().sweep()),
             Box::pin(supervision::run(self.clone())),
             Box::pin(ttl::run(self.clone())),

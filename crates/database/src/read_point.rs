@@ -114,6 +114,9 @@ pub async fn snapshot_of(
     let secondary_allowed = concern.allows_follower;
     let view = database.topology.view();
     let primary = view.is_primary();
+    if database.node.is_witness() {
+        return Err(no_data());
+    }
     if !primary && !secondary_allowed {
         return Err(ErrorKind::NotLeaderForRead.into());
     }
@@ -236,12 +239,18 @@ pub fn not_readable(view: &View) -> Error {
             "it has not caught up since it started, which requires a majority of the members to be up"
         }
         Kind::Maintenance => "it is in maintenance mode; run replSetMaintenance: false",
+        Kind::Witness => return no_data(),
         Kind::Learner => "initial sync is in progress",
         Kind::Uninitiated => "the replica set is not initiated; run rs.initiate()",
         Kind::Removed => "it was removed from the replica set",
         _ => "it is not a member yet",
     };
     ErrorKind::Recovering(why).into()
+}
+
+/// The error for a read on a witness, whose empty state must never pass for the data.
+pub fn no_data() -> Error {
+    ErrorKind::Recovering("it is a witness (arbiter), which stores no data").into()
 }
 
 /// Waits until a quorum has confirmed the leadership and the read index is applied here, and

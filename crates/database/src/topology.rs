@@ -31,6 +31,8 @@ pub enum Kind {
     Recovering,
     /// A secondary that an operator has taken out of service. Drivers see it as recovering.
     Maintenance,
+    /// A voter that stores no data. Drivers see it as an arbiter.
+    Witness,
     /// A new member that is catching up before its promotion to voter. It is not listed to drivers.
     Learner,
     /// Not a member yet.
@@ -48,7 +50,9 @@ pub enum Listing {
     Host,
     /// Listed in `passives`: the member serves reads and is not meant to become the primary.
     Passive,
-    /// In neither `hosts` nor `passives`: drivers use the member only over a direct connection.
+    /// Listed in `arbiters`: the member is a witness.
+    Arbiter,
+    /// In none of these lists: drivers use the member only over a direct connection.
     Hidden,
 }
 
@@ -69,6 +73,8 @@ pub struct View {
     pub hosts: Vec<String>,
     /// The client addresses of priority-0 voters and non-voting members, unless they are hidden.
     pub passives: Vec<String>,
+    /// The client addresses of the voting witnesses, unless they are hidden.
+    pub arbiters: Vec<String>,
     /// Where this member is listed; also `Hidden` while it is unhealthy and another secondary can
     /// take its reads.
     pub listing: Listing,
@@ -122,6 +128,7 @@ impl Topology {
             set_version: 1,
             hosts: Vec::new(),
             passives: Vec::new(),
+            arbiters: Vec::new(),
             listing: Listing::Hidden,
             tags: Tags::default(),
             me: advertise.clone(),
@@ -240,6 +247,7 @@ impl Topology {
             _ if status.removed => Kind::Removed,
             _ if !is_member => Kind::Outside,
             _ if !is_established(status.id) => Kind::Learner,
+            _ if own.witness => Kind::Witness,
             _ if !status.caught_up => Kind::Recovering,
             _ => Kind::Secondary,
         };
@@ -255,6 +263,8 @@ impl Topology {
                 Listing::Host
             } else if !is_established(id) || status.member(id).is_some_and(|it| it.hidden) {
                 Listing::Hidden
+            } else if status.is_witness(id) {
+                Listing::Arbiter
             } else if status.membership.is_voter(id) && status.membership.priority(id) > 0 {
                 Listing::Host
             } else {
@@ -268,11 +278,12 @@ impl Topology {
         };
         // Drivers select no member that calls itself hidden. It stays in the lists, so that they
         // keep monitoring it, and it still serves open cursors and direct connections.
-        let own_listing = if kind != Kind::Primary && has_read_substitute(status, &own.tags) {
-            Listing::Hidden
-        } else {
-            listing(status.id)
-        };
+        let own_listing =
+            if kind != Kind::Primary && !own.witness && has_read_substitute(status, &own.tags) {
+                Listing::Hidden
+            } else {
+                listing(status.id)
+            };
         View {
             counter: 0,
             kind,
@@ -281,6 +292,7 @@ impl Topology {
             set_version: set_version(status),
             hosts: listed(Listing::Host),
             passives: listed(Listing::Passive),
+            arbiters: listed(Listing::Arbiter),
             listing: own_listing,
             tags: own.tags,
             me: me.clone(),
@@ -326,6 +338,7 @@ fn has_read_substitute(status: &NodeStatus, tags: &Tags) -> bool {
         .filter_map(|id| status.member(*id))
         .any(|other| {
             !other.hidden
+                && !other.witness
                 && tags
                     .iter()
                     .all(|(name, value)| other.tags.get(name) == Some(value))
@@ -447,6 +460,28 @@ mod tests {
         assert_eq!(view(1, &status).passives, ["127.0.0.1:4"]);
         status.caught_up = false;
         assert_eq!(view(4, &status).kind, Kind::Recovering);
+    }
+
+    #[tokio::test]
+    async fn a_witness_is_an_arbiter_and_takes_over_no_reads() {
+        let mut status = follower(1, Some(2));
+        let mut context = status.member(NodeId(3)).expect("a member");
+        context.witness = true;
+        let witness = Member {
+            witness: true,
+            ..Member::new(context.encode())
+        };
+        status.membership.members.insert(NodeId(3), witness);
+        status.healthy_peers = vec![NodeId(2), NodeId(3)];
+        assert!(!has_read_substitute(&status, &Tags::default()));
+        status.id = NodeId(3);
+        let topology = Topology::new("127.0.0.1:3".to_owned(), false, runtime());
+        topology.update(&status);
+        let view = topology.view();
+        assert_eq!((view.kind, view.listing), (Kind::Witness, Listing::Arbiter));
+        assert_eq!((view.hosts.len(), view.passives.len()), (2, 0));
+        assert_eq!(view.arbiters, ["127.0.0.1:3"]);
+        assert!(!view.is_readable());
     }
 
     #[tokio::test]

@@ -52,7 +52,10 @@ impl Horizon {
 
 /// The topology to report to `client`, with the address of its horizon if one applies.
 pub(crate) fn view_for(horizons: &[Horizon], client: IpAddr, view: Arc<View>) -> Arc<View> {
-    let is_alone = view.hosts.len() == 1 && view.passives.is_empty() && view.is_primary();
+    let is_alone = view.hosts.len() == 1
+        && view.passives.is_empty()
+        && view.arbiters.is_empty()
+        && view.is_primary();
     match address_for(horizons, client) {
         Some(address) if is_alone => Arc::new(View {
             me: address.to_owned(),

@@ -84,14 +84,17 @@ impl RunningServer {
         for task in server.database.background_tasks() {
             background.spawn(task);
         }
+        // A witness has no operations to sample, and compares no strings.
+        if !server.database.node().is_witness() {
+            background.spawn(activity::run(diagnostics.clone()));
+            background.spawn_blocking(document::collation::prepare);
+        }
         background.spawn(maintenance::find_members(server.clone()));
         background.spawn(maintenance::log_transitions(server.clone()));
         if let Some(admins) = admins {
             background.spawn(admin_http::serve(diagnostics.clone(), admins));
         }
-        background.spawn(activity::run(diagnostics.clone()));
         background.spawn(disk_trend::run(diagnostics.clone()));
-        background.spawn_blocking(document::collation::prepare);
         let shutdown = server.shutdown.subscribe();
         let accepting = tokio::spawn(listener::accept(server.clone(), clients));
         RunningServer {
@@ -127,7 +130,7 @@ impl RunningServer {
     pub async fn stop(self) {
         let server = &self.server;
         server.database.fsync_lock().release();
-        let others = server.database.status().membership.voters.len() > 1;
+        let others = server.database.status().membership.data_voters().len() > 1;
         let mut views = server.database.topology().subscribe();
         if others && views.borrow_and_update().is_primary() {
             server.database.node().transfer_leadership();

@@ -41,4 +41,7 @@ pub struct Invite {
     pub cluster: [u8; 16],
     pub member: u64,
     pub directory: [u8; 16],
+    /// Whether the process joins as a witness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }

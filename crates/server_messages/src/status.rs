@@ -24,6 +24,12 @@ pub struct MemberStatus {
     pub leaving: bool,
     /// The member is permanently non-voting, as opposed to a learner that waits for promotion.
     pub non_voting: bool,
+    /// The member votes and keeps the log, but has no collections.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
+    /// The log of a reachable witness, as the requesting member last heard of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub witness_log: Option<WitnessLog>,
     /// The member is omitted from the host lists that drivers receive.
     pub hidden: bool,
     pub tags: BTreeMap<String, String>,
@@ -119,6 +125,24 @@ pub struct MemberStatus {
     /// Why the status request failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The log that a witness keeps for the data members; see `node::WitnessStatus`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WitnessLog {
+    /// The size of the entries that some data voter may lack.
+    pub retained_bytes: u64,
+    /// The size of the entries that the witness can still add.
+    pub room_bytes: u64,
+    /// How long that room lasts at the recent write rate while a data voter is absent. Absent if
+    /// nothing is being written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<u64>,
+    /// The ids of the data voters that are absent, or do not catch up.
+    pub waits_for: Vec<u64>,
+    /// Whether the witness has stopped acknowledging writes.
+    pub is_full: bool,
 }
 
 /// A snapshot transfer; see `node::TransferStatus`.

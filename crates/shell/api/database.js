@@ -360,7 +360,9 @@ export class Database {
       };
     }
     return report(
-      members.filter(member => member.stateStr !== 'PRIMARY').map(member => [`source: ${member.name}`, progress(member)]),
+      members
+        .filter(member => !['PRIMARY', 'ARBITER'].includes(member.stateStr))
+        .map(member => [`source: ${member.name}`, progress(member)]),
     );
   }
 }

@@ -141,9 +141,9 @@ export function prompt() {
   if (scope.prompt !== undefined) return String(typeof scope.prompt === 'function' ? scope.prompt() : scope.prompt);
   if (!(db instanceof Database)) return '> ';
   if (!db._mongo._isDirect) return `[${db._mongo.getReadPrefMode()}] ${db}> `;
-  const { setName, isWritablePrimary, secondary } = db._mongo._send('admin', { hello: 1 }, {});
+  const { setName, isWritablePrimary, secondary, arbiterOnly } = db._mongo._send('admin', { hello: 1 }, {});
   return setName
-    ? `${setName} [direct: ${isWritablePrimary ? 'primary' : secondary ? 'secondary' : 'other'}] ${db}> `
+    ? `${setName} [direct: ${isWritablePrimary ? 'primary' : secondary ? 'secondary' : arbiterOnly ? 'arbiter' : 'other'}] ${db}> `
     : `${db}> `;
 }
 

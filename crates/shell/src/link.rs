@@ -247,8 +247,11 @@ fn connect_directly(address: &Address, access: &Access) -> Result<Connection, Cl
         "driver": { "name": "cstore shell", "version": env!("CARGO_PKG_VERSION") },
         "os": { "type": std::env::consts::OS },
     };
-    connection.run("admin", rawdoc! { "isMaster": 1, "client": metadata })?;
-    connection.log_in(access)?;
+    let hello = connection.run("admin", rawdoc! { "isMaster": 1, "client": metadata })?;
+    // An arbiter has no users, and drivers do not log in to one either.
+    if !hello.get_bool("arbiterOnly").unwrap_or(false) {
+        connection.log_in(access)?;
+    }
     connection.set_reply_timeout(reply_timeout(address))?;
     Ok(connection)
 }

@@ -106,6 +106,33 @@ fn commands_follow_the_primary_that_a_member_names() {
 }
 
 #[test]
+fn an_arbiter_is_the_last_choice_for_diagnostics_and_gets_no_login() {
+    let arbiter_beside = |listed: String| {
+        serve(move |command| {
+            assert!(command.get_i32("hello").is_ok(), "{command:?}");
+            Some(rawdoc! { "arbiterOnly": true, "hosts": [listed.clone()], "ok": 1.0 })
+        })
+    };
+    let chosen = |uri: String| {
+        let client = Client::new(&access(&uri, Duration::from_secs(5)));
+        client
+            .any_member()
+            .expect("one answers")
+            .address()
+            .to_owned()
+    };
+    let secondary = serve(|_| Some(rawdoc! { "secondary": true, "ok": 1.0 }));
+    let arbiter = arbiter_beside(secondary.clone());
+    assert_eq!(chosen(format!("mongodb://{arbiter}")), secondary);
+    assert_eq!(
+        chosen(format!("mongodb://{arbiter}/?directConnection=true")),
+        arbiter
+    );
+    let alone = arbiter_beside(serve(|_| None));
+    assert_eq!(chosen(format!("mongodb://user:password@{alone}")), alone);
+}
+
+#[test]
 fn a_write_keeps_its_txn_number_across_network_and_not_primary_retries() {
     let calls = std::sync::Mutex::new(Vec::new());
     let address = serve(move |command| {

@@ -170,7 +170,9 @@ fn on_members<T>(
         status.get_array("members"),
     ];
     let rows = lists.into_iter().flatten().flatten().flatten();
+    let is_arbiter = |row: &RawDocument| row.get_str("stateStr").is_ok_and(|it| it == "ARBITER");
     let mut others: BTreeSet<&str> = rows
+        .filter(|row| !row.as_document().is_some_and(is_arbiter))
         .filter_map(|row| {
             row.as_str()
                 .or_else(|| row.as_document()?.get_str("name").ok())

@@ -91,6 +91,11 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
             u64::from(view.is_primary()),
         ),
         (
+            "cstore_is_witness",
+            "1 if this member is a witness.",
+            u64::from(diagnostics.node.is_witness()),
+        ),
+        (
             "cstore_disk_full",
             "1 while this member's disk is full.",
             u64::from(diagnostics.node.status().disk_full.is_some()),
@@ -184,6 +189,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
     write_transactions(&mut text, diagnostics);
     archive(&mut text, diagnostics, indices.applied);
     super::backup_metrics::write(&mut text, diagnostics);
+    super::witness_metrics::write(&mut text, diagnostics);
     certificate(&mut text, diagnostics);
     for number in space_report::files(diagnostics) {
         let name = format!("cstore_{}", number.name);

@@ -12,6 +12,7 @@ mod metrics;
 mod readiness;
 mod search_metrics;
 mod storage_metrics;
+mod witness_metrics;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

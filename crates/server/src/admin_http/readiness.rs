@@ -30,7 +30,11 @@ pub(super) async fn check(diagnostics: &Diagnostics) -> Response {
 }
 
 async fn confirmed_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
-    known_primary(diagnostics)?;
+    let primary = known_primary(diagnostics)?;
+    // A witness applies nothing, and serves no reads.
+    if diagnostics.node.is_witness() {
+        return Ok(primary);
+    }
     match timeout(LAG_MAX, read_index(&diagnostics.database)).await {
         // Check again: the entries applied during the wait may have changed the membership.
         Ok(Ok(_)) => known_primary(diagnostics),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bson::Document;
 use database::containment::blocking;
-use node::{NodeId, NodeStatus, RoleName, hex};
-use server_messages::status::{MemberStatus, Transfer};
+use node::{NodeId, NodeStatus, RoleName, WitnessStatus, hex};
+use server_messages::status::{MemberStatus, Transfer, WitnessLog};
 
 use super::{Diagnostics, backup_report, memory_use, space_report};
 
@@ -38,6 +38,8 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         voter: recorded.voter,
         leaving: recorded.leaving,
         non_voting: recorded.non_voting,
+        witness: recorded.witness,
+        witness_log: None,
         hidden: recorded.hidden,
         tags: recorded.tags,
         recovering: !status.caught_up
@@ -108,6 +110,7 @@ fn recorded(status: &NodeStatus, id: NodeId) -> MemberStatus {
         voter: membership.voters.contains(&id),
         leaving: outgoing.is_some_and(|old| old.contains(&id)) && !membership.voters.contains(&id),
         non_voting: status.is_non_voting(id),
+        witness: context.witness,
         hidden: context.hidden,
         tags: tags.collect(),
         priority: membership
@@ -181,6 +184,7 @@ fn decode_response(
         voter: recorded.voter,
         leaving: recorded.leaving,
         non_voting: recorded.non_voting,
+        witness: recorded.witness,
         hidden: recorded.hidden,
         tags: recorded.tags,
         priority: recorded.priority,
@@ -234,13 +238,30 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
         members.extend(task.await.ok());
     }
     note_lag(&mut members);
+    let witnesses = diagnostics.node.witnesses();
+    for member in members.iter_mut().filter(|member| member.reachable) {
+        member.witness_log = witnesses.get(&NodeId(member.id)).map(witness_log);
+    }
     members
+}
+
+pub(crate) fn witness_log(status: &WitnessStatus) -> WitnessLog {
+    // BSON's integers are signed.
+    let bounded = |number: u64| number.min(i64::MAX.cast_unsigned());
+    WitnessLog {
+        retained_bytes: bounded(status.held_bytes),
+        room_bytes: bounded(status.room_bytes),
+        seconds_left: status.time_left().map(|time| bounded(time.as_secs())),
+        waits_for: status.held_for.iter().map(|id| id.0).collect(),
+        is_full: status.is_full,
+    }
 }
 
 fn note_lag(members: &mut [MemberStatus]) {
     let newest = members.iter().map(|member| member.last_index).max();
     // Successive leaders' clocks may disagree, so find the newest write by index, not by time.
-    let furthest = members.iter().max_by_key(|member| member.applied_index);
+    let data_members = members.iter().filter(|member| !member.witness);
+    let furthest = data_members.max_by_key(|member| member.applied_index);
     let newest_ms = furthest.and_then(|member| member.written_ms);
     for member in members.iter_mut().filter(|member| member.reachable) {
         let behind = newest.map(|newest| newest.saturating_sub(member.applied_index));

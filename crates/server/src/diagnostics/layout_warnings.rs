@@ -13,7 +13,8 @@ pub(crate) fn of(status: &NodeStatus) -> Vec<String> {
     let members: Vec<(NodeId, Tags)> = members.collect();
     let mut warnings = critical_regions(status, &members);
     for (name, counts) in status.write_concern_modes().iter() {
-        if !counts.is_met_by(members.iter().map(|(_, tags)| tags)) {
+        let data_members = members.iter().filter(|(id, _)| !status.is_witness(*id));
+        if !counts.is_met_by(data_members.map(|(_, tags)| tags)) {
             warnings.push(format!(
                 "write concern mode {name} ({counts}) cannot be met by the members' tags"
             ));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use node::Part;
+use node::{NodeId, Part};
 use parking_lot::Mutex;
 use server_messages::status::MemberStatus;
 
@@ -21,9 +21,9 @@ pub(super) fn note(diagnostics: &Diagnostics, peer: u64, has_auth: bool) {
     } else if differing.insert(peer) {
         let own = diagnostics.node.status().id.0;
         let (open, protected) = if has_auth { (own, peer) } else { (peer, own) };
-        diagnostics
-            .notices
-            .warn(Part::Access, warning(open, protected));
+        let is_witness = diagnostics.node.status().is_witness(NodeId(open));
+        let sentence = warning(open, is_witness, protected);
+        diagnostics.notices.warn(Part::Access, sentence);
     }
 }
 
@@ -33,12 +33,18 @@ pub(crate) fn warnings<'a>(members: impl Iterator<Item = &'a MemberStatus> + Clo
         return Vec::new();
     };
     let open = members.filter(|it| it.auth == Some(false));
-    open.map(|it| warning(it.id, protected.id)).collect()
+    open.map(|it| warning(it.id, it.witness, protected.id))
+        .collect()
 }
 
-fn warning(open: u64, protected: u64) -> String {
+fn warning(open: u64, is_witness: bool, protected: u64) -> String {
+    let exposed = if is_witness {
+        "the cluster's activity"
+    } else {
+        "all data"
+    };
     format!(
-        "member {open} runs without --auth, unlike member {protected}, and serves all data to any \
+        "member {open} runs without --auth, unlike member {protected}, and serves {exposed} to any \
          client that reaches it"
     )
 }

@@ -34,6 +34,10 @@ struct Room {
 /// Returns once this member should resync.
 pub(crate) async fn wait(diagnostics: &Arc<Diagnostics>, earlier_resyncs: u32) {
     let node = &diagnostics.node;
+    if node.is_witness() {
+        // Its log may be the only second copy of the latest writes.
+        return std::future::pending().await;
+    }
     let mut passes = 0;
     // The applied index, and the most that has arrived of a snapshot since it was reached.
     let mut furthest = (0, None);
@@ -109,8 +113,12 @@ fn room(diagnostics: &Diagnostics) -> Option<Room> {
 fn snapshot_bytes(members: &[MemberStatus], own_id: u64) -> Option<u64> {
     let own = members.iter().find(|member| member.id == own_id)?;
     let voters = members.iter().filter(|member| member.voter);
+    // A witness does not count: the resync would leave too few copies of the data.
     let mut healthy = voters.clone().filter(|member| {
-        member.reachable && member.disk_full.is_none() && member.applied_index > own.applied_index
+        !member.witness
+            && member.reachable
+            && member.disk_full.is_none()
+            && member.applied_index > own.applied_index
     });
     // After a mismatch, this member may have the only correct copy.
     let is_disputed = members
@@ -163,6 +171,7 @@ mod tests {
         assert_eq!(estimate(|all| all[1].feature_level = 8), Some(214));
         assert_eq!(estimate(|all| all[1].reachable = false), None);
         assert_eq!(estimate(|all| all[1].voter = false), None);
+        assert_eq!(estimate(|all| all[1].witness = true), None);
         assert_eq!(estimate(|all| all[1].disk_full = Some(String::new())), None);
         assert_eq!(estimate(|all| all[2].applied_index = 80), None);
         assert_eq!(estimate(|all| all[2].checksum_mismatches = vec![1]), None);

@@ -39,7 +39,8 @@ impl Workload {
         collection: Option<&str>,
     ) -> Workload {
         let status = diagnostics.node.status();
-        let asked = status.membership.members.keys().map(|id| {
+        let members = status.membership.members.keys();
+        let asked = members.filter(|id| !status.is_witness(**id)).map(|id| {
             let peer =
                 (*id != status.id).then(|| status.member(*id).unwrap_or_default().addresses.peer);
             let (shared, name) = (

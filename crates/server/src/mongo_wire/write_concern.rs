@@ -3,7 +3,8 @@
 //!
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
 //! write, so that reads on those members see it. `w: "verified"` is met once a majority of the voters
-//! has applied it with the same outcome as this member.
+//! has applied it with the same outcome as this member. Witnesses apply nothing, and are left out of
+//! all of these counts.
 //!
 //! A concern that the membership cannot meet, or an unknown mode, yields a `writeConcernError`, and
 //! the write is not undone. The same holds for a write that took effect only after `wtimeout`
@@ -33,11 +34,11 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
 pub(crate) enum Requirement {
     /// At least this many members.
     Members(usize),
-    /// Every voter.
+    /// Every data voter.
     Voters,
     /// Members that together have at least the given number of distinct values of each tag.
     Tags(TagCounts),
-    /// A majority of the voters, whose checksums equal this member's.
+    /// A majority of the data voters, whose checksums equal this member's.
     Verified,
 }
 
@@ -73,7 +74,7 @@ impl Requirement {
 
     fn verified(server: &Server) -> Result<Option<Requirement>, WriteConcernError> {
         let status = server.database.status();
-        let is_sole_voter = status.membership.has_quorum(|id| id == status.id);
+        let is_sole_voter = Requirement::Verified.is_met(&status, |id| id == status.id);
         // From this level on, the comparison of the data starts the checksum without any write.
         let starts_checksum = status.feature_level >= FEATURE_LEVEL_TIMING;
         if is_sole_voter || starts_checksum || server.database.has_checksum() {
@@ -92,7 +93,8 @@ impl Requirement {
     fn check_satisfiable(&self, status: &NodeStatus) -> Result<(), WriteConcernError> {
         let mut message = "Not enough data-bearing nodes".to_owned();
         if let Requirement::Tags(counts) = self {
-            let tags: Vec<Tags> = status.members().map(|(_, member)| member.tags).collect();
+            let members = status.members().filter(|(_, member)| !member.witness);
+            let tags: Vec<Tags> = members.map(|(_, member)| member.tags).collect();
             let is_unknown = |name: &&String| tags.iter().all(|it| it.get(name).is_none());
             if let Some(name) = counts.0.keys().find(is_unknown) {
                 let message = format!("No replica set tag key {} in config", bounded_name(name));
@@ -111,11 +113,14 @@ impl Requirement {
 
     fn is_met(&self, status: &NodeStatus, has_applied: impl Fn(NodeId) -> bool) -> bool {
         let members = status.membership.members.keys().copied();
-        let members = members.filter(|id| has_applied(*id));
+        let members = members.filter(|id| !status.is_witness(*id) && has_applied(*id));
         match self {
             Requirement::Members(wanted) => members.count() >= *wanted,
-            Requirement::Voters => status.membership.voters.iter().all(|id| has_applied(*id)),
-            Requirement::Verified => status.membership.has_quorum(has_applied),
+            Requirement::Voters => {
+                let mut voters = status.membership.voters.iter();
+                voters.all(|id| status.is_witness(*id) || has_applied(*id))
+            }
+            Requirement::Verified => status.membership.has_data_quorum(has_applied),
             Requirement::Tags(counts) => {
                 let members = members.filter_map(|id| status.member(id));
                 let tags: Vec<Tags> = members.map(|member| member.tags).collect();

@@ -16,6 +16,16 @@ use super::{DATABASE, Subject, users};
 use crate::failure::{Code, Failure};
 use crate::request::{Request, bounded_name};
 
+/// What the localhost exception allows on a witness, where it never ends because no user is ever
+/// stored. MongoDB's arbiter also allows `shutdown` and a forced `replSetReconfig`, with which any
+/// local process could stop the set's writes.
+const WITNESS_LOCAL_COMMANDS: [&str; 4] = [
+    "getCmdLineOpts",
+    "getParameter",
+    "replSetGetStatus",
+    "serverStatus",
+];
+
 /// The privileges that a command was authorized for. Empty until the command is authorized, and
 /// always empty without `--auth`.
 #[derive(Debug, Default)]
@@ -105,7 +115,14 @@ impl Subject<'_> {
         match self.grants()? {
             Some(grants) if grants.allow(need) => Ok(()),
             Some(_) => Err(unauthorized(command, request)),
-            None if self.is_localhost_exception(needs, request) => Ok(()),
+            None if self.is_localhost_exception(command, needs, request) => Ok(()),
+            None if self.security.database.node().is_witness() => Err(Failure::new(
+                Code::Unauthorized,
+                format!(
+                    "Command {command} requires authentication, and this member is a witness \
+                     (arbiter), which has no users; connect to a data member"
+                ),
+            )),
             None => Err(Failure::new(
                 Code::Unauthorized,
                 format!("Command {command} requires authentication"),
@@ -145,9 +162,14 @@ impl Subject<'_> {
     /// Whether MongoDB's localhost exception applies: until the first user exists, an
     /// unauthenticated client on the loopback interface may set up the replica set and create that
     /// user.
-    fn is_localhost_exception(self, needs: &Needs, request: &Request<'_>) -> bool {
-        matches!(needs, Needs::ParsedOrFirstUser | Needs::ClusterOrNoUsers(_))
-            && request.database == DATABASE
+    fn is_localhost_exception(self, command: &str, needs: &Needs, request: &Request<'_>) -> bool {
+        let is_covered = if self.security.database.node().is_witness() {
+            WITNESS_LOCAL_COMMANDS.contains(&command)
+        } else {
+            matches!(needs, Needs::ParsedOrFirstUser | Needs::ClusterOrNoUsers(_))
+                && request.database == DATABASE
+        };
+        is_covered
             && self.security.has_localhost_exception
             && self.identity.peer.ip().is_loopback()
             && !users::ever_existed(&self.security.database.local_snapshot())

@@ -353,15 +353,15 @@ fn follower(access: &Access) -> Result<String, CliError> {
     }
 }
 
-/// The follower with the least lag, or the leader if no follower is reachable.
+/// The data follower with the least lag, or the leader if none is reachable.
 fn choose(members: Vec<MemberStatus>) -> Result<String, CliError> {
-    let reachable = members.into_iter().filter(|member| member.reachable);
+    let reachable = members.into_iter().filter(|it| it.reachable && !it.witness);
     let best = reachable.min_by_key(|member| {
         let lag = member.lag_entries.unwrap_or(i64::MAX);
         (member.role == "leader", !member.voter, lag)
     });
     best.map(|member| member.listen)
-        .ok_or_else(|| CliError::Failed("no member is reachable".to_owned()))
+        .ok_or_else(|| CliError::Failed("no data member is reachable".to_owned()))
 }
 
 /// A rate limiter; 0 bytes per second means unlimited. It allows no burst after an idle period.

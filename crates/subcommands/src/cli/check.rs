@@ -130,9 +130,9 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
     let mut last = None;
     for _ in 0..ATTEMPTS_MAX {
         let document = status::fetch(&access)?;
-        let members = status::members(&document)?;
-        let (members, away): (Vec<_>, Vec<_>) =
-            members.into_iter().partition(|member| member.reachable);
+        let members = status::members(&document)?.into_iter();
+        let members = members.filter(|member| !member.witness);
+        let (members, away): (Vec<_>, Vec<_>) = members.partition(|member| member.reachable);
         let missing = away.into_iter().map(|member| {
             let why = member.error.unwrap_or("no response".to_owned());
             (format!("{} (member {})", member.listen, member.id), why)
@@ -141,8 +141,8 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
             .iter()
             .filter_map(|member| member.applied_index)
             .max();
-        let index = index
-            .ok_or_else(|| CliError::Reply("the server".to_owned(), "members.applied_index"))?;
+        let index =
+            index.ok_or_else(|| CliError::Failed("no data member is reachable".to_owned()))?;
         let timeout = args.timeout.map_or(Duration::MAX, Duration::from_secs);
         let verify = !args.no_indexes;
         let asked: Vec<_> = members

@@ -25,6 +25,7 @@ mod top;
 mod transfer;
 mod uri_parser;
 mod user;
+mod witness_log;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use bson::{Bson, Document, RawDocument, rawdoc};
 use client::{Access, Client};
 use serde::Deserialize;
+use server_messages::status::WitnessLog;
 
-use super::{CliError, ClusterArgs};
+use super::{CliError, ClusterArgs, witness_log};
 
 /// The flags of `status`.
 #[derive(clap::Args, Debug)]
@@ -31,6 +32,8 @@ pub(crate) struct MemberStatus {
     pub leaving: bool,
     /// Whether the member is permanently non-voting.
     pub non_voting: bool,
+    pub witness: bool,
+    pub witness_log: Option<WitnessLog>,
     pub hidden: bool,
     pub tags: BTreeMap<String, String>,
     /// Whether the member has yet to catch up since it started.
@@ -144,6 +147,8 @@ impl MemberStatus {
         }
         let role = if self.non_voting {
             "non-voting"
+        } else if self.witness {
+            "witness"
         } else {
             &self.role
         };
@@ -151,7 +156,11 @@ impl MemberStatus {
         if self.voter || self.leaving || self.non_voting && !self.recovering {
             return format!("{role}{hidden}");
         }
-        let role = if self.non_voting { role } else { "learner" };
+        let role = if self.non_voting || self.witness {
+            role
+        } else {
+            "learner"
+        };
         let applied = self.applied_index.unwrap_or(0);
         match self.lag_entries {
             Some(lag) if lag > 0 => {
@@ -369,6 +378,12 @@ fn member_notes(members: &[MemberStatus]) -> String {
         }
         if let Some(what) = &member.disk_full {
             text.push_str(&format!("\nmember {id}: disk is full ({what})\n"));
+        }
+        if let Some(log) = &member.witness_log {
+            text.push_str(&format!("\nmember {id}: {}\n", witness_log::describe(log)));
+            if witness_log::needs_attention(log) {
+                text.push_str(&format!("  {}\n", witness_log::REMEDY));
+            }
         }
         if let Some(cause) = &member.unhealthy {
             text.push_str(&format!("\nmember {id}: unhealthy ({cause})\n"));

@@ -36,6 +36,7 @@ pub(super) const COUNTERPARTS: &[(&str, &str)] = &[
     ("join", "rs.add()"),
     ("priority", "rs.reconfig()"),
     ("learner", "rs.reconfig()"),
+    ("witness", "rs.addArb()"),
     ("hidden", "rs.reconfig()"),
     ("tag", "rs.reconfig()"),
 ];

@@ -151,6 +151,11 @@ pub(crate) struct ServeOptions {
     #[arg(long)]
     #[arg(help_heading = "Replication")]
     pub learner: bool,
+    /// Run as a witness: vote and keep the log, but store no collections and never lead. Needs
+    /// --join at the first start, and is required at every later one.
+    #[arg(long)]
+    #[arg(help_heading = "Replication")]
+    pub witness: bool,
     /// Do not list this member to drivers; it serves direct connections only. Implies priority 0.
     #[arg(long)]
     #[arg(help_heading = "Replication")]

@@ -184,7 +184,9 @@ async fn resync_requested(server: &RunningServer, config: &NodeConfig, earlier_r
 }
 
 fn start_backup(settings: &Settings, node: &Node) -> Result<Option<Agent>, ServeError> {
-    let Some((repository, schedule)) = &settings.backup else {
+    // In mongod mode, an arbiter may have been started with the options of the data members.
+    let backup = settings.backup.as_ref().filter(|_| !node.is_witness());
+    let Some((repository, schedule)) = backup else {
         return Ok(None);
     };
     let source = node.backup_source();

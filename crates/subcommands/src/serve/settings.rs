@@ -108,6 +108,11 @@ pub(crate) enum SettingsError {
     },
     #[error("a hidden member must have priority 0; remove --priority or --hidden")]
     HiddenWithPriority,
+    #[error("--witness cannot be combined with --{flag}: a witness {reason}")]
+    NotForWitness {
+        flag: &'static str,
+        reason: &'static str,
+    },
     #[error("--{flag} must be at least {least}")]
     TooSmall { flag: &'static str, least: u64 },
     #[error(
@@ -131,6 +136,7 @@ impl Settings {
         let data_dir = options.data_dir.clone().ok_or(SettingsError::NoDataDir)?;
         let addresses = NodeAddresses::resolve(options)?;
         check_limits(options)?;
+        check_witness(options)?;
         let log = log_output::server_log(options)?;
         let Protection {
             encryption,
@@ -244,6 +250,7 @@ fn node_config(
         heartbeat_ticks: ticks(options.heartbeat_ms).min(election_ticks_min - 1),
         priority: if options.hidden { 0 } else { options.priority },
         non_voting: options.learner,
+        witness: options.witness,
         hidden: options.hidden,
         leases: options.leases,
         health_checks: !options.no_health_checks,
@@ -329,6 +336,22 @@ fn kib(number: u64) -> u64 {
     number.saturating_mul(1 << 10).min(SIZE_BYTES_MAX)
 }
 
+/// Rejects the options that would promise something that a witness does not do.
+fn check_witness(options: &ServeOptions) -> Result<(), SettingsError> {
+    let has_no_data = "has no data to back up; set it on the data members";
+    for (flag, is_set, reason) in [
+        ("learner", options.learner, "always votes"),
+        ("priority", options.priority > 1, "never leads"),
+        ("backup-to", options.backup_to.is_some(), has_no_data),
+        ("archive-dir", options.archive_dir.is_some(), has_no_data),
+    ] {
+        if options.witness && is_set {
+            return Err(SettingsError::NotForWitness { flag, reason });
+        }
+    }
+    Ok(())
+}
+
 fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
     let levels = node::FEATURE_LEVEL_HOLD_MIN..=node::FEATURE_LEVEL;
     if options
@@ -399,6 +422,34 @@ mod tests {
             let [(_, memtables), ..] = settings.server.memory.parts();
             assert!(memtables < 16 * MEMTABLE_BYTES_MAX);
         }
+    }
+
+    #[test]
+    fn a_witness_rejects_the_options_of_data_members() {
+        let witness = |change: fn(&mut ServeOptions)| {
+            let mut options = ServeOptions {
+                data_dir: Some("d".into()),
+                witness: true,
+                ..ServeOptions::default()
+            };
+            change(&mut options);
+            match Settings::resolve(&options) {
+                Ok(settings) => Ok(settings.node.witness),
+                Err(SettingsError::NotForWitness { flag, .. }) => Err(flag),
+                Err(other) => panic!("{other}"),
+            }
+        };
+        assert_eq!(witness(|it| it.priority = 0), Ok(true));
+        assert_eq!(witness(|it| it.priority = 2), Err("priority"));
+        assert_eq!(witness(|it| it.learner = true), Err("learner"));
+        assert_eq!(
+            witness(|it| it.backup_to = Some("b".into())),
+            Err("backup-to")
+        );
+        assert_eq!(
+            witness(|it| it.archive_dir = Some("a".into())),
+            Err("archive-dir")
+        );
     }
 
     #[test]

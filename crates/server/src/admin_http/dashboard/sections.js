@@ -36,6 +36,7 @@ function role(member, leader) {
   if (member.id === leader) return 'leader';
   if (member.snapshot_bytes !== undefined) return `receiving snapshot (${bytes(member.snapshot_bytes)})`;
   if (member.leaving) return 'leaving';
+  if (member.witness) return member.voter ? 'witness' : 'witness, joining';
   const name = member.non_voting ? 'non-voting' : member.role;
   return member.hidden ? `${name}, hidden` : name;
 }
@@ -44,6 +45,16 @@ function lag({ lag_entries: entries, lag_seconds: seconds }) {
   if (!(entries > 0)) return 'none';
   const behind = `${count(entries)} ${entries === 1 ? 'entry' : 'entries'}`;
   return seconds === undefined || seconds === null ? behind : `${seconds.toFixed(1)} s, ${behind}`;
+}
+
+/** How long a witness's disk lasts while a data member is absent. */
+function witnessLog({ witness_log: log }) {
+  if (!log) return [];
+  const absent = log.waits_for.map((id) => `member ${id}`).join(' and ');
+  const time = log.seconds_left === undefined ? '' : `, about ${duration(log.seconds_left)} at the current write rate`;
+  const room = log.is_full ? 'is full, and acknowledges no writes' : `has room for ${bytes(log.room_bytes)} of log${time}`;
+  const text = absent ? `keeps ${bytes(log.retained_bytes)} for ${absent}; ${room}` : room;
+  return [element('span', { class: absent || log.is_full ? 'trouble' : 'note' }, text)];
 }
 
 function troubles(member) {
@@ -60,7 +71,7 @@ export function members({ members: all, leader, member: answering }) {
   const known = (cell) => (member) => (member.reachable ? cell(member) : '–');
   const name = (member) => {
     const address = member.id === answering ? null : link(member, member.listen);
-    return element('span', {}, element('b', {}, String(member.id)), ' ', address ?? member.listen, ...troubles(member));
+    return element('span', {}, element('b', {}, String(member.id)), ' ', address ?? member.listen, ...witnessLog(member), ...troubles(member));
   };
   const tags = (member) => Object.entries(member.tags).map(([tag, value]) => `${tag}=${value}`).join(', ');
   const columns = [

@@ -20,6 +20,15 @@ pub(super) const CHECKUP: u8 = 9;
 /// How every release rejects a request that it does not know. The peer protocol has no error codes.
 pub(super) const UNKNOWN_REQUEST: &str = "unknown request kind";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The uniform flags that have an effect on a witness.
+const WITNESS_FLAGS: [&str; 6] = [
+    "--election-timeout-ms",
+    "--heartbeat-ms",
+    "--key-file",
+    "--leases",
+    "--replica-set",
+    "--tls-mode",
+];
 
 /// The facts of every member.
 pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Report {
@@ -150,5 +159,8 @@ fn uniform_settings(diagnostics: &Diagnostics) -> BTreeMap<String, String> {
     ];
     let mut all = settings.uniform_flags.clone();
     all.extend(parameters.map(|(name, value)| (name.to_owned(), value)));
+    if diagnostics.node.is_witness() {
+        all.retain(|name, _| WITNESS_FLAGS.contains(&name.as_str()));
+    }
     all
 }

@@ -25,8 +25,8 @@ use crate::diagnostics::cluster_status;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::changes::{
-    ANSWER_TIMEOUT, change_members, confirm, explain, increment_config_version, leading, refused,
-    require_member, settled, under_way,
+    ANSWER_TIMEOUT, WITNESS_MAJORITY, change_members, confirm, explain, increment_config_version,
+    leading, refused, require_member, settled, under_way,
 };
 use crate::mongo_wire::server::Server;
 use crate::request::Fields;
@@ -158,6 +158,12 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let status = settled(server).await?;
         let unknown = || explain(server, MembershipRefusal::UnknownMember(id));
         let change = status.demotion(id).ok_or_else(unknown)?;
+        if status.is_witness(id) {
+            return Err(refused(format!(
+                "member {0} is a witness, which always votes; run `cstore member remove {0}`",
+                id.0
+            )));
+        }
         // Checked early, so that leadership does not move for a demotion that would be rejected.
         let too_old = |(_, it): &(_, MemberContext)| it.feature_level < FEATURE_LEVEL_NON_VOTING;
         if let Some((NodeId(old), member)) = status.members().find(too_old) {
@@ -203,9 +209,9 @@ fn run_transfer<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         match to {
             Some(to) => require_successor(&status, to)?,
-            None if status.membership.voters.len() < 2 => {
+            None if status.membership.data_voters().len() < 2 => {
                 return Err(refused(
-                    "there is no other voter to transfer leadership to; add one with `cstore member add`",
+                    "there is no other voter with data to transfer leadership to; add one with `cstore member add`",
                 ));
             }
             None => {}
@@ -275,6 +281,12 @@ fn require_default_mode(
 
 fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     require_member(status, to)?;
+    if status.is_witness(to) {
+        return Err(refused(format!(
+            "member {} is a witness, which has no data and cannot become leader",
+            to.0
+        )));
+    }
     if status.is_non_voting(to) {
         return Err(refused(format!(
             "member {0} is non-voting and cannot become leader; run `cstore member promote {0}` first",
@@ -303,6 +315,15 @@ async fn transfer_to_remaining_voter(
     remove: &BTreeSet<NodeId>,
 ) -> Result<(), Failure> {
     let membership = &status.membership;
+    let remaining = membership.voters.difference(remove);
+    if remaining
+        .clone()
+        .filter(|id| status.is_witness(**id))
+        .count()
+        > remaining.count() / 2
+    {
+        return Err(refused(WITNESS_MAJORITY));
+    }
     let stays = |id: &u64| {
         let id = NodeId(*id);
         membership.voters.contains(&id)

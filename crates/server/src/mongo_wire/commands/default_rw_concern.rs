@@ -167,7 +167,7 @@ fn changed_write_concern(
     }
     let meant = write_concern(RawBsonRef::Document(given))?;
     let status = invocation.server.database.status();
-    let members = status.membership.members.len();
+    let members = status.members().filter(|(_, it)| !it.witness).count();
     match &meant.w {
         Acknowledgement::Members(0) => Err(Failure::bad_value(
             "Unacknowledged write concern is not suitable for the default write concern",

@@ -94,7 +94,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             server.database.topology().await_leader().await;
         }
         let has = |field| request.body.get(field).is_ok_and(|value| value.is_some());
-        if has("speculativeAuthenticate") || has("saslSupportedMechs") {
+        let has_users = !server.database.node().is_witness();
+        if has_users && (has("speculativeAuthenticate") || has("saslSupportedMechs")) {
             login::know_latest_users(&server.database).await;
         }
         let view = view_for(server, invocation.session);
@@ -104,8 +105,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.string(PEER_FIELD, &server.settings.peer_advertise);
         }
         write_compression(request.body, &mut fields)?;
-        write_mechanisms(invocation, &mut fields)?;
-        write_speculative_authentication(invocation, &mut fields).await;
+        if has_users {
+            write_mechanisms(invocation, &mut fields)?;
+            write_speculative_authentication(invocation, &mut fields).await;
+        }
         let stream = (known.is_some() && request.exhaust_allowed).then_some(Watch {
             legacy,
             seen: view.counter,
@@ -327,7 +330,7 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
 pub(super) fn write_set(server: &Server, view: &View, fields: &mut DocumentWriter) {
     fields.string("setName", &server.settings.replica_set);
     fields.i32("setVersion", view.set_version);
-    write_listing(view, fields);
+    write_listing(view, server.database.node().is_witness(), fields);
     if view.is_primary() {
         fields.object_id("electionId", election_id(view));
     }
@@ -341,7 +344,7 @@ pub(super) fn write_no_config(fields: &mut DocumentWriter) {
 }
 
 /// Writes the members that drivers may use, and this member's own address, flags and tags.
-fn write_listing(view: &View, fields: &mut DocumentWriter) {
+fn write_listing(view: &View, is_witness: bool, fields: &mut DocumentWriter) {
     let mut list = |name, addresses: &[String]| {
         fields.open_array(name);
         addresses.iter().for_each(|it| fields.push_string(it));
@@ -351,10 +354,15 @@ fn write_listing(view: &View, fields: &mut DocumentWriter) {
     if !view.passives.is_empty() {
         list("passives", &view.passives);
     }
+    if !view.arbiters.is_empty() {
+        list("arbiters", &view.arbiters);
+    }
     if let Some(primary) = &view.primary {
         fields.string("primary", primary);
     }
-    if view.listing != Listing::Host {
+    if is_witness {
+        fields.bool("arbiterOnly", true);
+    } else if view.listing != Listing::Host {
         fields.bool("passive", true);
     }
     if view.listing == Listing::Hidden {

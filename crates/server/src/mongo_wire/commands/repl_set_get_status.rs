@@ -43,6 +43,7 @@ fn state(report: &MemberStatus) -> (i32, &'static str) {
     }
     match (report.role.as_str(), report.voter || report.non_voting) {
         ("leader", _) => (1, "PRIMARY"),
+        (_, true) if report.witness => (7, "ARBITER"),
         (_, true) if report.recovering => (3, "RECOVERING"),
         (_, true) => (2, "SECONDARY"),
         (_, false) => (5, "STARTUP2"),
@@ -75,13 +76,14 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
     fields.close();
 }
 
-/// Writes a member's sync source, which is always the leader.
+/// Writes a member's sync source, which is always the leader. An arbiter has none.
 fn write_source(
     fields: &mut DocumentWriter,
     report: &MemberStatus,
     leader: Option<&(i32, &MemberStatus)>,
 ) {
-    let source = leader.filter(|(_, leader)| leader.id != report.id && report.reachable);
+    let source =
+        leader.filter(|(_, leader)| leader.id != report.id && report.reachable && !report.witness);
     let (id, host) = source.map_or((-1, ""), |(id, source)| (*id, &source.listen));
     fields.string("syncSourceHost", host);
     fields.i32("syncSourceId", id);
@@ -114,12 +116,16 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         "heartbeatIntervalMillis",
         server.settings.heartbeat_ms as i64,
     );
-    // There are no arbiters: every voter stores the data.
+    // Unlike an arbiter, a witness counts towards the majority of a write.
     let voters = status.membership.voters.len() as u64;
     write_count(fields, "majorityVoteCount", voters / 2 + 1);
     write_count(fields, "writeMajorityCount", voters / 2 + 1);
     write_count(fields, "votingMembersCount", voters);
-    write_count(fields, "writableVotingMembersCount", voters);
+    write_count(
+        fields,
+        "writableVotingMembersCount",
+        status.membership.data_voters().len() as u64,
+    );
     if let Some(won) = server.diagnostics.elections.last() {
         write_election(fields, &won, server.settings.election_timeout_ms);
     }
@@ -147,7 +153,9 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         fields.i32("state", state);
         fields.string("stateStr", name);
         write_count(fields, "uptime", report.uptime_s);
-        write_progress(fields, report, term);
+        if !report.witness {
+            write_progress(fields, report, term);
+        }
         if report.id == status.id.0 {
             fields.bool("self", true);
         } else {

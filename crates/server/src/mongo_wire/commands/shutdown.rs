@@ -1,6 +1,6 @@
 //! `shutdown`: stops this member as SIGTERM does, and closes the connection without a reply.
 //!
-//! Without `force`, a primary keeps running unless it can step down or is the only voter.
+//! Without `force`, a primary keeps running unless it can step down or is the only data voter.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// Tries to transfer leadership for up to `seconds`. Makes at least one attempt, since MongoDB
 /// succeeds with a timeout of 0 if a secondary has caught up.
 async fn step_down(server: &Server, seconds: i64) -> Result<(), Failure> {
-    if server.database.status().membership.voters.len() == 1 {
+    if server.database.status().membership.data_voters().len() == 1 {
         return Ok(());
     }
     for _ in 0..seconds.max(1) {

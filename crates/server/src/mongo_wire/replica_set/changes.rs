@@ -18,6 +18,9 @@ use crate::mongo_wire::server::Server;
 /// How long a command waits for its change before it reports that the change is in progress and
 /// should be retried. This lets the client detect a partitioned leader quickly.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The reason for rejecting a change after which witnesses could commit without a data member.
+pub(crate) const WITNESS_MAJORITY: &str = "witnesses (arbiters) alone would form a majority of the \
+    voters; add a data member or remove a witness first";
 const RETRY_PERIOD: Duration = Duration::from_millis(20);
 
 /// This member's status, if it is the leader and accepts writes.
@@ -242,6 +245,7 @@ pub(crate) fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
             "the cluster would lose its quorum: {needed} of the remaining voters are required and \
              only {reachable} can be reached. Restart or remove the unreachable members first"
         ),
+        MembershipRefusal::WitnessMajority => WITNESS_MAJORITY.to_owned(),
         MembershipRefusal::NobodyCampaigns => {
             "every remaining voter has election priority 0, so no leader could be elected; \
              restart one with a higher --priority first"

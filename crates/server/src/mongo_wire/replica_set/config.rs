@@ -39,6 +39,8 @@ pub(crate) struct MemberConfig {
     pub priority: f64,
     /// Whether the member is a voter, or a learner that will be promoted when it has caught up.
     pub votes: bool,
+    /// `arbiterOnly`.
+    pub witness: bool,
     pub hidden: bool,
     pub tags: Tags,
 }
@@ -89,8 +91,13 @@ pub(crate) fn members(server: &Server, status: &NodeStatus) -> Vec<(NodeId, Memb
             } else {
                 record.addresses.client
             },
-            priority: if votes { priority } else { 0.0 },
+            priority: if votes && !record.witness {
+                priority
+            } else {
+                0.0
+            },
             votes,
+            witness: record.witness,
             hidden: record.hidden,
             tags: record.tags,
         };
@@ -138,7 +145,7 @@ pub(crate) fn document(server: &Server) -> RawDocumentBuf {
         fields.push_open_document();
         fields.i32("_id", member.id);
         fields.string("host", &member.host);
-        fields.bool("arbiterOnly", false);
+        fields.bool("arbiterOnly", member.witness);
         fields.bool("buildIndexes", true);
         fields.bool("hidden", member.hidden);
         fields.double("priority", member.priority);

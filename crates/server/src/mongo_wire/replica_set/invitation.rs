@@ -117,14 +117,31 @@ impl Candidate {
         answer.map(drop).map_err(explain)
     }
 
+    /// The record of the candidate as a new member. The leader chooses the role, so the one that
+    /// the process had in an earlier membership does not count.
+    pub(super) fn record(&self, witness: bool) -> Vec<u8> {
+        let announced = self.description.record.as_bytes();
+        if witness {
+            node::witness_record(announced).to_vec()
+        } else {
+            announced.to_vec()
+        }
+    }
+
     /// Invites the candidate to join as `member`, whose membership record must already be
     /// committed.
-    pub(super) async fn invite(&self, server: &Server, member: NodeId) -> Result<(), String> {
+    pub(super) async fn invite(
+        &self,
+        server: &Server,
+        member: NodeId,
+        witness: bool,
+    ) -> Result<(), String> {
         let request = encode(&Invite {
             process: self.description.process.clone(),
             cluster: server.database.status().cluster_id,
             member: member.0,
             directory: MemberContext::decode(self.description.record.as_bytes()).directory,
+            witness,
         })?;
         let answer = ask(server, &self.peer, INVITE, request, WORK_TIMEOUT).await;
         answer.map(drop)
@@ -151,6 +168,7 @@ fn describe(server: &Server) -> Description {
     let status = server.database.status();
     let mut record = server.database.node().announced_record().clone();
     OsEntropy.fill(&mut record.directory);
+    record.witness = false;
     let is_initiating =
         server.database.topology().is_uninitiated() && server.reconfiguring.try_lock().is_err();
     Description {
@@ -218,7 +236,7 @@ fn accept(server: &Server, request: &Invite) -> Result<(), String> {
         cluster_id: request.cluster,
         node_id: NodeId(request.member),
         directory: request.directory,
-        witness: false,
+        witness: request.witness,
     };
     let accepted = invitation.accept(&OsDisk, &server.settings.data_dir);
     accepted.map_err(|error| error.to_string())?;

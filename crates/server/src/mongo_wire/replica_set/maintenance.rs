@@ -117,22 +117,19 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
         ..configured
     };
     let non_voting = status.is_non_voting(id);
-    let record = configured_record(
-        candidate.description.record.as_bytes(),
-        &configured,
-        non_voting,
-    );
+    let witness = status.is_witness(id);
+    let record = configured_record(&candidate.record(witness), &configured, non_voting);
     let successor = NodeId(status.membership.next_node_id);
     let change = MembershipChange::Replace {
         id: successor,
         context: record.context,
         priority: record.priority,
-        witness: record.witness,
+        witness,
         removes: id,
     };
     let replaced = change_members(server, change).await;
     replaced.map_err(|failure| failure.message)?;
-    candidate.invite(server, successor).await
+    candidate.invite(server, successor, witness).await
 }
 
 /// Logs changes of the member state with mongod's ids and texts, until the task is dropped.
@@ -154,6 +151,7 @@ pub(crate) async fn log_transitions(server: Arc<Server>) {
         let new = match kind {
             Kind::Primary => "PRIMARY",
             Kind::Secondary => "SECONDARY",
+            Kind::Witness => "ARBITER",
             Kind::Recovering | Kind::Maintenance => "RECOVERING",
             Kind::Learner => "STARTUP2",
             Kind::Outside | Kind::Uninitiated => "STARTUP",

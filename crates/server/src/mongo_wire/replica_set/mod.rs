@@ -4,6 +4,7 @@
 //! - `reconfigure` carries out `replSetInitiate` and `replSetReconfig`, with the steps in `changes`.
 //! - `discovery` finds the process behind a configured host, and `invitation` makes it a member.
 //! - `maintenance` finds members again after a restart, and finishes interrupted joins.
+//! - `witness` limits the commands of a witness, which clients know as an arbiter.
 //!
 //! The configuration is stored only in the membership ([`node::Configured`]). An uninitiated member
 //! is a running cluster of one, so that authentication works, but it serves no data.
@@ -20,6 +21,7 @@ pub(crate) mod invitation;
 pub(crate) mod maintenance;
 pub(super) mod parse;
 pub(super) mod reconfigure;
+mod witness;
 
 use std::time::Duration;
 
@@ -69,12 +71,15 @@ pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
 
 /// Rejects reads and writes on an uninitiated member, whose one-member cluster would otherwise
 /// accept them. Reads of `local` are allowed, because scripts read `local.system.replset` to learn
-/// whether they must initiate the set.
+/// whether they must initiate the set. Also rejects the data commands of a witness.
 pub(super) fn check_access(
     server: &Server,
     command: &Entry,
     request: &Request<'_>,
 ) -> Result<(), Failure> {
+    if server.database.node().is_witness() {
+        return witness::check_access(command, request);
+    }
     if !server.database.topology().is_uninitiated() {
         return Ok(());
     }

@@ -117,6 +117,7 @@ pub(super) fn validate(config: &SetConfig, current: &SetConfig) -> Result<(), St
             return Err(format!("priority must be at most {PRIORITY_MAX}"));
         }
     }
+    validate_arbiters(config, current)?;
     let is_new = |it: &MemberConfig| current.members.iter().all(|old| old.host != it.host);
     let local = members.iter().filter(|it| is_localhost(&it.host)).count();
     if local != 0 && local != members.len() && members.iter().any(is_new) {
@@ -126,12 +127,40 @@ pub(super) fn validate(config: &SetConfig, current: &SetConfig) -> Result<(), St
         ));
     }
     for (name, counts) in config.modes.iter() {
-        let is_met = |by: &SetConfig| counts.is_met_by(by.members.iter().map(|it| &it.tags));
+        let is_met = |by: &SetConfig| {
+            let data_members = by.members.iter().filter(|it| !it.witness);
+            counts.is_met_by(data_members.map(|it| &it.tags))
+        };
         if !is_met(config) && (is_met(current) || current.modes.get(name) != Some(counts)) {
             return Err(format!(
                 "the members' tags cannot satisfy the write concern mode {name:?} ({counts})"
             ));
         }
+    }
+    Ok(())
+}
+
+fn validate_arbiters(config: &SetConfig, current: &SetConfig) -> Result<(), String> {
+    let arbiters = config.members.iter().filter(|member| member.witness);
+    for arbiter in arbiters.clone() {
+        let host = &arbiter.host;
+        if arbiter.priority > 0.0 {
+            return Err(format!("{host} is an arbiter, so its priority must be 0"));
+        }
+        let is_kept = |old: &MemberConfig| old.witness && old.tags == arbiter.tags;
+        if !arbiter.tags.is_empty() && !current.members.iter().any(is_kept) {
+            return Err(format!("{host} is an arbiter, so it cannot have tags"));
+        }
+    }
+    let (arbiters, voters) = (
+        arbiters.count(),
+        config.members.iter().filter(|it| it.votes).count(),
+    );
+    if arbiters > voters / 2 {
+        return Err(format!(
+            "{arbiters} of the {voters} voting members are arbiters, which could acknowledge a \
+             write that no data-bearing member has; at most half may be"
+        ));
     }
     Ok(())
 }
@@ -157,6 +186,7 @@ fn member(document: &RawDocument) -> Result<MemberConfig, Failure> {
         host: String::new(),
         priority: 1.0,
         votes: true,
+        witness: false,
         hidden: false,
         tags: Tags::default(),
     };
@@ -167,6 +197,7 @@ fn member(document: &RawDocument) -> Result<MemberConfig, Failure> {
             "host" => member.host = host(values::string(name, value)?)?,
             "priority" => member.priority = values::number(name, value)?.as_double(),
             "votes" => member.votes = votes(value)?,
+            "arbiterOnly" => member.witness = values::boolean(name, value)?,
             "hidden" => member.hidden = values::boolean(name, value)?,
             "tags" => member.tags = tags(values::document(name, value)?)?,
             _ => check_unsupported(name, value)?,
@@ -174,6 +205,13 @@ fn member(document: &RawDocument) -> Result<MemberConfig, Failure> {
     }
     if !(0.0..=f64::from(u32::MAX)).contains(&member.priority) {
         return Err(invalid(format!("priority must be 0 to {PRIORITY_MAX}")));
+    }
+    if member.witness && !member.votes {
+        return Err(invalid("an arbiter must vote (cannot have 0 votes)"));
+    }
+    // mongod takes an arbiter's priority 1, which is the default, as 0.
+    if member.witness && member.priority == 1.0 {
+        member.priority = 0.0;
     }
     if member.priority > 0.0 && !member.votes {
         return Err(invalid("priority must be 0 when non-voting (votes:0)"));
@@ -187,10 +225,6 @@ fn member(document: &RawDocument) -> Result<MemberConfig, Failure> {
 /// Checks a member field that mongod has and this server does not: only its default is accepted.
 fn check_unsupported(name: &str, value: RawBsonRef<'_>) -> Result<(), Failure> {
     let (is_default, advice) = match name {
-        "arbiterOnly" => (
-            !values::boolean(name, value)?,
-            "arbiters are not supported; use a data-bearing member with priority: 0",
-        ),
         "buildIndexes" => (
             values::boolean(name, value)?,
             "every member builds all indexes; remove the field",

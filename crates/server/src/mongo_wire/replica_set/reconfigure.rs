@@ -12,13 +12,13 @@ use std::time::Duration;
 use database::Acknowledgement;
 use database::topology::{membership_version, set_version};
 use node::{
-    Configured, FEATURE_LEVEL_CONFIGURATION, MemberContext, MembershipChange, MembershipRefusal,
-    NodeId, NodeStatus, Part, configured_record,
+    Configured, FEATURE_LEVEL_CONFIGURATION, FEATURE_LEVEL_WITNESS, MemberContext,
+    MembershipChange, MembershipRefusal, NodeId, NodeStatus, Part, configured_record,
 };
 use platform::{Entropy, OsEntropy};
 use tokio::time::{Instant, sleep};
 
-use super::changes::{change_members, explain, refused, settled};
+use super::changes::{WITNESS_MAJORITY, change_members, explain, refused, settled};
 use super::config::{self, MemberConfig, SetConfig};
 use super::discovery::{self, DiscoveryError, discover, host_name};
 use super::has_repl_set_option;
@@ -183,6 +183,13 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
     let current = SetConfig::current(server, &status);
     validate(config, &current).map_err(|reason| action.rejection(reason))?;
     require_default_mode(server, config, &current)?;
+    let level = status.feature_level;
+    if level < FEATURE_LEVEL_WITNESS && config.members.iter().any(|member| member.witness) {
+        return Err(action.rejection(format!(
+            "arbiters require feature level {FEATURE_LEVEL_WITNESS}, and the set is at level \
+             {level}; upgrade every member, and restart any that has --hold-feature-level without it"
+        )));
+    }
 
     let mut seats = Vec::new();
     for member in &config.members {
@@ -314,8 +321,8 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// Rejects hosts that map to the same node, and changed `_id`s without `force`. Returns this
-/// member's position in `seats`; as in mongod, it must stay electable.
+/// Rejects hosts that map to the same node, a changed `arbiterOnly`, and changed `_id`s without
+/// `force`. Returns this member's position in `seats`; as in mongod, it must stay electable.
 fn check_seats(
     server: &Server,
     action: Action,
@@ -333,6 +340,15 @@ fn check_seats(
             return Err(action.rejection(format!("{other} and {one} map to the same node")));
         }
         let old = members.iter().find(|(id, _)| Some(*id) == seat.member());
+        // An uninitiated member that lists itself as an arbiter is reported as not electable below.
+        if old.is_some_and(|(_, old)| old.witness != seat.config.witness)
+            && matches!(action, Action::Reconfigure { .. })
+        {
+            return Err(refused(format!(
+                "arbiterOnly of {} cannot be changed; remove the member, then add it again",
+                seat.config.host
+            )));
+        }
         if let Some((_, old)) = old
             && old.id != seat.config.id
             && action == (Action::Reconfigure { force: false })
@@ -408,6 +424,11 @@ async fn shrink(server: &Server, status: &NodeStatus, seats: &[Seat<'_>]) -> Res
         return Err(explain(server, refusal));
     }
 
+    // New data members vote only later, so they do not count here.
+    if voters.iter().filter(|id| status.is_witness(**id)).count() >= needed {
+        return Err(refused(WITNESS_MAJORITY));
+    }
+
     let (up, down): (Vec<NodeId>, Vec<NodeId>) = demote.into_iter().partition(is_up);
     let demotions = |ids: Vec<NodeId>| ids.into_iter().filter_map(|id| status.demotion(id));
     let mut steps: Vec<MembershipChange> = demotions(down).collect();
@@ -456,12 +477,13 @@ async fn store(
                 members.insert(*id, record(&old.context));
             }
             Occupant::New(candidate) => {
-                learners.insert(next, record(candidate.description.record.as_bytes()));
-                joining.push((next, candidate));
+                learners.insert(next, record(&candidate.record(seat.config.witness)));
+                joining.push((next, candidate, seat.config.witness));
             }
             Occupant::Absent => {
                 let mut placeholder = MemberContext {
                     feature_level: status.feature_level,
+                    witness: seat.config.witness,
                     ..MemberContext::default()
                 };
                 OsEntropy.fill(&mut placeholder.directory);
@@ -470,13 +492,13 @@ async fn store(
         }
     }
     change_members(server, MembershipChange::Update { members, learners }).await?;
-    for (id, candidate) in &joining {
-        if let Err(reason) = candidate.invite(server, *id).await {
+    for (id, candidate, witness) in &joining {
+        if let Err(reason) = candidate.invite(server, *id, *witness).await {
             let sentence = format!("member {id} has not confirmed its invitation: {reason}");
             server.diagnostics.notices.warn(Part::Replication, sentence);
         }
     }
-    Ok(joining.into_iter().map(|(id, _)| id).collect())
+    Ok(joining.into_iter().map(|(id, ..)| id).collect())
 }
 
 fn warn_of_settings(server: &Server, new: &SetConfig, old: &SetConfig) {

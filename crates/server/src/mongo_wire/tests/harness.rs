@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Document, doc};
+use database::topology::Kind;
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
 use node::{Addresses, MemoryBudget, Node, NodeConfig, Platform};
@@ -62,7 +63,40 @@ impl TestServer {
         Self::found_with(node::FEATURE_LEVEL, |_| {}).await
     }
 
+    /// Starts three members that reach each other: the leader, a secondary and a witness.
+    pub(super) async fn start_with_witness(change: fn(&mut Settings)) -> [Self; 3] {
+        let mut members: Vec<TestServer> = Vec::new();
+        let mut join = Vec::new();
+        for kind in [Kind::Primary, Kind::Secondary, Kind::Witness] {
+            let port = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            let peer = port.local_addr().expect("bound").to_string();
+            let configure = |config: &mut NodeConfig| {
+                drop(port);
+                (config.peer_listen, config.advertise.peer) = (peer.clone(), peer.clone());
+                (config.join, config.witness) = (join.clone(), kind == Kind::Witness);
+                config.priority = u32::from(kind == Kind::Primary);
+            };
+            let member = Self::launch(configure, change, kind).await;
+            crate::mongo_wire::replica_set::invitation::answer_members(&member.server);
+            members.push(member);
+            join.push(peer);
+        }
+        let mut views = members[0].server.database.topology().subscribe();
+        let complete = views.wait_for(|view| view.is_primary() && view.arbiters.len() == 1);
+        complete.await.expect("the server lives");
+        members.try_into().ok().expect("three members")
+    }
+
     async fn found_with(level: u32, change: impl FnOnce(&mut Settings)) -> Self {
+        Self::launch(|config| config.feature_level = level, change, Kind::Primary).await
+    }
+
+    /// Starts a member, and waits until it has the role `kind`.
+    async fn launch(
+        configure: impl FnOnce(&mut NodeConfig),
+        change: impl FnOnce(&mut Settings),
+        kind: Kind,
+    ) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -108,7 +142,7 @@ impl TestServer {
             "127.0.0.1:0".to_owned(),
             advertise,
         );
-        config.feature_level = level;
+        configure(&mut config);
         let node = tokio::task::spawn_blocking(move || {
             let platform = Platform {
                 disk: OsDisk,
@@ -129,7 +163,7 @@ impl TestServer {
             listener.into(),
         ));
         let mut views = server.database.topology().subscribe();
-        let ready = views.wait_for(|view| view.is_primary());
+        let ready = views.wait_for(|view| view.kind == kind);
         ready.await.expect("the server lives");
         TestServer {
             server,

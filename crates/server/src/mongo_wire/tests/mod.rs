@@ -35,6 +35,7 @@ mod sessions;
 mod slow_clients;
 mod slow_operations;
 mod upkeep;
+mod witnesses;
 mod work_totals;
 mod writes;
 mod wrong_uses;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use bson::rawdoc;
+use bson::{RawDocument, rawdoc};
 use client::{ClientError, Connection};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -37,6 +37,9 @@ pub(crate) struct DevArgs {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
+    /// Make the last node a witness, which votes and keeps the log but no collections
+    #[arg(long)]
+    witness: bool,
     /// Client port of the first node; the other nodes use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 27017, value_parser = clap::value_parser!(u16).range(1..=55_000))]
     base_port: u16,
@@ -185,10 +188,13 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
             Err(error) => return Err(error.to_string()),
         };
         if hello.get_bool("isWritablePrimary").unwrap_or(false) {
-            let hosts = hello.get_array("hosts").into_iter().flatten().count();
+            let hosts = listed_voters(&hello);
             let replica_set = hello.get_str("setName").unwrap_or_default().to_owned();
             primary = Some((address, hosts, replica_set));
-        } else if !hello.get_bool("secondary").unwrap_or(false) {
+        } else if !["secondary", "arbiterOnly"]
+            .iter()
+            .any(|role| hello.get_bool(role).unwrap_or(false))
+        {
             return Err(format!("{address} is neither primary nor secondary yet"));
         }
     }
@@ -210,14 +216,21 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
     }
 }
 
+fn listed_voters(hello: &RawDocument) -> usize {
+    let lists = ["hosts", "arbiters"].into_iter();
+    lists
+        .flat_map(|list| hello.get_array(list))
+        .flatten()
+        .count()
+}
+
 fn count_voters(primary: &str) -> Result<usize, CliError> {
     let mut connection = Connection::open(primary, None, CONNECT_TIMEOUT, CONNECT_TIMEOUT * 4)?;
     let reply = match connection.run("admin", rawdoc! { "cstoreStatus": 1 }) {
         // `--auth` may be among the `serve` flags. Fall back to `hello`, which lists the voters but
         // not their reachability.
         Err(ClientError::Unauthorized { .. }) => {
-            let hello = connection.hello()?;
-            return Ok(hello.get_array("hosts").into_iter().flatten().count());
+            return Ok(listed_voters(&connection.hello()?));
         }
         reply => reply?,
     };
@@ -259,6 +272,10 @@ fn describe(nodes: &[Node], connection_string: &str, console: &str, auth: bool) 
 fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     crate::serve::reject_mongodb(&args.data_dir)
         .map_err(|error| CliError::Failed(error.to_string()))?;
+    if args.witness && args.nodes == 1 {
+        let text = "--witness needs a data member beside it; raise --nodes";
+        return Err(CliError::Failed(text.to_owned()));
+    }
     let executable = std::env::current_exe().map_err(|error| {
         CliError::Failed(format!("cannot locate the cstore executable: {error}"))
     })?;
@@ -290,6 +307,10 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
             path: directory(number).display().to_string(),
             reason: error.to_string(),
         })?;
+        let mut further_flags = further_flags.clone();
+        if args.witness && number + 1 == args.nodes {
+            further_flags.push("--witness".to_owned());
+        }
         plans.push(Plan {
             executable: executable.clone(),
             directory: directory(number),
@@ -298,7 +319,7 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
             peer_port: client_port + PEER_PORT_OFFSET,
             admin_port: client_port + ADMIN_PORT_OFFSET,
             join: others,
-            further_flags: further_flags.clone(),
+            further_flags,
         });
     }
     Ok(plans)

@@ -46,10 +46,8 @@ impl Survey {
                     return Ok(survey);
                 }
                 Ok(survey) => {
-                    waiting.splice(
-                        ..0,
-                        survey.members.iter().map(|it| it.status.listen.clone()),
-                    );
+                    let others = survey.members.iter().filter(|it| !it.status.witness);
+                    waiting.splice(..0, others.map(|it| it.status.listen.clone()));
                     best = best
                         .into_iter()
                         .chain([survey])

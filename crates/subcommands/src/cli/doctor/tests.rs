@@ -2,6 +2,7 @@
 //! `testing/end_to_end/operations` provokes the others.
 
 use server::checkup::{Cursor, Disk, Facts};
+use server_messages::status::WitnessLog;
 
 use super::report::{Report, Verdict};
 use super::survey::{Member, Survey};
@@ -70,7 +71,32 @@ fn no_check_of_members_passes_while_one_is_unknown() {
     survey.members[1].facts = Err("unknown".to_owned());
     assert_eq!(report(&survey).verdict, Verdict::Incomplete);
     survey.members[1].status.reachable = false;
-    assert_eq!(report(&survey).passed, ["voters"]);
+    assert_eq!(report(&survey).passed, ["voters", "witnesses"]);
+}
+
+#[test]
+fn a_witness_needs_no_backup_but_room_for_an_hour() {
+    let witness = |seconds_left, waits_for: &[u64], is_full| {
+        codes(1, |member, _| {
+            (member.witness, member.backup) = (true, None);
+            member.witness_log = Some(WitnessLog {
+                seconds_left,
+                waits_for: waits_for.to_vec(),
+                is_full,
+                ..WitnessLog::default()
+            });
+        })
+    };
+    assert_eq!(witness(None, &[], false), "");
+    assert_eq!(witness(Some(3_600), &[], false), "");
+    assert_eq!(witness(Some(3_599), &[], false), "witness_small");
+    assert_eq!(witness(None, &[2], false), "witness_filling");
+    assert_eq!(witness(Some(0), &[2], true), "witness_full");
+    assert_eq!(codes(1, |member, _| member.witness = true), "incomplete");
+    assert_eq!(
+        codes(2, |member, _| member.witness = true),
+        "single_data_voter"
+    );
 }
 
 #[test]

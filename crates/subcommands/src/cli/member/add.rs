@@ -32,6 +32,9 @@ pub(crate) struct AddArgs {
     /// Add a permanent non-voting member (read replica) instead of a voter
     #[arg(long)]
     learner: bool,
+    /// Add a witness: a voter that keeps the log, but no collections
+    #[arg(long, conflicts_with = "learner")]
+    witness: bool,
     /// Time limit for the node to catch up
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = crate::cli::seconds)]
     timeout: u64,
@@ -45,21 +48,26 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
     if args.learner {
         first.require_non_voting_level()?;
     }
+    if args.witness {
+        first.require_level("witnesses", node::FEATURE_LEVEL_WITNESS)?;
+    }
     let known: BTreeSet<i64> = first.members.iter().map(|member| member.id).collect();
     let mut follower = Follower {
         peer: args.peer.as_deref().map(str::to_ascii_lowercase),
         known,
         non_voting: args.learner,
+        witness: args.witness,
         id: None,
         bar: TransferProgress::of(Unit::Pieces, Some(0), args.change.json),
         next_line: Instant::now(),
     };
     if follower.find(&first).is_none() {
-        conversation.say(&instruction(&first, args.peer.as_deref(), args.learner))?;
+        conversation.say(&follower.instruction(&first))?;
     }
     let deadline = Instant::now() + Duration::from_secs(args.timeout);
     loop {
         let cluster = conversation.cluster()?;
+        follower.check_role(&cluster)?;
         if let Some(member) = follower
             .find(&cluster)
             .filter(|it| args.learner && !it.non_voting)
@@ -80,8 +88,9 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
             conversation.say(&if cluster.member(member).is_some_and(|it| it.non_voting) {
                 format!("{name} has caught up and serves reads as a non-voting member")
             } else {
+                let role = if args.witness { "witness" } else { "voter" };
                 format!(
-                    "{name} is now a voter; {}",
+                    "{name} is now a {role}; {}",
                     cluster.describe_fault_tolerance()
                 )
             })?;
@@ -107,6 +116,8 @@ struct Follower {
     known: BTreeSet<i64>,
     /// Whether the node is to be a permanent non-voting member (`--learner`).
     non_voting: bool,
+    /// Whether the node is to be a witness (`--witness`).
+    witness: bool,
     id: Option<i64>,
     bar: TransferProgress,
     next_line: Instant,
@@ -120,6 +131,25 @@ impl Follower {
             Some(peer) => candidates.find(|it| it.addresses().contains(&&**peer)),
             None => candidates.find(|it| !self.known.contains(&it.id)),
         }
+    }
+
+    /// Fails if the node joined as a witness but should store data, or the reverse. The operator
+    /// would otherwise count on a copy of the data that does not exist.
+    fn check_role(&self, cluster: &Cluster) -> Result<(), CliError> {
+        let Some(member) = self.find(cluster).filter(|it| it.witness != self.witness) else {
+            return Ok(());
+        };
+        let (role, flag) = if member.witness {
+            ("a witness", "without")
+        } else {
+            ("a data member", "with")
+        };
+        Err(CliError::Failed(format!(
+            "{} is {role}; to change that, run `cstore member remove {}`, and start it on an empty \
+             data directory {flag} --witness",
+            cluster.name(member.id),
+            member.id
+        )))
     }
 
     /// Reports progress. Returns the member's id once it votes or, if non-voting, serves reads.
@@ -205,7 +235,7 @@ impl Follower {
         CliError::Failed(match self.find(cluster) {
             None => format!(
                 "no node asked to join within {seconds} s. {}",
-                instruction(cluster, self.peer.as_deref(), self.non_voting)
+                self.instruction(cluster)
             ),
             Some(member) => format!(
                 "{} is not {} after {seconds} s: {}. Replication continues in the \
@@ -223,25 +253,31 @@ impl Follower {
             ),
         })
     }
-}
 
-/// Instructions for starting the joining node.
-fn instruction(cluster: &Cluster, peer: Option<&str>, non_voting: bool) -> String {
-    let contacts: Vec<&str> = cluster
-        .members
-        .iter()
-        .filter(|member| member.reachable)
-        .map(|member| &*member.peer_listen)
-        .collect();
-    let listen = match peer {
-        Some(peer) => format!("--listen HOST:PORT --peer-listen {peer}"),
-        None => "--listen HOST:PORT".to_owned(),
-    };
-    format!(
-        "waiting for the node to join; if it is not running, start it with an empty data \
+    /// Instructions for starting the joining node.
+    fn instruction(&self, cluster: &Cluster) -> String {
+        let contacts: Vec<&str> = cluster
+            .members
+            .iter()
+            .filter(|member| member.reachable)
+            .map(|member| &*member.peer_listen)
+            .collect();
+        let listen = match &self.peer {
+            Some(peer) => format!("--listen HOST:PORT --peer-listen {peer}"),
+            None => "--listen HOST:PORT".to_owned(),
+        };
+        let role = if self.witness {
+            " --witness"
+        } else if self.non_voting {
+            " --learner"
+        } else {
+            ""
+        };
+        format!(
+            "waiting for the node to join; if it is not running, start it with an empty data \
          directory:\n  \
-         cstore serve --data-dir DIR {listen} --join {}{}",
-        contacts.join(","),
-        if non_voting { " --learner" } else { "" }
-    )
+         cstore serve --data-dir DIR {listen} --join {}{role}",
+            contacts.join(",")
+        )
+    }
 }

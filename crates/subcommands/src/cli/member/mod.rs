@@ -155,15 +155,19 @@ impl Cluster {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// Fails unless the cluster's feature level supports non-voting members. Checked on the client,
-    /// because an older leader lacks the commands and would give no useful error.
     fn require_non_voting_level(&self) -> Result<(), CliError> {
-        let (level, needed) = (self.feature_level, node::FEATURE_LEVEL_NON_VOTING);
+        self.require_level("non-voting members", node::FEATURE_LEVEL_NON_VOTING)
+    }
+
+    /// Fails unless the cluster's feature level supports a kind of member. Checked on the client,
+    /// because an older leader lacks the commands and would give no useful error.
+    fn require_level(&self, members: &str, needed: u32) -> Result<(), CliError> {
+        let level = self.feature_level;
         if level >= i64::from(needed) {
             return Ok(());
         }
         Err(CliError::Failed(format!(
-            "non-voting members require feature level {needed}, and the cluster is at level {level}; \
+            "{members} require feature level {needed}, and the cluster is at level {level}; \
              upgrade every member, and restart any that has --hold-feature-level without it"
         )))
     }
@@ -202,6 +206,11 @@ impl Cluster {
     fn describe_fault_tolerance(&self) -> String {
         let voters = self.members.iter().filter(|member| member.voter).count();
         let losses = voters.saturating_sub(1) / 2;
+        let witnesses = self.members.iter().filter(|it| it.voter && it.witness);
+        let witnesses = match witnesses.count() {
+            0 => String::new(),
+            some => format!(" (including {})", counted(some, "witness", "witnesses")),
+        };
         let (voters, losses) = (
             counted(voters, "voter", "voters"),
             match losses {
@@ -209,7 +218,7 @@ impl Cluster {
                 some => some.to_string(),
             },
         );
-        format!("the cluster now has {voters} and tolerates the loss of {losses}")
+        format!("the cluster now has {voters}{witnesses} and tolerates the loss of {losses}")
     }
 }
 

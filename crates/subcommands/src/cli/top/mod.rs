@@ -134,7 +134,8 @@ impl Source {
     /// unreachable.
     fn remember(&mut self, found: &Document) {
         for member in status::members(found).unwrap_or_default() {
-            if !member.listen.is_empty() && !self.access.hosts.contains(&member.listen) {
+            let is_known = self.access.hosts.contains(&member.listen);
+            if !member.listen.is_empty() && !member.witness && !is_known {
                 self.access.hosts.push(member.listen);
             }
         }

@@ -8,6 +8,7 @@ use bson::Document;
 use super::activity::{Activity, Course, Member};
 use super::layout::{Column, Line, Piece, Size, Style, piece, stack, table};
 use crate::cli::status::integer;
+use crate::cli::witness_log;
 
 /// Maximum rows per list.
 const ROWS_MAX: usize = 10;
@@ -118,7 +119,10 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
             .as_ref()
             .map(|what| format!("archive: {what}"));
         let backup = status.backup.as_ref().and_then(|it| it.error.clone());
-        for trouble in [status.error.clone(), full, archive, backup]
+        let log = status.witness_log.as_ref();
+        let log = log.filter(|it| witness_log::needs_attention(it));
+        let log = log.map(witness_log::describe);
+        for trouble in [status.error.clone(), full, log, archive, backup]
             .into_iter()
             .flatten()
         {

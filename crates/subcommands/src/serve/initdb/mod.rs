@@ -252,7 +252,8 @@ fn is_first_start(options: &ServeOptions) -> bool {
                 options.topology != Topology::Automatic || !node::is_foreign(names.clone());
             let has_history =
                 |name| node::tells_of_member(name) || ["engine", "restoring"].contains(&name);
-            options.join.is_empty() && is_usable && !names.into_iter().any(has_history)
+            let founds = options.join.is_empty() && !options.witness;
+            founds && is_usable && !names.into_iter().any(has_history)
         }
         Err(_) => false,
     }

@@ -14,7 +14,8 @@ use crate::cli::status::{BackupStatus, period};
 const RESTORABLE_AGE_S_MAX: u64 = 300;
 
 pub(super) fn backup(survey: &Survey, findings: &mut Findings) {
-    let members = findings.reachable(survey);
+    let mut members = findings.reachable(survey);
+    members.retain(|member| !member.witness);
     let is_enabled = members.iter().any(|it| it.backup.is_some());
     for &member in &members {
         if let Some(error) = &member.archive_error {

@@ -2,11 +2,14 @@
 
 use crate::cli::doctor::findings::Findings;
 use crate::cli::doctor::findings::Severity::{Critical, Warning};
-use crate::cli::doctor::survey::Survey;
+use crate::cli::doctor::survey::{Member, Survey, UNREACHABLE};
+use crate::cli::witness_log;
 
 /// As in the alert `CstoreLag`. Lag in seconds would not do: the first write after an idle hour
 /// makes every follower an hour late for a moment.
 const LAG_ENTRIES_MAX: i64 = 50_000;
+/// The time that a witness should last, so that an operator can repair or replace a data member.
+const WITNESS_SECONDS_MIN: u64 = 3_600;
 
 pub(super) fn members(survey: &Survey, findings: &mut Findings) {
     if !survey.has_leader {
@@ -28,7 +31,11 @@ pub(super) fn members(survey: &Survey, findings: &mut Findings) {
             let remedy = "check its disk, CPU limit or network (docs/operations/cluster.md)";
             findings.add(Warning, "unhealthy", Some(member), &message, remedy);
         } else if member.recovering {
-            let message = "serves no reads while it is catching up or in maintenance mode";
+            let message = if member.witness {
+                "has not caught up since it started"
+            } else {
+                "serves no reads while it is catching up or in maintenance mode"
+            };
             let remedy = "watch `cstore status`, or send it `replSetMaintenance: false`";
             findings.add(Warning, "recovering", Some(member), message, remedy);
         } else if let Some(lag) = member.lag_entries.filter(|lag| *lag > LAG_ENTRIES_MAX) {
@@ -53,6 +60,12 @@ pub(super) fn voters(survey: &Survey, findings: &mut Findings) {
         };
         findings.add(Warning, "even_voters", None, &message, remedy);
     }
+    let is_data_voter = |it: &&Member| it.status.voter && !it.status.witness;
+    if count > 1 && survey.members.iter().filter(is_data_voter).count() == 1 {
+        let message = "only one voter stores the data, so the loss of its disk loses the data";
+        let remedy = "start another data member with --join";
+        findings.add(Critical, "single_data_voter", None, message, remedy);
+    }
     match &survey.layout_warnings {
         Ok(warnings) => {
             for message in warnings {
@@ -61,5 +74,33 @@ pub(super) fn voters(survey: &Survey, findings: &mut Findings) {
             }
         }
         Err(reason) => findings.cannot_check(None, reason),
+    }
+}
+
+pub(super) fn witnesses(survey: &Survey, findings: &mut Findings) {
+    let members = survey.members.iter().map(|it| &it.status);
+    for member in members.filter(|it| it.witness) {
+        let Some(log) = &member.witness_log else {
+            let reason = if member.reachable {
+                "it has not reported on its log yet"
+            } else {
+                UNREACHABLE
+            };
+            findings.cannot_check(Some(member), reason);
+            continue;
+        };
+        let is_short = log.seconds_left.is_some_and(|it| it < WITNESS_SECONDS_MIN);
+        let (severity, code, remedy) = if log.is_full {
+            (Critical, "witness_full", witness_log::REMEDY)
+        } else if !log.waits_for.is_empty() {
+            let severity = if is_short { Critical } else { Warning };
+            (severity, "witness_filling", witness_log::REMEDY)
+        } else if is_short {
+            (Warning, "witness_small", "grow the witness's disk")
+        } else {
+            continue;
+        };
+        let message = witness_log::describe(log);
+        findings.add(severity, code, Some(member), &message, remedy);
     }
 }

@@ -19,6 +19,7 @@ pub(super) struct Check {
 pub(super) const ALL: &[Check] = &[
     check("members", membership::members),
     check("voters", membership::voters),
+    check("witnesses", membership::witnesses),
     check("backup", backup::backup),
     check("authentication", security::authentication),
     check("ports", security::ports),

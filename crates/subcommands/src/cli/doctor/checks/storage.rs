@@ -32,7 +32,8 @@ pub(super) fn syncs(survey: &Survey, findings: &mut Findings) {
 pub(super) fn disk(survey: &Survey, findings: &mut Findings) {
     let remedy = "grow the volume, or delete data; `cstore status` shows what uses the space";
     for member in findings.reachable(survey) {
-        if let Some(cause) = &member.disk_full {
+        // The check of witnesses has the remedy for a full one.
+        if let Some(cause) = member.disk_full.as_ref().filter(|_| !member.witness) {
             let message = format!("the disk is full ({cause})");
             findings.add(Critical, "disk_full", Some(member), &message, remedy);
         }

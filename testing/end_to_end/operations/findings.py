@@ -26,7 +26,7 @@ def healthy_cluster_and_few_privileges(cluster: Cluster) -> None:
     for role in ("status", "read"):
         admin.command("createUser", role, pwd=cluster.password, roles=[role])
     for uri, reason, passed in [
-        (cluster.uri("status@"), "clusterMonitor", ["members", "feature-level", "integrity"]),
+        (cluster.uri("status@"), "clusterMonitor", ["members", "witnesses", "feature-level", "integrity"]),
         (cluster.uri("read@"), "clusterMonitor", []),
         (cluster.uri(""), "authentication", []),
         (cluster.uri("admin:outdated@"), "authentication failed", []),

@@ -27,6 +27,8 @@ pub(crate) struct Durability {
     /// The first index changed since the last persist was issued.
     changed_from: Option<LogIndex>,
     reset_to: Option<LogPosition>,
+    /// The persist that holds the latest reset.
+    reset_at: PersistPosition,
 }
 
 impl Durability {
@@ -38,6 +40,7 @@ impl Durability {
             durable_last: last,
             changed_from: None,
             reset_to: None,
+            reset_at: PersistPosition(0),
         }
     }
 
@@ -80,6 +83,12 @@ impl Durability {
         self.truncated(LogIndex(1));
         self.changed_from = None;
         self.reset_to = Some(to);
+        self.reset_at = self.next_position();
+    }
+
+    /// Whether a reset is not yet durable.
+    pub(crate) fn is_resetting(&self) -> bool {
+        !self.is_durable(self.reset_at)
     }
 
     /// The changes not yet issued: the position to which the log is reset, and the first index to

@@ -60,6 +60,16 @@ fn change(leader: &mut Replica, change: MembershipChange) -> Result<(), Membersh
     }
 }
 
+/// Lets four election timeouts pass, in which all members are heard but acknowledge nothing.
+fn wait_for_stragglers(leader: &mut Replica) {
+    for _ in 0..120 {
+        let _ = step(leader, Input::Tick);
+        for peer in [TWO, THREE, FOUR] {
+            let _ = step(leader, Input::PeerHeard(peer));
+        }
+    }
+}
+
 /// Replica 3, the witness, with entries of these terms.
 fn witness_with(terms: &[u64]) -> Replica {
     let config = Config {
@@ -255,6 +265,17 @@ fn both_halves_of_a_joint_membership_hold_the_floor() {
     assert_eq!(leader.witness_floor().0, all);
 }
 
+/// Its lag is one entry, which may be large.
+#[test]
+fn a_data_voter_whose_disk_hangs_is_reported_as_holding_the_floor() {
+    let mut leader = leader_of(two_and_a_witness(), 0);
+    store(&mut leader, &[TWO, THREE]);
+    store(&mut leader, &[THREE]);
+    assert_eq!(leader.witness_floor_holders(), []);
+    wait_for_stragglers(&mut leader);
+    assert_eq!(leader.witness_floor_holders(), [TWO]);
+}
+
 #[test]
 #[should_panic(expected = "has lost its log up to 2@1, but its floor is i1")]
 fn a_host_must_not_compact_a_witness_beyond_the_floor() {
@@ -383,6 +404,17 @@ fn a_reset_discards_only_a_witnesss_log_that_lacks_the_position() {
 }
 
 #[test]
+fn a_witness_completes_one_reset_before_it_begins_another() {
+    let mut witness = witness_with(&[]);
+    let first = receive(&mut witness, TWO, 1, reset(position(5, 1)));
+    let early = receive(&mut witness, TWO, 1, reset(position(9, 1)));
+    assert_eq!((early.reset_witness, early.persist), (None, None));
+    let _ = sync(&mut witness, &first);
+    let _ = receive(&mut witness, TWO, 1, reset(position(9, 1)));
+    assert_eq!(witness.last(), position(9, 1));
+}
+
+#[test]
 fn a_witness_that_is_reset_to_before_its_addition_is_not_removed() {
     let mut witness = witness_with(&[]);
     let (position, membership) = (position(3, 1), voters(2));
@@ -411,12 +443,7 @@ fn a_data_learner_is_promoted_only_with_the_floor() {
         near,
         "the floor waits for the learner"
     );
-    for _ in 0..120 {
-        let _ = step(&mut leader, Input::Tick);
-        for peer in [TWO, THREE, FOUR] {
-            let _ = step(&mut leader, Input::PeerHeard(peer));
-        }
-    }
+    wait_for_stragglers(&mut leader);
     assert_eq!(leader.witness_floor().0, last, "but not forever");
     let refused = change(&mut leader, MembershipChange::Promote(FOUR));
     assert_eq!(refused, Err(MembershipRefusal::NotCaughtUp(FOUR)));

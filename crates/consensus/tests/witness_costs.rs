@@ -88,6 +88,26 @@ fn a_long_log_is_fetched_in_few_round_trips() {
     assert!(long - short <= 64, "{long} ticks against {short}");
 }
 
+#[test]
+fn a_witness_that_is_far_behind_skips_to_the_floor() {
+    let mut cluster = led(1, 1);
+    cluster.crash(NodeId(3), 0);
+    for _ in 0..48 {
+        propose(&mut cluster, NodeId(1), 1 << 20);
+        cluster.settle();
+    }
+    cluster.start(NodeId(3));
+    cluster.step(NodeId(1), Input::PeerDisconnected(NodeId(3)));
+    for _ in 0..20 {
+        tick(&mut cluster);
+    }
+    assert_eq!(cluster.replica(3).last(), cluster.replica(1).last());
+    assert_eq!(
+        (cluster.checker.witness_resets, cluster.checker.fetches),
+        (1, 0)
+    );
+}
+
 /// The learner receives everything three ticks later than the voters.
 #[test]
 fn a_data_learner_is_promoted_under_continuous_load() {

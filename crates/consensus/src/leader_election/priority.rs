@@ -107,7 +107,7 @@ impl Replica {
             .at_least(self.adaptive_timeouts.silence(&self.config))
     }
 
-    /// Whether this replica may campaign before its timer expires without overtaking a better voter.
+    /// Whether this replica may campaign before its timer expires: no voter outranks it.
     pub(crate) fn is_preferred(&self) -> bool {
         self.precedence.outranked_by == 0 && !self.disk_full
     }

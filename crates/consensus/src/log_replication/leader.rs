@@ -61,7 +61,7 @@ impl Replica {
     /// Sends appends to each follower, as far as flow control allows.
     pub(crate) fn send_appends(&mut self) {
         let withheld = self.withheld_from_witnesses();
-        let has_floor = self.witness_floor.min(self.commit) > LogIndex(0);
+        let floor = self.witness_floor.min(self.commit);
         let mut resets = Vec::new();
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -72,9 +72,12 @@ impl Replica {
                     progress.next(&self.log, &self.config),
                     progress.next_index(),
                 );
-                // An empty witness need not receive the entries that it could drop at once.
-                let is_new = from == LogIndex(1) && progress.departs_at.is_none();
-                let needs_reset = next == Next::Snapshot || is_new && has_floor;
+                // A witness that starts empty or far behind skips the entries that it could drop at
+                // once. It does so only before it is pipelined, or a slow one would never stop.
+                let is_far_behind = from == LogIndex(1) || next == Next::Fetch;
+                let is_starting = progress.is_probing() && progress.departs_at.is_none();
+                let skips = is_far_behind && is_starting && from <= floor;
+                let needs_reset = next == Next::Snapshot || skips;
                 match next {
                     Next::Wait => break,
                     _ if progress.is_witness && needs_reset => {

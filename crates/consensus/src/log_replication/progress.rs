@@ -28,6 +28,9 @@ struct CatchUpRound {
     keeps_pace: bool,
 }
 
+/// A witness has little memory, whatever the leader has, and holds several copies of its window.
+const WITNESS_INFLIGHT_BYTES_MAX: usize = 4 << 20;
+
 /// Append requests in flight.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Window {
@@ -48,9 +51,10 @@ impl Window {
         }
     }
 
-    fn is_full(&self, config: &Config) -> bool {
+    fn is_full(&self, config: &Config, is_witness: bool) -> bool {
         self.requests.len() >= config.inflight_messages_max
             || self.bytes > 0 && self.bytes >= config.inflight_bytes_max
+            || is_witness && self.bytes >= WITNESS_INFLIGHT_BYTES_MAX
     }
 }
 
@@ -158,6 +162,10 @@ impl Progress {
         self.next_index
     }
 
+    pub(crate) fn is_probing(&self) -> bool {
+        matches!(self.state, State::Probe { .. })
+    }
+
     /// Whether the follower lacks only few or recent entries of a log that ends at `last`.
     pub(crate) fn is_caught_up(&self, last: LogIndex) -> bool {
         self.is_near(last) || self.catch_up.is_some_and(|round| round.keeps_pace)
@@ -242,7 +250,7 @@ impl Progress {
                 *outstanding || nothing_to_learn
             }
             State::Replicate(window) => {
-                self.next_index > log.last_index() || window.is_full(config)
+                self.next_index > log.last_index() || window.is_full(config, self.is_witness)
             }
             State::Fetching { .. } | State::Snapshot { .. } => true,
         };

@@ -37,18 +37,16 @@ impl Replica {
     }
 
     /// On a leader: the data voters for which the witnesses retain their logs, because they are
-    /// unreachable, or lag and are the farthest behind.
+    /// unreachable, or lack entries that were committed several election timeouts ago.
     #[must_use]
     pub fn witness_floor_holders(&self) -> Vec<NodeId> {
         let Some(leader) = self.leader_of_witnesses() else {
             return Vec::new();
         };
-        let (lowest, last) = (self.durable_on_data_voters(leader), self.log.last_index());
         let holds = |id: &NodeId| {
-            leader.progress.get(id).is_some_and(|progress| {
-                !progress.is_reachable(&self.config)
-                    || !progress.is_caught_up(last) && self.durable_on(leader, *id) == lowest
-            })
+            let progress = leader.progress.get(id);
+            progress.is_some_and(|it| !it.is_reachable(&self.config))
+                || self.durable_on(leader, *id) < leader.floor.overdue
         };
         self.data_voters().into_iter().filter(holds).collect()
     }

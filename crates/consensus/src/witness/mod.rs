@@ -32,9 +32,9 @@
 //!   earlier term is committed, and so precedes that entry, even if the leader never heard of it.
 //!   Removals and demotions only reduce the set of data voters.
 //! - **Leader changes and restarts.** A floor therefore stays valid, and a new leader starts from
-//!   the last one that it heard. It is not persisted: a lower floor only retains more. Rule 4 lapses
-//!   while a cluster has no witness, so a data member forgets the floor when it appends such a
-//!   membership, or installs a snapshot that may hide one.
+//!   the last one that it heard. It is not persisted: a lower floor only retains more. Rule 4
+//!   lapses while a cluster has no witness, so a data member forgets the floor when it appends such
+//!   a membership, or installs a snapshot that may hide one.
 //! - **Truncation.** A witness's uncommitted entries are above the floor, and are replaced like any
 //!   follower's. A reset discards only entries that every data voter has, or that cannot commit.
 //!
@@ -42,8 +42,9 @@
 //! - While a data voter is absent, the floor stands still and the witnesses' logs grow. A witness
 //!   whose disk is full is a slow follower; its host reports that with [`crate::Input::DiskFull`].
 //! - While a data member is absent, a witness that is new or behind the leader's log may have to
-//!   wait until that member returns or is removed ([`crate::PeerProgress::awaits_floor`]). A voting
-//!   witness of two data members never waits.
+//!   wait until that member returns or is removed ([`crate::PeerProgress::awaits_floor`]). The
+//!   witness of exactly two data members does not wait, once the leader knows that their membership
+//!   of three voters is committed.
 //! - A data voter of priority 0 does not lead in place of a witness.
 
 pub(crate) mod batching;

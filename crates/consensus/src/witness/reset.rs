@@ -1,4 +1,5 @@
-//! Resets a witness that needs entries which the leader has compacted.
+//! Resets a witness that needs entries which the leader has compacted, or that is far below the
+//! floor.
 //!
 //! A reset is a snapshot without data: a committed position and its membership, sent as a message.
 //! The witness discards its log only if it lacks that position. It then cannot supply the earlier
@@ -86,6 +87,11 @@ impl Replica {
         membership: Membership,
     ) {
         if !self.config.witness || position.term > self.term || !self.hear_leader(from) {
+            return;
+        }
+        // Under load, each repetition names a later position. Following them all would postpone the
+        // acknowledgement forever on a disk that is slower than the heartbeats.
+        if self.durability.is_resetting() {
             return;
         }
         if self.commit_or_reset(position, &membership) {

@@ -209,6 +209,38 @@ fn a_witness_is_replaced_in_a_joint_change() {
     exhaust("a joint change of witnesses", world, scenario);
 }
 
+/// The witness has dropped entries that learner 4 lacks. After a restart, the leader does not know.
+#[test]
+fn a_slow_data_learner_is_promoted() {
+    for restarts in [false, true] {
+        let mut world = led(&with_witnesses(&[1, 2, 3], &[4], &[3]));
+        let is_lost = |it: &Envelope| it.to == NodeId(4);
+        commit_without(&mut world, 4);
+        commit_without(&mut world, 4);
+        while world.replica(2).witness_floor() < world.replica(0).commit() {
+            world.settle_delaying(0, &Event::Heartbeat, is_lost);
+        }
+        world.lose_delayed();
+        world.settle(2, &Event::Compact);
+        if restarts {
+            world.settle(0, &Event::Crash { kept: 0 });
+            world.settle(2, &Event::Quiet);
+            world.settle_delaying(0, &Event::Timeout, is_lost);
+        }
+        let world = world.with_budget(Budget {
+            changes: 1,
+            heartbeats: 1,
+            ..Budget::default()
+        });
+        let scenario = Scenario {
+            changes: vec![MembershipChange::Promote(NodeId(4))],
+            down: vec![1],
+            ..Scenario::default()
+        };
+        exhaust("a slow learner beside a witness", world, scenario);
+    }
+}
+
 /// Node 2 has lost its disk, and rejoins as node 9.
 #[test]
 fn an_emptied_data_member_rejoins() {

@@ -270,7 +270,7 @@ impl Node {
         state
     }
 
-    /// Sends the applied state. The sender learns at once that it was delivered, even if it is lost.
+    /// Sends the applied state. The sender counts it as delivered, even if it is lost.
     fn send_snapshot(&mut self, to: NodeId) -> Vec<Envelope> {
         let involves_witness = self.is_witness || self.replica.membership().is_witness(to);
         assert!(!involves_witness, "a witness has no state");

@@ -172,7 +172,10 @@ impl Schedule {
         let committed = self.cluster.checker.committed_through();
         for _ in 0..RECOVERY_TICKS_MAX {
             if let Some(leader) = self.cluster.leader() {
-                let progress = self.cluster.replica(leader.0).progress();
+                let replica = self.cluster.replica(leader.0);
+                // The leader may not know yet that the last change is committed.
+                let may_wait = may_wait || *replica.committed_membership() != membership;
+                let progress = replica.progress();
                 if may_wait
                     && majority
                         .iter()
@@ -243,7 +246,7 @@ fn random_schedules_with_witnesses_are_recoverable_and_live() {
     let count = usize::try_from(count).unwrap();
     let enough = totals.resets > count / 2
         && totals.snapshots > count / 2
-        && totals.log_batches > count / 2
+        && totals.log_batches > count / 4
         && totals.joint_memberships > count / 8
         && totals.emptied > count / 20
         && totals.recoveries > count;

@@ -20,8 +20,10 @@ const ENGINE_BYTES: u64 = 256 << 10;
 const SEGMENT_BYTES: u64 = 8 << 20;
 /// Each takes less than 1 KiB of memory, however many entries it has. Together they hold 128 GiB.
 const SEGMENTS_MAX: u64 = 16_384;
-/// Above what a leader has in flight, so that a burst of commits drops no append.
-const UNAPPLIED_BYTES: usize = 16 << 20;
+/// Above what a leader has in flight to it, so that a burst of commits drops no append.
+const UNAPPLIED_BYTES: usize = 8 << 20;
+/// It serves a log fetch in batches of half this size, each of which is copied several times.
+const INFLIGHT_BYTES: usize = 2 << 20;
 /// How every release up to level 10 refuses the guard line in a witness's join request.
 const OLDER_LEADER_REFUSAL: &str = "this node at level 0;";
 
@@ -117,6 +119,7 @@ fn size_witness(config: &mut NodeConfig) {
     // The usual limit only lets an older release start, which never opens this directory.
     config.log_held_segments_max = SEGMENTS_MAX;
     config.queues.unapplied_bytes = config.queues.unapplied_bytes.min(UNAPPLIED_BYTES);
+    config.queues.inflight_bytes = config.queues.inflight_bytes.min(INFLIGHT_BYTES);
     // The rare member that fetches from a witness is served from the WAL.
     config.queues.entry_cache_bytes = 0;
 }

@@ -56,8 +56,20 @@ def cpu_seconds(server: Server) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(server: Server, *command: Argument) -> Cost:
+def settle(server: Server) -> None:
+    """Waits for the background work of an earlier task, such as compaction, which would slow the next one."""
+    samples: list[float] = []
+
+    def is_idle() -> bool:
+        samples.append(cpu_seconds(server))
+        return len(samples) > 3 and samples[-1] - samples[-4] < 0.15
+
+    harness.wait_for("an idle server", is_idle, seconds=1_800, poll_seconds=1)
     os.sync()
+
+
+def measure(server: Server, *command: Argument) -> Cost:
+    settle(server)
     started, server_before = time.monotonic(), cpu_seconds(server)
     process = subprocess.Popen([*command, "--quiet", "--uri", server.uri])
     _, status, usage = os.wait4(process.pid, 0)

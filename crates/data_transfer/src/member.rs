@@ -4,7 +4,7 @@
 //! read and compared by checksum, so the output is always the result of one execution. If that part
 //! differs, the error is [`TransferError::Interrupted`], and only starting over can help.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bson::raw::cstr;
 use bson::{RawDocument, RawDocumentBuf, Timestamp, rawdoc};
@@ -16,6 +16,11 @@ use crate::TransferError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that returns no batch within this time is treated as unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The batch size to aim for from a nearby member. Unlike the server's default of 16 MiB, such a
+/// batch stays in the CPU's cache while it is copied, checked and written.
+const BATCH_BYTES_MIN: u128 = 2 << 20;
+/// The batch size for each microsecond of a round trip, so that a distant member sends full ones.
+const BATCH_BYTES_PER_MICROSECOND: u128 = 4 << 10;
 /// How often a transfer starts over before it fails.
 const RESTARTS_MAX: usize = 5;
 /// `CursorNotFound`, `CappedPositionLost`, and `QueryPlanKilled` after a drop or a rename.
@@ -34,6 +39,8 @@ pub(crate) struct Member {
     /// The trouble since the last progress.
     outage: Option<Backoff>,
     open_cursors: Vec<Cursor>,
+    /// The shortest time that a command has taken on this member.
+    round_trip: Duration,
 }
 
 /// An open or exhausted cursor.
@@ -51,6 +58,8 @@ pub(crate) struct Results {
     cursor: Cursor,
     /// Concatenated documents.
     batch: Vec<u8>,
+    /// The mean size of the documents in the latest batch, if it had any.
+    document_bytes: Option<usize>,
     /// The cluster time of a snapshot read.
     pub time: Option<Timestamp>,
     /// Whether the query can be reopened without its snapshot, should that be lost.
@@ -89,6 +98,7 @@ impl Member {
             connection: Some(connection),
             outage: None,
             open_cursors: Vec::new(),
+            round_trip: REPLY_TIMEOUT,
         })
     }
 
@@ -102,6 +112,7 @@ impl Member {
             connection: None,
             outage: None,
             open_cursors: Vec::new(),
+            round_trip: self.round_trip,
         }
     }
 
@@ -135,7 +146,9 @@ impl Member {
                 .client
                 .member(&self.address, CONNECT_TIMEOUT, REPLY_TIMEOUT)?,
         };
+        let sent = Instant::now();
         let reply = connection.run(database, command);
+        self.round_trip = self.round_trip.min(sent.elapsed());
         if !matches!(reply, Err(ClientError::Network { .. })) {
             self.connection = Some(connection);
         }
@@ -161,6 +174,7 @@ impl Member {
                 collection: namespace.split_once('.').unwrap_or_default().1.to_owned(),
             },
             batch: Vec::new(),
+            document_bytes: None,
             time: described.get_timestamp("atClusterTime").ok(),
             has_fallback: false,
         };
@@ -301,6 +315,7 @@ impl Member {
             _ => self.client.select(&self.preference, Some(&self.address))?,
         };
         self.address = connection.address().to_owned();
+        self.round_trip = REPLY_TIMEOUT;
         self.connection = Some(connection);
         Ok(())
     }
@@ -313,7 +328,11 @@ impl Member {
 
     fn more(&mut self, results: &mut Results) -> Result<(), TransferError> {
         let cursor = &results.cursor;
-        let command = rawdoc! { "getMore": cursor.id, "collection": &*cursor.collection };
+        let mut command = rawdoc! { "getMore": cursor.id, "collection": &*cursor.collection };
+        if let Some(document_bytes) = results.document_bytes {
+            let count = batch_size(self.round_trip, document_bytes);
+            command.append(cstr!("batchSize"), count);
+        }
         let reply = self.run(&cursor.database, command)?;
         self.receive(results, &reply, "nextBatch")
     }
@@ -352,13 +371,16 @@ impl Member {
             self.open_cursors.push(results.cursor.clone());
         }
         results.batch.clear();
+        let mut count = 0;
         for value in described.get_array(field).map_err(|_| missing())? {
             let document = value
                 .ok()
                 .and_then(|it| it.as_document())
                 .ok_or_else(missing)?;
             results.batch.extend_from_slice(document.as_bytes());
+            count += 1;
         }
+        results.document_bytes = results.batch.len().checked_div(count);
         Ok(())
     }
 
@@ -428,4 +450,10 @@ pub(crate) fn documents(mut batch: &[u8]) -> impl Iterator<Item = &RawDocument> 
         batch = rest;
         Some(RawDocument::from_bytes(document).expect("a batch consists of whole documents"))
     })
+}
+
+/// The number of documents to ask for. The server also limits a batch to 16 MiB.
+fn batch_size(round_trip: Duration, document_bytes: usize) -> i32 {
+    let bytes = BATCH_BYTES_MIN.max(round_trip.as_micros() * BATCH_BYTES_PER_MICROSECOND);
+    i32::try_from(bytes.div_ceil(document_bytes as u128)).unwrap_or(i32::MAX)
 }

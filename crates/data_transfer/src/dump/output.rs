@@ -119,16 +119,14 @@ fn gzipped(bytes: &[u8]) -> io::Result<Vec<u8>> {
     packer.finish()
 }
 
-/// Lets the disk write the last `count` bytes of a file now, so that the final sync has little to
-/// wait for. On Linux, this advice starts the writes, and keeps the pages because they are dirty.
+/// Lets the disk write a file that has grown by `count` bytes, so that the final sync has little to
+/// wait for. On Linux, this advice starts the writes of dirty pages, and frees the written ones,
+/// which would otherwise displace the server's data from the page cache.
 #[cfg(target_os = "linux")]
 fn begin_write_back(file: &File, count: u64) {
     const BYTES_MIN: u64 = 1 << 20;
-    if count >= BYTES_MIN
-        && let Ok(about) = file.metadata()
-    {
-        let start = about.len().saturating_sub(count);
-        rustix::fs::fadvise(file, start, None, rustix::fs::Advice::DontNeed).ok();
+    if count >= BYTES_MIN {
+        rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).ok();
     }
 }
 
